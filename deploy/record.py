@@ -136,11 +136,12 @@ def write_record(directory: Path, record: Record) -> None:
 @dataclass(frozen=True, slots=True)
 class Wanted:
     """Which nodes the launcher shall look after from now on, by port. New ones begin with nothing, and
-    nothing is left of those that go."""
+    nothing is left of those that go. `settings` apply to each process from its next start; None: they stay."""
 
     shards: int
     replicas: int
     ports: tuple[int, ...]
+    settings: tuple[str, ...] | None = None
 
 
 def write_wanted(directory: Path, wanted: Wanted) -> None:
@@ -158,7 +159,9 @@ def take_wanted(directory: Path) -> Wanted | None:
     try:
         fields = json.loads(path.read_text())
         path.unlink()
-        return Wanted(int(fields["shards"]), int(fields["replicas"]), tuple(map(int, fields["ports"])))
+        ports = tuple(map(int, fields["ports"]))
+        settings = None if fields.get("settings") is None else tuple(map(str, fields["settings"]))
+        return Wanted(int(fields["shards"]), int(fields["replicas"]), ports, settings)
     except FileNotFoundError:
         return None
     except OSError as error:
