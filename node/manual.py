@@ -7,13 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from node.acl.parameters import SECURITY_PARAMETERS
-from node.backups.parameters import BACKUP_PARAMETERS, DailyWindow
-from node.message_parameters import MESSAGE_PARAMETERS, EventClasses
-from node.parameters import PARAMETERS, Choice, Integer, Limits, Memory, Parameter, YesNo
-from node.persistence.parameters import PERSISTENCE_PARAMETERS, SaveRules
-from node.redis_conf import DIRECTIVES, MOOT, NOT_THERE
-from node.tls_parameters import TLS_PARAMETERS
+from node.backups.parameters import DailyWindow
+from node.message_parameters import EventClasses
+from node.parameters import Choice, Integer, Limits, Memory, Parameter, YesNo
+from node.persistence.parameters import SaveRules
+from node.redis_conf import DIRECTIVES, EFFECTIVE_PARAMETERS, MOOT, NOT_THERE
 
 _HEAD = """\
 # Parameters
@@ -32,14 +30,6 @@ Written from `node/parameters.py` and `node/redis_conf.py` by `python -m node.ma
 """
 
 
-_TOLD = (
-    *PARAMETERS,
-    *TLS_PARAMETERS,
-    *SECURITY_PARAMETERS,
-    *PERSISTENCE_PARAMETERS,
-    *BACKUP_PARAMETERS,
-    *MESSAGE_PARAMETERS,
-)
 _EMPTY = '""'
 _REST = """\
 ## The rest of a redis.conf
@@ -50,7 +40,7 @@ These are accepted, answered by `CONFIG GET` as they were set, and change nothin
 |---|---|"""
 _REFUSED = """
 These take the one value that does without. Another is refused, unless a later line or `--set` takes it back:
-`grapevine node --config redis.conf --set save=` starts with a file that saves.
+`grapevine node --config redis.conf --set unixsocket=` starts with a file that names a Unix socket.
 
 | only | because |
 |---|---|"""
@@ -59,13 +49,13 @@ These take the one value that does without. Another is refused, unless a later l
 def manual() -> str:
     """The whole document."""
     rows = ["| parameter | default | values | changes |", "|---|---|---|---|"]
-    for parameter in _TOLD:
+    for parameter in EFFECTIVE_PARAMETERS:
         rows.append(
             f"| [`{parameter.name}`](#{parameter.name}) | {_default(parameter)} | {_values(parameter)}"
             f" | {_changes(parameter)} |"
         )
     entries = []
-    for parameter in _TOLD:
+    for parameter in EFFECTIVE_PARAMETERS:
         alias = f" Also known as `{parameter.alias}`." if parameter.alias else ""
         entries.append(f"### {parameter.name}\n\n{parameter.doc}{alias}\n")
     return "\n".join([_HEAD, *rows, "", *entries, _REST, *_rest()])

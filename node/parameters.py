@@ -214,6 +214,7 @@ class Parameter:
         runtime: CONFIG SET may change it; otherwise only the file or the command line, before start.
         doc: meaning, formula and trade-off.
         alias: an older name that CONFIG GET and SET know too.
+        secret: its value is a credential: the slow log, MONITOR and the console never show it.
     """
 
     name: str
@@ -223,6 +224,7 @@ class Parameter:
     unit: str = ""
     runtime: bool = True
     alias: str = ""
+    secret: bool = False
 
 
 _YES_NO = YesNo()

@@ -1,4 +1,4 @@
-"""What else a redis.conf may say: the parameters of Redis 7.2 that `parameters.py` does not have.
+"""What else a redis.conf may say: the parameters of Redis 7.4 that `parameters.py` does not have.
 
     MOOT         accepted and answered by CONFIG GET: what they ask for is so anyway, or there is nothing that
                  it could act on
@@ -144,6 +144,11 @@ MOOT: Final = (
         "Shard channels are served while the cluster is down.",
         ("cluster-allow-pubsubshard-when-down", _YES_NO, True),
     ),
+    _moot(
+        "The node accepts new connections for half a millisecond of each turn, whatever their number.",
+        ("max-new-connections-per-cycle", Integer(1, 1000), 10),
+        ("max-new-tls-connections-per-cycle", Integer(1, 1000), 1),
+    ),
     _moot("OpenSSL chooses these numbers itself.", ("tls-dh-params-file", _TEXT, "")),
     _moot(
         "Every payload of RESTORE is checked.",
@@ -203,6 +208,10 @@ NOT_THERE: Final = (
         "each client is bounded by client-output-buffer-limit and client-query-buffer-limit",
         ("maxmemory-clients", "0"),
     ),
+    _not_there(
+        "a node of a cluster has one database; a router with router-mode proxy offers more",
+        ("cluster-databases", "1"),
+    ),
     _not_there("modules cannot be loaded", ("enable-module-command", "no")),
     _not_there(
         "what is read at start cannot be changed while the node runs", ("enable-protected-configs", "no")
@@ -244,13 +253,17 @@ DIRECTIVES: Final[Mapping[str, str]] = {
 # Redis 7 passes over them too.
 OUTDATED: Final = frozenset({"list-max-ziplist-entries", "list-max-ziplist-value", "lua-replicate-commands"})
 
-EVERY_PARAMETER: Final = (
+EFFECTIVE_PARAMETERS: Final = (
     *PARAMETERS,
-    *MESSAGE_PARAMETERS,
+    *TLS_PARAMETERS,
+    *SECURITY_PARAMETERS,
     *PERSISTENCE_PARAMETERS,
     *BACKUP_PARAMETERS,
-    *SECURITY_PARAMETERS,
-    *TLS_PARAMETERS,
+    *MESSAGE_PARAMETERS,
+)
+
+EVERY_PARAMETER: Final = (
+    *EFFECTIVE_PARAMETERS,
     *(each for group in (*MOOT, *NOT_THERE) for each in group.parameters),
 )
 

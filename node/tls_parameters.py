@@ -31,7 +31,7 @@ TLS_PARAMETERS: Final = (
         " servers only.",
     ),
     Parameter("tls-client-key-file", _TEXT, "", doc="Its private key."),
-    Parameter("tls-client-key-file-pass", _TEXT, "", doc="What that key is encrypted with."),
+    Parameter("tls-client-key-file-pass", _TEXT, "", secret=True, doc="What that key is encrypted with."),
     Parameter(
         "cluster-announce-tls-port", Integer(0, 65535), 0,
         doc="Port told to clients that speak TLS. 0: `tls-port`.",
@@ -41,7 +41,7 @@ TLS_PARAMETERS: Final = (
         doc=f"What clients are shown: the certificate and those between it and its CA, as PEM.{_AGAIN}",
     ),
     Parameter("tls-key-file", _TEXT, "", doc=f"Its private key.{_AGAIN}"),
-    Parameter("tls-key-file-pass", _TEXT, "", doc="What the key is encrypted with. Empty: it is not."),
+    Parameter("tls-key-file-pass", _TEXT, "", secret=True, doc="The passphrase of the key. Empty: none."),
     Parameter(
         "tls-ca-cert-file", _TEXT, "",
         doc=f"The CAs whose clients are let in, and whose nodes are believed, in one file.{_AGAIN}",

@@ -38,17 +38,17 @@ _NETWORKS: Final = Networks()
 
 SECURITY_PARAMETERS: Final = (
     Parameter(
-        "requirepass", _TEXT, "",
+        "requirepass", _TEXT, "", secret=True,
         doc="The password of the user `default`, that of clients which say no name. Empty: they need none"
         " (docs/security.md).",
     ),
     Parameter(
-        "masteruser", _TEXT, "",
+        "masteruser", _TEXT, "", secret=True,
         doc="The user as which this process comes to other nodes: to its primary for the data, to members of"
         " its cluster for messages. Empty: `default`.",
     ),
     Parameter(
-        "masterauth", _TEXT, "",
+        "masterauth", _TEXT, "", secret=True,
         doc="The password that goes with it. Empty: none is said.",
     ),
     Parameter(
