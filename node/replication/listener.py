@@ -15,6 +15,9 @@ class ReplicationListener:
         once, so a killed primary shows as RESET and then, within a millisecond, as REFUSED.
         """
 
+    def primary_changed(self) -> None:
+        """We follow another primary, or none: see `ReplicationManager.target`."""
+
     def link_up(self, target: Target) -> None:
         """The stream of our primary begins or goes on: our copy is complete."""
 

@@ -296,13 +296,15 @@ class ReplicationManager:
             self._link.stands_at(Position(self.history.id, effects.offset) if effects.active else None)
             self.feeder.end_waits()
         effects.activate()
-        self._target = target
+        changed, self._target = target != self._target, target
         self._engine.read_only = not self._engine.cluster
         self._engine.keyspace.follower = True
         self._note_loss()
         log.info("following %s%s", target.address, f" at epoch {epoch}" if epoch >= 0 else "")
         if not (self.ending or self.loading):
             self.follower.follow(target, self._myself())
+        if changed:
+            self._listener.primary_changed()
 
     def _is_stranger(self, shard_id: str) -> bool:
         """Whether we have nothing of that shard's data: readers would be told that its keys do not exist."""
@@ -380,6 +382,7 @@ class ReplicationManager:
             self._engine.effects.select_again()
             self.feeder.drop_all("this node is a primary now, with a history of its own")
             log.info("primary from offset %d on, history %s", self.offset, self.history.id)
+        self._listener.primary_changed()
 
     def hand_over(self, heir: tuple[str, int] | None, *, timeout_ms: int, force: bool) -> bool:
         """FAILOVER: begins to hand over to `heir`, or to whichever replica has everything first.
