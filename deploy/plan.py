@@ -51,6 +51,8 @@ OWN_TO_EACH: Final = (
 )
 """Parameters that cannot be the same for all."""
 
+ENDPOINT_PARAMETERS: Final = ("router-primary-port", "router-reader-port", "sentinel-port")
+
 Kind = Literal["node", "router"]
 MEMCACHED: Final = "memcached"
 MEMCACHED_BYTES: Final = 64 << 20  # what memcached and ElastiCache begin with
@@ -104,24 +106,24 @@ class Endpoints:
     def hints(self, node: Address, needs: ClientNeeds, host: str = LOCAL_HOST) -> tuple[str, ...]:
         """What a person may want to type next. `node`: the first one, where there is no router; `host`: the
         router's."""
-        if not self.primary:
-            return (f"shell    redis-cli {at_host(node.host)}-p {node.port}{needs.shell}",)
-        sentinel = f'[("{host}", {self.sentinel})]{needs.python}'
-        if needs.tls:
-            sentinel += ', sentinel_kwargs={"ssl": True}'
-        return (
-            f"shell    redis-cli {at_host(host)}-p {self.primary}{needs.shell}   (reads only: {self.reader})",
-            f'Python   {needs.imports}import redis; r = redis.Redis(host="{host}", port={self.primary}'
-            f"{needs.python})",
-            f'         or Sentinel({sentinel}).master_for("mymaster")',
-        )
+        hints = [f"shell    redis-cli {at_host(node.host)}-p {node.port}{needs.shell}"]
+        if self.primary:
+            hints = [
+                f"shell    redis-cli {at_host(host)}-p {self.primary}{needs.shell}",
+                f'Python   {needs.imports}import redis; r = redis.Redis(host="{host}", port={self.primary}'
+                f"{needs.python})",
+            ]
+        if self.reader:
+            hints[0] += f"   (reads only: {self.reader})"
+        if self.sentinel:
+            sentinel = f'[("{host}", {self.sentinel})]{needs.python}'
+            if needs.tls:
+                sentinel += ', sentinel_kwargs={"ssl": True}'
+            hints.append(f'         or Sentinel({sentinel}).master_for("mymaster")')
+        return tuple(hints)
 
     def settings(self) -> tuple[str, ...]:
-        return (
-            f"router-primary-port={self.primary}",
-            f"router-reader-port={self.reader}",
-            f"sentinel-port={self.sentinel}",
-        )
+        return tuple(f"{name}={port}" for name, port in zip(ENDPOINT_PARAMETERS, self.ports(), strict=True))
 
 
 def _parted(setting: str) -> tuple[str, str]:
@@ -129,9 +131,14 @@ def _parted(setting: str) -> tuple[str, str]:
     return name.strip().lower(), value.strip()
 
 
+def last_settings(settings: Sequence[str]) -> dict[str, str]:
+    """Values by parameter name, of `name=value` texts; the last one wins, as in a process."""
+    return dict(map(_parted, settings))
+
+
 def describe_data(settings: Sequence[str]) -> str:
     """What outlives the processes with these settings of the nodes, in a line for a person."""
-    last = dict(map(_parted, settings))
+    last = last_settings(settings)
     if last.get("appendonly", "no").lower() == "yes":
         return "data     in memory, and on disk in a log (appendonly yes)"
     if last.get("save", "").strip('"'):
