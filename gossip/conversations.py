@@ -76,6 +76,7 @@ class Ties:
         know: whether a member is listed. wait_changed: returns after the lists changed.
         move: takes another cluster's id, members, voters and registers for ours; returns when it is saved.
         hear: any other message that may come by TCP. drop: counts and logs what a peer did wrong.
+        admit: raises PeerError for an address that may not connect.
     """
 
     codec: Codec
@@ -88,6 +89,7 @@ class Ties:
     move: Callable[[str, tuple[Record, ...], VoterSet, dict[str, Value]], Awaitable[None]]
     hear: Callable[[Envelope, Address], None]
     drop: Callable[[str, Address, str], None]
+    admit: Callable[[Address], None]
 
 
 class Conversations:
@@ -171,6 +173,8 @@ class Conversations:
             while True:
                 try:
                     return await self._meet(address)
+                except trio.BrokenResourceError as error:
+                    raise PeerError("malformed", "connection reset instead of an answer") from error
                 except TryAgain as reason:
                     _log.debug("meeting %s:%d: %s", *address, reason)
                     await trio.sleep(MEETING_PAUSE_MS / 1000 * self._rng.random())
@@ -190,7 +194,7 @@ class Conversations:
                 except MeetRefused as error:
                     _log.error("cannot join through %s, bus port %d: %s", host, bus_port, error)
                     return str(error)
-                except (OSError, trio.TooSlowError, trio.BrokenResourceError, PeerError) as error:
+                except (OSError, trio.TooSlowError, PeerError) as error:
                     level = logging.DEBUG if told or pause_ms < JOIN_PAUSE_MAX_MS else logging.WARNING
                     _log.log(level, "cannot join through %s, bus port %d yet: %r", host, bus_port, error)
                 if has_company():
@@ -226,6 +230,8 @@ class Conversations:
                 await self._adopt(stream, reader, envelope.cluster)
             elif answer.verdict == meeting.SAME:
                 await self._swap(stream, reader)
+            elif answer.verdict != meeting.ADOPTING_YOURS:
+                raise PeerError("type", f"a meeting was answered with the verdict {answer.verdict!r}")
         if answer.verdict == meeting.ADOPTING_YOURS:
             self._hosting += 1  # it takes the cluster id that we have now
             try:
@@ -277,6 +283,7 @@ class Conversations:
             async with stream:
                 name = stream.socket.getpeername()
                 source = (name[0], name[1])
+                self._ties.admit(source)
                 if self._connections.available_tokens < 1:
                     raise PeerError("size", f"more than {self._config.connections_max} connections")
                 async with self._connections:

@@ -21,6 +21,7 @@ import socket
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from contextlib import closing
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from itertools import chain, islice
@@ -51,6 +52,7 @@ from gossip.conversations import Conversations, MeetRefused
 from gossip.conversations import Ties as ConversationTies
 from gossip.errors import PeerError
 from gossip.exchange import half
+from gossip.log_names import names_in_logs
 from gossip.meeting import Standing
 from gossip.members import PRESENT
 from gossip.membership import Contact, Membership, SelfMeta, Statistics
@@ -201,6 +203,8 @@ class Service(Membership):
         self._to_go = trio.Event()
         self.admits: Callable[[str], bool] | None = None
         """Whether we listen to an address; None: to all."""
+        self.on_exchange: Callable[[], None] = lambda: None
+        """Called after another member's whole state has been merged into `topology`."""
         self._dropped: Counter[str] = Counter()
         self._logged_ms: dict[str, int] = {}
         self._counts: Counter[str] = Counter()
@@ -216,6 +220,12 @@ class Service(Membership):
     def state_directory(self) -> Path:
         """Where this member keeps what it must know after a restart."""
         return self._state_writer.directory
+
+    @property
+    def seeds(self) -> list[Address]:
+        """`join` without our own addresses."""
+        ours = ((self._me.host, self._me.bind_port or self.bus_port), self.core.meta.bus_address)
+        return [seed for seed in self.join if seed not in ours]
 
     async def wait_changed(self, version: int) -> Topology:
         """Returns the newest topology as soon as its version exceeds `version` (at once, if it does already).
@@ -304,6 +314,12 @@ class Service(Membership):
         """Writes the state file, though it says nothing new: it may be encrypted with another key."""
         self._to_write.set()
 
+    def exchange_soon(self, member_id: str) -> None:
+        """Starts a full state exchange with that member, if it is listed and the service runs."""
+        listed = self.core.detector.members.get(member_id)
+        if listed is not None and self._conversations is not None:
+            self._conversations.exchange_soon(listed.meta.bus_address)
+
     async def leave(self) -> None:
         """Leave the cluster for good: say so to the voters and some others at once, then keep quiet.
 
@@ -374,7 +390,7 @@ class Service(Membership):
             OSError: the bus port cannot be bound; names the address.
             StateError: the state file cannot be written at the start, or turns out to be an old copy.
         """
-        try:
+        with closing(self._state_writer), names_in_logs(lambda: self.core.topology.members):
             host = await resolve(self._me.host)
             listeners = await self._bind(self._me.bind or (host,), host)
             try:
@@ -388,7 +404,7 @@ class Service(Membership):
                     nursery.start_soon(self._write)
                     nursery.start_soon(self._join)
                     nursery.start_soon(self._go_when_removed)
-                    nursery.start_soon(trio.serve_listeners, self._converse, listeners)
+                    nursery.start_soon(trio.serve_listeners, self._conversations.converse, listeners)
                     self.core.start(boottime_ms())
                     self.carry_out()
                     task_status.started(self.bus_port)
@@ -401,8 +417,6 @@ class Service(Membership):
                     for listener in listeners:
                         await listener.aclose()
                     await self._state_writer.save(self.core.saved_state)
-        finally:
-            self._state_writer.close()
 
     async def _bind(self, bind: tuple[str, ...], announced: str) -> list[trio.SocketListener]:
         """Listens at all these addresses that are of the announced one's family: members use no other."""
@@ -436,6 +450,7 @@ class Service(Membership):
             move=self._move,
             hear=self._hear_frame,
             drop=self._drop,
+            admit=self._admit,
         )
 
     async def _drive(self) -> None:
@@ -495,24 +510,16 @@ class Service(Membership):
     def _hear_datagram(self, data: bytes, source: Address) -> None:
         self._counts["in"] += 1
         self._counts["bytes_in"] += len(data)
-        if self.admits is not None and not self.admits(source[0]):
-            self._drop("network", source, NOT_ADMITTED)
-            return
         try:
+            self._admit(source)
             envelope = self._codec.decode(data, self.config.datagram_bytes_max)
             self.core.hear(envelope, source, boottime_ms())
         except PeerError as error:
             self._drop(error.reason, source, str(error))
 
-    async def _converse(self, stream: trio.SocketStream) -> None:
-        assert self._conversations is not None
-        if self.admits is not None:
-            source = stream.socket.getpeername()
-            if not self.admits(source[0]):
-                self._drop("network", source, NOT_ADMITTED)
-                await stream.aclose()
-                return
-        await self._conversations.converse(stream)
+    def _admit(self, source: Address) -> None:
+        if self.admits is not None and not self.admits(source[0]):
+            raise PeerError("network", NOT_ADMITTED)
 
     def _hear_frame(self, envelope: Envelope, source: Address) -> None:
         self.core.hear(envelope, source, boottime_ms())
@@ -531,6 +538,8 @@ class Service(Membership):
         """The other half of an exchange."""
         self.core.take(teller, records, registers, boottime_ms())
         self.carry_out()
+        if records and teller != self.id:
+            self.on_exchange()
 
     # -- acting -----------------------------------------------------------------------------------------
 
@@ -620,10 +629,7 @@ class Service(Membership):
         """Join through the addresses we were given, until somebody of our cluster speaks to us."""
         conversations = self._conversations
         assert conversations is not None
-        bus_port = self._me.bind_port or self.core.meta.bus_port
-        ours = ((self._me.host, bus_port), (self.core.meta.host, self.core.meta.bus_port))
-        seeds = [seed for seed in self.join if seed not in ours]
-        self.join_error = await conversations.join(seeds, lambda: self.core.company)
+        self.join_error = await conversations.join(self.seeds, lambda: self.core.company)
 
     def _standing(self) -> Standing:
         standing = self.core.standing()

@@ -158,7 +158,7 @@ def _about_a_peer(error: OSError) -> bool:
     """Network conditions that a datagram socket reports; anything else is a bug of ours or a broken
     machine.
     """
-    return error.errno in (
+    return isinstance(error, socket.gaierror) or error.errno in (  # the first: an unknown IPv6 scope
         errno.ECONNREFUSED, errno.ECONNRESET, errno.EHOSTUNREACH, errno.ENETUNREACH, errno.EHOSTDOWN,
         errno.ENETDOWN, errno.ETIMEDOUT, errno.EACCES, errno.EPERM, errno.EMSGSIZE, errno.ENOBUFS,
         errno.ENOPROTOOPT, errno.EPROTO, errno.EADDRNOTAVAIL, errno.EINVAL,

@@ -232,6 +232,10 @@ class BackgroundJobs:
         except NoMajority as error:
             log.warning("%s", error)
             reply = Failure(f"CLUSTERDOWN {error}".encode())
+        except Exception as error:
+            # Jobs talk to addresses that a client names. An unforeseen failure must not cost the data.
+            log.exception("a command failed")
+            reply = Failure(f"ERR internal error ({type(error).__name__}): see this node's log".encode())
         finally:
             self._running -= 1
         session.unblock(reply)

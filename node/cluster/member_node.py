@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import logging
 import random
+import re
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
@@ -38,6 +39,7 @@ from router.client.tls import open_stream
 log = logging.getLogger("grapevine.cluster")
 
 SEEN_TIMEOUT_S: Final = 2.0
+NODES_BYTES_MAX: Final = 4 << 20  # of a reply to CLUSTER NODES
 
 
 class ClusterNode(ClusterMember):
@@ -311,6 +313,8 @@ async def _has_any(host: str, port: int, slots: Sequence[int], login: tuple[str,
                 await stream.send_all(question)
                 while not text.endswith(b"\n\r\n") and (more := await stream.receive_some()):
                     text += more
+                    if len(text) > NODES_BYTES_MAX:
+                        return True
         except (OSError, trio.BrokenResourceError):
             return True
     if login[1]:  # an error says that it wants no password; or it wants another, and answers nothing more
@@ -320,7 +324,7 @@ async def _has_any(host: str, port: int, slots: Sequence[int], login: tuple[str,
     wanted = set(slots)
     for line in text.decode("utf-8", "replace").splitlines():
         for word in line.split()[8:]:
-            first, _, last = word.partition("-")
-            if first.isdecimal() and not wanted.isdisjoint(range(int(first), int(last or first) + 1)):
+            owned = re.fullmatch(r"(\d{1,5})(?:-(\d{1,5}))?", word)
+            if owned and not wanted.isdisjoint(range(int(owned[1]), int(owned[2] or owned[1]) + 1)):
                 return True
     return False

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from gossip.errors import PeerError
 from gossip.service import BUS_PORT_OFFSET, MeetRefused
 from gossip.shape import SHAPE_REGISTER, Shape, ShapeError, wanting
 from gossip.slots import slot_of
@@ -275,7 +276,12 @@ def meet(session: Session, args: list[bytes]) -> Reply:
     async def introduce() -> Reply:
         try:
             await member.meet(host, port, bus_port)
-        except (MeetRefused, OSError, ValueError, trio.TooSlowError) as error:
+        except (PeerError, trio.TooSlowError) as error:
+            raise CommandError(
+                f"ERR not applied: meeting {host}:{port} failed ({str(error) or 'no answer in time'}). Check"
+                f" that port {bus_port} is the cluster bus of a Grapevine member with the same gossip key"
+            ) from error
+        except (MeetRefused, OSError, ValueError) as error:
             raise CommandError(f"ERR not applied: meeting {host}:{port} failed: {error}") from error
         return OK
 
