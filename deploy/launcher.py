@@ -311,6 +311,7 @@ class Launcher:
             shards=wanted.shards,
             replicas=wanted.replicas,
             ports=wanted.ports,
+            settings=self.plan.settings if wanted.settings is None else wanted.settings,
             first_shards=self.plan.first_shards or self.plan.shards,
         )
         nodes = {child.plan.port: child for child in self._children if child.plan.kind == "node"}
@@ -330,7 +331,9 @@ class Launcher:
         names = {child.plan.name for child in going}
         started = tuple(each for each in self.record.started if each.name not in names)
         record = replace(self.record, shards=plan.shards, replicas=plan.replicas, ports=plan.ports)
-        self._set_record(replace(record, first_shards=plan.first_shards, started=started))
+        self._set_record(
+            replace(record, first_shards=plan.first_shards, settings=plan.settings, started=started)
+        )
         children = [Child(process, restart=self._restart) for process in coming]
         self._children = [*(child for child in self._children if child not in going), *children]
         for child in children:

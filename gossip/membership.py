@@ -162,6 +162,12 @@ class Membership(ABC):
         """
         return self.core.fresh_topology()
 
+    @property
+    def client_topology(self) -> Topology:
+        """The map for clients. A removed member keeps its last one, so that clients that still come to it
+        are redirected to the cluster and get no errors."""
+        return self.core.before_removal or self.topology
+
     def lease_valid_until_ms(self) -> int:
         """While `now_ms()` is below this, we may serve as primary of our shard; 0: never had a lease, or
         lost it.

@@ -119,6 +119,7 @@ class Participant:
         company: some other member of our cluster spoke to us since we started.
         rolled_back: our state file was an old copy. We vote on nothing more, and whoever drives this ends us.
         role: what we do in the cluster.
+        before_removal: the last picture of the cluster that removed us, until we join or found another.
     """
 
     def __init__(
@@ -129,6 +130,7 @@ class Participant:
         self.config = config
         self.meta = meta
         self.company = False
+        self.before_removal: Topology | None = None
         self.role = MemberRole()
         self._now_ms = now_ms
         self._forgot_until_ms = (
@@ -450,6 +452,7 @@ class Participant:
         if removal.incarnation <= self.detector.incarnation or not self.role.may_go():
             return False
         self._see(now_ms)
+        self.before_removal = self.fresh_topology().without_shard_of(self.id)
         self.detector.members.clear()
         self.update_meta(replace(self.meta, shard_id=""), now_ms)
         # We deny it where nobody hears: above the leap our word counts again once we have met somebody.
@@ -633,6 +636,9 @@ class Participant:
         self._stale = False
         self._vitals_revision = self.detector.vitals_revision
         self.topology = self._build(self.topology, self.topology.version + 1)
+        moved = self.before_removal is not None and self.before_removal.cluster_id != self.cluster_id
+        if moved and (len(self.detector.members) or self.topology.shards):
+            self.before_removal = None
         self._follow_lease()
         self._out.append(Announce(self.topology))
         return True

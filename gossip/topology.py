@@ -12,7 +12,7 @@ offsets) comes from gossip. Only the decided part ever settles who may accept a 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import groupby
 from types import MappingProxyType
 from typing import Final, Literal, TypeAlias
@@ -284,6 +284,11 @@ class Topology:
     def voters(self) -> tuple[str, ...]:
         """Everyone whose vote counts now, those of a coming voter set included."""
         return self.voter_set.everyone()
+
+    def without_shard_of(self, member_id: str) -> Topology:
+        """The same, but that member is nobody's replica."""
+        members = {**self.members, member_id: replace(self.members[member_id], shard_id="")}
+        return replace(self, members=MappingProxyType(members), _replicas={})
 
     def slot_owner(self, slot: int) -> str:
         """The shard that owns this slot, '' if none does. Constant time."""

@@ -49,6 +49,11 @@ class ClusterHealth:
         return not self.full_coverage or self.topology.slots_assigned() == SLOT_COUNT
 
     @property
+    def only_redirects(self) -> bool:
+        """Whether we were removed from the cluster and send clients there by our last map."""
+        return self.service.core.before_removal is not None
+
+    @property
     def served(self) -> bool:
         """Whether every slot's primary is there. With full coverage required the state of the cluster is
         `fail` otherwise, as in Redis; but unlike there the others go on serving their slots."""

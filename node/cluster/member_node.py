@@ -262,6 +262,7 @@ class ClusterNode(ClusterMember):
     async def reset(self) -> Reply:
         """CLUSTER RESET: we own nothing, lead nothing and follow nobody; a replica drops its copy."""
         async with self._lock:
+            self.service.core.before_removal = None
             await leave_shard(self.shard_role)
             await self.service.save()
             return OK

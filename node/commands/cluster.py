@@ -159,18 +159,22 @@ def _as_assigned(answer: Callable[[Session, list[bytes]], Reply]) -> Callable[[S
 
 def slots(session: Session, _args: list[bytes]) -> Reply:
     member = _member(session)
-    return slots_reply(member.topology, member.preferred_endpoint, secure=session.secure)
+    return slots_reply(member.service.client_topology, member.preferred_endpoint, secure=session.secure)
 
 
 def shards(session: Session, _args: list[bytes]) -> Reply:
     member = _member(session)
-    return shards_reply(member.topology, member.id, member.preferred_endpoint)
+    return shards_reply(member.service.client_topology, member.id, member.preferred_endpoint)
 
 
 def nodes(session: Session, _args: list[bytes]) -> Reply:
     member = _member(session)
     text = nodes_text(
-        member.topology, member.id, member.pongs_ms(), moving=member.health.moving(), secure=session.secure
+        member.service.client_topology,
+        member.id,
+        member.pongs_ms(),
+        moving=member.health.moving(),
+        secure=session.secure,
     )
     return Verbatim(b"txt", text)
 
