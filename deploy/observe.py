@@ -70,6 +70,7 @@ class NodeView:
     shape: ShapeView | None = None  # None: nobody wants any
     voters: int = 0  # 0: it does not say
     files_key: str = ""  # id of the key that encrypts its files; '': they are plain, or it does not say
+    link_trouble: str = ""  # why a replica's link is down
 
     @property
     def slots_served(self) -> int:
@@ -131,6 +132,7 @@ def parse_view(address: Address, info: dict[str, str], cluster: dict[str, str] |
         shape=_shape(cluster or {}),
         voters=int((cluster or {}).get("cluster_voters", 0)),
         files_key=info.get("grapevine_encryption_key", ""),
+        link_trouble=info.get("grapevine_link_trouble", ""),
     )
 
 
