@@ -30,7 +30,7 @@ JSON was rejected for size (ids double), a schema compiler for being a second la
 """
 
 from collections.abc import Callable
-from dataclasses import MISSING, astuple, dataclass, fields
+from dataclasses import MISSING, dataclass, fields
 from functools import lru_cache
 from typing import Any, Final, TypeAlias
 
@@ -421,8 +421,9 @@ def _plain(value: Any) -> Plain:
     return plain
 
 
+@lru_cache(maxsize=4096)
 def _meta_to_wire(meta: Meta) -> tuple[Any, ...]:
-    items = astuple(meta)
+    items = tuple(getattr(meta, field.name) for field in fields(meta))
     if meta.tls_port:
         return items
     return items[:-1] if meta.hostname else items[:-2]

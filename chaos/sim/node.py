@@ -37,7 +37,7 @@ from node.config import Config
 from node.engine.data.digest import digest
 from node.engine.memory.steady import SteadyClock
 from node.engine.requests.arriving import arriving_session
-from node.engine.requests.reply import CommandError, Reply, StreamRefused
+from node.engine.requests.reply import CommandError, Reply
 from node.engine.requests.session import Session
 from node.persistence.append_log import Writer
 from node.persistence.manager import Persistence
@@ -528,6 +528,8 @@ class Node:
             return
         before = self.engine.keyspace.changes
         reply = self._execute(session, data)
+        if session.applied_failure:  # what follows is no continuation of what it has
+            raise Violation(f"prefix: {self._process.life}: {session.applied_failure}")
         if session.id not in self.sessions:
             self._process.turn()  # what it said ended it
             return
@@ -596,8 +598,6 @@ class Node:
         """Then everybody gets their replies, unless the lease ended meanwhile: then their clients only learn
         that the connection is over, which says *unknown*."""
         for error in self._errors:
-            if isinstance(error, StreamRefused):  # what follows is no continuation of what it has
-                raise Violation(f"prefix: {self._process.life}: {error}")
             raise error
         if self._replies:
             self._send_replies()

@@ -98,10 +98,12 @@ class Durability:
             return self._config.integer("write-quorum-timeout-ms")
         return ASYNC_BOUND_MS
 
-    def info_fields(self) -> Iterator[tuple[str, object]]:
-        """For the section `cluster` of INFO."""
+    def info_fields(self, shard: ShardView) -> Iterator[tuple[str, object]]:
+        """For the section `cluster` of INFO; `shard` is the one that we belong to, in whichever role."""
         gate = self._engine.gate
-        mode = "fsync" if self._shard.synced else "quorum" if self._shard.quorum else "async"
+        if self._in_sync is not None:  # a primary knows of its own changes before gossip does
+            shard = self._shard
+        mode = "fsync" if shard.synced else "quorum" if shard.quorum else "async"
         yield "grapevine_write_durability", mode
         yield "grapevine_committed_offset", gate.copied if gate.closed else self._engine.effects.offset
         yield "grapevine_clients_held", gate.waiting_count
@@ -166,13 +168,10 @@ class Durability:
             return False
         self.replica_acknowledged()
         if topology is not None:
-            members = topology.members
-            usable = {name for name, member in members.items() if member.usable}
-            copies = {
-                name: Copy(ack_offset, name in usable)
-                for name, ack_offset in self._acknowledgements().items()
-            }
-            known = {*copies, *keeper.decided}
+            members, offsets = topology.members, self._acknowledgements()
+            known = {*offsets, *keeper.decided}
+            usable = {name for name in known if name in members and members[name].usable}
+            copies = {name: Copy(ack_offset, name in usable) for name, ack_offset in offsets.items()}
             keeper.look(copies, self._engine.effects.offset, now_ms, dead=frozenset(known - usable))
         gate = self._engine.gate
         if not gate.closed or gate.settled:

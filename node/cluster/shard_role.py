@@ -58,7 +58,7 @@ from node.cluster.succession import promotion
 from node.config import Config
 from node.engine.data.labels import has_labels
 from node.engine.requests.engine import Engine
-from node.engine.requests.reply import CommandError, StreamRefused
+from node.engine.requests.reply import CommandError
 from node.engine.scripts.functions import flush_libraries
 from node.replication.actions import Cause, Report, Target
 from node.replication.history import Standing
@@ -146,7 +146,6 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self._served_until_ms = 0  # the end of our last lease
         service.act_as(self)
         replication.report_to(self)
-        engine.on_python_error = partial(self._hear_error, engine.on_python_error)
         config.on_change("cluster-require-full-coverage", lambda _: self._coverage_changed(config))
         config.on_change("tls-replication", lambda _: self._follow_address(), now=False)
         replication.identify(member_id=service.id, shard_id="", epoch=0)
@@ -185,7 +184,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         yield "grapevine_election_state", election.state
         yield "grapevine_in_sync", ",".join(election.shard.in_sync)
         yield "grapevine_why_not_electable", election.why_not
-        yield from self.durability.info_fields()
+        yield from self.durability.info_fields(election.shard)
         yield "grapevine_failovers_told", len(election.failover_records)
 
     def remember(self, standing: Standing | None) -> None:
@@ -263,13 +262,6 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         """Whether a majority of them was there a moment ago; later than the last time our primary's was."""
         silence_ms = self.service.now_ms() - self.service.majority_heard_ms()
         return silence_ms <= self.service.config.lease_ms * 3 // 2
-
-    def _hear_error(self, told: Callable[[BaseException], None] | None, error: BaseException) -> None:
-        """A command broke. In our primary's stream that makes us unelectable until we have a new copy."""
-        if isinstance(error, StreamRefused):
-            self.replication.differs(str(error))
-        if told is not None:
-            told(error)
 
     def link_up(self, target: Target) -> None:
         self.election.synced(target.epoch)
@@ -463,7 +455,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
 
     def route(self) -> None:
         """Tells the engine who owns which slot and what we are, when that is news."""
-        topology, election = self.topology, self.election
+        election = self.election
         if not self.engine.cluster:
             self._tell_role()
         moving = self.engine.cluster and election.leads  # else databases beyond 0 are our clients'
@@ -471,7 +463,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             self.migrations.imports.adopt()
         self.routes.unsettled = self.migrations.withheld() | self.manual_moves.withheld() if moving else set()
         follows = election.state == "following"
-        self.routes.tell(topology, election.shard, leads=election.leads, follows=follows)
+        self.routes.tell(self.service.client_topology, election.shard, leads=election.leads, follows=follows)
         if moving and not election.loading:
             self.misplaced_keys.check()
         self.manual_moves.pass_on()
@@ -526,7 +518,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             engine.set_serving(
                 False, b"The cluster is down: this primary came back and looks for its newest data"
             )
-        elif not self.covered:
+        elif not self.covered and not self.only_redirects:
             engine.set_serving(False, b"The cluster is down: some slots have no owner")
         elif not self.election.leads and not self.hears_majority:
             engine.set_serving(False, b"The cluster is down: this node hears no majority of the voters")

@@ -274,7 +274,7 @@ class LogLoader:
 
         def take(piece: memoryview) -> bool:
             session.feed(piece)
-            return not troubles
+            return not troubles and not session.applied_failure
 
         try:
             await self._loader.read(path, take, begin=max(begin, scan.body_at), end=found.good_bytes)
@@ -283,6 +283,11 @@ class LogLoader:
             engine.keyspace.follower = False
         if troubles:
             raise LoadError(f"cannot load {path}: {troubles[0]}")
+        if session.applied_failure:
+            raise LoadError(
+                f"cannot load {path}: {session.applied_failure}. Load the log with the server that wrote it"
+                " and SAVE a snapshot there; on a replica, move the log away"
+            )
         return _standing_after(found, before, session.database)
 
     async def _cut(self, manifest: Manifest, at: int, found: Found) -> Manifest:

@@ -10,7 +10,6 @@ from typing import Final
 from node.engine.data.audit import audit
 from node.engine.files.log_scan import LogScan, find_mark
 from node.engine.files.marks import Framer
-from node.engine.requests.reply import StreamRefused
 from node.persistence.manifest import BadManifest, Manifest
 from tests.fuzz.blocks import cut, fed
 from tests.fuzz.grammar import encode
@@ -88,8 +87,7 @@ class Log(Target):
         for piece in cut(body, seed >> 3):
             with fed(piece) as block:
                 must(session.feed(block) == b"", "a file was answered")
-        must(all(isinstance(error, StreamRefused) for error in ours.errors), ours.errors)
-        ours.errors.clear()
+        must(not ours.errors, ours.errors)
         if self._runs % 16 == 0:
             wrong = audit(ours.engine.keyspace)
             must(not wrong, wrong)

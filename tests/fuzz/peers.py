@@ -11,7 +11,6 @@ import msgpack  # type: ignore[import-untyped]
 from gossip import messages
 from gossip.errors import PeerError
 from node.engine.data.audit import audit
-from node.engine.requests.reply import StreamRefused
 from tests.fuzz.blocks import cut, fed
 from tests.fuzz.grammar import Grammar, decode, encode
 from tests.fuzz.mutation import mutate
@@ -63,8 +62,7 @@ class Replica(Target):
             with fed(piece) as block:
                 must(link.feed(block) == b"", "a replica answered its primary")
         must(link.applied_offset <= len(data), f"{link.applied_offset} bytes applied of {len(data)}")
-        must(all(isinstance(error, StreamRefused) for error in ours.errors), ours.errors)
-        ours.errors.clear()
+        must(not ours.errors, ours.errors)
         if self._runs % 16 == 0:
             wrong = audit(ours.engine.keyspace)
             must(not wrong, wrong)

@@ -3,8 +3,9 @@
 No checks, no replies (but to GETACK). Deletions are the primary's to decide, so keys that look expired here are
 still alive for these commands. The very bytes go on to our own replicas, so offsets agree everywhere.
 
-A command that the stream brings and that raises (no memory, or a bug of ours) is half done at best. Then the link ends:
-nothing that came behind it is applied or acknowledged, and the follower takes a new full copy.
+A command that the stream brings and that is refused (unknown here, say) or raises (no memory, or a bug of ours) leaves our
+data different from the primary's. Then the link ends: nothing behind it is applied or acknowledged, and the follower takes a new
+full copy.
 
 A transaction is kept until its EXEC is here, then counted, passed on and applied in one go. So neither readers
 nor a promotion ever meet half of one, and after a break the stream goes on before its MULTI.
@@ -24,10 +25,6 @@ from node.engine.requests.call cimport Call
 from node.engine.requests.registry cimport Command
 from node.engine.memory.span cimport Span, span_is, span_of
 
-from node.engine.requests.reply import StreamRefused
-
-cdef int TOLD_MAX = 64
-
 
 cdef class Applied:
     def __cinit__(self, uint64_t offset):
@@ -35,7 +32,6 @@ cdef class Applied:
         self.synced = -1
         self.transaction = None
         self.failure = ""
-        self._told = set()
 
     def __dealloc__(self):
         buf_free(&self.transaction_raw)
@@ -77,6 +73,8 @@ cdef class Applied:
         finally:
             buf_free(&self.transaction_raw)
         for words in whole[1:len(whole) - 1]:
+            if self.failure:
+                break
             call.run_arguments(words)
         return 0
 
@@ -132,15 +130,10 @@ cdef class Applied:
         return 0
 
     cdef int refused(self, Call call, str name, bytes text) except -1:
-        """Tells of it once for each command and link: a stream full of what we do not know must not flood the log."""
-        if name in self._told or len(self._told) >= TOLD_MAX:
-            return 0
-        self._told.add(name)
-        if call.engine.on_python_error is not None:
-            call.engine.on_python_error(
-                StreamRefused(
-                    f"the primary's stream brought '{name}' and it was refused, so this replica's data differs "
-                    f"from now on: {text.decode('latin-1')}"
-                )
-            )
+        """Ends the stream at a command that was answered with an error."""
+        if not self.failure:
+            # Without what the error quotes: that is users' data, and this text goes to INFO and the log.
+            error = " ".join(text.decode("latin-1").partition("'")[0].lstrip("-").split())
+            self.failure = f"this node refuses the command {name!r}: {error[:200]}"
+        call.closing = True
         return 0

@@ -226,7 +226,14 @@ async def test_nobody_takes_over_with_nothing_while_another_has_the_data(tmp_pat
     async with members(tmp_path, *QUORUM) as cluster:
         primary, replica = await cluster.shard(1)
         await accepting(primary)
-        replica.cluster.replication.differs("the test says so")
+        replica.cluster.replication.follower.differs("the test says so")
         refused = error(await replica.call("CLUSTER", "FAILOVER", "TAKEOVER"))
         assert refused == f"ERR this node holds no complete copy of its shard's data; {primary.id} does"
         assert primary.leads
+
+
+async def test_a_replica_reports_the_durability_of_its_shard(tmp_path: Path) -> None:
+    async with members(tmp_path, *QUORUM) as cluster:
+        _, replica = await cluster.shard(1)
+        await until(lambda: replica.cluster.election.shard.quorum)
+        assert dict(replica.cluster.shard_role.info_fields())["grapevine_write_durability"] == "quorum"

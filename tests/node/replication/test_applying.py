@@ -70,14 +70,17 @@ def test_a_break_inside_a_transaction_goes_on_before_it(engine: Engine) -> None:
     assert engine.effects.read(1000, 1 << 20) == SET_A + MULTI + SET_B + EXEC
 
 
-def test_errors_are_told_to_us_and_not_to_the_primary(engine: Engine) -> None:
-    told: list[BaseException] = []
-    engine.on_python_error = told.append
+@pytest.mark.parametrize("within", [False, True])
+@pytest.mark.parametrize("words", [b"NOSUCH secret", b"GET", b"LPUSH a x", b"SET a 1 NEW", b"XGROUP NEW a"])
+def test_a_refused_command_ends_the_link_unacknowledged(engine: Engine, words: bytes, within: bool) -> None:
     session = applying(engine)
-    wrong = command_bytes(b"NOSUCH", b"a") + command_bytes(b"GET") + command_bytes(b"INCR", b"a")
-    assert session.feed(command_bytes(b"SET", b"a", b"x") + wrong + MULTI + wrong + EXEC + SET_B) == b""
-    assert engine.keyspace.get(0, b"b") == b"2"
-    assert [str(error).split("brought '")[1].split("'")[0] for error in told] == ["nosuch", "get", "incr"]
+    session.acks_promptly = True
+    wrong = command_bytes(*words.split())
+    assert session.feed(SET_A + (MULTI + wrong + SET_B + EXEC if within else wrong) + SET_B) == b""
+    assert session.closing
+    assert engine.keyspace.get(0, b"b") is None
+    assert f"refuses the command '{words.split()[0].decode().lower()}'" in session.applied_failure
+    assert "secret" not in session.applied_failure
 
 
 @pytest.mark.parametrize("within", [False, True])

@@ -321,24 +321,6 @@ async def test_fields_that_expire_come_from_newer_servers(tmp_path: Path, binary
             await same_hash(to_other, to_us)
 
 
-async def test_what_the_stream_brings_and_we_do_not_know_is_told_once(tmp_path: Path) -> None:
-    renamed = (*DISKLESS, "--rename-command", "APPEND", "GLUE")
-    async with running(1) as (replica,), redis_server(tmp_path, *renamed) as port:  # noqa: SIM117
-        async with clients(port, replica) as (to_redis, to_us):
-            await replica.follow(port)
-            for _ in range(3):
-                await to_redis(b"GLUE", b"known", b"x")
-            await to_redis(b"SET", b"known", b"1")
-            assert await to_redis(b"WAIT", b"1", b"10000") == 1
-            assert await to_us(b"GET", b"known") == b"1"
-            (told,) = replica.broken
-            assert "brought 'glue" in str(told)
-            replica.broken.clear()
-            assert (await info(to_redis, b"stats"))[
-                "total_error_replies"
-            ] == "2"  # REPLCONF version, grapevine
-
-
 async def test_redis_cli_takes_a_dump_of_us(tmp_path: Path) -> None:
     async with running(1) as (primary,), clients(primary) as (client,):
         await write_some(client, 0, 500)
@@ -374,3 +356,20 @@ async def test_a_chain_from_redis_through_us_to_redis(tmp_path: Path) -> None:
             offset = (await info(to_first))["master_repl_offset"]
             await eventually(to_last, "slave_repl_offset", offset)
             assert await contents(to_last) == await contents(to_first)
+
+
+async def test_a_command_that_we_lack_takes_the_link_down_and_info_names_it(tmp_path: Path) -> None:
+    renamed = ("--rename-command", "APPEND", "NEWER")
+    async with (
+        redis_server(tmp_path, *DISKLESS, *renamed) as port,
+        running(1) as (node,),
+        clients(port, node.port) as (to_redis, to_us),
+    ):
+        await node.follow(port)
+        await to_redis(b"NEWER", b"k", b"1")
+        await until(lambda: node.engine.keyspace.get(0, b"k") == b"1", "a full sync mends it once")
+        await to_redis(b"NEWER", b"k", b"2")
+        await until(lambda: not node.replication.complete)
+        fields = await info(to_us, b"replication")
+        assert fields["master_link_status"] == "down"
+        assert "refuses the command 'newer'" in fields["grapevine_link_trouble"]
