@@ -7,8 +7,7 @@ from dataclasses import replace
 import pytest
 
 from deploy.observe import NodeView, parse_view
-from deploy.rebalance import show_moves
-from deploy.screen import Screen
+from deploy.rebalance import check_versions
 from gossip.topology import MemberView, ShardView, Topology
 from gossip.votes import VoterSet
 from node.backups.primaries import Failed
@@ -66,4 +65,4 @@ def test_the_plan_names_it_before_anything_moves() -> None:
         Address("h", port): view(port, version) for port, version in ((1, "0.1.0"), (2, GRAPEVINE_VERSION))
     }
     with pytest.raises(Failed, match=r"h:1 runs 0\.1\.0"):
-        show_moves(Screen(), [], [Move("1", "2", (5,))], views)
+        check_versions([Move("1", "2", (5,))], views)
