@@ -67,7 +67,7 @@ def build_parser() -> argparse.ArgumentParser:
         help="keys for groups with AtRestEncryptionEnabled, elsewhere than in --dir (docs/security.md)",
     )  # fmt: skip
     parser.add_argument(
-        "--region", default="local", metavar="R", help="what ARNs and zones say (%(default)s)"
+        "--region", default="local", metavar="R", help="region of ARNs, zones and signatures (%(default)s)"
     )
     parser.add_argument(
         "--cache-port", type=int, default=6379, metavar="P",
@@ -212,7 +212,7 @@ async def run(options: argparse.Namespace, state: State, settings: Settings) -> 
     hands = Hands(settings, platform)
     manager = Manager(state, settings, hands, samples)
     console = ManagedConsole(manager, hands, settings.access_keys)
-    gate = Gate([Service(name) for name in SERVICES], manager.perform, settings.access_keys)
+    gate = Gate([Service(name) for name in SERVICES], manager.perform, settings.access_keys, settings.region)
     with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
         async with trio.open_nursery() as nursery:
             await nursery.start(platform.run)

@@ -10,12 +10,14 @@ twice does no harm: whoever finds a step half done, after a crash, does it again
 
 from __future__ import annotations
 
+import logging
 from typing import Final
 
 from deploy.plan import ClusterPlan
 from manage.groups import (
     changes,
     clusters_of,
+    is_open,
     members_of,
     numbered,
     place_of,
@@ -47,6 +49,8 @@ from manage.topics import publish
 from node.redis_conf import BY_ANY_NAME
 from node.version import GRAPEVINE_VERSION
 from router.client.topology import Address
+
+log = logging.getLogger("grapevine.manage")
 
 GROUP: Final = "replication-group"
 CLUSTER: Final = "cache-cluster"
@@ -148,9 +152,11 @@ class Core:
                 text = f"{self._kind(group)} {group.id} could not be created: {outcome.error}"
                 self.note(group, now_s, text, "CacheClusterProvisioningFailed")
             case Start() if not outcome.error:
+                self._warn_if_open(group, step.told, now_s)
                 group.told = step.told
                 group.launcher_version = GRAPEVINE_VERSION
             case Tell() if not outcome.error:
+                self._warn_if_open(group, step.told, now_s)
                 self._note_outdated(group, step.told)
                 if step.parameters:
                     text = f"Updated parameters {', '.join(step.parameters)}"
@@ -167,6 +173,21 @@ class Core:
             case Erase() if not outcome.error:
                 self._forget(group, now_s)
         self.settle(group)
+
+    def _warn_if_open(self, group: Group, told: Told, now_s: float) -> None:
+        """Warns when a group loses its last password, or gets users that no client has to log in as."""
+        before = group.told
+        if not is_open(told) or (before is not None and before.users == told.users):
+            return
+        if group.user_groups:
+            advice = "in its user group, replace the user named default by one that is off or has a password"
+        elif before is not None and not is_open(before):
+            advice = "give it an AuthToken or a user group"
+        else:
+            return
+        text = f"Warning: {group.id} accepts clients without a password: {advice}"
+        log.warning("%s", text)
+        self.note(group, now_s, text)
 
     def _note_outdated(self, group: Group, told: Told) -> None:
         """Parameters that are read at the start wait until each node was started once more."""

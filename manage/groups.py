@@ -208,6 +208,14 @@ def _passwords(hashes: list[str], *, nopass: bool) -> str:
     return "nopass" if nopass else " ".join(f"#{each}" for each in hashes)
 
 
+def is_open(told: Told) -> bool:
+    """Whether a client can run commands without logging in."""
+    words = told.users.get(DEFAULT, "").lower().split()
+    switches = [word for word in words if word in ("on", "off")]
+    has_rights = any(word.lstrip("(").startswith(("+", "allcommands")) for word in words)
+    return switches[-1:] == ["on"] and "nopass" in words and has_rights
+
+
 def configuration(told: Told, secret: str, token_file: str, more: Mapping[str, str]) -> str:
     """The file that every process of a group reads when it starts.
 

@@ -7,7 +7,7 @@ from typing import Final
 
 from deploy.plan import MEMCACHED
 from manage.groups import Member, clusters_of, members_of, plan_of
-from manage.operations.creation import MEMCACHED_NODES_MAX, cache_cluster
+from manage.operations.creation import MEMCACHED_NODES_MAX, cache_cluster, refuse_token_and_tls
 from manage.operations.replication_groups import change, end
 from manage.operations.request import Handlers, Request, new_id
 from manage.operations.shown import cache_cluster as shown
@@ -85,6 +85,7 @@ def describe(request: Request) -> Values:
 
 def modify(request: Request) -> Values:
     group = _single(request)
+    refuse_token_and_tls(request)
     _resize(request, group)
     change(request, group)
     request.core.settle(group)

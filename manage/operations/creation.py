@@ -89,6 +89,7 @@ def cache_cluster(request: Request, cluster_id: str) -> Group:
     Raises:
         Fault: there can be none like it; the text says what to change.
     """
+    refuse_token_and_tls(request)
     source = _source(request)
     version = _version(request, source)
     count = request.number("NumCacheNodes", 1)
@@ -108,6 +109,16 @@ def cache_cluster(request: Request, cluster_id: str) -> Group:
     group.zones = list(dict.fromkeys(request.list("PreferredAvailabilityZones"))) or [zone]
     settle_place(request, group)
     return group
+
+
+def refuse_token_and_tls(request: Request) -> None:
+    """Raises a Fault if a request for a cache cluster asks for protection that it would not get."""
+    for name in ("AuthToken", "TransitEncryptionEnabled"):
+        if request.arguments.get(name):
+            raise bad_combination(
+                f"{name} is for replication groups of redis or valkey: use CreateReplicationGroup, which also"
+                " makes single nodes"
+            )
 
 
 def check_mode_changes(request: Request) -> None:

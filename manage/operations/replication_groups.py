@@ -171,7 +171,9 @@ def _change_users(request: Request, group: Group) -> None:
 def _change_token(request: Request, group: Group) -> None:
     """ROTATE: the new one and the last are right. SET: only the new one. DELETE: none is asked for."""
     token, strategy = request.text("AuthToken"), request.text("AuthTokenUpdateStrategy", "ROTATE")
-    if strategy == "DELETE" and "AuthTokenUpdateStrategy" in request.arguments:
+    if strategy == "DELETE":
+        if token:
+            raise bad_combination("AuthTokenUpdateStrategy DELETE takes no AuthToken: use SET or ROTATE")
         group.tokens, group.tokens_s = [], 0.0
         return
     if not token:

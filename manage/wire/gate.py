@@ -36,16 +36,18 @@ class Gate:
     Args:
         services: who can be asked.
         secrets_of: by access key; None: any signature will do.
+        region: the only one that signatures may name.
     """
 
     def __init__(
-        self, services: Sequence[Service], perform: Perform, secrets_of: Mapping[str, str] | None
+        self, services: Sequence[Service], perform: Perform, secrets_of: Mapping[str, str] | None, region: str
     ) -> None:
         self._by_version = {service.version: service for service in services}
         self._by_target = {service.target_prefix: service for service in services if service.target_prefix}
         self._first = services[0]
         self._perform = perform
         self._secrets = secrets_of
+        self._region = region
 
     async def answer(self, request: Request) -> Response:
         """What the client hears; every error is one that it knows."""
@@ -84,7 +86,7 @@ class Gate:
                 )
             service = self._by_version[version]
             operation = form.get("Action", "")
-            self._check_signature(request)
+            self._check_signature(request, service)
             arguments = read_form(service.operation(operation).input_shape, form)
             result = await self._carry_out(service, operation, arguments)
             return _xml(200, write_result(service, operation, result, request_id))
@@ -98,7 +100,7 @@ class Gate:
         try:
             if service is None:
                 raise Fault("UnknownOperationException", f"no service here has an operation {operation}")
-            self._check_signature(request)
+            self._check_signature(request, service)
             model = service.operation(operation)
             arguments = read_document(kind, model.input_shape, request.body)
             result = await self._carry_out(service, operation, arguments)
@@ -108,7 +110,7 @@ class Gate:
             status, body, more = write_document_fault(kind, service or self._first, fault)
             return Response(status, CONTENT_TYPES[kind], body, headers | more)
 
-    def _check_signature(self, request: Request) -> None:
+    def _check_signature(self, request: Request, service: Service) -> None:
         if self._secrets is not None:
             check_signature(
                 request.method,
@@ -117,6 +119,8 @@ class Gate:
                 request.body,
                 self._secrets,
                 datetime.now(UTC),
+                service=service.signing_name,
+                region=self._region,
             )
 
     async def _carry_out(self, service: Service, operation: str, arguments: Values) -> Values | None:

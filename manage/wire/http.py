@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -15,7 +16,8 @@ import trio
 log = logging.getLogger("grapevine.manage")
 
 CONNECTIONS_MAX: Final = 256
-IDLE_S: Final = 60.0  # until a connection ends on which nothing is asked
+FIRST_REQUEST_S: Final = 10.0
+IDLE_S: Final = 60.0  # to read a response and send the next request
 BODY_BYTES_MAX: Final = 1 << 20
 READ_BYTES: Final = 64 << 10
 
@@ -42,29 +44,64 @@ class Response:
 Answer: TypeAlias = Callable[[Request], Awaitable[Response]]
 
 
+class _Connections:
+    """The open connections. At the limit the longest idle one makes room, so silence keeps nobody out."""
+
+    def __init__(self) -> None:
+        self.open: set[trio.CancelScope] = set()
+        self.idle: dict[trio.CancelScope, None] = {}  # waiting for their clients, the longest first
+
+    def admit(self, scope: trio.CancelScope) -> bool:
+        """False if every connection is busy with a request."""
+        if len(self.open) >= CONNECTIONS_MAX:
+            if not self.idle:
+                return False
+            self.close(next(iter(self.idle)))
+        self.open.add(scope)
+        self.idle[scope] = None
+        return True
+
+    def close(self, scope: trio.CancelScope) -> None:
+        scope.cancel()
+        self.open.discard(scope)
+        self.idle.pop(scope, None)
+
+    async def answer(self, scope: trio.CancelScope, answer: Answer, request: Request) -> Response:
+        """Neither a timeout nor a new connection interrupts a request that is being carried out."""
+        await trio.lowlevel.checkpoint_if_cancelled()
+        del self.idle[scope]
+        scope.deadline = math.inf
+        response = await answer(request)
+        scope.deadline = trio.current_time() + IDLE_S
+        self.idle[scope] = None
+        return response
+
+
 async def serve(answer: Answer, listeners: Sequence[trio.SocketListener]) -> None:
     """Answers until cancelled, then closes the listeners."""
-    limit = trio.CapacityLimiter(CONNECTIONS_MAX)
-    await trio.serve_listeners(partial(_converse, answer, limit), list(listeners))
+    await trio.serve_listeners(partial(_converse, answer, _Connections()), list(listeners))
 
 
-async def _converse(answer: Answer, limit: trio.CapacityLimiter, stream: trio.SocketStream) -> None:
-    """One connection, with as many requests as its client likes."""
-    async with stream, limit:
+async def _converse(answer: Answer, connections: _Connections, stream: trio.SocketStream) -> None:
+    """One connection, with as many requests as its client likes. trio closes it afterwards."""
+    with trio.move_on_after(FIRST_REQUEST_S) as scope:
+        if not connections.admit(scope):
+            return
         connection = h11.Connection(h11.SERVER)
         try:
-            while await _answer_next(answer, connection, stream):
+            while await _answer_next(partial(connections.answer, scope, answer), connection, stream):
                 connection.start_next_cycle()
         except (OSError, trio.BrokenResourceError, trio.ClosedResourceError):
             pass  # it has gone; whatever it asked for is done or refused, and a describe tells which
+        finally:
+            connections.close(scope)
 
 
 async def _answer_next(answer: Answer, connection: h11.Connection, stream: trio.SocketStream) -> bool:
     """Hears and answers a request; whether another may follow."""
     try:
-        with trio.move_on_after(IDLE_S) as idle:
-            request = await _hear(connection, stream)
-        if idle.cancelled_caught or request is None:
+        request = await _hear(connection, stream)
+        if request is None:
             return False
         response = await answer(request)
     except h11.RemoteProtocolError as error:

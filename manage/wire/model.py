@@ -35,6 +35,7 @@ class Service:
     def __init__(self, name: str) -> None:
         self.name = name
         self.model = _session.get_service_model(name)
+        self.signing_name = str(self.model.signing_name)  # CloudWatch's is `monitoring`
         self.version = str(self.model.api_version)
         self.namespace = str(self.model.metadata.get("xmlNamespace", ""))
         self.target_prefix = str(self.model.metadata.get("targetPrefix", ""))

@@ -32,21 +32,39 @@ def check_signature(
     body: bytes,
     secrets: Mapping[str, str],
     now: datetime,
+    *,
+    service: str,
+    region: str,
 ) -> None:
-    """Raises a Fault unless the request was signed with one of our keys, not long ago.
+    """Raises a Fault unless the request was signed with one of our keys, for us, not long ago.
 
     Args:
         target: path and query as they came.
         headers: names in small letters.
         secrets: by access key.
+        service: the signing name of the service that the request calls.
+        region: the manager's.
     """
     found = _AUTHORIZATION.match(headers.get("authorization", ""))
     if found is None:
         raise Fault("MissingAuthenticationToken", "the request is not signed (signature version 4)", 403)
-    key, day, region, service, names, signature = found.groups()
+    key, day, signed_region, signed_service, names, signature = found.groups()
     secret = secrets.get(key)
     if secret is None:
         raise Fault("InvalidClientTokenId", f"the access key {key} is not in the file of credentials", 403)
+    if signed_service != service:
+        raise Fault(
+            "SignatureDoesNotMatch",
+            f"the request is signed for the service {signed_service}: sign it for {service}",
+            403,
+        )
+    if signed_region != region:
+        raise Fault(
+            "SignatureDoesNotMatch",
+            f"the request is signed for the region {signed_region}: set the client's region to {region}, or"
+            f" start grapevine manage with --region {signed_region}",
+            403,
+        )
     stamp = headers.get("x-amz-date", "")
     try:
         signed_at = datetime.strptime(stamp, "%Y%m%dT%H%M%SZ").replace(tzinfo=UTC)
@@ -55,8 +73,7 @@ def check_signature(
     if abs((now - signed_at).total_seconds()) > SKEW_S or not stamp.startswith(day):
         raise Fault(
             "RequestExpired",
-            f"the request was signed at {signed_at:%H:%M:%S}, and here it is {now:%H:%M:%S} UTC: set the"
-            f" clocks",
+            f"the request was signed at {signed_at:%F %T}, and here it is {now:%F %T} UTC: set the clocks",
             403,
         )
     signed = names.split(";")

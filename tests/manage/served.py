@@ -36,17 +36,20 @@ def served(driver: Driver) -> Iterator[Any]:
         with trio.CancelScope() as scope:
             (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
             ready.put((listener.socket.getsockname()[1], trio.lowlevel.current_trio_token(), scope))
-            await serve(Gate(list(_SERVICES.values()), perform, None).answer, [listener])
+            gate = Gate(
+                list(_SERVICES.values()), perform, driver.settings.access_keys, driver.settings.region
+            )
+            await serve(gate.answer, [listener])
 
     thread = threading.Thread(target=trio.run, args=(run,))
     thread.start()
     port, token, scope = ready.get(timeout=START_S)
 
-    def client(service: str) -> Any:
+    def client(service: str, region: str = "local") -> Any:
         return boto3.client(
             service,
             endpoint_url=f"http://127.0.0.1:{port}",
-            region_name="local",
+            region_name=region,
             aws_access_key_id="any",
             aws_secret_access_key="any",
             config=Config(retries={"max_attempts": 0}, read_timeout=START_S),

@@ -160,7 +160,7 @@ def form(action: str, **more: str) -> str:
 
 
 async def answered(request: Request, keys: dict[str, str] | None = KEYS) -> tuple[int, str]:
-    response = await Gate([SERVICES["elasticache"]], perform, keys).answer(request)
+    response = await Gate([SERVICES["elasticache"]], perform, keys, "local").answer(request)
     return response.status, response.body.decode()
 
 

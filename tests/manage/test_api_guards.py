@@ -1,0 +1,164 @@
+"""Which requests reach the API: signatures, browsers, and connections that stay silent."""
+
+from __future__ import annotations
+
+import hashlib
+from contextlib import AsyncExitStack
+from datetime import UTC, datetime, timedelta
+
+import pytest
+import trio
+from botocore.auth import SigV4Auth
+from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
+
+from manage.wire import http
+from manage.wire.faults import Fault
+from manage.wire.http import Request, Response
+from manage.wire.pages import with_pages
+from manage.wire.signature import SKEW_S, check_signature
+from node.http import Answer
+
+BODY = b"Action=DescribeUsers"
+YEAR_S = 365 * 86_400
+
+
+def verdict(
+    *,
+    key="KEY",
+    secret="secret",
+    service="elasticache",
+    region="local",
+    age_s=0,
+    edit=("", ""),
+    headers=None,
+    method="POST",
+    target="/",
+    body=BODY,
+):
+    """botocore signs `POST /` with BODY; the arguments say what differs. `edit` changes the headers."""
+    request = AWSRequest(
+        "POST", "http://localhost/", data=BODY, headers={"Host": "localhost", "X-Amz-Target": "Read"}
+    )
+    SigV4Auth(Credentials(key, secret), service, region).add_auth(request)
+    stamp = request.headers["X-Amz-Date"]
+    now = datetime.strptime(stamp, "%Y%m%dT%H%M%SZ").replace(tzinfo=UTC) + timedelta(seconds=age_s)
+    old, new = edit[0].format(day=stamp[:8]), edit[1]
+    sent = {name.lower(): value.replace(old, new) for name, value in request.headers.items()} | (
+        headers or {}
+    )
+    try:
+        check_signature(
+            method,
+            target,
+            sent,
+            body,
+            {"KEY": "secret", "OTHER": "other"},
+            now,
+            service="elasticache",
+            region="local",
+        )
+    except Fault as fault:
+        return f"{fault.status} {fault.name}: {fault.message}"
+    return "accepted"
+
+
+def test_a_good_signature_holds_within_the_clock_skew():
+    assert {verdict(age_s=age_s) for age_s in (-SKEW_S, 0, SKEW_S)} == {"accepted"}
+    assert verdict(headers={"x-amz-content-sha256": hashlib.sha256(BODY).hexdigest()}) == "accepted"
+
+
+@pytest.mark.parametrize(
+    ("change", "refusal"),
+    [
+        *(({"age_s": age_s}, "RequestExpired") for age_s in (SKEW_S + 1, -SKEW_S - 1, YEAR_S, -YEAR_S)),
+        ({"edit": ("/{day}/", "/20000101/")}, "RequestExpired"),
+        ({"service": "s3"}, "SignatureDoesNotMatch: the request is signed for the service s3"),
+        ({"region": "eu-west-1"}, "SignatureDoesNotMatch: the request is signed for the region eu-west-1"),
+        ({"region": "eu-west-1", "edit": ("eu-west-1", "local")}, "SignatureDoesNotMatch"),
+        ({"key": "UNKNOWN"}, "InvalidClientTokenId"),
+        ({"secret": "other"}, "SignatureDoesNotMatch"),
+        ({"method": "PUT"}, "SignatureDoesNotMatch"),
+        ({"target": "/other"}, "SignatureDoesNotMatch"),
+        ({"body": b"Action=DeleteUser"}, "SignatureDoesNotMatch"),
+        ({"headers": {"host": "other"}}, "SignatureDoesNotMatch"),
+        ({"headers": {"x-amz-target": "Delete"}}, "SignatureDoesNotMatch"),
+        ({"headers": {"x-amz-content-sha256": "UNSIGNED-PAYLOAD"}}, "SignatureDoesNotMatch"),
+        ({"headers": {"x-amz-date": "today"}}, "IncompleteSignature"),
+        ({"edit": ("host;", "")}, "IncompleteSignature"),
+        ({"headers": {"authorization": ""}}, "MissingAuthenticationToken"),
+    ],
+)
+def test_a_signature_for_anything_else_is_refused(change, refusal):
+    assert verdict(**change).startswith(f"403 {refusal}")
+
+
+async def api(request):
+    return Response(202, "text/plain", b"")
+
+
+@pytest.mark.parametrize(
+    ("line", "client", "origin", "signed", "status"),
+    [
+        ("GET /console?a=?", "127.0.0.1", False, False, 200),
+        ("GET /console", "192.0.2.1", False, True, 403),
+        ("POST /act", "127.0.0.1", True, False, 200),
+        ("POST /act", "192.0.2.1", True, True, 403),
+        ("GET /console?broken", "127.0.0.1", False, False, 500),
+        ("GET /act", "127.0.0.1", False, False, 202),
+        ("POST /", "127.0.0.1", True, False, 403),
+        ("POST /", "192.0.2.1", True, True, 202),
+    ],
+)
+async def test_the_console_is_local_and_web_pages_cannot_use_an_unsigned_api(
+    line, client, origin, signed, status
+):
+    async def page(request):
+        assert request.query != "broken"
+        return Answer("")
+
+    answer = with_pages({"/console": page, "POST /act": page}, api, signed=signed)
+    headers = {"origin": "https://example.org"} if origin else {}
+    assert (await answer(Request(*line.split(), headers, b"", client))).status == status
+
+
+@pytest.fixture
+async def connect(nursery):
+    """Connects to a server whose `/slow` sets `connect.begun` and waits for `connect.go_on`."""
+
+    async def answer(request):
+        if request.target == "/slow":
+            connect.begun.set()
+            await connect.go_on.wait()
+        return await api(request)
+
+    async def connect(target=""):
+        stream = await streams.enter_async_context(await trio.open_tcp_stream(*listener.socket.getsockname()))
+        if target:
+            await stream.send_all(f"GET {target} HTTP/1.1\r\nHost: h\r\n\r\n".encode())
+        return stream
+
+    connect.begun, connect.go_on = trio.Event(), trio.Event()
+    (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    nursery.start_soon(http.serve, answer, [listener])
+    async with AsyncExitStack() as streams:
+        yield connect
+
+
+async def test_idle_connections_make_room_and_running_requests_do_not(connect, monkeypatch):
+    monkeypatch.setattr(http, "CONNECTIONS_MAX", 3)
+    with trio.fail_after(http.FIRST_REQUEST_S - 1):
+        running = await connect("/slow")
+        await connect.begun.wait()
+        silent = [await connect() for _ in range(5)]
+        assert b" 202 " in await (await connect("/")).receive_some()
+        assert await silent[0].receive_some() == b""
+        connect.go_on.set()
+        assert b" 202 " in await running.receive_some()
+
+
+@pytest.mark.parametrize(("limit", "target"), [("FIRST_REQUEST_S", ""), ("IDLE_S", "/")])
+async def test_a_silent_connection_times_out(connect, monkeypatch, limit, target):
+    monkeypatch.setattr(http, limit, 0.05)
+    with trio.fail_after(8):
+        assert len([data async for data in await connect(target)]) <= 1

@@ -1,0 +1,175 @@
+"""Requests that change or delete a replication group: they do what they say, or they are refused."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from manage.settings import Settings
+from manage.wire.faults import Fault
+from tests.manage.world import Driver, World
+
+MODIFY, DELETE, SHARDS = (
+    "ModifyReplicationGroup",
+    "DeleteReplicationGroup",
+    "ModifyReplicationGroupShardConfiguration",
+)
+MORE, FEWER = "IncreaseReplicaCount", "DecreaseReplicaCount"
+TOPIC = "arn:aws:sns:local:000000000000:news"
+TYPE = "cache.t4g.micro"
+SHARDED, SINGLE, PAIR = (
+    {"NumNodeGroups": 3, "ReplicasPerNodeGroup": 1},
+    {"NumCacheClusters": 1},
+    {"NumCacheClusters": 2},
+)
+PREFERRED = {"TransitEncryptionEnabled": True, "TransitEncryptionMode": "preferred"}
+
+
+class Prod(Driver):
+    def __init__(self, shape):
+        super().__init__(World(), Settings(Path("/somewhere"), "secret"))
+        self.ask("CreateReplicationGroup", ReplicationGroupDescription="", CacheNodeType=TYPE, **shape)
+        self.settle()
+
+    def ask(self, operation, **arguments):
+        at_once = {"ApplyImmediately": True} if operation in (SHARDS, MORE, FEWER) else {}
+        return self.call(operation, **{"ReplicationGroupId": "Prod"} | at_once | arguments)
+
+    @property
+    def group(self):
+        return self.core.state.groups["prod"]
+
+
+@pytest.mark.parametrize(
+    ("shape", "operation", "arguments", "text"),
+    [
+        (PAIR, DELETE, {"RetainPrimaryCluster": True}, "take a snapshot"),
+        (PAIR, DELETE, {"FinalSnapshotIdentifier": "a/b"}, "SnapshotName"),
+        (SINGLE, "TestFailover", {"NodeGroupId": "0001"}, "no replica"),
+        (PAIR, "TestFailover", {"NodeGroupId": "0002"}, "not found"),
+        (SINGLE, MODIFY, {"AutomaticFailoverEnabled": True}, "needs a replica"),
+        (PAIR, MODIFY, {"PrimaryClusterId": "prod-003"}, "there are prod-001"),
+        (PAIR, MODIFY, {"SnapshotWindow": "5-6"}, "SnapshotWindow"),
+        (PAIR, MODIFY, {"SnapshotRetentionLimit": 36}, "0 to 35"),
+        (PAIR, MODIFY, {"NotificationTopicArn": "news"}, "NotificationTopicArn"),
+        (PAIR, MODIFY, {"CacheNodeType": "cache.r6g.tiny"}, "there are"),
+        (PAIR, MODIFY, {"EngineVersion": "6.2"}, "is of family"),
+        (PAIR, MODIFY, {"CacheParameterGroupName": "default.redis7.cluster.on"}, "cannot change"),
+        (PAIR, MODIFY, {"TransitEncryptionEnabled": True}, "preferred first"),
+        (SINGLE | PREFERRED, MODIFY, {"TransitEncryptionMode": "required"}, "its data is gone"),
+        (PREFERRED | {"AuthToken": "a" * 16}, MODIFY, {"TransitEncryptionEnabled": False}, "AuthToken"),
+        (PAIR, SHARDS, {"NodeGroupCount": 2}, "is disabled"),
+        (SHARDED, SHARDS, {"NodeGroupCount": 0}, "1 to 500"),
+        (SHARDED, SHARDS, {"NodeGroupCount": 501}, "1 to 500"),
+        (SHARDED, SHARDS, {"NodeGroupCount": 128}, "^256 nodes are too many"),
+        (SHARDED, SHARDS, {"NodeGroupCount": 3}, "already"),
+        (SHARDED, SHARDS, {"NodeGroupCount": 2, "ApplyImmediately": False}, "must be true"),
+        (SHARDED, SHARDS, {"NodeGroupCount": 2, "NodeGroupsToRemove": ["0001"]}, "go: 0003"),
+        (SHARDED, SHARDS, {"NodeGroupCount": 4, "NodeGroupsToRemove": ["0001"]}, "go: none"),
+        (SHARDED, SHARDS, {"NodeGroupCount": 2, "NodeGroupsToRetain": ["0001", "0003"]}, "go: 0003"),
+        (PAIR, MORE, {"NewReplicaCount": 0}, "there are 1"),
+        (PAIR, MORE, {"NewReplicaCount": 1}, "already"),
+        (PAIR, MORE, {"NewReplicaCount": 6}, "0 to 5"),
+        (PAIR, MORE, {}, "name one"),
+        (PAIR, FEWER, {"NewReplicaCount": 2}, "there are 1"),
+        (PAIR, FEWER, {"NewReplicaCount": -1}, "0 to 5"),
+        (PAIR, FEWER, {"ReplicasToRemove": ["prod-001"]}, "ReplicasToRemove"),
+    ],
+)
+def test_a_change_that_cannot_be_made_safely_is_refused(shape, operation, arguments, text):
+    prod = Prod(shape)
+    with pytest.raises(Fault, match=text):
+        prod.ask(operation, **arguments)
+
+
+@pytest.mark.parametrize(
+    ("operation", "arguments", "shape"),
+    [
+        (SHARDS, {"NodeGroupCount": 1, "NodeGroupsToRetain": ["0001"]}, (1, 1)),
+        (SHARDS, {"NodeGroupCount": 2}, (2, 1)),
+        (SHARDS, {"NodeGroupCount": 127}, (127, 1)),
+        (MORE, {"NewReplicaCount": 5}, (3, 5)),
+        (FEWER, {"NewReplicaCount": 0}, (3, 0)),
+        ("TestFailover", {"NodeGroupId": "0002"}, None),
+        (MODIFY, {"PrimaryClusterId": "prod-0001-002"}, None),
+    ],
+)
+def test_a_group_takes_one_change_at_a_time(operation, arguments, shape):
+    prod = Prod(SHARDED)
+    prod.ask(operation, **arguments)
+    assert prod.group.target == shape
+    for second in (MODIFY, DELETE):
+        with pytest.raises(Fault, match=r"is modifying: wait until it is available$"):
+            prod.ask(second)
+
+
+def test_accepted_settings_are_kept():
+    prod = Prod(PAIR | PREFERRED | {"MultiAZEnabled": True})
+    for arguments, fields in (
+        ({"ReplicationGroupDescription": "new"}, {"description": "new", "multi_az": True}),
+        ({"MultiAZEnabled": False}, {"description": "new", "multi_az": False}),
+        ({"MultiAZEnabled": True, "AutomaticFailoverEnabled": True}, {"multi_az": True}),
+        ({"SnapshotWindow": "01:00-02:00"}, {"snapshot_window": "01:00-02:00"}),
+        ({"SnapshotRetentionLimit": 3}, {"snapshot_days": 3}),
+        ({"AutoMinorVersionUpgrade": False}, {"minor_upgrades": False}),
+        ({"NotificationTopicArn": TOPIC}, {"topic": TOPIC}),
+        ({"NotificationTopicStatus": "inactive"}, {"topic": ""}),
+        ({"SecurityGroupIds": ["sg-1"]}, {"security_groups": ["sg-1"]}),
+        ({"CacheNodeType": "cache.t4g.small"}, {"node_type": "cache.t4g.small"}),
+        ({"TransitEncryptionEnabled": True}, {"offers_tls": True, "tls": False}),
+        ({"TransitEncryptionEnabled": False}, {"offers_tls": False, "tls": False}),
+        (
+            {"Engine": "valkey", "EngineVersion": "7.2", "CacheParameterGroupName": "default.valkey7"},
+            {"engine": "valkey", "engine_version": "7.2", "parameter_group": "default.valkey7"},
+        ),
+    ):
+        prod.ask(MODIFY, **arguments)
+        prod.settle()
+        assert {name: getattr(prod.group, name) for name in fields} == fields
+
+
+def test_the_final_snapshot_is_taken_before_the_data_goes_and_replaces_no_other():
+    prod = Prod(PAIR)
+    prod.ask("CreateSnapshot", SnapshotName="old")
+    prod.settle()
+    with pytest.raises(Fault, match="already exists"):
+        prod.ask(DELETE, FinalSnapshotIdentifier="old")
+    assert prod.ask(DELETE, FinalSnapshotIdentifier="last")["ReplicationGroup"]["Status"] == "deleting"
+    prod.step()
+    assert prod.world.snapshots == {"old": 1, "last": 1}
+    assert prod.world.clusters["prod"].pids
+    prod.settle()
+    assert prod.world.clusters == {}
+
+
+def test_a_snapshot_is_not_deleted_while_it_is_taken():
+    prod = Prod(PAIR)
+    prod.ask("CreateSnapshot", SnapshotName="new")
+    with pytest.raises(Fault) as refusal:
+        prod.call("DeleteSnapshot", SnapshotName="new")
+    assert refusal.value.name == "InvalidSnapshotStateFault"
+
+
+def test_a_deletion_hits_only_the_kind_of_thing_that_it_names():
+    prod = Prod(PAIR)
+    prod.call("CreateCacheCluster", CacheClusterId="one", CacheNodeType=TYPE, Engine="memcached")
+    prod.settle()
+    for operation, arguments in (
+        (DELETE, {"ReplicationGroupId": "one"}),
+        ("DeleteCacheCluster", {"CacheClusterId": "prod-001"}),
+        ("DeleteCacheCluster", {"CacheClusterId": "one", "FinalSnapshotIdentifier": "last"}),
+        ("DeleteServerlessCache", {"ServerlessCacheName": "prod"}),
+    ):
+        with pytest.raises(Fault):
+            prod.call(operation, **arguments)
+    assert len(prod.call("DescribeReplicationGroups")["ReplicationGroups"]) == 1
+
+
+def test_groups_and_cache_clusters_list_their_other_node_types():
+    prod, operation = Prod(PAIR), "ListAllowedNodeTypeModifications"
+    prod.call("CreateCacheCluster", CacheClusterId="one", CacheNodeType="cache.t4g.small")
+    assert "cache.t4g.small" in prod.ask(operation)["ScaleUpModifications"]
+    assert TYPE in prod.call(operation, CacheClusterId="One")["ScaleDownModifications"]
+    with pytest.raises(Fault, match="not a cache cluster"):
+        prod.call(operation, CacheClusterId="none")
