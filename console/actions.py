@@ -22,16 +22,15 @@ from deploy.slot_moves import move_slots
 from node.backups.kept import make_kept
 from node.backups.primaries import Failed
 from node.cluster.shares import plan_moves
-from node.parameters import PARAMETERS, BadValue
+from node.parameters import BadValue
+from node.redis_conf import EFFECTIVE_PARAMETERS
 from router.client.client import Connection, ConnectionLost, NotConnected
 from router.client.resp import ErrorReply, Reply
 from router.client.topology import Address
 
 ASK_MS: Final = 2_000
 FAILOVER_MS: Final = 10_000
-SECRET: Final = frozenset(
-    {"requirepass", "masterauth", "masteruser", "tls-key-file-pass", "tls-client-key-file-pass"}
-)
+_PARAMETERS: Final = {row.name: row for row in EFFECTIVE_PARAMETERS if not row.secret}
 
 Members: TypeAlias = Mapping[Address, Member | str]
 
@@ -176,8 +175,8 @@ def _rebalance(members: Members) -> Deed:
 
 
 def _parameter(name: str, value: str, members: Members) -> Deed:
-    row = next((each for each in PARAMETERS if each.name == name), None)
-    if row is None or name in SECRET:
+    row = _PARAMETERS.get(name)
+    if row is None:
         raise CannotDo(f"there is no parameter {name!r} to change here")
     if not row.runtime:
         raise CannotDo(f"{name} cannot change while servers run: give it to them at their start")
@@ -209,9 +208,15 @@ async def _set_everywhere(name: str, value: str, told: Sequence[Address], _repor
     for address in told:
         reply = await _request(address, "CONFIG", "SET", name, value)
         if isinstance(reply, ErrorReply):
-            for earlier in changed:
-                await _request(earlier, "CONFIG", "SET", name, before[earlier])
-            raise CannotDo(f"nothing has changed: {address}: {_why(reply)}")
+            stuck = [
+                str(earlier)
+                for earlier in changed
+                if isinstance(await _request(earlier, "CONFIG", "SET", name, before[earlier]), ErrorReply)
+            ]
+            outcome = (
+                f"{name} could not be set back at {', '.join(stuck)}" if stuck else "nothing has changed"
+            )
+            raise CannotDo(f"{outcome}: {address}: {_why(reply)}")
         changed.append(address)
     return f"{name} is {value or 'empty'} at {len(told)} members."
 
@@ -238,7 +243,7 @@ def _why(reply: Reply) -> str:
 
 
 async def parameters(members: Members) -> list[dict[str, object]]:
-    """All parameters, with what each member has."""
+    """All parameters except secrets, with what each member has."""
     found: dict[str, dict[str, list[str]]] = {}
 
     async def ask(address: Address) -> None:
@@ -259,6 +264,6 @@ async def parameters(members: Members) -> list[dict[str, object]]:
             "default": row.kind.show(row.default),
             "values": {value: sorted(places) for value, places in found[row.name].items()},
         }
-        for row in PARAMETERS
-        if row.name in found and row.name not in SECRET
+        for row in _PARAMETERS.values()
+        if row.name in found
     ]  # fmt: skip

@@ -11,7 +11,7 @@ import shtab
 from chaos.cli import build_parser as chaos_parser
 from deploy.cli import build_parser
 from deploy.pod import parser as pod_parser
-from node.parameters import PARAMETERS
+from node.redis_conf import EFFECTIVE_PARAMETERS
 from node.server import build_parser as node_parser
 from router.server import build_parser as router_parser
 
@@ -39,7 +39,7 @@ def completion(shell: str) -> str:
     for name, make in makers.items():
         commands.choices[name] = make()
     _mark(parser)
-    names = " ".join(parameter.name for parameter in PARAMETERS)
+    names = " ".join(parameter.name for parameter in EFFECTIVE_PARAMETERS)
     functions = {each: text % names for each, text in FUNCTIONS.items()}
     return str(shtab.complete(parser, shell, preamble=functions))  # type: ignore[arg-type]
 

@@ -120,7 +120,7 @@ def test_shares_become_even(cluster: LocalCluster, page: Page) -> None:
     assert "already" in page.ask("act", {"name": "rebalance"}, status=409)["error"]
 
 
-def test_a_parameter_changes_everywhere_or_nowhere(cluster: LocalCluster, page: Page) -> None:
+def test_a_parameter_changes_everywhere(cluster: LocalCluster, page: Page) -> None:
     page.do(name="parameter", parameter="slowlog-max-len", value="77")
     for port in cluster.ports:
         assert cluster.node(port).config_get("slowlog-max-len") == {"slowlog-max-len": "77"}
