@@ -144,7 +144,7 @@ if ! "$python" -m pip --version >/dev/null 2>&1 || ! grep -qs "^command = .* $ro
     : >"$log"
     check_compiler "$system_python" # a missing compiler is worth knowing before anything is downloaded
     say "creating .venv with Python $("$system_python" -c 'import platform; print(platform.python_version())')"
-    rm -f .venv/.installed-* .venv/.registered .venv/.built
+    rm -f .venv/.installed-* .venv/.registered .venv/.built .venv/.building
     "$system_python" -m venv "$root/.venv" >>"$log" 2>&1 || {
         if grep -q 'No space left on device' "$log"; then fail "cannot create .venv: no space left on the disk"; fi
         fail "cannot create .venv: Python's venv module does not work (Debian, Ubuntu: apt-get install python3-venv; details: .venv/prepare.log)"
@@ -170,11 +170,14 @@ if ! fresh .venv/.registered pyproject.toml; then
 fi
 
 drop_orphans
-if ! fresh .venv/.built setup.py node/engine '(' -name '*.p[yx][xd]' -o -name '*.h' ')' || ! all_compiled; then
+if ! fresh .venv/.built setup.py node/engine '(' -name '*.p[yx][xd]' -o -name '*.h' ')' || ! all_compiled || [ -e .venv/.building ]; then
     : >"$log"
     check_compiler "$python"
     # Objects of another variant or of other options are worth nothing, and file times do not show them.
-    if ! fresh .venv/.built setup.py; then
+    # Those of a build that was interrupted count, unless their files were still empty.
+    [ -e .venv/.building ] && last=.venv/.building || last=.venv/.built
+    find build node/engine -size 0 '(' -name '*.so' -o -name '*.c' ')' -delete 2>/dev/null
+    if ! fresh "$last" setup.py; then
         rm -rf build
         find node/engine '(' -name '*.so' -o -name '*.c' ')' -delete
     fi

@@ -164,3 +164,11 @@ def test_a_compiled_module_that_is_gone_is_made_again_and_one_without_a_source_g
     done = prepare(checkout, tools, CC=shutil.which("true") or "/bin/true")
     assert "compiling node/engine" in done.stdout, done.stderr
     assert module.exists()
+
+    # An interrupted first build goes on from where it was; one of another variant does not.
+    for variant, kept in (("release", True), ("debug", False)):
+        (checkout / ".venv" / ".built").unlink()
+        (checkout / ".venv" / ".building").write_text(f"{checkout} {variant}\n")
+        (room / "table.c").write_text("translated")
+        assert prepare(checkout, tools, CC=shutil.which("true") or "/bin/true").returncode == 0
+        assert (room / "table.c").exists() == kept
