@@ -167,7 +167,7 @@ def replace_file(path: Path, content: bytes) -> None:
     beside, replaced = path.with_suffix(".tmp"), path.with_suffix(".old")
     if beside.exists() and beside.stat().st_nlink > 1:  # after a crash it may be the very file that counts
         beside.unlink()
-    descriptor = os.open(beside, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o644)
+    descriptor = _open_private(beside)
     try:
         view = memoryview(content)
         while view:
@@ -188,11 +188,20 @@ def replace_file(path: Path, content: bytes) -> None:
     with contextlib.suppress(OSError):  # no room to set aside: the next write will tell
         if replaced.exists():
             os.replace(replaced, beside)
-        descriptor = os.open(beside, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o644)
+        descriptor = _open_private(beside)
         try:
             os.posix_fallocate(descriptor, 0, (len(content) // SPARE_BYTES + 2) * SPARE_BYTES)
         finally:
             os.close(descriptor)
+
+
+def _open_private(path: Path) -> int:
+    """Opens a file for writing that only its owner may read: the state holds digests of passwords."""
+    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    # The two files take turns, so those of an older version would stay readable for good.
+    with contextlib.suppress(OSError):  # a volume without modes, or with another owner
+        os.fchmod(descriptor, 0o600)
+    return descriptor
 
 
 def encode_state(state: Mapping[str, Plain]) -> bytes:

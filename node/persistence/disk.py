@@ -36,7 +36,7 @@ class Files:
 
     def create(self, path: Path) -> int:
         """An empty file to write to; one of that name is emptied. Returns its descriptor."""
-        return os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o644)
+        return os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
 
     @property
     def key_name(self) -> str:
