@@ -7,7 +7,8 @@ Loaded only where a port is asked for: a node without one does not carry h11.
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from http import HTTPStatus
@@ -19,7 +20,8 @@ import trio
 log = logging.getLogger("grapevine.http")
 
 CONNECTIONS_MAX: Final = 32  # a few scrapers, and the probes
-PATIENCE_S: Final = 15.0  # for a request, or until an idle connection ends: scrapers ask more often
+REQUEST_S: Final = 10.0  # for the next request to arrive, whole
+PATIENCE_S: Final = 15.0  # to make an answer and send it
 HEAD_BYTES_MAX: Final = 8192
 BODY_BYTES_MAX: Final = 1 << 20
 READ_BYTES: Final = 4096
@@ -79,10 +81,10 @@ async def serve_http(
         for address in addresses:
             listeners += await trio.open_tcp_listeners(port, host=address)
             port = port or int(listeners[0].socket.getsockname()[1])
-        limit = trio.CapacityLimiter(CONNECTIONS_MAX)
+        converse = partial(_converse, pages, _Connections(), admits)
         async with trio.open_nursery() as nursery:
             for listener in listeners:
-                nursery.start_soon(trio.serve_listeners, partial(_converse, pages, limit, admits), [listener])
+                nursery.start_soon(trio.serve_listeners, converse, [listener])
             task_status.started(port)
     finally:
         with trio.CancelScope(shield=True):
@@ -90,41 +92,73 @@ async def serve_http(
                 await listener.aclose()
 
 
+class _Connections:
+    """Limits their number. Idle ones make room: they must not keep a liveness probe out."""
+
+    def __init__(self) -> None:
+        self.open: set[trio.CancelScope] = set()
+        self._idle: dict[trio.CancelScope, None] = {}  # the one that has waited longest is first
+
+    def admit(self, scope: trio.CancelScope) -> bool:
+        """False: all are being answered. `scope` is cancelled when its connection has to make room."""
+        if len(self.open) >= CONNECTIONS_MAX:
+            if not self._idle:
+                return False
+            oldest = next(iter(self._idle))
+            del self._idle[oldest]
+            self.open.discard(oldest)
+            oldest.cancel()
+        self.open.add(scope)
+        return True
+
+    @contextmanager
+    def idle(self, scope: trio.CancelScope) -> Iterator[None]:
+        """While a connection waits for a whole request."""
+        self._idle[scope] = None
+        try:
+            with trio.fail_after(REQUEST_S):
+                yield
+        finally:
+            self._idle.pop(scope, None)
+
+
 async def _converse(
     pages: Mapping[str, Page],
-    limit: trio.CapacityLimiter,
+    connections: _Connections,
     admits: Callable[[str], bool],
     stream: trio.SocketStream,
 ) -> None:
     """One connection, with as many requests as its client likes."""
     async with stream:
-        try:
-            limit.acquire_nowait()
-        except trio.WouldBlock:
-            return
-        try:
-            client = str(stream.socket.getpeername()[0])
-            if not admits(client):
-                return
-            connection = h11.Connection(h11.SERVER, max_incomplete_event_size=HEAD_BYTES_MAX)
-            while await _answer_next(pages, connection, stream, client):
-                connection.start_next_cycle()
-        except (OSError, trio.BrokenResourceError, trio.ClosedResourceError):
-            pass  # it has gone, and lacks nothing
-        finally:
-            limit.release()
+        with trio.CancelScope() as scope:
+            try:
+                client = str(stream.socket.getpeername()[0])
+                if not admits(client) or not connections.admit(scope):
+                    return
+                connection = h11.Connection(h11.SERVER, max_incomplete_event_size=HEAD_BYTES_MAX)
+                while await _answer_next(pages, connection, stream, client, connections.idle(scope)):
+                    connection.start_next_cycle()
+            except (OSError, trio.BrokenResourceError, trio.ClosedResourceError):
+                pass  # it has gone, and lacks nothing
+            finally:
+                connections.open.discard(scope)
 
 
 async def _answer_next(
-    pages: Mapping[str, Page], connection: h11.Connection, stream: trio.SocketStream, client: str
+    pages: Mapping[str, Page],
+    connection: h11.Connection,
+    stream: trio.SocketStream,
+    client: str,
+    idle: AbstractContextManager[None],
 ) -> bool:
-    """Hears and answers a request; whether another may follow."""
+    """Reads and answers a request; whether another may follow."""
     try:
-        with trio.fail_after(PATIENCE_S):
+        with idle:
             request = await _next_event(connection, stream)
             if not isinstance(request, h11.Request):
                 return False
             body = await _read_body(connection, stream)
+        with trio.fail_after(PATIENCE_S):
             answer = await _choose(pages, request, body, client)
             await _send(connection, stream, answer, head=request.method == b"HEAD")
     except h11.RemoteProtocolError as error:

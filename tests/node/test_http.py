@@ -120,10 +120,13 @@ def test_whatever_comes_the_next_is_served(words: list[bytes]) -> None:
     assert trio.run(both).endswith(b"hello\n")
 
 
-async def test_connections_that_say_nothing_have_a_limit() -> None:
+async def test_connections_that_say_nothing_make_room_at_the_limit() -> None:
     async with served() as port, trio.open_nursery() as nursery:
         silent = [await trio.open_tcp_stream(HOST, port) for _ in range(CONNECTIONS_MAX)]
-        assert await talk(port, b"GET / HTTP/1.1\r\nHost: a\r\n\r\n") == b""
+        answer = await talk(port, b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
+        assert answer.startswith(b"HTTP/1.1 ")
+        with trio.fail_after(5):
+            assert await silent[0].receive_some() == b""
         for stream in silent:
             nursery.start_soon(stream.aclose)
 
