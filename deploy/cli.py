@@ -472,12 +472,16 @@ def _command(options: argparse.Namespace) -> int:
         from deploy.plan import Endpoints
         from deploy.up import Wish, up
         from node.config import Config, ConfigError
+        from node.redis_defaults import differing_defaults
 
         try:
-            said = Config.load(options.config, options.settings).shared() if options.config else ()
+            config = Config.load(options.config, options.settings) if options.config else None
         except ConfigError as error:
             print(f"grapevine up: {error}", file=sys.stderr)
             return 1
+        said = () if config is None else config.shared()
+        for line in () if config is None else differing_defaults(config):
+            print(f"grapevine up: {line}", file=sys.stderr)
         directory: Path = options.directory.absolute()
         farewell = (
             f"stop it  grapevine down --dir {options.directory}" if options.detach else "stop it  Ctrl-C"

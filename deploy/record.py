@@ -136,7 +136,7 @@ def write_record(directory: Path, record: Record) -> None:
 @dataclass(frozen=True, slots=True)
 class Wanted:
     """Which nodes the launcher shall look after from now on, by port. New ones begin with nothing, and
-    nothing is left of those that go. `settings` apply to each process from its next start; None: they stay."""
+    nothing is left of those that go. `settings` apply from the next start of each; None: unchanged."""
 
     shards: int
     replicas: int

@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Final, TypeAlias, cast
 
 from node.config_file import ConfigFile, UnreadableFile, needs_quotes, quote, split_words
-from node.parameters import BadValue, Limits, NotThere, OutputLimits, Parameter, Value
+from node.parameters import BadValue, HostAndPort, Limits, NotThere, OutputLimits, Parameter, Value
 from node.redis_conf import BY_ANY_NAME, DIRECTIVES, EVERY_PARAMETER, OUTDATED
 
 Apply: TypeAlias = Callable[[Value], None]
@@ -80,9 +80,11 @@ class Config:
         """
         self.file = file
         self._values: dict[str, Value] = {parameter.name: parameter.default for parameter in EVERY_PARAMETER}
-        self._given: set[str] = set()  # by the file or the command line
+        self.given: set[str] = set()  # by the file or the command line
+        self.on_command_line: set[str] = set()
         self._changed: set[str] = set()  # by CONFIG SET, since the file was read or rewritten
         self._appliers: dict[str, list[Apply]] = {}
+        self._followers: dict[str, list[Callable[[], None]]] = {}
         self.user_lines: list[str] = []  # `NAME RULES...`, from lines that begin with `user`
         self._users_changed = False
 
@@ -109,6 +111,11 @@ class Config:
             shown = list(problems.values())[:_PROBLEMS_SHOWN]
             more = len(problems) - len(shown)
             raise ConfigError("\n".join([*shown, f"and {more} more"] if more else shown))
+        if config.text("replicaof") and (config.flag("cluster-enabled") or config.flag("replication-group")):
+            raise ConfigError(
+                f"{file or 'configuration'}: replicaof is not allowed in a cluster or a replication group,"
+                " which elects its primaries: remove it"
+            )
         for longer, shorter, times in _MUST_EXCEED:
             if config.integer(longer) < times * config.integer(shorter):
                 raise ConfigError(
@@ -154,7 +161,7 @@ class Config:
         return tuple(
             f"{parameter.name}={parameter.kind.show(self._values[parameter.name])}"
             for parameter in EVERY_PARAMETER
-            if parameter.name in self._given - _OWN
+            if parameter.name in self.given - _OWN
         )
 
     # --- changing ------------------------------------------------------------------------------------
@@ -168,6 +175,10 @@ class Config:
         self._appliers.setdefault(BY_ANY_NAME[name].name, []).append(apply)
         if now:
             apply(self._values[BY_ANY_NAME[name].name])
+
+    def after_change(self, name: str, follow: Callable[[], None]) -> None:
+        """Calls `follow` after each CONFIG SET of a parameter that nobody has refused."""
+        self._followers.setdefault(BY_ANY_NAME[name].name, []).append(follow)
 
     def set_many(self, pairs: Iterable[tuple[str, str]]) -> None:
         """Changes parameters of the running node: all of them or none.
@@ -203,6 +214,15 @@ class Config:
                     raise SetError(spelled[name], str(reason)) from reason
                 acted.append((name, apply))
         self._changed |= wanted.keys()
+        for name in wanted:
+            for follow in self._followers.get(name, ()):
+                follow()
+
+    def record(self, name: str, value: Value) -> None:
+        """Another command than CONFIG SET has changed a parameter: for CONFIG GET and CONFIG REWRITE."""
+        if value != self._values[name] or name in self.on_command_line:
+            self._values[name] = value
+            self._changed.add(name)
 
     def settle(self, name: str, value: int) -> None:
         """The system gives less than was asked for at the start: from now on this is the value."""
@@ -229,6 +249,9 @@ class Config:
         except UnreadableFile as reason:
             raise ConfigError(str(reason)) from reason
         missing = set(self._changed)
+        includes = any(line.lower().split()[:1] == ["include"] for line in file.lines)
+        if not self._values["replicaof"] and not includes:  # a primary has no such line, as with Redis
+            missing.discard("replicaof")
         lines: list[str] = []
         for line in file.lines:
             words = _words_or_none(line)
@@ -237,7 +260,7 @@ class Config:
             parameter = BY_ANY_NAME.get(words[0].lower()) if words else None
             if parameter is None or parameter.name not in self._changed:
                 lines.append(line)
-            elif parameter.name in missing:  # later lines of the same name are dropped
+            elif parameter.name in missing and not includes:  # else last, or an included file could win
                 missing.discard(parameter.name)
                 lines.append(self._line(parameter))
         users = [f"user {line}" for line in self.user_lines] if self._users_changed else []
@@ -318,11 +341,15 @@ class Config:
             problems[where] = f"{where}: {parameter.name} cannot be '{text}': {reason}"
         else:
             self._values[parameter.name] = value
-            self._given.add(parameter.name)
+            self.given.add(parameter.name)
+            if not in_file:
+                self.on_command_line.add(parameter.name)
             problems.pop(parameter.name, None)
 
     def _line(self, parameter: Parameter) -> str:
         text = parameter.kind.show(self._values[parameter.name])
+        if isinstance(parameter.kind, HostAndPort):
+            text = text or "no one"
         if not isinstance(parameter.kind, Limits) and (text == "" or needs_quotes(text)):
             text = quote(text)
         return f"{parameter.name} {text}"

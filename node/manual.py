@@ -12,6 +12,7 @@ from node.message_parameters import EventClasses
 from node.parameters import Choice, Integer, Limits, Memory, Parameter, YesNo
 from node.persistence.parameters import SaveRules
 from node.redis_conf import DIRECTIVES, EFFECTIVE_PARAMETERS, MOOT, NOT_THERE
+from node.redis_defaults import DIFFERENCES
 
 _HEAD = """\
 # Parameters
@@ -58,7 +59,16 @@ def manual() -> str:
     for parameter in EFFECTIVE_PARAMETERS:
         alias = f" Also known as `{parameter.alias}`." if parameter.alias else ""
         entries.append(f"### {parameter.name}\n\n{parameter.doc}{alias}\n")
-    return "\n".join([_HEAD, *rows, "", *entries, _REST, *_rest()])
+    return "\n".join([_HEAD, *rows, "", *entries, *_differences(), _REST, *_rest()])
+
+
+def _differences() -> Iterator[str]:
+    yield "## Defaults that differ from Redis's\n"
+    yield "A node logs each of these at its start, unless you set the parameter or it has no effect.\n"
+    yield "| parameter | if it is not set | Redis's default |\n|---|---|---|"
+    for each in DIFFERENCES:
+        yield f"| `{each.name}` | {each.effect} | `{each.in_redis}` |"
+    yield ""
 
 
 def _rest() -> Iterator[str]:

@@ -142,6 +142,19 @@ class Percentiles(Kind):
 
 
 @dataclass(frozen=True, slots=True)
+class HostAndPort(Kind):
+    """`host port`; `no one` is the same as nothing."""
+
+    def parse(self, text: str, _before: Value, /) -> Value:
+        match text.split():
+            case [host, port] if _INTEGER.match(port) and 0 <= int(port) <= 65535:
+                return f"{host} {port}"
+            case words if " ".join(words).lower() in ("", "no one"):
+                return ""
+        raise BadValue("write it as HOST PORT, or as no one")
+
+
+@dataclass(frozen=True, slots=True)
 class Only(Kind):
     """One possible value; `reason` says why no other, and what to use."""
 
@@ -283,9 +296,8 @@ PARAMETERS = (
     ),
     Parameter(
         "protected-mode", _YES_NO, False,
-        doc="Whether clients of other machines are refused, with a text that says what to do. There are no"
-        " passwords yet that could let them in. Applies to connections accepted afterwards; members of a"
-        " cluster on other machines are refused too.",
+        doc="Refuse clients of other machines while the user `default` needs no password. This includes"
+        " members of the cluster. Existing connections are kept.",
     ),
     Parameter(
         "dir", _TEXT, ".", runtime=False,
@@ -493,6 +505,12 @@ PARAMETERS = (
         " eighth.",
     ),
     # --- replication ---------------------------------------------------------------------------------
+    Parameter(
+        "replicaof", HostAndPort(), "", runtime=False, alias="slaveof",
+        doc="Host and port of the primary that a stand-alone node follows. The command `REPLICAOF` changes"
+        " it, and `CONFIG REWRITE` writes it to the file. If the command line names the primary"
+        " (`--replica-of`), a later `REPLICAOF` holds across restarts until the command line changes.",
+    ),
     Parameter(
         "repl-backlog-size", Memory(1), 1 << 20, unit="bytes",
         doc="Stream kept for replicas that were away for a moment. Take write rate in bytes a second x"
@@ -707,6 +725,13 @@ PARAMETERS = (
         " patience with bad networks. It is renewed after two fifths: below 1000 a pause of half a second may"
         " stop a primary for a round trip. Members may differ, in the middle of a change say. At least 2 x"
         " probe-interval-ms.",
+    ),
+    Parameter(
+        "missing-copy-timeout-ms", Integer(0), 60000, unit="ms",
+        doc="A primary that restarted without data waits this long for unreachable nodes of its shard that"
+        " may still have a copy. Then it serves empty, and their copies are overwritten when they return."
+        " 0: it waits until CLUSTER FAILOVER TAKEOVER. With write-durability quorum or fsync it always waits"
+        " for members of the in-sync set.",
     ),
 )  # fmt: skip
 

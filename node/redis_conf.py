@@ -149,6 +149,10 @@ MOOT: Final = (
         ("max-new-connections-per-cycle", Integer(1, 1000), 10),
         ("max-new-tls-connections-per-cycle", Integer(1, 1000), 1),
     ),
+    _moot(
+        "The log never shows keys or values, except what a script writes with `redis.log`.",
+        ("hide-user-data-from-log", _YES_NO, True),
+    ),
     _moot("OpenSSL chooses these numbers itself.", ("tls-dh-params-file", _TEXT, "")),
     _moot(
         "Every payload of RESTORE is checked.",
@@ -244,8 +248,6 @@ NOT_THERE: Final = (
 
 # First words of lines that are no parameters, and why they cannot be followed.
 DIRECTIVES: Final[Mapping[str, str]] = {
-    "replicaof": "say --replica-of HOST:PORT on the command line",
-    "slaveof": "say --replica-of HOST:PORT on the command line",
     "rename-command": "commands keep their names: let only those reach the port who may use all of them",
     "loadmodule": "modules cannot be loaded",
     "sentinel": "a cluster replaces dead primaries by itself (docs/failover.md)",

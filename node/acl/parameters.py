@@ -55,7 +55,7 @@ SECURITY_PARAMETERS: Final = (
         "aclfile", _TEXT, "", runtime=False,
         doc="The file that `ACL LOAD` reads and `ACL SAVE` writes, in `dir` if no other directory is named: a"
         " line `user NAME RULES...` for each user. Read at the start; then `user` lines of the configuration"
-        " are refused.",
+        " are refused. The file must exist.",
     ),
     Parameter(
         "iam-key-file", _TEXT, "",

@@ -10,7 +10,6 @@ from node.redis_conf import BY_ANY_NAME, DIRECTIVES, EVERY_PARAMETER, MOOT, NOT_
 from tests.oracle import RedisServer, decoded
 
 DEBIAN = Path("/etc/redis/redis.conf")
-OF_THE_COMMAND_LINE = {b"replicaof", b"slaveof"}
 
 
 def pairs(server: RedisServer) -> list[tuple[str, str]]:
@@ -19,7 +18,7 @@ def pairs(server: RedisServer) -> list[tuple[str, str]]:
     assert isinstance(reply, list)
     words = [word for word in reply if isinstance(word, bytes)]
     found = dict(zip(words[::2], words[1::2], strict=True))
-    return [(name.decode(), found[name].decode()) for name in sorted(found.keys() - OF_THE_COMMAND_LINE)]
+    return [(name.decode(), found[name].decode()) for name in sorted(found)]
 
 
 def test_each_name_stands_once() -> None:
