@@ -9,6 +9,7 @@ from typing import Final, Literal
 from console.members import Member
 from console.text import size
 from deploy.rows import Row, find_troubles
+from node.certificate_expiry import CERTIFICATE_FIELDS, DAY_S, WARN_AHEAD_S
 from router.client.topology import Address
 
 NEARLY_FULL: Final = 0.9
@@ -89,6 +90,14 @@ def _of_member(row: Row, member: Member, alone: bool) -> Iterator[Advice]:
             f"{name} could not write its data to disk.",
             "Look at the room on its disk, and at its log.",
         )
+    for parameter, field in CERTIFICATE_FIELDS.items():
+        if (left_s := int(member.info.get(field, WARN_AHEAD_S))) < WARN_AHEAD_S:
+            when = f"expires in {left_s / DAY_S:.1f} days" if left_s > 0 else "has expired"
+            yield Advice(
+                "warn" if left_s > 0 else "bad",
+                f"{name}: the certificate of {parameter} {when}.",
+                "Replace the file with a renewed one. The process loads it within ten seconds.",
+            )
     used, limit = member.number("used_memory"), member.number("maxmemory")
     if limit and used >= NEARLY_FULL * limit and member.info.get("maxmemory_policy") == "noeviction":
         yield Advice(

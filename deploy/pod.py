@@ -121,6 +121,7 @@ def main(argv: Sequence[str]) -> int:
         if options.encryption_key_file and options.encryption_key_file.exists():
             options.set.append(f"encryption-key-file={options.encryption_key_file}")
         process = _make_node(options) if options.kind == "node" else _make_router(options)
+        process.searches = True
         with settled(process.config):
             run_to_end(_live, process, nodes, shape, mendable=(ConfigError, StartError, StateError, OSError))
     except (ConfigError, StartError, StateError, ShapeError, OSError) as error:

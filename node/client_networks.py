@@ -4,8 +4,9 @@ as a firewall in front of the port would have it.
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Callable, Iterable
-from ipaddress import IPv6Address, ip_address
+from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import TYPE_CHECKING
 
 from node.acl.parameters import Network, read_network
@@ -59,11 +60,26 @@ class ClientNetworks:
         if isinstance(host, IPv6Address) and host.ipv4_mapped is not None:
             host = host.ipv4_mapped
         return (
-            host.is_loopback or any(host in each for each in self._networks) or str(host) in self._members()
+            host.is_loopback
+            or any(host in each for each in self._networks)
+            or str(host) in self._members()
+            or _is_own(host)
         )
 
     def _read(self, text: str) -> None:
         self._networks = tuple(map(read_network, text.split()))
+
+
+def _is_own(host: IPv4Address | IPv6Address) -> bool:
+    """Whether it is an address of this machine: the kernel then routes to it from itself. Sends nothing."""
+    try:
+        with socket.socket(
+            socket.AF_INET if host.version == 4 else socket.AF_INET6, socket.SOCK_DGRAM
+        ) as asked:
+            asked.connect((str(host), 9))
+            return ip_address(asked.getsockname()[0]) == host
+    except OSError:  # no route
+        return False
 
 
 def guard_bus(config: Config, service: Service) -> None:

@@ -17,7 +17,9 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 import trio
 
+from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms
 from node.config import SetError
+from node.engine.sockets.pump import boottime_ms
 from node.engine.sockets.tls import WANTS_READ, TlsContext, TlsStream
 from node.serving import StartError
 from node.tls_parameters import TLS_PARAMETERS
@@ -38,7 +40,7 @@ _FILES: Final = (  # that belong together
     ),
     ("encryption-key-file",),
 )
-_LOOK_S: Final = 10.0  # between two looks at them
+_LOOK_MS: Final = 10_000 // IDLE_BEAT_MS * IDLE_BEAT_MS  # between two looks at them
 _Stamp: TypeAlias = "tuple[int, int] | None"
 _AT_ANY_TIME: Final = tuple(parameter.name for parameter in TLS_PARAMETERS if parameter.runtime)
 
@@ -162,7 +164,8 @@ async def follow_files(config: Config) -> None:
     """
     seen = [_stamps(config, names) for names in _FILES]
     while True:
-        await trio.sleep(_LOOK_S)
+        now_ms = boottime_ms()  # on a beat, when an idle process wakes up anyway
+        await trio.sleep((next_beat_ms(now_ms, _LOOK_MS) - now_ms) / 1000)
         for number, names in enumerate(_FILES):
             found = _stamps(config, names)
             if found == seen[number]:

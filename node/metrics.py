@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final, cast
 
 import trio
 
+from node.certificate_expiry import CERTIFICATE_FIELDS
 from node.cluster.member_node import ClusterNode
 from node.exposition import Exposition, Tally
 from node.http import Answer, Page, Request
@@ -78,6 +79,7 @@ GAUGES: Final[Mapping[str, str]] = {
 }
 SAME_GAUGES: Final = frozenset(
     [
+        *CERTIFICATE_FIELDS.values(),
         "uptime_in_seconds",
         "process_id",
         "io_threads_active",
@@ -175,6 +177,7 @@ OF_COMMANDS: Final[Mapping[str, str]] = {
 OF_DATABASES: Final[Mapping[str, tuple[str, float]]] = {
     "keys": ("db_keys", 1),
     "expires": ("db_keys_expiring", 1),
+    "subexpiry": ("db_keys_with_expiring_fields", 1),
     "avg_ttl": ("db_avg_ttl_seconds", 0.001),
 }
 INSTANCE: Final = (

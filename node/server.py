@@ -32,6 +32,7 @@ from node.assembly import assemble_engine, observe
 from node.backups.keeper import Keeper
 from node.backups.manager import Backups
 from node.backups.scheduler import Scheduler
+from node.certificate_expiry import CertificateExpiry
 from node.client_networks import guard_bus
 from node.client_ports import ClientPorts
 from node.cluster.announcement import announced, follow_announcement, parse_seeds
@@ -60,6 +61,8 @@ from node.memcached.listener import MemcachedPort
 from node.persistence.manager import Persistence
 from node.persistence.sealed_files import SealedFiles
 from node.process import settled
+from node.redis_defaults import differing_defaults
+from node.replica_of import ReplicaOf
 from node.replication import quota, report
 from node.replication.manager import ReplicationManager
 from node.replication.spool import Spool
@@ -111,6 +114,7 @@ class Node:
         )
         self.pump = Pump(self.engine, max_clients=config.integer("maxclients"))
         self.pump.on_close = self._on_close
+        self._certificates = CertificateExpiry(config)
         self.member_tls = MemberTls(config)
         self._wire = Sockets(self.pump, lambda: self.member_tls.replication)
         self.replication = ReplicationManager(
@@ -159,6 +163,7 @@ class Node:
         )
         self._chores_due = trio.Event()
         self.info_sections: Mapping[str, InfoSection] = {
+            "server": self._certificates.info_fields,
             "replication": lambda: report.info_fields(self.replication, boottime_ms()),
             "syncs": lambda: report.sync_fields(self.replication),
             "persistence": self.persistence.info_fields,
@@ -167,6 +172,7 @@ class Node:
         self.cluster: ClusterNode | None = None
         self._peers = ConnectedPeers(config)
         self.joined = trio.Event()  # set once `cluster` works
+        self.searches = False  # it looks for its cluster by itself, as a pod does; set before `run`
         self._stop = trio.Event()
         self._patience = trio.CancelScope()  # with whom this process waits for at its end
         self._leaving = trio.CancelScope()
@@ -258,6 +264,7 @@ class Node:
             nursery.start_soon(self._beat)
             nursery.start_soon(self._do_chores)
             nursery.start_soon(follow_files, self.config)
+            nursery.start_soon(self._certificates.run)
             nursery.start_soon(self._wire.run, self.replication.follower)
             await nursery.start(self.replication.run)
             await nursery.start(self.jobs.run)
@@ -266,14 +273,18 @@ class Node:
             service = self._make_service(port) if self._is_member else None
             found = await self.persistence.find()
             self.replication.begin_loading()
+            replica_of = None
             if service is not None:  # it votes while it loads
                 await self._join_cluster(nursery, port, service)
+            else:
+                option = _address(self._replica_of, "--replica-of") if self._replica_of else None
+                replica_of = ReplicaOf(self.config, self.replication, option)
             with self._loading:
                 await self._load(found)
-            if service is not None:
+            if replica_of is None:
                 pass  # the cluster decides
-            elif self._replica_of:
-                self.replication.follow(*_address(self._replica_of, "--replica-of"))
+            elif replica_of.primary is not None:
+                self.replication.follow(*replica_of.primary)
             elif self.replication.resumed:
                 self.replication.become_primary()
             self.ports.open()
@@ -295,7 +306,7 @@ class Node:
         """What is on disk, and begins to write there. Clients that come meanwhile hear LOADING."""
         if found:
             self.ports.open()
-        await self.persistence.load(keep_expired=self._is_member or bool(self._replica_of))
+        await self.persistence.load(keep_expired=self._is_member or bool(self.config.text("replicaof")))
         if found:
             self.ports.close()
         if self.cluster is not None:
@@ -337,13 +348,12 @@ class Node:
             service.core.update_stored((stored.epoch, stored.offset))
         follow_keys(config, service)
         guard_bus(config, service)
+        cluster_users = ClusterUsers(self.users, service, searches=self.searches)
         await nursery.start(reload_on_hangup, config, service)
         try:
             await nursery.start(service.run)
         except OSError as error:
             raise StartError(str(error)) from error
-        cluster_users = ClusterUsers(self.users, service)
-        cluster_users.follow()
         nursery.start_soon(cluster_users.run)
         cluster = ClusterNode(
             self.engine,
@@ -369,6 +379,7 @@ class Node:
         if self._replica_of:
             nursery.start_soon(_enlist, cluster, service, self._replica_of)
         self.joined.set()
+        await cluster_users.wait_confirmed()
 
     async def _shut_down(self) -> bool:
         """False: the data cannot be saved, and the process goes on."""
@@ -458,6 +469,8 @@ async def serve(node: Node) -> None:
         # What is alive now lives as long as the process: the collector need not look at it again.
         gc.collect()
         gc.freeze()
+        for line in differing_defaults(node.config):
+            log.warning("%s", line)
         log.info("ready: port %d, process %d", port, os.getpid())
 
 
@@ -518,6 +531,9 @@ def main(argv: Sequence[str] | None = None) -> int:
     keep_pages()
     try:
         config = load_config(arguments)
+        if config.text("logfile") or config.flag("daemonize"):  # the person at the terminal sees no log
+            for line in differing_defaults(config):
+                print(f"grapevine node: {line}", file=sys.stderr)
         with settled(config):
             node = Node(config, arguments.join, arguments.replica_of)
             run_to_end(serve, node, mendable=(StartError, StateError))

@@ -33,6 +33,7 @@ from router.client.topology import Address, BadView, parse_info
 from router.one_shard import Office, nearest_first, office_of, present_office, readable, shard_count
 
 if TYPE_CHECKING:
+    from node.acl.users import Users
     from node.cluster.member import ClusterMember
     from node.config import Config
     from node.engine.sockets.pump import Pump
@@ -44,6 +45,9 @@ DEAF_S: Final = 2.0  # and so long while no majority is heard: another router ma
 ASK_MS: Final = 1_000
 ASK_AGAIN_MS: Final = 10
 DIAL_S: Final = 2.0
+FIRST_BYTE_S: Final = 5.0  # a TLS client speaks at once, a plain one in a pool may not
+LOGIN_S: Final = 10  # a client has so long to log in before it must make room for others
+EVICT_PAUSE_S: Final = 1.0
 TLS_BEGINS: Final = b"\x16"  # a handshake record; no request of a Redis client does
 
 
@@ -149,6 +153,23 @@ async def _serves(office: Office) -> bool:
     return state == "ok" and info.get("role") == "master"
 
 
+async def _kill_unauthenticated(node: Office) -> None:
+    """Asks a node to close the connections that have not logged in."""
+    address = Address(node.host, node.port_for(secure=present_tls() is not None))
+    words = ("CLIENT", "KILL", "AUTHENTICATED", "no", "MAXAGE", LOGIN_S)
+    try:
+        connection = await Connection.open(address, ASK_MS)
+        try:
+            reply = await connection.request(*words, timeout_ms=ASK_MS)
+        finally:
+            connection.abandon()
+    except (NotConnected, ConnectionLost) as error:
+        log.info("cannot make room for more clients: %s", error)
+        return
+    if not isinstance(reply, int):
+        log.info("cannot make room for more clients: %s answers %s", address, reply)
+
+
 class Endpoints:
     """The addresses of one router. Start `run` with `nursery.start`.
 
@@ -156,13 +177,16 @@ class Endpoints:
         cluster: how the router knows the cluster.
         config: the router's.
         pump: carries the bytes.
+        users: the router's; they decide about protected mode.
     """
 
-    def __init__(self, cluster: ClusterMember, config: Config, pump: Pump) -> None:
+    def __init__(self, cluster: ClusterMember, config: Config, pump: Pump, users: Users) -> None:
         self.carrier: Carrier[Led] = Carrier(pump)
         self.watch = PrimaryWatch(cluster)
         self._cluster, self._config = cluster, config
+        self._users = users
         self._held = 0
+        self._next_eviction_s = 0.0
         self._networks = ClientNetworks(config, cluster.hosts)
 
     def info_fields(self) -> Iterable[tuple[str, object]]:
@@ -225,13 +249,15 @@ class Endpoints:
     ) -> None:
         """Finds out where it belongs, or says why it cannot go anywhere."""
         client = stream.socket
-        if self._config.flag("protected-mode") and not _is_local(client):
+        if self._users.local_only and not _is_local(client):
             await _refuse(stream, DENIED)
             return
         if self._networks.given and not self._networks.admits(_address_of(client)):
             await _refuse(stream, NOT_ALLOWED)
             return
-        if self._held + self.carrier.count >= self._config.integer("maxclients"):
+        if self._is_full():
+            await self._evict_unauthenticated()
+        if self._is_full():
             await _refuse(stream, b"-ERR max number of clients reached\r\n")
             return
         self._held += 1
@@ -247,14 +273,28 @@ class Endpoints:
         finally:
             self._held -= 1
 
+    def _is_full(self) -> bool:
+        return self._held + self.carrier.count >= self._config.integer("maxclients")
+
+    async def _evict_unauthenticated(self) -> None:
+        """Makes room as every client port does. Only the nodes know which clients have logged in."""
+        if trio.current_time() < self._next_eviction_s:
+            return
+        self._next_eviction_s = trio.current_time() + EVICT_PAUSE_S
+        with trio.move_on_after(EVICT_PAUSE_S):
+            for node in {led.to for led in self.carrier.load}:
+                await _kill_unauthenticated(node)
+            await trio.sleep(ASK_AGAIN_MS / 1000)  # the pump sees those ends in its next turn
+
     async def _speaks_tls(self, client: trio.socket.SocketType) -> bool:
         """Whether it is to be led to a port for that. Its first byte tells, where members have two ports."""
         members = self._cluster.topology.members.values()
         if all(each.tls_port in (0, each.port) for each in members):
             return False
         try:
-            return await client.recv(1, trio.socket.MSG_PEEK) == TLS_BEGINS
-        except OSError:  # it is gone, as whoever carries its bytes will see
+            with trio.fail_after(FIRST_BYTE_S):
+                return await client.recv(1, trio.socket.MSG_PEEK) == TLS_BEGINS
+        except (OSError, trio.TooSlowError):  # gone or silent: from here on that is the node's business
             return False
 
     async def _to_primary(self, secure: bool, *, reads: bool = False) -> tuple[Led, socket.socket]:

@@ -30,6 +30,7 @@ from node.commands.help import answer_help
 from node.commands.table import CommandSpec, command
 from node.commands.words import integer, shown
 from node.engine.memory.glob import matches
+from node.engine.requests.acl import Selector, User
 from node.engine.requests.reply import NULL_ARRAY, OK, CommandError, Reply, Status
 from node.engine.sockets.pump import Pump
 from node.serving import follow_config, listening
@@ -53,7 +54,6 @@ if TYPE_CHECKING:
     from node.client_ports import ClientPorts
     from node.cluster.member import ClusterMember
     from node.config import Config
-    from node.engine.requests.acl import User
     from node.engine.requests.session import Session
 
 log = logging.getLogger("grapevine.router")
@@ -70,7 +70,10 @@ SHARED_COMMANDS: Final = frozenset(
         "subscribe", "unsubscribe", "psubscribe", "punsubscribe",
     }
 )  # fmt: skip
-NEED_PASSWORD: Final = frozenset({"client|kill", "client|pause", "client|unpause", "sentinel|failover"})
+# What concerns other connections, or changes the cluster, is for users who may do everything.
+OWN_CONNECTION: Final = frozenset(
+    f"client|{name}" for name in ("getname", "help", "id", "info", "reply", "setinfo", "setname")
+)
 NO_MASTER: Final = "ERR No such master with that name"
 NOT_NEEDED: Final = (
     "ERR SENTINEL {name}: the cluster knows its members itself, and there is nothing to set here"
@@ -108,6 +111,10 @@ class Sentinel:
         self._cluster, self._watch = cluster, watch
         self._sentinels: dict[str, Instance] = {}  # other routers' Sentinel ports
         self._told: Group | None = None
+        self._logged_in = {self.engine.default_user.name: self.engine.default_user}
+        users.watchers.append(self._follow_users)
+        users.pumps.append(self.pump)
+        self._follow_users()
 
     @property
     def users(self) -> Sentinel:
@@ -115,11 +122,20 @@ class Sentinel:
         return self
 
     def authenticate(self, session: Session, name: bytes, password: bytes) -> bool:
-        """As at the router's own port. Who may not do everything there may only ask here."""
-        right = self._users.authenticate(session, name, password)
-        session.authenticated = right and not session.user.limited
-        session.user = self.engine.default_user
-        return right
+        """As at the router's own port. A user with limited rights there may only ask here."""
+        if not self._users.authenticate(session, name, password):
+            return False
+        session.user = self._logged_in.setdefault(name, User(name))
+        self._follow_users()
+        return True
+
+    def _follow_users(self) -> None:
+        """This engine numbers its commands differently, so its own users mirror the router's."""
+        for name, mirror in self._logged_in.items():
+            user = self._users.engine_user(name.decode("utf-8", "surrogateescape"))
+            mirror.allow([Selector(commands=b"" if user is None or user.limited else None)])
+            mirror.open = user is not None and user.open
+        self.pump.protected_mode = self._users.local_only
 
     def engine_user(self, name: str) -> User | None:
         """See Users.engine_user."""
@@ -171,8 +187,6 @@ class Sentinel:
         pubsub = self.engine.observer.pubsub
         while True:
             self.pump.tick()
-            default = self._users.engine_user("default")
-            self.engine.default_user.open = default is not None and default.open
             changed = self._watch.changed
             group = self._group()
             if group is not None:
@@ -352,7 +366,8 @@ def _told(fields: dict[str, object]) -> Reply:
 
 def _let_ask(spec: CommandSpec) -> CommandSpec:
     """The same command, without a password where it changes nothing."""
-    free = spec.flags if spec.name in NEED_PASSWORD else spec.flags | {"no_auth"}
+    of_others = spec.name.startswith("client|") and spec.name not in OWN_CONNECTION
+    free = spec.flags if of_others or spec.name == "sentinel|failover" else spec.flags | {"no_auth"}
     return replace(spec, flags=free, subcommands=tuple(map(_let_ask, spec.subcommands)))
 
 

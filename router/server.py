@@ -29,6 +29,7 @@ from gossip.state import StateError
 from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms
 from node.acl.cluster_users import ClusterUsers
 from node.assembly import assemble_engine, observe
+from node.certificate_expiry import CertificateExpiry
 from node.client_networks import guard_bus
 from node.client_ports import ClientPorts
 from node.cluster.announcement import PORT_MAX, announced, follow_announcement, parse_seeds
@@ -106,16 +107,19 @@ class Router:
         self.cluster.tags = self._tags = ClusterTags(self.cluster, self.engine, ConnectedPeers(config))
         self.pump = ProxyPump(self.engine, max_clients=config.integer("maxclients"))
         self.meter, self.slow_commands = observe(self.engine, config, self.clock_us, self.started_ms)
+        self._certificates = CertificateExpiry(config)
         self.info_sections: dict[str, InfoSection] = {
+            "server": self._certificates.info_fields,
             "replication": self._info_replication,
             "cluster": self._info_cluster,
         }
         self.member_tls = MemberTls(config)
-        self.endpoints = Endpoints(self.cluster, config, self.pump)
         self.joined = trio.Event()  # set once `cluster` works
+        self.searches = False  # it looks for its cluster by itself, as a pod does; set before `run`
         self._stop = trio.Event()
         follow_config(config, self.engine, self.pump, self.cluster.hosts)
         self.users = users_of(self)
+        self.endpoints = Endpoints(self.cluster, config, self.pump, self.users)
         self.proxy = Proxy(self.engine, self.pump, config)
         self._tags.on_invalidated = self.proxy.hot.forget
         self.ports = ClientPorts(config, self.pump)
@@ -140,7 +144,8 @@ class Router:
         self._stop.set()
 
     def _info_replication(self) -> Iterable[tuple[str, object]]:
-        yield "role", "router"
+        # Stand-alone clients look for a primary before they write; grapevine_kind tells what this is.
+        yield "role", "master" if self.config.text("router-mode") == "proxy" else "router"
         yield "connected_slaves", 0
         yield "master_repl_offset", 0
 
@@ -179,20 +184,21 @@ class Router:
                 if self.config.integer(reader_port):
                     readers = stack.enter_context(listening(self.config, reader_port))
             async with trio.open_nursery() as nursery:
+                cluster_users = ClusterUsers(self.users, self.service, searches=self.searches)
                 await nursery.start(stop_on_signals, lambda hurry: self.stop(now=hurry))
                 await nursery.start(serve_pages, self, await self._console(nursery))
                 await nursery.start(reload_on_hangup, self.config, self.service)
                 await nursery.start(self.service.run)
                 await nursery.start(self.cluster.run)
-                cluster_users = ClusterUsers(self.users, self.service)
-                cluster_users.follow()
                 nursery.start_soon(cluster_users.run)
                 self.joined.set()
+                await cluster_users.wait_confirmed()
                 await nursery.start(self.proxy.run)
                 self._install_routes()
                 nursery.start_soon(self._follow_topology)
                 nursery.start_soon(self._tick)
                 nursery.start_soon(follow_files, self.config)
+                nursery.start_soon(self._certificates.run)
                 await nursery.start(self.endpoints.run)
                 if self.config.integer("sentinel-port"):
                     await nursery.start(
@@ -228,7 +234,7 @@ class Router:
             """As our client ports do; a certificate that they ask for no browser shows us."""
             if self.config.integer("tls-port") and self.config.text("tls-auth-clients") == "yes":
                 return False
-            return is_here(address) or not self.config.flag("protected-mode")
+            return is_here(address) or not self.users.local_only
 
         console = Console(seeds, [self.config.text("cluster-announce-hostname")], admits)
         await nursery.start(console.run)
@@ -240,10 +246,10 @@ class Router:
 
     def _install_routes(self) -> int:
         """Brings the engine up to the newest topology; returns its version."""
-        topology = self.service.topology
+        topology = self.service.client_topology
         redirections_of(topology, self.cluster.preferred_endpoint).install(self.engine)
         self.proxy.follow(topology)
-        return topology.version
+        return self.service.topology.version
 
     async def _follow_topology(self) -> None:
         while True:

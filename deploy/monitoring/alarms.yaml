@@ -59,3 +59,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has as many clients as maxclients allows."
           description: Clients often forget to close connections, or to share them.
+      - alert: GrapevineCertificateExpires
+        expr: |
+          redis_tls_server_cert_expires_in_seconds < 30 * 86400
+          or redis_tls_client_cert_expires_in_seconds < 30 * 86400
+          or redis_tls_ca_cert_expires_in_seconds < 30 * 86400
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "A certificate of {{ $labels.instance }} expires within 30 days."
+          description: Replace the file with a renewed one. The process loads it within ten seconds.

@@ -4,13 +4,19 @@
 
 The register holds the rules as ACL LIST shows them, so no password in clear. What a member's configuration
 says holds until the cluster has decided something else about that name.
+
+A member that starts or joins may have missed decisions. Its users are unconfirmed until it has exchanged its
+state with another member, and its client ports wait for that.
 """
 
 from __future__ import annotations
 
 import logging
+import random
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Final
+
+import trio
 
 from gossip.register import Change, Refused
 from gossip.topology import USER_PREFIX
@@ -28,28 +34,80 @@ SINCE_VERSION: Final = (
     2,
 )  # older members do not know such registers, and would ask for them again and again
 _NAME_CHARACTERS_MAX: Final = 100
+CONFIRM_S: Final = 2.0  # then the ports open anyway: an operator must be able to reach a member that is alone
+RETRY_S: Final = 0.25
+CATCH_UP_S: Final = 3.0  # the first member to answer may have been away, too
 
 log = logging.getLogger("grapevine.acl")
 
 
 class ClusterUsers:
-    """Start `run` as a task when the service runs; `follow` at once, so that nobody comes in before."""
+    """Create it before the service runs, and start `run` as a task afterwards.
 
-    def __init__(self, users: Users, service: Service) -> None:
+    Args:
+        searches: the process looks for its cluster by itself (a pod), and may meet other newcomers first.
+    """
+
+    def __init__(self, users: Users, service: Service, *, searches: bool = False) -> None:
         self._users = users
         self._service = service
+        self._searches = searches
         self._known: Mapping[str, str] = {}
+        self._cluster_id = service.cluster_id
+        self._exchanged = False
+        self._confirmed = trio.Event()
+        self._caught_up_s = 0.0
         users.cluster = self
+        users.set_unconfirmed(True)
+        service.on_exchange = self._on_exchange
 
-    def follow(self) -> None:
-        """Makes our users what is decided now."""
+    async def wait_confirmed(self) -> None:
+        """Returns when clients may connect: the users are known, or CONFIRM_S has passed."""
+        self.follow()
+        with trio.move_on_after(CONFIRM_S):
+            await self._confirmed.wait()
+            return
+        log.warning(
+            "this member has not reached its cluster yet and may not know all users: until then, %s",
+            "the password of masterauth replaces `nopass`"
+            if self._users.says_password
+            else "only clients of this machine get in without a password",
+        )
+
+    def _on_exchange(self) -> None:
+        self._exchanged = True
+        self.follow(late=trio.current_time() < self._caught_up_s)
+
+    def follow(self, *, late: bool = False) -> None:
+        """Makes our users what is decided now. `late`: the cluster may have decided it long ago."""
+        moved = self._cluster_id != self._service.cluster_id
+        self._cluster_id = self._service.cluster_id
+        behind = moved or not self._confirmed.is_set()
+        self._apply(late=late or behind)
+        if behind:
+            self._caught_up_s = trio.current_time() + CATCH_UP_S
+        if not self._confirmed.is_set() and self._is_informed():
+            self._confirmed.set()
+            self._users.set_unconfirmed(False)
+
+    def _is_informed(self) -> bool:
+        service = self._service
+        topology = service.topology
+        if self._searches and not topology.ranges():
+            return False
+        joins = bool(service.seeds) and len(topology.members) == 1
+        in_every_majority = service.id in topology.voters and len(topology.voters) <= 2
+        return self._exchanged or (in_every_majority and not joins)
+
+    def _apply(self, *, late: bool) -> None:
+        put = self._users.correct if late else self._users.put
         decided = self._service.topology.users
         if decided is self._known:
             return
         for name, rules in decided.items():
             if self._known.get(name) != rules:
                 if rules:
-                    self._users.put(self._account(name, rules))
+                    put(self._account(name, rules))
                 else:
                     self._users.remove([name])
         self._known = decided
@@ -57,10 +115,23 @@ class ClusterUsers:
 
     async def run(self) -> None:
         """Follows what members decide, until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._retry_exchange)
+            while True:
+                version = self._service.topology.version
+                self.follow()
+                await self._service.wait_changed(version)
+
+    async def _retry_exchange(self) -> None:
+        """The members that gossip asks at its start may all be down, and its next exchange is far off."""
+        service = self._service
         while True:
-            version = self._service.topology.version
-            self.follow()
-            await self._service.wait_changed(version)
+            await trio.sleep(RETRY_S)
+            if self._exchanged or self._confirmed.is_set():
+                return
+            members = service.topology.members.values()
+            if others := [each.id for each in members if each.usable and each.id != service.id]:
+                service.exchange_soon(random.choice(others))
 
     async def set_user(self, name: str, rules: Sequence[str]) -> Reply:
         """ACL SETUSER for all members.

@@ -25,7 +25,7 @@ _READ: Final = 1
 _WRITE: Final = 2
 _BOTH: Final = _READ | _WRITE
 _HASH: Final = re.compile(r"[0-9a-f]{64}\Z")
-_KEY_ACCESS: Final = re.compile(r"%(R|W|RW|WR)~", re.IGNORECASE)
+_KEY_ACCESS: Final = re.compile(r"%(R|W|RW|WR)(?:~|\Z)", re.IGNORECASE)
 
 # Which number the engine gives a command.
 NumberOf: TypeAlias = Callable[[str], int]

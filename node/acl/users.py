@@ -11,7 +11,7 @@ from __future__ import annotations
 import hmac
 import logging
 import os
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -48,6 +48,7 @@ class Users:
         self.log = log
         self._engine = engine
         self._pump = pump
+        self.pumps = [pump]  # all whose clients log in here
         self._config = config
         self._commands = [
             each.name
@@ -59,7 +60,11 @@ class Users:
         self.decided: frozenset[str] = frozenset()  # whose rules are the cluster's
         self.cluster: ClusterUsers | None = None  # where users are set for all members
         self._users: dict[str, User] = {DEFAULT: engine.default_user}
+        self._unconfirmed = False
+        self.watchers: list[Callable[[], None]] = []  # called after each change of who may come in
         self.put(Account.default())
+        for name in ("protected-mode", "masterauth"):
+            config.after_change(name, self._guard)
         engine.acl_log = log
         config.on_change("acllog-max-len", lambda _: log.limit(config.integer("acllog-max-len")))
         self._load_configured()
@@ -81,17 +86,38 @@ class Users:
 
     # --- who comes in --------------------------------------------------------------------------------
 
+    @property
+    def local_only(self) -> bool:
+        """Whether clients of other machines are refused."""
+        return self._engine.default_user.open and (self._unconfirmed or self._config.flag("protected-mode"))
+
+    @property
+    def _asks_for_masterauth(self) -> bool:
+        """A member with a password for the others must expect that its cluster asks for one."""
+        return self._unconfirmed and self.says_password
+
+    def set_unconfirmed(self, unconfirmed: bool) -> None:
+        """Whether our cluster may have users that we do not know yet; `nopass` counts for less meanwhile."""
+        self._unconfirmed = unconfirmed
+        self._guard()
+
+    def _guard(self) -> None:
+        default = self.accounts[DEFAULT]
+        self._engine.default_user.open = default.enabled and default.nopass and not self._asks_for_masterauth
+        self._pump.protected_mode = self.local_only
+        for watcher in self.watchers:
+            watcher()
+
     def authenticate(self, session: Session, name: bytes, password: bytes) -> bool:
         """Makes the client this user, if the password is right and the user enabled."""
         account = self.accounts.get(_text(name))
         digest = password_digest(password)
         known = [_NOBODY] if account is None else account.passwords or [_NOBODY]
         right = any([hmac.compare_digest(digest, each) for each in known])  # noqa: C419  all of them, always
-        if (
-            account is None
-            or not account.enabled
-            or not (account.nopass or right or self._has_token(account.name, password))
-        ):
+        if account is not None and account.nopass:
+            masterauth = password_digest(_bytes(self._config.text("masterauth")))
+            right = not self._asks_for_masterauth or hmac.compare_digest(digest, masterauth)
+        if account is None or not account.enabled or not (right or self._has_token(account.name, password)):
             self.log.denied(session, AUTH, "multi" if session.in_transaction else "toplevel", b"AUTH", name)
             return False
         session.user = self._users[account.name]
@@ -141,6 +167,7 @@ class Users:
         """Ends these users and their connections; how many there were."""
         removed = {name for name in names if self.accounts.pop(name, None) is not None}
         self._end_connections({self._users.pop(name).name for name in removed}, "the user was removed")
+        self._guard()
         return len(removed)
 
     def replace(self, accounts: Mapping[str, Account]) -> None:
@@ -169,10 +196,20 @@ class Users:
             user = self._users[account.name] = User(_bytes(account.name), ())
         before = user.selectors
         user.allow([each.selector(self.catalogue, self._commands) for each in account.permissions])
-        user.open = account.enabled and account.nopass
         self.accounts[account.name] = account
+        self._guard()
         if before and user.limited:
             self._end_listeners(user)
+
+    def correct(self, account: Account) -> None:
+        """As `put`, for rules that we learn late: ends the connections whose login they may have refused."""
+        before = self.accounts.get(account.name)
+        self.put(account)
+        if before is None:
+            return
+        keeps_passwords = not before.nopass and set(before.passwords) <= set(account.passwords)
+        if not account.enabled or not (account.nopass or keeps_passwords):
+            self._end_connections({_bytes(account.name)}, "it logged in by outdated rules")
 
     def _end_listeners(self, user: User) -> None:
         """Ends the connections that hear channels which their user may not hear any more."""
@@ -187,9 +224,10 @@ class Users:
                     self._end(session, "its user may not hear these channels any more")
 
     def _end_connections(self, names: set[bytes], reason: str) -> None:
-        for session in list(self._pump.sessions.values()):
-            if session.user.name in names:
-                session.user = self._engine.default_user
+        for session in [each for pump in self.pumps for each in pump.sessions.values()]:
+            # Connections that this process has opened, to its primary or for a proxy, have no local address.
+            if session.user.name in names and session.authenticated and session.local_address:
+                session.user = session.engine.default_user
                 session.authenticated = False
                 self._end(session, reason)
 
@@ -213,7 +251,12 @@ class Users:
         file, lines = self._file, self._config.user_lines
         if file is not None and lines:
             raise RuleError("users stand in the configuration and in aclfile: keep them in one of them")
-        if file is not None and file.exists():
+        if file is not None:
+            if not file.exists():
+                raise RuleError(
+                    f"aclfile {file} does not exist, and without its users anybody could log in: restore it,"
+                    " or create an empty file to start without users"
+                )
             self.load()
         elif lines:
             self.replace(self._read([f"user {line}" for line in lines], "configuration"))

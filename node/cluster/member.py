@@ -62,6 +62,7 @@ class ClusterMember:
         statistics = self.service.statistics()
         yield "grapevine_gossip_sealed", int(statistics.sealed)
         yield "grapevine_gossip_awareness", statistics.awareness
+        yield "grapevine_gossip_bytes_sent", statistics.bytes_out
         # The one place where a node names routers: people ask where they are, clients never look here.
         routers = [member for member in self.topology.members.values() if member.kind == "router"]
         there = [router for router in routers if router.usable]

@@ -64,7 +64,7 @@ ONLY_LISTENS: Final = (
 )
 ASIDE: Final = (
     LOGINS | WAITING | ENDINGS | COMMANDS | COPIES | TRACKING_INFO | everywhere.ASKED
-    | {"watch", "scan", "select", "monitor", "client|tracking", "client|caching"}
+    | {"role", "watch", "scan", "select", "monitor", "client|tracking", "client|caching"}
 )  # fmt: skip
 
 
@@ -210,6 +210,8 @@ class Proxy:
             self._use_login(client, "auth", [b"auth", who, password.strip(b" ")])
         elif client.subscribed and name not in WHILE_SUBSCRIBED:
             client.unblock(Failure(ONLY_LISTENS % name.encode()))
+        elif name == "role":  # to its clients the proxy is one primary without replicas
+            client.unblock([b"master", 0, []])
         elif name == "ping":
             client.finish(ping(words))
         elif name in LOGINS | OWN or (name in TRACKING_INFO and not self._of[client.pool].identity.tracking):

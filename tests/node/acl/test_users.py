@@ -98,6 +98,9 @@ def test_refusals_are_logged_once_for_each_kind() -> None:
 
 def test_users_are_kept_in_their_file(tmp_path: Path) -> None:
     file = tmp_path / "users.acl"
+    with pytest.raises(StartError, match="does not exist"):
+        Ours(f"aclfile={file}")
+    file.touch()
     ours = Ours(f"aclfile={file}")
     ours.call(
         b"ACL", b"SETUSER", b"app", b"on", b">p", b"~a*", b"%R~b*", b"&c", b"+@read", b"-get", b"(~x +set)"
