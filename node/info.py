@@ -185,13 +185,7 @@ class MemoryAccount:
     @classmethod
     def of(cls, node: ProcessContext) -> MemoryAccount:
         heap = node.engine.keyspace.memory()
-        replicas = clients = 0
-        for session in node.pump.sessions.values():
-            size = session.query_capacity_bytes + session.output_capacity_bytes
-            if session.is_replica:
-                replicas += size
-            else:
-                clients += size
+        counts = node.pump.census.count()
         effects = node.engine.effects
         return cls(
             used=heap["used_bytes"],
@@ -200,8 +194,8 @@ class MemoryAccount:
             peak=max(heap["used_bytes"], node.meter.peak_bytes),
             startup=node.meter.startup_bytes,
             backlog=effects.held_bytes if effects.active else 0,
-            replicas=replicas,
-            clients=clients,
+            replicas=counts.replica_bytes,
+            clients=counts.client_bytes,
         )
 
     @property
@@ -282,19 +276,23 @@ def _server(node: ProcessContext) -> Fields:
     yield "io_threads_active", 0
     yield "config_file", "" if node.config.file is None else node.config.file.resolve()
     yield "zone", node.config.text("zone")
+    yield from node.info_sections.get("server", tuple)()
 
 
 def _clients(node: ProcessContext) -> Fields:
-    sessions = list(node.pump.sessions.values())
-    clients = [session for session in sessions if not session.is_replica and not session.apply_stream]
-    yield "connected_clients", len(clients)
+    counts = node.pump.census.count()
+    yield "connected_clients", len(node.pump.sessions) - counts.replication_links
     yield "maxclients", node.pump.max_clients  # fewer than the parameter says when the system has no more
-    yield "client_recent_max_input_buffer", max((s.query_capacity_bytes for s in sessions), default=0)
-    yield "client_recent_max_output_buffer", max((s.output_capacity_bytes for s in sessions), default=0)
-    yield "blocked_clients", sum(session.blocked or session.stalled for session in sessions)
+    yield "client_recent_max_input_buffer", counts.largest_input_bytes
+    yield "client_recent_max_output_buffer", counts.largest_output_bytes
+    yield "blocked_clients", counts.blocked
     yield "tracking_clients", len(node.engine.observer.tracking.trackers)
-    yield "watching_clients", sum(session.watching_count > 0 for session in sessions)
+    yield "pubsub_clients", counts.subscribed
+    yield "watching_clients", counts.watching
     yield "clients_in_timeout_table", node.engine.waiters.deadline_count
+    yield "total_watched_keys", len(node.engine.watched)
+    yield "total_blocking_keys", node.engine.waiters.key_count
+    yield "total_blocking_keys_on_nokey", node.engine.waiters.gone_key_count
 
 
 def _memory(node: ProcessContext) -> Fields:

@@ -201,9 +201,6 @@ def follow_config(
         )
         config.settle("maxclients", pump.max_clients)
     config.on_change("maxclients", clients, now=False)
-    config.on_change(
-        "protected-mode", lambda _: setattr(pump, "protected_mode", config.flag("protected-mode"))
-    )
     networks = ClientNetworks(config, members)
     config.on_change(
         "client-allow", lambda _: setattr(pump, "admits", networks.admits if networks.given else None)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Generator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
@@ -26,6 +26,7 @@ from node.engine.requests.reply import NO_REPLY, OK, CommandError, Reply, Verbat
 if TYPE_CHECKING:
     from node.engine.requests.session import Session
 
+_LINES_PER_STEP = 100  # of CLIENT LIST: less than half a millisecond
 _TYPES = {
     b"normal": "normal",
     b"master": "master",
@@ -41,44 +42,24 @@ def describe(session: Session, now_ms: int) -> str:
     Args:
         now_ms: the engine's monotonic clock.
     """
-    pending_bytes = session.output_pending_bytes
-    capacity_bytes = session.query_capacity_bytes + session.output_capacity_bytes
+    pending_bytes, output_bytes = session.output_pending_bytes, session.output_capacity_bytes
+    query_bytes, input_bytes = session.query_buffered_bytes, session.query_capacity_bytes
     channels, patterns, shard_channels = (
         session.subscriptions.counts() if session.subscriptions else (0, 0, 0)
     )
-    fields = {
-        "id": session.id,
-        "addr": session.address,
-        "laddr": session.local_address,
-        "fd": session.fd,
-        "name": shown(session.name),
-        "age": max(0, now_ms - session.created_ms) // 1000,
-        "idle": max(0, now_ms - session.active_ms) // 1000,
-        "flags": _flags(session),
-        "db": session.database,
-        "sub": channels,
-        "psub": patterns,
-        "ssub": shard_channels,
-        "multi": session.queued_count,
-        "qbuf": session.query_buffered_bytes,
-        "qbuf-free": session.query_capacity_bytes - session.query_buffered_bytes,
-        "argv-mem": session.argument_bytes,
-        "multi-mem": 0,
-        "rbs": session.output_capacity_bytes,
-        "rbp": pending_bytes,
-        "obl": pending_bytes,
-        "oll": 0,
-        "omem": 0,
-        "tot-mem": sys.getsizeof(session) + capacity_bytes,
-        "events": "rw" if pending_bytes and session.fd >= 0 else "r",
-        "cmd": session.last_command,
-        "user": shown(session.user.name),
-        "redir": -1 if session.tracking is None else session.tracking.redirect_id,
-        "resp": session.resp,
-        "lib-name": shown(session.library_name),
-        "lib-ver": shown(session.library_version),
-    }
-    return " ".join(f"{name}={value}" for name, value in fields.items())
+    return (
+        f"id={session.id} addr={session.address} laddr={session.local_address} fd={session.fd}"
+        f" name={shown(session.name)} age={max(0, now_ms - session.created_ms) // 1000}"
+        f" idle={max(0, now_ms - session.active_ms) // 1000} flags={_flags(session)} db={session.database}"
+        f" sub={channels} psub={patterns} ssub={shard_channels} multi={session.queued_count}"
+        f" qbuf={query_bytes} qbuf-free={input_bytes - query_bytes} argv-mem={session.argument_bytes}"
+        f" multi-mem={session.queued_bytes} rbs={output_bytes} rbp={pending_bytes} obl={pending_bytes}"
+        f" oll=0 omem=0 tot-mem={sys.getsizeof(session) + input_bytes + output_bytes}"
+        f" events={'rw' if pending_bytes and session.fd >= 0 else 'r'} cmd={session.last_command}"
+        f" user={shown(session.user.name)}"
+        f" redir={-1 if session.tracking is None else session.tracking.redirect_id} resp={session.resp}"
+        f" lib-name={shown(session.library_name)} lib-ver={shown(session.library_version)}"
+    )
 
 
 def check_name(name: bytes) -> bytes:
@@ -102,25 +83,35 @@ def client_id(session: Session, _args: list[bytes]) -> Reply:
 
 
 def info(session: Session, _args: list[bytes]) -> Reply:
-    return _lines([session], session.engine.monotonic_now_ms)
+    return Verbatim(b"txt", _lines([session], session.engine.monotonic_now_ms))
 
 
 def listing(session: Session, args: list[bytes]) -> Reply:
     """CLIENT LIST [TYPE type | ID id ...]."""
-    sessions = sorted(process_of(session).pump.sessions.values(), key=lambda other: other.id)
+    sessions = process_of(session).pump.sessions
     match [word.lower() for word in args[2:3]], args[3:]:
         case [], []:
-            pass
+            steps = _list_in_steps(session, sorted(sessions))
         case [b"type"], [kind]:
-            wanted_type = _client_type(kind)
-            sessions = [other for other in sessions if client_type(other) == wanted_type]
+            steps = _list_in_steps(session, sorted(sessions), _client_type(kind))
         case [b"id"], [_, *_] as words:
-            wanted = [integer(word, "ERR Invalid client ID") for word in words]
-            by_id = {other.id: other for other in sessions}
-            sessions = [by_id[number] for number in wanted if number in by_id]
+            steps = _list_in_steps(session, [integer(word, "ERR Invalid client ID") for word in words])
         case _:
             raise CommandError(SYNTAX_ERROR)
-    return _lines(sessions, session.engine.monotonic_now_ms)
+    return session.reply_in_steps(steps)
+
+
+def _list_in_steps(session: Session, ids: list[int], kind: str | None = None) -> Generator[None, None, Reply]:
+    """Clients that disconnect before their step are left out."""
+    sessions = process_of(session).pump.sessions
+    parts = []
+    for at in range(0, len(ids), _LINES_PER_STEP):
+        if at:
+            yield
+        found = filter(None, map(sessions.get, ids[at : at + _LINES_PER_STEP]))
+        wanted = [other for other in found if kind is None or client_type(other) == kind]
+        parts.append(_lines(wanted, session.engine.monotonic_now_ms))
+    return Verbatim(b"txt", b"".join(parts))
 
 
 def setname(session: Session, args: list[bytes]) -> Reply:
@@ -216,7 +207,7 @@ def unblock(session: Session, args: list[bytes]) -> Reply:
         case _:
             raise wrong_subcommand("CLIENT", args[1])
     other = process_of(session).pump.sessions.get(integer(args[2], NOT_AN_INTEGER))
-    if other is None or not other.blocked:
+    if other is None or not other.blocked or other.steps is not None:
         return 0
     if other.waiting is not None:
         other.unblock(UNBLOCKED if with_error else other.waiting.on_timeout)
@@ -239,6 +230,7 @@ class _Filter:
     user: bytes | None = None
     address: str | None = None
     local_address: str | None = None
+    authenticated: bool | None = None
     age_ms: int = 0
     skip_me: bool = True
 
@@ -249,9 +241,20 @@ class _Filter:
             and (self.user is None or other.user.name == self.user)
             and (self.address is None or other.address == self.address)
             and (self.local_address is None or other.local_address == self.local_address)
+            and (self.authenticated is None or _is_authenticated(other) == self.authenticated)
             and me.engine.monotonic_now_ms - other.created_ms >= self.age_ms
             and not (self.skip_me and other is me)
         )
+
+
+def _is_authenticated(session: Session) -> bool:
+    """Whether it has logged in, or does not have to."""
+    return (
+        session.authenticated
+        or session.engine.default_user.open
+        or session.apply_stream
+        or session.is_replica
+    )
 
 
 def kill(session: Session, args: list[bytes]) -> Reply:
@@ -293,6 +296,8 @@ def _read_filter(session: Session, words: list[bytes]) -> _Filter:
                     value, "ERR maxage is not an integer or out of range", low=1,
                     range_error="ERR maxage should be greater than 0",
                 )  # fmt: skip
+            case b"authenticated" if value.lower() in (b"yes", b"no"):
+                chosen.authenticated = value.lower() == b"yes"
             case b"skipme" if value.lower() in (b"yes", b"no"):
                 chosen.skip_me = value.lower() == b"yes"
             case _:
@@ -311,33 +316,27 @@ def _client_type(word: bytes) -> str:
 
 def _flags(session: Session) -> str:
     tracker = session.tracking
-    letters = [
-        letter
-        for letter, is_set in (
-            ("O", session.monitors),
-            ("S", session.is_replica),
-            ("M", session.apply_stream),
-            ("P", session.subscriptions is not None),
-            ("x", session.in_transaction),
-            ("b", session.blocked),
-            ("t", tracker is not None),
-            ("R", tracker is not None and tracker.broken),
-            ("B", tracker is not None and tracker.prefixes is not None),
-            ("d", session.watch_broken),
-            ("c", session.closing),
-            ("U", session.address.startswith("unixsocket")),
-            ("r", session.readonly_mode),
-            ("e", session.no_evict),
-            ("T", session.no_touch),
-        )
-        if is_set
-    ]
-    return "".join(letters) or "N"
+    return (
+        ("O" if session.monitors else "")
+        + ("S" if session.is_replica else "")
+        + ("M" if session.apply_stream else "")
+        + ("P" if session.subscriptions is not None else "")
+        + ("x" if session.in_transaction else "")
+        + ("b" if session.blocked and session.steps is None else "")
+        + ("" if tracker is None else "t" + "R" * tracker.broken + "B" * (tracker.prefixes is not None))
+        + ("d" if session.watch_broken else "")
+        + ("c" if session.closing else "")
+        + ("U" if session.address.startswith("unixsocket") else "")
+        + ("r" if session.readonly_mode else "")
+        + ("e" if session.no_evict else "")
+        + ("T" if session.no_touch else "")
+    ) or "N"
 
 
-def _lines(sessions: Iterable[Session], now_ms: int) -> Verbatim:
-    text = "".join(f"{describe(session, now_ms)}\n" for session in sessions)
-    return Verbatim(b"txt", text.encode("utf-8", "surrogateescape"))
+def _lines(sessions: Sequence[Session], now_ms: int) -> bytes:
+    return "".join([f"{describe(session, now_ms)}\n" for session in sessions]).encode(
+        "utf-8", "surrogateescape"
+    )
 
 
 _client = partial(command, group="connection", categories="connection")
@@ -384,7 +383,7 @@ COMMANDS = (
                 arguments="filter=(ip:port:string | new-format=([ID client-id:integer]"
                 " | [TYPE normal_master_slave_pubsub=(NORMAL | MASTER | SLAVE | REPLICA | PUBSUB)]"
                 " | [USER username:string] | [ADDR ip:port:string] | [LADDR ip:port:string]"
-                " | [SKIPME yes/no:string] | [MAXAGE maxage:integer])...)",
+                " | [SKIPME yes/no:string] | [MAXAGE maxage:integer] | [AUTHENTICATED yes/no:string])...)",
                 summary="Ends connections.",
             ),
             _client(

@@ -186,7 +186,7 @@ def test_writes_that_need_memory_are_refused_above_maxmemory(mine: Wire) -> None
 TRANSACTIONS = (
     # EXEC is let through as a whole or not at all.
     "a: SET k v|b: CONFIG SET maxmemory 1|a: EXEC|b: GET k|a: PING",
-    "a: GET big|b: CONFIG SET maxmemory 1|a: STRLEN big|a: EXEC",
+    "a: GET big|b: CONFIG SET maxmemory 1|a: APPEND big x|a: EXEC",
     "b: CONFIG SET maxmemory 1|a: SET k v|b: CONFIG SET maxmemory 0|a: EXEC",
     "b: CONFIG SET maxmemory 1|a: SET k v|a: DISCARD|b: CONFIG SET maxmemory 0|a: SET k v",
     "b: CONFIG SET min-replicas-to-write 1|a: SET k v|b: CONFIG SET min-replicas-to-write 0|a: EXEC",

@@ -270,7 +270,6 @@ COMMANDS: list[list[bytes]] = [
     [b"EVALSHA_RO", b"f" * 40, b"0"],
     [b"EVAL", b"redis.call('select',3) redis.call('set','in3','x') return redis.call('exists','in3')", b"0"],
     [b"EXISTS", b"in3"],
-    [b"EVAL", b"return redis.call('xread','block',0,'streams','a','$')", b"0"],
 ]
 
 

@@ -100,6 +100,18 @@ cdef inline bint _may_write(Command command) except -1:
     return command.flags & (FLAG_WRITE | FLAG_MOVABLEKEYS | FLAG_MAY_REPLICATE) != 0 or command.name == "exec"
 
 
+# The ACL check for commands that no node checks at once.
+cdef bytes _forbids(Client client, Command command, bint queued):
+    cdef Span *words = client.argv
+    if client.authenticated and not client.user.limited:
+        return None
+    if client.key_prefix is not None:  # users' rules are about the whole names
+        client.argv = client.key_prefix.put(command, words, client.argc)
+    refusal = forbids(client, command, queued)
+    client.argv = words
+    return refusal
+
+
 cdef class Client(Asker):
     def __dealloc__(self):
         free(self.requests)
@@ -137,6 +149,10 @@ cdef class Client(Asker):
                 waits = outcome == WAITS
                 break
             command_budget -= 1
+            if command_budget & 15 == 0 and self.engine.tick_source != NULL:
+                self.engine.ticks_mark = self.engine.tick_source()  # forwarded commands are not timed
+            if self.engine.ticks_mark >= self.slice_end_ticks:
+                command_budget = 0
         if waits:
             if len_bytes - consumed_bytes[0] > HEARD_BYTES:
                 self._hear(False)
@@ -201,7 +217,7 @@ cdef class Client(Asker):
             or command is None
             or (command.arity > 0 and self.argc != command.arity)
             or self.argc < -command.arity
-            or not (self.authenticated or command.flags & FLAG_NO_AUTH)
+            or not (self.authenticated or self.engine.default_user.open or command.flags & FLAG_NO_AUTH)
         ):
             return OWN if self.first == self.next else self._wait_for_replies(0)  # where its error is worded
         way = <uint8_t> PyBytes_AS_STRING(self.pool.ways)[command.number]
@@ -294,6 +310,10 @@ cdef class Client(Asker):
     cdef int _hand_aside(self, Command command) except -1:
         if self.first != self.next:
             return self._wait_for_replies(0)
+        refusal = _forbids(self, command, self.transaction is not None)
+        if refusal is not None:
+            self._reject(command, refusal)
+            return TAKEN
         if self.pool.hot is not None and _may_write(command):
             self.pool.hot.wrote(-1)
         self._count(command)
@@ -472,15 +492,9 @@ cdef class Client(Asker):
     cdef int _queue(self, Command command) except -1:
         """Between MULTI and EXEC: checked as a node does, and kept for EXEC."""
         cdef Py_ssize_t mark = self.out.used_bytes
-        cdef bytes refusal = None
+        cdef bytes refusal = _forbids(self, command, True)
         cdef int slot
-        cdef Span *words = self.argv
         self.command_count += 1
-        if self.user.limited or not self.authenticated:
-            if self.key_prefix is not None:  # users' rules are about the whole names
-                self.argv = self.key_prefix.put(command, words, self.argc)
-            refusal = forbids(self, command, True)
-            self.argv = words
         if refusal is None and command.flags & FLAG_NO_MULTI:
             refusal = b"ERR Command not allowed inside a transaction"
         if refusal is not None:

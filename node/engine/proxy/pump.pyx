@@ -44,6 +44,10 @@ cdef class ProxyPump(Pump):
                 return 0
         return Pump._event(self, session, events)
 
+    cdef bint _has_limits(self, Session session) except -1:
+        # The input of a connection to a node is replies, and many clients share it. Both kinds have flow control of their own.
+        return not isinstance(session, (Backend, Carried))
+
     cdef bint _leaves(self, Session session) except -1:
         if isinstance(session, Client):
             return (<Client> session).leave()

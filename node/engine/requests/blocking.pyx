@@ -1,7 +1,8 @@
 """A client that waits in a command.
 
 For a key: how a command does that is told at the top of waiters.pyx. Or for an answer from elsewhere (WAIT, a
-change of the cluster): the handler returns BLOCKED, and whoever has the answer calls `unblock`.
+change of the cluster): the handler returns BLOCKED, and whoever has the answer calls `unblock`. Or for its own long
+reply, which is made in steps between the commands of other clients.
 """
 
 from libc.math cimport ceill
@@ -10,11 +11,12 @@ from libc.stdint cimport INT64_MAX, int64_t
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 
 from node.engine.memory.decimals cimport parse_decimal
-from node.engine.requests.engine cimport Engine
+from node.engine.requests.authorization cimport forbids
+from node.engine.requests.engine cimport LEAVING, Engine
 from node.engine.requests.gate cimport EVERYTHING
 from node.engine.requests.held cimport HELD_LATE
-from node.engine.requests.registry cimport FLAG_WRITE, Command
-from node.engine.requests.routing cimport route_slot
+from node.engine.requests.registry cimport Command
+from node.engine.requests.routing cimport route_command, route_slot
 from node.engine.memory.span cimport Span, span_bytes, span_of
 from node.engine.requests.waiters cimport PAIRS_MAX, Wait
 
@@ -68,6 +70,9 @@ cdef class Blocking(Call):
             if engine.waiters.add(wait, keys) is None:
                 raise CommandError(f"ERR clients of this node wait for {PAIRS_MAX} keys already: try again later")
             self.waiting = wait
+            wait.began_on_primary = not (engine.read_only or self.keyspace.follower)
+            if engine.read_only != engine._was_read_only or self.keyspace.follower != engine._was_follower:
+                engine.routes_changed = True  # the role may change back before the next review
             if also_when_gone:
                 engine.follow_ends()
         return BLOCKED
@@ -120,8 +125,8 @@ cdef class Blocking(Call):
         cdef Wait wait = self.waiting
         cdef Command command = self.command
         cdef Py_ssize_t mark = self.out.used_bytes
-        command.calls -= 1  # it is the same call that goes on
-        self.engine.counters.commands -= 1
+        if self.engine.cluster and self.engine.migrating_to[self._slot_of(key)] <= LEAVING:
+            return False  # the engine touches the key again when the hand-over is decided
         self.blocked = False
         self.ready_key = key
         self.call_mark = mark
@@ -139,6 +144,23 @@ cdef class Blocking(Call):
         self._go_on()
         return True
 
+    cdef int call_again(self, Command command) except -1:
+        """Repeats the checks whose result may have changed during the wait."""
+        cdef Engine engine = self.engine
+        cdef bytes refusal = forbids(self, command, False) if self.user.limited else None
+        if refusal is None and engine.cluster and engine.migrating_to[self._slot_of(self.ready_key)] >= 0:
+            if not self.keyspace.exists(self.database, self.ready_key):  # MIGRATE has taken it
+                refusal = route_command(self, command, self.route_modes())
+        if refusal is not None:
+            command.rejected += 1
+            return self.reply_error_bytes(refusal)
+        command.calls -= 1  # it is the same call that goes on
+        engine.counters.commands -= 1
+        return self.call(command)
+
+    cdef int _slot_of(self, bytes key) except -1:
+        return <int> self.keyspace.locate(span_of(PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))).slot
+
     def refusal(self):
         """Why a wait for keys cannot go on here, as an error's text; None: it can.
 
@@ -146,15 +168,14 @@ cdef class Blocking(Call):
         """
         cdef Engine engine = self.engine
         cdef int slot
-        keys = self.waiting.keys
         if engine.cluster:
-            key = keys[0]
-            slot = <int> self.keyspace.locate(span_of(PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))).slot
+            slot = self._slot_of(self.waiting.keys[0])
             if not engine.importing[slot]:
                 elsewhere = route_slot(self, slot, self.command.flags, self.route_modes(), [])
-                if elsewhere is not None:
+                # During a hand-over new commands are held (empty) or told to try again. This one is waiting anyway.
+                if elsewhere and not elsewhere.startswith(b"TRYAGAIN"):
                     return elsewhere
-        if (engine.read_only or self.keyspace.follower) and self.command.flags & FLAG_WRITE:
+        if (engine.read_only or self.keyspace.follower) and self.waiting.began_on_primary:
             return b"UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)"
         return None
 
@@ -182,14 +203,45 @@ cdef class Blocking(Call):
             self.hold_reply(mark, HELD_LATE)  # whoever woke us may not have written its effect yet
         self._go_on()
 
+    def reply_in_steps(self, steps):
+        """What a handler returns whose reply takes long to make and need not show a single moment.
+
+        Args:
+            steps: a generator that yields after each fraction of a millisecond and returns the reply. Other clients are served
+                between the steps, except within EXEC and scripts.
+        """
+        try:
+            next(steps)
+            while not self.may_block or self.waker is None:
+                next(steps)
+        except StopIteration as end:
+            return end.value
+        self.steps = steps
+        self.waker(self)
+        return BLOCKED
+
+    cdef int take_step(self) except -1:
+        try:
+            next(self.steps)
+        except StopIteration as end:
+            self.unblock(end.value)
+        except Exception as error:
+            self.call_mark = self.out.used_bytes
+            self.broke(error)
+            self.unblock(NO_REPLY)
+        else:
+            self.waker(self)
+        return 0
+
     def _go_on(self):
         self.stop_waiting()
         if self.waker is not None:
             self.waker(self)
 
     def stop_waiting(self):
-        """For keys: it has its answer, or the client is gone."""
+        """The command has its answer, or the client is gone."""
         cdef Wait wait = self.waiting
+        self.steps = None
         if wait is not None:
             self.waiting = None
             self.engine.waiters.remove(wait)

@@ -75,6 +75,7 @@ cdef class Call(HeldReplies):
     cdef int call(self, Command command) except -1
     cdef int run_arguments(self, list words) except -1
     cdef int call_words(self, Command command, list words) except -1
+    cdef int call_again(self, Command command) except -1  # `call` for one that has waited
     cdef int _with_words(self, Command command, list words) except -1
     cdef int route_modes(self) noexcept
     cdef int hold_reply(self, Py_ssize_t mark, uint64_t offset) except -1

@@ -58,7 +58,9 @@ cdef struct Counters:
     int64_t net_repl_output_bytes
     int64_t errors
     int64_t unexpected_errors
-    int64_t reads
+    int64_t net_repl_input_bytes  # a part of net_input_bytes
+    int64_t socket_reads
+    int64_t socket_writes
     int64_t writes
     int64_t query_limit_disconnections
     int64_t output_limit_disconnections
@@ -119,6 +121,7 @@ cdef class Engine:
 
     cdef public int64_t next_session_id
     cdef readonly dict errors_by_code
+    cdef readonly object event_counts  # a Counter of rare events for INFO; CONFIG RESETSTAT clears it
     cdef int64_t http_told_ms  # when the log last heard of a client that speaks HTTP; 0: never
 
     # Timing: the end of one command is the begin of the next. Reading the counter is still a tenth of a

@@ -1,3 +1,4 @@
+from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
@@ -29,6 +30,7 @@ class Engine:
     write_refusal: bytes | None
     on_python_error: Callable[[BaseException], None] | None
     errors_by_code: dict[bytes, int]
+    event_counts: Counter[str]
     watched: dict[tuple[int, bytes], list[Any]]
     waiters: Waiters
     observer: Listeners

@@ -9,6 +9,7 @@ from cpython.bytearray cimport PyByteArray_AS_STRING
 from libc.limits cimport INT_MAX
 from libc.stdint cimport INT64_MIN, UINT64_MAX, int16_t, int64_t, uint64_t
 from libc.stdlib cimport calloc, free
+from libc.string cimport memset
 
 from node.engine.requests.acl cimport User
 from node.engine.structures.database cimport Database
@@ -24,6 +25,7 @@ from node.engine.memory.table cimport table_find
 from node.engine.requests.waiters cimport QueueNode, Queue, Wait, Waiters
 
 import logging
+from collections import Counter
 
 from node.engine.requests.reply import Failure
 
@@ -67,6 +69,7 @@ cdef class Engine:
         self.lease_until_ms = 0
         self.write_refusal = None
         self.errors_by_code = {}
+        self.event_counts = Counter()
         self.waiters = Waiters()
         self.watched = {}
         self.evictor.watched = self.watched
@@ -154,6 +157,8 @@ cdef class Engine:
         """Marks a slot as on its way to an owner index (CLUSTER SETSLOT MIGRATING); -1 ends it."""
         if not 0 <= slot < SLOT_COUNT or not -1 <= owner < len(self.owners):
             raise ValueError(f"slot {slot} or owner {owner} is out of range")
+        if self.migrating_to[slot] <= LEAVING:
+            self._end_hand_over()
         self.migrating_to[slot] = <int16_t> owner
 
     def set_leaving(self, int slot):
@@ -199,6 +204,12 @@ cdef class Engine:
             for slot in range(max(first, 0), min(last + 1, SLOT_COUNT)):
                 if self.migrating_to[slot] <= HOLDS_WRITES:
                     self.migrating_to[slot] = -1
+        self._end_hand_over()
+
+    def _end_hand_over(self):
+        """Blocked clients have waited through it: they are redirected now, or try their keys again."""
+        self.routes_changed = True
+        self.waiters.touch_all(-1)
 
     def measure_slots(self, bint wanted):
         """Counts from now on what each slot costs, from 0; or does so no more."""
@@ -526,18 +537,8 @@ cdef class Engine:
         return self.counters
 
     def reset_statistics(self):
-        self.counters.commands = 0
-        self.counters.connections = 0
-        self.counters.rejected_connections = 0
-        self.counters.net_input_bytes = 0
-        self.counters.net_output_bytes = 0
-        self.counters.net_repl_output_bytes = 0
-        self.counters.errors = 0
-        self.counters.unexpected_errors = 0
-        self.counters.reads = 0
-        self.counters.writes = 0
-        self.counters.query_limit_disconnections = 0
-        self.counters.output_limit_disconnections = 0
+        memset(&self.counters, 0, sizeof(Counters))
+        self.event_counts.clear()
         self.errors_by_code.clear()
         for command in self.registry.commands():
             command.reset_statistics()

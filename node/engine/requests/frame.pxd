@@ -36,7 +36,6 @@ cdef class Frame:
     cdef int read(self, ReplyReader *reader) noexcept  # the last one's reply
     cdef Command _find(self)
     cdef bytes _refusal(self, Command command)
-    cdef bint _waits(self, Command command) except -1
     cdef bytes _slot_refusal(self, Command command)
 
 

@@ -21,8 +21,8 @@ from node.engine.requests.authorization cimport forbids_called
 from node.engine.requests.call cimport EFFECTS_OPEN, EFFECTS_PENDING, EFFECTS_SINGLE
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.registry cimport (
-    FLAG_BLOCKING,
     FLAG_DENYOOM,
+    FLAG_MAY_REPLICATE,
     FLAG_MOVABLEKEYS,
     FLAG_NOSCRIPT,
     FLAG_STALE,
@@ -32,7 +32,7 @@ from node.engine.requests.registry cimport (
 from node.engine.requests.resp cimport resp_line
 from node.engine.requests.leases cimport with_lease
 from node.engine.requests.routing cimport route_command, route_keyless_write
-from node.engine.memory.span cimport Span, span_bytes, span_is, span_of, span_to_int64
+from node.engine.memory.span cimport Span, span_bytes, span_of, span_to_int64
 
 from node.engine.requests.reply import NO_DATA
 
@@ -178,17 +178,15 @@ cdef class Frame:
         cdef uint32_t flags = command.flags
         if flags & FLAG_NOSCRIPT:
             return b"ERR This Redis command is not allowed from script"
-        if flags & FLAG_BLOCKING and self._waits(command):
-            return b"ERR %b command is not allowed with BLOCK option from scripts" % span_bytes(self.session.argv[0])
         if self.session.user.limited:
             refusal = forbids_called(self.session, command, self.caller)
             if refusal is not None:
                 return refusal
         if engine.stale and not flags & FLAG_STALE:
             return NO_DATA
+        if self.read_only and flags & (FLAG_WRITE | FLAG_MAY_REPLICATE):  # such a script runs while writes are paused
+            return b"ERR Write commands are not allowed from read-only scripts."
         if flags & FLAG_WRITE:
-            if self.read_only:
-                return b"ERR Write commands are not allowed from read-only scripts."
             if engine.read_only or self.session.keyspace.follower:
                 return b"READONLY You can't write against a read only replica."
             if engine.write_refusal is not None:
@@ -206,18 +204,6 @@ cdef class Frame:
         if flags & FLAG_WRITE:
             self.wrote = True
         return None
-
-    cdef bint _waits(self, Command command) except -1:
-        """Whether this XREAD would wait, which Redis refuses. Other commands that can wait answer at once here, as
-        in a transaction."""
-        cdef Session session = self.session
-        cdef int index
-        for index in range(1, session.argc):
-            if span_is(session.argv[index], b"STREAMS") or not command.name.startswith("xread"):
-                return False
-            if span_is(session.argv[index], b"BLOCK"):
-                return True
-        return False
 
     cdef bytes _slot_refusal(self, Command command):
         cdef Session session = self.session

@@ -68,7 +68,8 @@ cdef bytes route_command(Call call, Command command, int modes):
         for index in indices[1:]:
             if <int> call.keyspace.locate(call.argv[index]).slot != slot:
                 return b"CROSSSLOT Keys in request don't hash to the same slot"
-    if command.name == "migrate":  # it comes for keys that leave, and says itself which are gone
+    # MIGRATE comes for keys that leave, and says itself which are gone.
+    if command.flags & FLAG_MOVABLEKEYS and command.name == "migrate":
         indices = []
         modes |= ROUTE_ASKING  # also those that have their owner elsewhere: redis-cli --cluster fix brings them there
     return route_slot(call, slot, command.flags, modes, indices)
@@ -91,7 +92,12 @@ cdef bytes route_transaction(Call call, Transaction transaction, int modes):
         return b"CROSSSLOT Keys in request don't hash to the same slot"
     if call.engine.migrating_to[transaction.slot] >= 0 or call.engine.importing[transaction.slot]:
         return _route_moving(call, transaction, modes)
-    return route_slot(call, transaction.slot, FLAG_WRITE, modes, [])
+    return route_slot(call, transaction.slot, _route_flags(transaction), modes, [])
+
+
+# A transaction writes if one command does, and counts as a read or as Pub/Sub only if all do.
+cdef inline uint32_t _route_flags(Transaction transaction) noexcept:
+    return transaction.some_flags & FLAG_WRITE | transaction.every_flag & (FLAG_READONLY | FLAG_PUBSUB)
 
 
 # While the slot moves, all keys that an EXEC names must be here, or all at the other side: half of it is run by nobody.
@@ -100,7 +106,7 @@ cdef bytes _route_moving(Call call, Transaction transaction, int modes):
     cdef set keys = set()
     cdef list words
     cdef int missing
-    cdef bytes refusal = route_slot(call, transaction.slot, FLAG_WRITE, modes, [])
+    cdef bytes refusal = route_slot(call, transaction.slot, _route_flags(transaction), modes, [])
     if refusal is not None:
         return refusal
     for words in transaction.queued:
@@ -152,7 +158,7 @@ cdef bytes route_slot(Call call, int slot, uint32_t flags, int modes, list indic
             if engine.slot_calls != NULL:
                 engine.slot_calls[slot] += 1
             return None
-        if reading and (modes & ROUTE_READONLY or _helps(call, indices)):
+        if (modes & ROUTE_READONLY and not flags & FLAG_WRITE) or (reading and _helps(call, indices)):
             if engine.slot_calls != NULL:
                 engine.slot_calls[slot] += 1
             return None

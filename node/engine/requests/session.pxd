@@ -17,10 +17,6 @@ cdef enum:
     # comes through. Memory per client is bounded by this, one reply, and the query buffer limit.
     OUTPUT_PAUSE_BYTES = 4194304
 
-cdef enum:
-    BATCH_COMMANDS = 16  # parsed, and their keys' cache lines asked for, before the first of them runs
-    BATCH_ARGUMENTS = 256
-
 # A command of a pipeline between parsing and execution.
 cdef struct Parsed:
     Py_ssize_t start_bytes  # in the input
@@ -79,6 +75,12 @@ cdef class Session(Blocking):
     cdef uint32_t interest  # epoll events asked for
     cdef bint in_ready
     cdef bint in_unsent
+    cdef bint in_census  # see sockets/census.pyx
+    cdef uint32_t deferred_events  # epoll events that a turn had no time for
+    cdef uint64_t served_turn  # the turn that handled them
+    cdef uint64_t slice_end_ticks  # no further command of a pipeline starts after this
+    cdef Py_ssize_t boundary_bytes  # so much of the output is still to be sent up to the end of a reply
+    cdef object protocol  # of its listener (Connections.listen); None: RESP
     cdef readonly double output_over_since_s
 
     # --- driving -----------------------------------------------------------------------------------------

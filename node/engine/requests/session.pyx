@@ -14,14 +14,14 @@ comes first: name, arity, what the user may do, route, refusals (replicas, role,
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from cpython.object cimport PyObject
-from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
+from libc.stdint cimport UINT64_MAX, int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy
 
 from node.engine.requests.acl cimport PERMITTED
 from node.engine.requests.applied cimport Applied
 from node.engine.requests.authorization cimport forbids
 from node.engine.requests.blocking cimport Blocking
-from node.engine.requests.call cimport NOTHING_RUNS, Call
+from node.engine.requests.call cimport NOTHING_RUNS, ROUTE_READONLY, Call
 from node.engine.memory.buf cimport buf_append, buf_drop_front, buf_free
 from node.engine.requests.key_prefix cimport KeyPrefix
 from node.engine.requests.engine cimport PAUSE_ALL, PAUSE_NONE, PAUSE_WRITE, PAUSED_BY_OFFICE, Engine, SlotUsage
@@ -61,7 +61,7 @@ from node.engine.requests.routing cimport ROUTE_SECURE, route_command, route_key
 from node.engine.memory.span cimport Span, int64_to_bytes, span_bytes, span_of
 from node.engine.structures.effects cimport READER_FEEDS
 from node.engine.requests.transaction cimport Transaction, Watch, is_queued
-from node.engine.memory.value cimport VALUE_BYTES_MIN, Value, value_bytes, value_new, value_resize
+from node.engine.memory.value cimport MAPPED_BYTES_MIN, VALUE_BYTES_MIN, Value, value_bytes, value_new, value_resize
 
 from node.engine.requests.reply import NO_DATA, NO_REPLY, NULL_ARRAY, CommandError
 
@@ -72,6 +72,9 @@ cdef extern from *:
 cdef Py_ssize_t KEPT_INPUT_BYTES = 0 if GRAPEVINE_PLAIN_MALLOC else 64 * 1024
 
 cdef enum:
+    BATCH_COMMANDS = 16  # parsed, and their keys' cache lines asked for, before the first of them runs
+    BATCH_ARGUMENTS = 256
+    RUNS_SCRIPT = FLAG_MAY_REPLICATE | FLAG_MOVABLEKEYS  # EVAL, EVALSHA and FCALL have both
     ARGUMENT_BYTES_MIN = 4096  # of a large argument, before it gets a block of its own
 
 # In RESP2 a client could not tell other replies from messages.
@@ -108,6 +111,7 @@ cdef class Session(Blocking):
         self.keyspace = engine.keyspace
         self.resp = 2
         self.fd = -1
+        self.slice_end_ticks = UINT64_MAX
         self.address = address
         self.local_address = local_address
         self.name = b""
@@ -229,8 +233,10 @@ cdef class Session(Blocking):
         return self._begin_argument(self.inbuf.data + self.inbuf.used_bytes, part_bytes)
 
     cdef int _begin_argument(self, const uint8_t *data, Py_ssize_t len_bytes) except -1:
-        # Never more than twice what came: the announced length is a stranger's word.
-        cdef size_t room = <size_t> min(self.parser.bulk_len, len_bytes * 2)
+        # The announced length is a stranger's word: it gets twice what came, or as much as the connection has sent in
+        # all, which spares clients that store large values the copies of a growing block.
+        cdef Py_ssize_t trusted_bytes = self.input_bytes if self.parser.bulk_len < MAPPED_BYTES_MIN else 0
+        cdef size_t room = <size_t> min(self.parser.bulk_len, max(len_bytes * 2, trusted_bytes))
         cdef Value *value = value_new(&self.keyspace.store.values, room, <size_t> self.parser.bulk_len)
         if value == NULL:
             raise MemoryError(f"no memory for an argument of {room} bytes")
@@ -290,7 +296,7 @@ cdef class Session(Blocking):
     cdef Py_ssize_t process(self, const uint8_t *data, Py_ssize_t len_bytes, int command_budget) except -1:
         """Executes the complete commands at the front of data, in order, and returns the bytes they took.
 
-        Stops early, with `more` set, when the budget is spent or the client has 4 MiB of replies to
+        Stops early, with `more` set, when the budget or the time slice is spent or the client has 4 MiB of replies to
         read; and without it when the session is blocked, stalled or closing.
         """
         cdef Py_ssize_t consumed = 0
@@ -461,6 +467,8 @@ cdef class Session(Blocking):
                 usage.out_bytes += <uint64_t> max(self.out.used_bytes - unread_bytes, <Py_ssize_t> 0)
             if self.parser.arrived.used_bytes > 0:
                 parser_drop_arrived(&self.parser, &self.keyspace.store.values)
+            if self.engine.ticks_mark >= self.slice_end_ticks:  # timing the command has read the clock already
+                command_budget[0] = 0
         if self.engine.waiters.due:
             self.engine.serve_waiters()
         return 1
@@ -525,7 +533,7 @@ cdef class Session(Blocking):
                 self.discard_transaction()
                 return self._refuse(refusal)
         if engine.cluster and (command.first_key > 0 or flags & FLAG_MOVABLEKEYS):
-            refusal = route_command(self, command, self.route_modes())
+            refusal = route_command(self, command, self.route_modes() & ~(ROUTE_READONLY if flags & FLAG_WRITE else 0))
             if refusal is not None and not refusal:
                 if not self.running_script_or_multi:
                     return STALLED
@@ -547,9 +555,7 @@ cdef class Session(Blocking):
         # Not within EXEC: room was made before it, and half of it done is worse than memory a little above the limit.
         if engine.evictor.limit_bytes > 0 and not self.keyspace.follower and not self.running_script_or_multi:
             if self.keyspace.used_bytes() > <uint64_t> engine.evictor.limit_bytes:
-                if not engine.make_room() and (
-                    flags & FLAG_DENYOOM or (self.transaction is not None and is_queued(command))
-                ):
+                if not engine.make_room() and flags & FLAG_DENYOOM:
                     return self._reject(command, b"OOM command not allowed when used memory > 'maxmemory'.")
         if self.subscriptions is not None and self.resp == 2 and not self.running_script_or_multi:
             if command.name not in WHILE_SUBSCRIBED:
@@ -693,6 +699,10 @@ cdef class Session(Blocking):
     def queued_count(self):
         """Commands queued since MULTI; -1 outside of one (the `multi` field of CLIENT LIST)."""
         return -1 if self.transaction is None else len(self.transaction.queued)
+
+    @property
+    def queued_bytes(self):
+        return 0 if self.transaction is None else self.transaction.queued_bytes
 
     @property
     def watching_count(self):

@@ -17,6 +17,7 @@ cdef bint is_queued(Command command) except -1
 
 cdef class Transaction:
     cdef list queued  # commands as lists of bytes
+    cdef Py_ssize_t queued_bytes  # of their arguments; they count in client-query-buffer-limit
     cdef bint broken  # a command could not be queued: EXEC will refuse
     cdef int slot  # of the keys of what is queued; NO_SLOT, SEVERAL_SLOTS
     cdef uint32_t some_flags  # that at least one of what is queued has

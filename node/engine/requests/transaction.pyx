@@ -30,7 +30,10 @@ cdef class Transaction:
         self.every_flag = 0xFFFFFFFF
 
     cdef int queue(self, list words, uint32_t flags) except -1:
+        cdef bytes word
         self.queued.append(words)
+        for word in words:
+            self.queued_bytes += len(word)
         self.some_flags |= flags
         self.every_flag &= flags
         return 0

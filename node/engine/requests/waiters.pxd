@@ -14,6 +14,7 @@ cdef class Wait:
     cdef readonly bint also_when_gone  # a key that is deleted, or holds something else, is worth one too
     cdef readonly list words  # the command to run again
     cdef readonly object on_timeout  # its reply when nothing comes in time
+    cdef bint began_on_primary
     cdef list _links
     cdef bint _over
 
@@ -41,6 +42,7 @@ cdef class Waiters:
     cdef readonly int64_t count  # sessions
     cdef readonly int64_t pair_count  # (session, key) pairs
     cdef int64_t gone_count  # sessions that want to know of a key's end
+    cdef readonly int64_t gone_key_count  # the keys of those sessions
     cdef readonly int64_t next_deadline_ms  # 0: nobody's; may name one that is over, never one too late
     cdef bint due  # somebody should be served
     cdef dict _queues  # (database, key) -> Queue

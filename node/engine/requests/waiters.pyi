@@ -22,7 +22,10 @@ class Waiters:
 
     count: int
     pair_count: int
+    gone_key_count: int
     next_deadline_ms: int
+    @property
+    def key_count(self) -> int: ...
     @property
     def deadline_count(self) -> int: ...
     def waiting_for(self, database: int, key: bytes) -> list[int]: ...

@@ -4,8 +4,7 @@ A blocking command is an ordinary handler that tries, and when there is nothing 
 
     def blpop(session, args):
         wait_ms = session.wait_ms(args[-1])               # or s.wait_ms_at(index, &wait_ms) in a compiled one
-        keys = [session.ready_key] if session.ready_key is not None else args[1:-1]
-        for key in keys:
+        for key in args[1:-1]:
             item = ...                                    # as LPOP would
             if item is not None:
                 session.propagate([b"LPOP", key])         # the effect is the command that does not wait
@@ -15,16 +14,16 @@ A blocking command is an ordinary handler that tries, and when there is nothing 
 - `block_on` answers BLOCKED, or at once what a timeout answers, where nobody may wait (EXEC, scripts, a replica's
   stream). A compiled command says `return s.wait_for(first, last, wait_ms, TYPE_LIST)` with indices in argv.
 - When a key was changed by anybody and holds a value of that type, the same handler runs again, in order of
-  waiting; `session.ready_key` then names the key (Redis serves the key that was written first, not the first one
-  of the command). It may take something and answer, or call `block_on` again: it then keeps its place and its
-  deadline, whatever it says.
+  waiting; `session.ready_key` then names the key. The handler tries all its keys in their order again, as in Redis
+  since 7.2. It may take something and answer, or call `block_on` again: it then keeps its place and its deadline.
 - `words` replaces the words that run again: XREAD puts the id that `$` stood for.
 - `on_timeout` is the reply when time is over; NULL_ARRAY unless told.
 - Nobody has to announce that a key is ready: every command that changes keys does that by the way it says so
   (`changed`, `mark_changed`, `propagate`, `touch_key`). It costs nothing while nobody waits.
 
 The rest is done here and in the session: waiting ends with the timeout, the connection, CLIENT UNBLOCK, and with
-MOVED or UNBLOCKED when the slot or the role of primary goes elsewhere. Who waits is served after the command or
+MOVED or UNBLOCKED when the slot or the role of primary goes elsewhere, and with NOPERM when the user has lost
+the right by the time a key is ready. A waiting client is served after the command or
 the transaction that changed the key has ended, and before the next one of anybody.
 
 This file is the bookkeeping only:
@@ -102,6 +101,7 @@ cdef class Waiters:
             else:
                 queue.last.after = link
             queue.last = link
+            self.gone_key_count += wait.also_when_gone and queue.gone_count == 0
             queue.gone_count += wait.also_when_gone
             wait._links.append(link)
         self.count += 1
@@ -135,6 +135,7 @@ cdef class Waiters:
                 link.after.before = link.before
             link.wait = None
             queue.gone_count -= wait.also_when_gone
+            self.gone_key_count -= wait.also_when_gone and queue.gone_count == 0
             if queue.first is None:
                 del self._queues[queue.place]
         wait._links = []
@@ -193,6 +194,11 @@ cdef class Waiters:
                 found[id(link.wait)] = link.wait
                 link = link.after
         return list(found.values())
+
+    @property
+    def key_count(self):
+        """Keys that at least one client waits for."""
+        return len(self._queues)
 
     @property
     def deadline_count(self):

@@ -2,6 +2,8 @@
 from libc.stdint cimport int64_t, uint32_t
 
 from node.engine.requests.engine cimport Engine
+from node.engine.sockets.census cimport Census
+from node.engine.sockets.lingering cimport Lingering
 from node.engine.sockets.poller cimport Poller
 from node.engine.sockets.tls cimport TlsContext, TlsStream
 from node.engine.requests.session cimport Session
@@ -11,6 +13,8 @@ cdef class Connections:
     cdef readonly Engine engine
     cdef Poller poller
     cdef readonly dict sessions  # id -> Session
+    cdef readonly Census census
+    cdef Lingering _lingering
     cdef public object on_close  # callable(session)
     cdef public int max_clients
     cdef public bint protected_mode  # only clients of this machine are served
@@ -23,7 +27,7 @@ cdef class Connections:
     cdef bint _running  # a turn is under way: whoever wakes a session need not rouse the poller
     cdef set _newcomers  # sessions whose TLS handshake is not over
     cdef bint _reads_ahead  # by TLS; not where some clients are not to be read for a while
-    cdef list _ready  # sessions with something to execute
+    cdef object _ready  # deque of the sessions with something to execute
     cdef list _unsent  # sessions with replies of this turn
     cdef list _feeds  # sessions of replicas
     cdef set _leaving  # sessions of clients that have said all they had to say and get the rest of their replies

@@ -8,6 +8,7 @@ of a thousand that come at once the pump takes a few in each turn, after those w
 """
 
 import socket
+from collections import deque
 
 from cpython.object cimport PyObject
 from libc.errno cimport EAGAIN, EMFILE, ENFILE, ENOBUFS, ENOMEM, errno
@@ -56,9 +57,8 @@ cdef enum:
 
 LOCAL = ("127.", "[::1]", "unixsocket")
 DENIED = (
-    b"-DENIED This node runs in protected mode, and there are no passwords yet: it serves clients of its own machine"
-    b" only. To let others in, see to it that only those reach the port who may, then say CONFIG SET protected-mode no"
-    b" on that machine, or write protected-mode no into the configuration file.\r\n"
+    b"-DENIED This node asks for no password and serves clients of its own machine only: it runs in protected mode, or has not"
+    b" reached its cluster yet to learn the users. To leave protected mode, set a password (requirepass) or protected-mode no.\r\n"
 )
 NOT_ALLOWED = b"-DENIED Your address is in none of the networks of client-allow\r\n"
 
@@ -72,13 +72,15 @@ cdef class Connections:
         self.engine = engine
         self.poller = Poller()
         self.sessions = {}
+        self.census = Census()
+        self._lingering = Lingering(self.poller)
         self.max_clients = max_clients
         self.keepalive_s = 300
         self._listeners = {}
         self._secure = {}
         self._protocols = {}
         self._newcomers = set()
-        self._ready = []
+        self._ready = deque()
         self._unsent = []
         self._feeds = []
         self._leaving = set()
@@ -147,23 +149,33 @@ cdef class Connections:
         session.fd = fd
         session.interest = EPOLLIN
         session.waker = self._wake
+        self.census.note(session)
         if data:
             buf_append(&session.inbuf, <const char *> data, len(data))
         if data or session.out.used_bytes > session.out_sent or session.is_feed:
             self._wake(session)
 
-    def close(self, Session session not None, str reason=""):
-        """Ends a connection now; what was not sent is lost. Harmless when it ended before."""
+    def close(self, Session session not None, str reason="", bytes last_output=None):
+        """Ends a connection now; what was not sent is lost. Harmless when it ended before.
+
+        Args:
+            last_output: the client still gets this, if it reads soon (lingering.pyx).
+        """
         if session.fd < 0 or self.sessions.get(session.id) is not session:
             return
         if reason and not session.close_reason:
             session.close_reason = reason
         del self.sessions[session.id]
+        if last_output is not None and session not in self._newcomers:
+            self._lingering.add(session.fd, session.tls, last_output, self.engine.monotonic_ms)
+        else:
+            if session.tls != NULL:
+                tls_end(session.tls)
+            close(session.fd)  # epoll forgets it
         self._newcomers.discard(session)
-        if session.tls != NULL:
-            tls_end(session.tls)
-            session.tls = NULL
-        close(session.fd)  # epoll forgets it
+        self.census.sessions.discard(session)
+        session.in_census = True  # so that it is never noted again
+        session.tls = NULL
         session.fd = -1
         session.closing = True
         session.waker = None
@@ -195,6 +207,7 @@ cdef class Connections:
         for session in list(self.sessions.values()):
             self.close(session, reason)
         self._graveyard.clear()
+        self._lingering.sockets.clear()
 
     @property
     def feeds(self):
@@ -205,6 +218,7 @@ cdef class Connections:
         """A session has something to execute or send that no socket event announces."""
         if session.fd < 0:
             return
+        self.census.note(session)
         if session.is_feed and session not in self._feeds:
             self._feeds.append(session)
         if session.closing and self._running:  # it ends with this turn: whoever asks afterwards does not find it any more
@@ -226,6 +240,7 @@ cdef class Connections:
         if not session.in_unsent:
             session.in_unsent = True
             self._unsent.append(session)
+            self.census.note(session)
         return 0
 
     cdef int _want(self, Session session, uint32_t events) except -1:
@@ -316,6 +331,7 @@ cdef class Connections:
         try:
             address, local_address = _addresses(fd)
             session = (self._protocol or Session)(self.engine, address=address, local_address=local_address)
+            session.protocol = self._protocol
             if context is not None:
                 session.tls = context.begin(fd)
                 self._newcomers.add(session)

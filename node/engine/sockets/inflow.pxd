@@ -1,5 +1,5 @@
 # What arrives: requests, and large values that go straight to where they will stay.
-from libc.stdint cimport int64_t, uint8_t
+from libc.stdint cimport int64_t, uint8_t, uint32_t
 
 from node.engine.sockets.outflow cimport Outflow
 from node.engine.requests.session cimport Session
@@ -9,10 +9,13 @@ cdef class Inflow(Outflow):
     cdef public int64_t query_buffer_limit_bytes
     cdef public int commands_per_turn
     cdef uint8_t *_readbuf  # owned
-    cdef list _unread  # sessions with input that was taken from their sockets already, by TLS
+    cdef object _deferred  # deque of the sessions with `deferred_events`, the longest waiting first
+    cdef list _over_limit  # sessions that passed client-query-buffer-limit in this turn
 
+    cdef int _begin_slice(self, Session session) except -1
     cdef int _run_ready(self, int64_t deadline_us) except -1
-    cdef int _read_rest(self) except -1
+    cdef int _defer(self, Session session, uint32_t events) except -1
+    cdef int _limit_input(self) except -1
     cdef int _starve(self, Session session, object error) except -1
     cdef int _readable(self, Session session) except -1
     cdef bint _leaves(self, Session session) except -1

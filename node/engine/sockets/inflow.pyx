@@ -5,8 +5,10 @@ only while it holds half a command, and memory for an argument is taken as its b
 block that becomes its key's value.
 """
 
+from collections import deque
+
 from libc.errno cimport EAGAIN, EINTR, errno
-from libc.stdint cimport int64_t, uint8_t
+from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport free, malloc
 from libc.string cimport memset
 
@@ -14,7 +16,8 @@ from node.engine.memory.buf cimport buf_append, buf_free, buf_reserve
 from node.engine.requests.resp cimport parser_wanted_bytes
 from node.engine.requests.session cimport Session
 from node.engine.sockets.outflow cimport why_broken
-from node.engine.sockets.ticks cimport CLOCK_BOOTTIME, clock_us
+from node.engine.sockets.poller cimport EPOLLIN
+from node.engine.sockets.ticks cimport CLOCK_BOOTTIME, clock_us, processor_ticks
 from node.engine.sockets.tls cimport TLS_RECORD_BYTES, tls_receive, tls_unread
 
 
@@ -33,6 +36,8 @@ cdef extern from "sys/socket.h" nogil:
 cdef enum:
     READ_BYTES = 64 * 1024
     READ_BYTES_MAX = 1024 * 1024  # of one session in one turn
+    SLICE_US = 500  # of one session in one turn, plus the command that is running then
+    READY_PER_TURN = 64  # each may cost a send when the turn ends
 
 
 # Reads into room for `asked` bytes; `asked` becomes what could have come.
@@ -48,7 +53,8 @@ cdef class Inflow(Outflow):
         self.query_buffer_limit_bytes = 1 << 30
         self.commands_per_turn = 1000
         self._reads_ahead = True
-        self._unread = []
+        self._deferred = deque()
+        self._over_limit = []
         self._readbuf = <uint8_t *> malloc(READ_BYTES)
         if self._readbuf == NULL:
             raise MemoryError("no memory for the read buffer")
@@ -56,40 +62,55 @@ cdef class Inflow(Outflow):
     def __dealloc__(self):
         free(self._readbuf)
 
+    cdef int _begin_slice(self, Session session) except -1:
+        if self.engine.tick_source != NULL:
+            session.slice_end_ticks = processor_ticks() + <uint64_t> (SLICE_US * self.engine.ticks_per_us)
+        return self.census.note(session)
+
     cdef int _run_ready(self, int64_t deadline_us) except -1:
-        """Those with something to execute that no socket announces. Returns how many there were; whom the deadline
-        left over comes first in the next turn."""
-        cdef list ready = self._ready
+        """Runs sessions that have work which no socket announces, and returns how many. The rest keep their places."""
         cdef Session session
-        cdef int index
-        self._ready = []
-        for index, session in enumerate(ready):
+        cdef int most = <int> min(len(self._ready), READY_PER_TURN)
+        cdef int count = 0
+        while count < most and self._ready:  # the turns within a long script take from the same queue
+            session = self._ready.popleft()
             session.in_ready = False
+            count += 1
             if session.fd >= 0:
                 try:
-                    session.run_buffered(self.commands_per_turn)
+                    self._begin_slice(session)
+                    if session.steps is not None:
+                        session.take_step()
+                    else:
+                        session.run_buffered(self.commands_per_turn)
                     self._after(session)
                 except MemoryError as error:
                     self._starve(session, error)
             if clock_us(CLOCK_BOOTTIME) >= deadline_us:
-                self._ready = ready[index + 1:] + self._ready
                 break
-        return <int> len(ready)
+        return count
 
-    cdef int _read_rest(self) except -1:
-        """Of those whose input lies in OpenSSL, where no epoll sees it. Returns how many there were."""
-        cdef list unread = self._unread
+    cdef int _defer(self, Session session, uint32_t events) except -1:
+        """A later turn handles these events, before any new ones."""
+        if not session.deferred_events:
+            self._deferred.append(session)
+        session.deferred_events |= events
+        return 0
+
+    cdef int _limit_input(self) except -1:
+        """Closes the clients that sent too much. After the turn's replies: the error follows those to earlier commands."""
         cdef Session session
-        self._unread = []
-        for session in unread:
-            if session.apply_stream and session.in_ready:
-                self._unread.append(session)
-            elif session.fd >= 0:
-                try:
-                    self._readable(session)
-                except MemoryError as error:
-                    self._starve(session, error)
-        return <int> len(unread)
+        while self._over_limit:
+            session = self._over_limit.pop()
+            if session.fd >= 0:
+                self.engine.counters.query_limit_disconnections += 1
+                advice = "read replies while sending" if session.more else "send less at once"
+                self._close_over_limit(
+                    session,
+                    f"input that is not executed yet exceeds client-query-buffer-limit ({self.query_buffer_limit_bytes} bytes):"
+                    f" {advice}, or raise the limit",
+                )
+        return 0
 
     cdef int _starve(self, Session session, object error) except -1:
         """There is no memory for what this client sends: it goes, with all that it sent, and nobody else does."""
@@ -111,8 +132,10 @@ cdef class Inflow(Outflow):
         cdef Py_ssize_t have
         cdef Py_ssize_t left = READ_BYTES_MAX
         cdef bint unread
-        if session.apply_stream and session.in_ready:
-            return 0  # the stream waits where it is: its primary's ring has a limit, and what lies here has none
+        if session.in_ready and (session.more or session.apply_stream):
+            # It sends faster than we execute: the rest waits in the socket, and TCP slows the sender down.
+            return self._defer(session, EPOLLIN) if session.tls != NULL and tls_unread(session.tls) else 0
+        self._begin_slice(session)
         self._lend(session)
         while True:
             unread = False
@@ -140,7 +163,7 @@ cdef class Inflow(Outflow):
                 if room < READ_BYTES // 4:
                     room = READ_BYTES // 4
                 buf_reserve(&session.inbuf, room)
-                asked = session.inbuf.cap_bytes - session.inbuf.used_bytes
+                asked = min(session.inbuf.cap_bytes - session.inbuf.used_bytes, max(room, READ_BYTES), READ_BYTES_MAX)
                 got = receive(session, session.inbuf.data + session.inbuf.used_bytes, &asked)
                 if got <= 0:
                     break
@@ -150,16 +173,19 @@ cdef class Inflow(Outflow):
             session.input_bytes += got
             session.active_ms = self.engine.monotonic_ms
             self.engine.counters.net_input_bytes += got
+            self.engine.counters.socket_reads += 1
+            if session.apply_stream:
+                self.engine.counters.net_repl_input_bytes += got
             left -= got
             unread = session.tls != NULL and tls_unread(session.tls)
             # A large argument is read on while there is more of it: a round through epoll for each part cost
             # as much as the part. Beyond READ_BYTES_MAX others come first.
             if left <= 0 or session.fd < 0 or session.in_ready or session.closing or session.blocked or session.more:
                 break
+            if (got < asked and not unread) or processor_ticks() >= session.slice_end_ticks:
+                break
             if unread:
                 continue
-            if got < asked:
-                break
             have = session.inbuf.used_bytes - session.in_at
             if session.parser.arriving == NULL and (have == 0 or parser_wanted_bytes(&session.parser, have) <= 0):
                 break
@@ -170,12 +196,11 @@ cdef class Inflow(Outflow):
             return 0
         if session.fd < 0:
             return 0
-        if unread and session not in self._unread:
-            self._unread.append(session)
-        if session.waiting_bytes() > self.query_buffer_limit_bytes and not session.apply_stream:
-            self.engine.counters.query_limit_disconnections += 1
-            self.close(session, "the query buffer limit was reached")
-            return 0
+        if unread:  # it lies in OpenSSL, where epoll does not see it
+            self._defer(session, EPOLLIN)
+        have = session.waiting_bytes() + (0 if session.transaction is None else session.transaction.queued_bytes)
+        if have > self.query_buffer_limit_bytes and self._has_limits(session):
+            self._over_limit.append(session)
         return self._after(session)
 
     cdef bint _leaves(self, Session session) except -1:

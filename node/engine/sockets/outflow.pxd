@@ -23,6 +23,8 @@ cdef class Outflow(Connections):
     cdef Py_ssize_t _share_bytes  # of what may be sent in one turn, for each session
     cdef Buf _spare[SPARE_BUFFERS]  # emptied output buffers, handed to the next session that answers
     cdef int _spare_count
+    cdef int64_t _next_warning_ms  # of a client over a buffer limit
+    cdef int64_t _skipped_warnings
 
     cdef int _lend(self, Session session) noexcept
     cdef int _take_back(self, Session session) noexcept
@@ -33,6 +35,8 @@ cdef class Outflow(Connections):
     cdef ssize_t _send_pieces(self, Session session, Py_ssize_t limit_bytes, Py_ssize_t budget_bytes) noexcept
     cdef int _go_on(self, Session session) except -1
     cdef bint _limit_output(self, Session session) except -1
+    cdef bint _has_limits(self, Session session) except -1
+    cdef int _close_over_limit(self, Session session, str reason) except -1
     cdef int _compact(self, Session session) except -1
     cdef int _send_feeds(self) except -1
     cdef int _send_feed(self, Session session) except -1

@@ -8,6 +8,8 @@ it has read some, and client-output-buffer-limit ends it if it does not. Room in
 go on, so this is also where they are put back into the queue of those with something to execute.
 """
 
+import logging
+
 from libc.errno cimport EAGAIN, EINTR, errno
 from libc.stdint cimport uint64_t
 from libc.string cimport memset
@@ -18,8 +20,8 @@ from node.engine.requests.engine cimport Engine
 from node.engine.sockets.poller cimport EPOLLIN, EPOLLOUT
 from node.engine.requests.replies cimport GATHERED
 from node.engine.requests.session cimport OUTPUT_PAUSE_BYTES, Session
-from node.engine.memory.span cimport Span
-from node.engine.sockets.tls cimport EPROTO, tls_problem, tls_send, tls_send_pieces
+from node.engine.memory.span cimport Span, span_bytes
+from node.engine.sockets.tls cimport EPROTO, TLS_RECORD_BYTES, tls_problem, tls_send, tls_send_pieces
 
 
 cdef extern from "sys/socket.h" nogil:
@@ -39,6 +41,10 @@ cdef enum:
     SPARE_BYTES_MAX = 64 * 1024
     SEND_BYTES_MAX = 1024 * 1024  # by all sessions in one turn, as far as their shares are larger than
     SEND_BYTES_MIN = 64 * 1024  # by one session in one turn
+    LAST_OUTPUT_BYTES_MAX = 2 * 1024 * 1024  # of replies that a client over a limit gets before its error
+    WARNING_EVERY_MS = 1000
+
+log = logging.getLogger("grapevine.engine")
 
 
 cdef inline Py_ssize_t _unread_bytes(Session session) noexcept:
@@ -96,6 +102,7 @@ cdef class Outflow(Connections):
         """After execution: is there something to send, or more to execute?"""
         if session.fd < 0:
             return 0
+        self.census.note(session)
         if (
             session.out.used_bytes > session.out_sent
             or session.closing
@@ -127,7 +134,11 @@ cdef class Outflow(Connections):
         cdef Py_ssize_t limit = session.sendable_bytes()
         cdef Py_ssize_t left = limit - session.out_sent
         cdef Py_ssize_t budget = self._share_bytes
-        if session.flooded and self._limit_output(session):
+        cdef int64_t hard_bytes = (
+            self.output_hard_limit_bytes if session.subscriptions is None else self.pubsub_hard_limit_bytes
+        )
+        # Over the limit whatever the socket takes: no reply is begun, so that the error can take its place.
+        if (session.flooded or 0 < hard_bytes < _unread_bytes(session) - budget) and self._limit_output(session):
             return 0
         if session.pinned_bytes > 0:
             left += session.pinned_before(limit)
@@ -153,10 +164,15 @@ cdef class Outflow(Connections):
                 self.engine.counters.net_repl_output_bytes += sent
             else:
                 self.engine.counters.net_output_bytes += sent
+            self.engine.counters.socket_writes += 1
+            session.boundary_bytes -= sent
             left -= sent
             budget -= sent
             if budget <= 0:
                 break
+        # OpenSSL may hold a record that the socket did not take; it must be offered again.
+        if session.boundary_bytes < (0 if session.tls == NULL else TLS_RECORD_BYTES):
+            session.boundary_bytes = left
         if left > 0:
             if self._limit_output(session):
                 return 0
@@ -247,11 +263,45 @@ cdef class Outflow(Connections):
                 over = True
         else:
             session.output_over_since_s = 0
-        if over and not session.is_replica:
-            self.engine.counters.output_limit_disconnections += 1
-            self.close(session, "the output buffer limit was reached")
-            return True
-        return False
+        if not over or session.is_replica or not self._has_limits(session):
+            return False
+        self.engine.counters.output_limit_disconnections += 1
+        self._close_over_limit(
+            session,
+            f"{left_bytes} bytes of unread output exceed client-output-buffer-limit and are dropped, though their commands ran:"
+            " read faster, ask for less at once, or raise the limit",
+        )
+        return True
+
+    cdef bint _has_limits(self, Session session) except -1:
+        """Whether the buffer limits for clients apply to it."""
+        return not session.apply_stream
+
+    cdef int _close_over_limit(self, Session session, str reason) except -1:
+        """Disconnects a client and logs why. The client gets the reason as an error after `boundary_bytes` of its output,
+        unless that is too much to keep."""
+        cdef Span piece
+        cdef bytes error = b"-ERR closing the connection: %b\r\n" % reason.encode()
+        cdef list pieces = []
+        if self.engine.monotonic_ms < self._next_warning_ms:
+            self._skipped_warnings += 1
+        else:
+            log.warning(
+                "closing client id=%d addr=%s name=%s: %s%s", session.id, session.address, session.name.decode("latin-1"), reason,
+                f" ({self._skipped_warnings} more clients since the last such line)" if self._skipped_warnings else "",
+            )
+            self._next_warning_ms = self.engine.monotonic_ms + WARNING_EVERY_MS
+            self._skipped_warnings = 0
+        if session.boundary_bytes > LAST_OUTPUT_BYTES_MAX or session.is_replica:
+            self.close(session, reason)
+            return 0
+        while session.gather(session.out.used_bytes, session.boundary_bytes, &piece, 1):
+            pieces.append(span_bytes(piece))
+            session.advance(piece.len_bytes)
+            session.boundary_bytes -= piece.len_bytes
+        pieces.append(error if session.protocol is None else session.protocol.refusal(error))
+        self.close(session, reason, b"".join(pieces))
+        return 0
 
     cdef int _drop_replies(self) except -1:
         """Ends the clients whose replies wait.
@@ -309,6 +359,7 @@ cdef class Outflow(Connections):
                 self.close(session, "connection reset")
                 return 0
             session.feed_offset += <uint64_t> sent
+            engine.counters.socket_writes += 1
             session.output_bytes += sent
             engine.counters.net_repl_output_bytes += sent
         if session.interest & EPOLLOUT:

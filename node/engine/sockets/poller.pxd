@@ -21,6 +21,7 @@ cdef enum:
     TIMER_TAG = 5
     OTHERS_TAG = 9
     NEWCOMERS_TAG = 13
+    LINGERING_TAG = 17  # and the descriptor's number from the ninth bit on
 
 # What was done for those whom the last look reported: a guess at when they come again.
 cdef struct Served:

@@ -13,6 +13,9 @@ cdef class Pump(Inflow):
     cdef public int handshake_ms  # so long we wait for a client that has begun no TLS connection yet
     cdef public LogWriter log  # the stream goes to disk, too; None: it does not
     cdef public Session link  # to our primary, which hears how far the disk is; None: there is none
+    cdef public int64_t lease_check_ms  # the first turn from then on calls on_lease_check before it executes anything; 0: never
+    cdef public object on_lease_check  # callable(); may pause clients and move engine.lease_until_ms
+    cdef uint64_t _turn_number
     cdef bint _nested  # this run is within another one's turn
     cdef bint _others_due
     cdef SteadyClock _steady  # what expiry is told
@@ -31,5 +34,7 @@ cdef class Pump(Inflow):
 
     cdef int _measure_ticks(self) except -1
     cdef int _turn(self, int timeout_ms) except -1
+    cdef bint _serve_deferred(self, int64_t deadline_us) except -1
+    cdef int _serve(self, Session session, uint32_t events) except -1
     cdef int _event(self, Session session, uint32_t events) except -1
     cdef int _shake_hands(self) except -1

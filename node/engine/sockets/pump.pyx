@@ -36,6 +36,7 @@ from node.engine.sockets.poller cimport (
     EPOLLHUP,
     EPOLLIN,
     EPOLLOUT,
+    LINGERING_TAG,
     NEWCOMERS_TAG,
     OTHERS_TAG,
     ROUSED_TAG,
@@ -50,7 +51,8 @@ from node.engine.sockets.ticks cimport CLOCK_BOOTTIME, CLOCK_MONOTONIC, CLOCK_RE
 
 cdef enum:
     EVENTS_PER_TURN = 128
-    TURN_US = 1000
+    TURN_US = 1000  # for sockets with events
+    READY_US = 500  # before them, for sessions that go on without one
     NEWCOMERS_US = 500  # of a turn; those who are in wait for so much, and for the end of one handshake
     TICKS_MEASURED_US = 10000  # the clock's microseconds then tell the pace of ticks to 0.1 %
     TICKS_APART_MAX = 50000  # some 15 us: longer between two readings, and the process stood still
@@ -186,11 +188,11 @@ cdef class Pump(Inflow):
         try:
             while True:
                 timeout_ms = 0
-                if not self._ready and not self._unread and sleep_us > 0 and not engine.observer.due:
+                if not self._ready and not self._deferred and sleep_us > 0 and not engine.observer.due:
                     wait_us = begun_us + sleep_us - now_us
                     timeout_ms = <int> ((wait_us + 999) // 1000) if wait_us > 0 else 0
                 handled = self._turn(timeout_ms)
-                if handled == 0 and not self._ready and not self._unread:
+                if handled == 0 and not self._ready and not self._deferred:
                     return False
                 # What ran in Python may have set a deadline that the caller's sleep_us did not know.
                 if self._others_due or engine.python_calls != python_calls:
@@ -246,12 +248,15 @@ cdef class Pump(Inflow):
             if errno == EINTR:
                 return 0
             raise OSError(errno, "epoll_wait: " + os.strerror(errno))
-        if count == 0 and not self._ready and not self._unread and not engine.observer.due:
+        if count == 0 and not self._ready and not self._deferred and not engine.observer.due:
             return 0
         now_us = clock_us(CLOCK_BOOTTIME)
         engine.keyspace.set_clock_ms(self._steady.now_ms(clock_us(CLOCK_REALTIME) // 1000, now_us // 1000))
         deadline_us = now_us + TURN_US
         engine.monotonic_ms = now_us // 1000
+        if 0 < self.lease_check_ms <= engine.monotonic_ms and not self._nested:
+            self.lease_check_ms = 0
+            self.on_lease_check()
         lease_ran = engine.lease_until_ms != 0 and engine.monotonic_ms < engine.lease_until_ms
         if engine.lease_until_ms != 0 and not lease_ran and not engine.cluster and not engine.stale:
             engine.stale = True  # no slots, so no routing that looks at the lease; who renews it takes this back
@@ -263,35 +268,38 @@ cdef class Pump(Inflow):
         # Also when nobody waits any more: a deadline that is over must not be taken for the one the timer is set to.
         if 0 < engine.waiters.next_deadline_ms <= engine.monotonic_ms:
             engine.expire_waiters()
+        self._turn_number += 1
         if self._ready:
-            handled += self._run_ready(deadline_us)
-        if self._unread:
-            handled += self._read_rest()
+            handled += self._run_ready(now_us + READY_US)
+            deadline_us = clock_us(CLOCK_BOOTTIME) + TURN_US  # a pipeline of slow commands must not use up the others' time
+        if self._deferred:
+            handled += 1
+            late = self._serve_deferred(deadline_us)
         for index in range(count):
             tag = events[index].data.u64
-            if tag == OTHERS_TAG:  # they come after this turn, whatever there is no time for now
-                self._others_due = True
-                continue
-            # What is left over when time is up comes again: epoll is level-triggered, and what it
-            # reported goes to the end of its queue, so that nobody is always the one left over.
-            late = late or (index > 0 and clock_us(CLOCK_BOOTTIME) >= deadline_us)
-            if late:
-                continue
             if tag & 1:
-                if tag == ROUSED_TAG or tag == TIMER_TAG:
+                if tag == OTHERS_TAG:  # they come after this turn
+                    self._others_due = True
+                elif tag == ROUSED_TAG or tag == TIMER_TAG:
                     poller.drain(tag)
                 elif tag == NEWCOMERS_TAG:
                     newcomers = True
+                elif tag & 255 == LINGERING_TAG:
+                    self._lingering.serve(<int> (tag >> 8))
                 else:
                     self._accept(<int> (tag >> 2))
                 continue
             session = <Session> <PyObject *> events[index].data.ptr
-            self._served.sessions += 1
-            if session.fd >= 0:
-                try:
-                    self._event(session, events[index].events)
-                except MemoryError as error:
-                    self._starve(session, error)
+            if session.served_turn == self._turn_number:
+                if session.deferred_events:  # it is deferred again, and would never learn that it may send
+                    self._defer(session, events[index].events)
+                continue
+            # epoll would report the rest again, but in the same order: a client that never pauses would always be first.
+            late = late or (index > 0 and clock_us(CLOCK_BOOTTIME) >= deadline_us)
+            if late:
+                self._defer(session, events[index].events)
+            else:
+                self._serve(session, events[index].events)
         if newcomers:
             self._shake_hands()
         if self.log is not None:  # first: it writes while the replicas are fed
@@ -315,11 +323,38 @@ cdef class Pump(Inflow):
             engine.observer.end_turn()
         if self._unsent:
             self._send_replies()
+        if self._over_limit:
+            self._limit_input()
         if engine.waiters.next_deadline_ms != poller.timer_ms:
             poller.set_timer(engine.waiters.next_deadline_ms)
         if self._graveyard:
             self._graveyard.clear()
         return handled
+
+    cdef bint _serve_deferred(self, int64_t deadline_us) except -1:
+        """Handles events that earlier turns left over. Returns whether the time is up."""
+        cdef Session session
+        cdef uint32_t events
+        cdef Py_ssize_t count = len(self._deferred)
+        while count > 0 and self._deferred:  # the turns within a long script take from the same queue
+            count -= 1
+            session = self._deferred.popleft()
+            events = session.deferred_events & (session.interest | EPOLLERR | EPOLLHUP)
+            session.deferred_events = 0
+            session.served_turn = self._turn_number
+            self._serve(session, events)
+            if clock_us(CLOCK_BOOTTIME) >= deadline_us:
+                return True
+        return False
+
+    cdef int _serve(self, Session session, uint32_t events) except -1:
+        self._served.sessions += 1
+        if session.fd >= 0:
+            try:
+                self._event(session, events)
+            except MemoryError as error:
+                self._starve(session, error)
+        return 0
 
     cdef int _event(self, Session session, uint32_t events) except -1:
         if events & EPOLLIN:
@@ -338,11 +373,7 @@ cdef class Pump(Inflow):
         cdef int64_t deadline_us = clock_us(CLOCK_BOOTTIME) + NEWCOMERS_US
         while self.poller.next_newcomer(&event):
             session = <Session> <PyObject *> event.data.ptr
-            try:
-                if session.fd >= 0:
-                    self._event(session, event.events)  # with its last word may come its first command
-            except MemoryError as error:
-                self._starve(session, error)
+            self._serve(session, event.events)  # with its last word may come its first command
             if session.fd >= 0 and tls_established(session.tls):
                 self._let_in(session)
             if clock_us(CLOCK_BOOTTIME) >= deadline_us:
@@ -367,6 +398,8 @@ cdef class Pump(Inflow):
         for session in list(self.sessions.values()):
             if session.stalled:
                 session.resume()
+        if self.engine.waiters.due:
+            self.interrupt()
 
     def tick(self):
         """A few times a second: tells the time, ends idle clients, looks at clients held by a pause, and at
@@ -375,6 +408,7 @@ cdef class Pump(Inflow):
         self._tell_time()
         self._measure_ticks()
         self._listen_again()
+        self._lingering.expire(self.engine.monotonic_ms)
         if self.engine.waiters.count:
             self.engine.review_waiters()
             if self.engine.waiters.due:

@@ -200,6 +200,7 @@ async def test_the_pump_sends_what_was_released_and_counts_what_is_held() -> Non
         await writer.send(b"SET", b"big", b"x" * (600 << 10))
         await reader.send(b"GET", b"big")
         await reader.send(b"GET", b"big")
+        assert "client-output-buffer-limit" in str(await reader.reply())
         with pytest.raises(trio.BrokenResourceError):
             await reader.reply()
 

@@ -1,0 +1,16 @@
+class ClientCounts:
+    """Sizes are the capacities of buffers."""
+
+    replication_links: int
+    blocked: int
+    watching: int
+    subscribed: int
+    client_bytes: int
+    replica_bytes: int
+    largest_input_bytes: int
+    largest_output_bytes: int
+
+class Census:
+    """What INFO reports about all connections. See census.pyx."""
+
+    def count(self) -> ClientCounts: ...

@@ -1,0 +1,103 @@
+"""Lingering close: a client that is disconnected for a buffer limit can still read why.
+
+Such a client is in the middle of sending, or is not reading. A plain close would reset the connection, and the error would be
+lost. So the session ends at once, with all its memory, and the socket stays for a while: it sends the last output and
+discards all input.
+"""
+
+from libc.errno cimport EAGAIN, EINTR, errno
+from libc.stdint cimport uint64_t
+from posix.unistd cimport close
+
+from node.engine.sockets.poller cimport EPOLLIN, EPOLLOUT, LINGERING_TAG
+from node.engine.sockets.tls cimport tls_end, tls_send
+
+cdef extern from "sys/socket.h" nogil:
+    ssize_t send(int fd, const void *data, size_t len_bytes, int flags)
+    ssize_t recv(int fd, void *into, size_t len_bytes, int flags)
+    int shutdown(int fd, int how)
+    enum:
+        MSG_DONTWAIT
+        MSG_NOSIGNAL
+        SHUT_WR
+
+cdef enum:
+    LINGER_MS = 5000
+    SOCKETS_MAX = 16  # they count in no maxclients: their descriptors come from the process's reserve
+    STEP_BYTES = 65536
+
+cdef char discarded[STEP_BYTES]
+
+
+cdef class _Socket:
+    """Closed when the last reference goes."""
+
+    cdef int fd
+    cdef void *tls  # owned; NULL: plain, or all was sent
+    cdef bytes output
+    cdef Py_ssize_t sent_bytes
+    cdef int64_t until_ms
+
+    def __dealloc__(self):
+        if self.tls != NULL:
+            tls_end(self.tls)
+        close(self.fd)
+
+
+cdef inline uint64_t _tag_of(int fd) noexcept:
+    return <uint64_t> fd << 8 | LINGERING_TAG
+
+
+cdef inline bint _failed(ssize_t result) noexcept:
+    return result == 0 or (result < 0 and errno != EAGAIN and errno != EINTR)
+
+
+cdef class Lingering:
+    def __cinit__(self, Poller poller not None):
+        self.poller = poller
+        self.sockets = {}
+
+    cdef int add(self, int fd, void *tls, bytes output, int64_t now_ms) except -1:
+        cdef _Socket socket = _Socket()
+        socket.fd = fd
+        socket.tls = tls
+        socket.output = output
+        socket.until_ms = now_ms + LINGER_MS
+        if len(self.sockets) >= SOCKETS_MAX:
+            del self.sockets[next(iter(self.sockets))]
+        self.sockets[fd] = socket
+        self.poller.change(fd, EPOLLIN | EPOLLOUT, _tag_of(fd))
+        return self.serve(fd)
+
+    cdef int serve(self, int fd) except -1:
+        cdef _Socket socket = self.sockets.get(fd)
+        cdef const char *rest
+        cdef size_t rest_bytes
+        cdef ssize_t sent
+        if socket is None:  # closed earlier in this turn
+            return 0
+        rest = <const char *> socket.output + socket.sent_bytes
+        rest_bytes = min(len(socket.output) - socket.sent_bytes, STEP_BYTES)
+        if rest_bytes > 0:
+            if socket.tls == NULL:
+                sent = send(fd, rest, rest_bytes, MSG_DONTWAIT | MSG_NOSIGNAL)
+            else:
+                sent = tls_send(socket.tls, rest, rest_bytes)
+            if _failed(sent):
+                del self.sockets[fd]
+                return 0
+            socket.sent_bytes += max(sent, 0)
+            if socket.sent_bytes == len(socket.output):
+                if socket.tls != NULL:
+                    tls_end(socket.tls)
+                    socket.tls = NULL
+                shutdown(fd, SHUT_WR)
+                self.poller.change(fd, EPOLLIN, _tag_of(fd))
+        if _failed(recv(fd, discarded, STEP_BYTES, MSG_DONTWAIT)):
+            del self.sockets[fd]
+        return 0
+
+    cdef int expire(self, int64_t now_ms) except -1:
+        if self.sockets:
+            self.sockets = {fd: each for fd, each in self.sockets.items() if (<_Socket> each).until_ms > now_ms}
+        return 0
