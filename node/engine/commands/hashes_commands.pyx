@@ -1,13 +1,24 @@
 """The commands on hashes, but for the expiry of fields (hashes_expiry.pyx).
 
 Replicas are told the command's own words, except for HINCRBYFLOAT: a replica gets the sum, so that it needs not our
-way of rounding.
+way of rounding. And except where a field may have expired (data/field_expiry.pyx).
 """
 
 from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint8_t
 
 from node.engine.memory.decimals cimport DECIMAL_BYTES_MAX, is_finite, parse_decimal, write_decimal
-from node.engine.memory.entry cimport ENTRY_HAS_EXPIRY, TYPE_HASH, Entry, entry_expiry_ms, entry_key, entry_run, entry_type
+from node.engine.memory.entry cimport (
+    ENCODING_OBJECT,
+    ENTRY_HAS_EXPIRY,
+    TYPE_HASH,
+    Entry,
+    entry_encoding,
+    entry_expiry_ms,
+    entry_key,
+    entry_object,
+    entry_run,
+    entry_type,
+)
 from node.engine.data.hashes cimport (
     FIELD_KEEP_EXPIRY,
     FIELD_NO_EXPIRY,
@@ -21,7 +32,7 @@ from node.engine.data.hashes cimport (
     hash_put,
     hash_remove,
 )
-from node.engine.commands.hashes_expiry cimport begin_effects, effect_field_expiry, end_effects
+from node.engine.commands.hashes_expiry cimport begin_effects, delete_fields, effect_field_expiry, end_effects
 from node.engine.data.keyspace cimport Key
 from node.engine.structures.members cimport Members, members_find
 from node.engine.commands.picks cimport picks_fit, picks_wanted, reply_picked, reply_picked_of_run, reply_walked
@@ -54,6 +65,19 @@ cdef inline bint _find_hash(Session s, Key *key, Entry **entry) except -1:
         s.reply_wrong_type()
         return False
     return True
+
+
+cdef inline bint _has_expiring_fields(Entry *entry) noexcept:
+    return entry != NULL and entry_encoding(entry) == ENCODING_OBJECT and (<Members *> entry_object(entry)).expiry_count > 0
+
+
+# The field at argv[2] has this value, and no expiry.
+cdef int _effect_hset(Session s, Key *key, Span value) except -1:
+    s.effect(4)
+    s.effect_arg_word("HSET")
+    s.effect_arg(key.name)
+    s.effect_arg(s.argv[2])
+    return s.effect_arg(value)
 
 
 cdef int _reply_empty(Session s, int wanted) except -1:
@@ -109,8 +133,11 @@ cdef int _hsetnx(Session s) except -1:
         return 0
     if entry != NULL and hash_get(s.keyspace, entry, s.argv[2], &value, digits):
         return s.reply_int64(0)
+    cdef bint expiring = _has_expiring_fields(entry)
     hash_put(s.keyspace, s.database, &key, entry, s.argv[2], s.argv[3], FIELD_NO_EXPIRY, &created)
     s.changed(1)
+    if expiring:
+        _effect_hset(s, &key, s.argv[3])
     return s.reply_int64(1)
 
 
@@ -122,6 +149,8 @@ cdef int _hdel(Session s) except -1:
     cdef int index
     if not _find_hash(s, &key, &entry):
         return 0
+    if s.argc > 3 and _has_expiring_fields(entry):
+        return s.reply_int64(delete_fields(s, &key, entry, 2, 1))
     for index in range(2, s.argc):
         if entry == NULL:
             break
@@ -149,8 +178,11 @@ cdef int _hincrby(Session s) except -1:
         return s.reply_error("ERR increment or decrement would overflow")
     value += by
     text = span_of(digits, int64_to_bytes(value, digits))
+    cdef bint expiring = _has_expiring_fields(entry)
     hash_put(s.keyspace, s.database, &key, entry, s.argv[2], text, FIELD_KEEP_EXPIRY, &created)
     s.changed(1)
+    if expiring and created:
+        _effect_hset(s, &key, text)
     return s.reply_int64(value)
 
 
@@ -181,11 +213,7 @@ cdef int _hincrbyfloat(Session s) except -1:
     if hash_members(entry) != NULL:
         member = members_find(&s.keyspace.store, hash_members(entry), s.argv[2])
     begun = member != NULL and member.flags & ENTRY_HAS_EXPIRY and begin_effects(s)
-    s.effect(4)
-    s.effect_arg_word("HSET")
-    s.effect_arg(key.name)
-    s.effect_arg(s.argv[2])
-    s.effect_arg(text)
+    _effect_hset(s, &key, text)
     if member != NULL and member.flags & ENTRY_HAS_EXPIRY:  # HSET has taken it away there
         effect_field_expiry(s, key.name, s.argv[2], entry_expiry_ms(member))
     end_effects(s, begun)

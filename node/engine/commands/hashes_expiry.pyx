@@ -142,11 +142,13 @@ cdef int _effect_fields(Session s, const char *word, Key *key, int64_t when_ms, 
 cdef int _effects(Session s, Key *key, int first, int64_t when_ms, list results) except -1:
     cdef int deleted = results.count(FIELD_DELETED), updated = results.count(EXPIRY_SET), index
     if deleted > 0:
+        s.did_besides("hdel", key.name)
         _effect_fields(s, "HDEL", key, -1, deleted)
         for index in range(len(results)):
             if results[index] == FIELD_DELETED:
                 s.effect_arg(s.argv[first + index])
     if updated > 0:
+        s.did_besides("hexpire", key.name)
         _effect_fields(s, "HPEXPIREAT", key, when_ms, updated)
         for index in range(len(results)):
             if results[index] == EXPIRY_SET:
@@ -230,6 +232,7 @@ cdef int _hpersist(Session s) except -1:
     cdef Entry *entry = NULL
     cdef int64_t old_ms = 0
     cdef int index, changed = 0
+    cdef list results = []
     if not _find_hash(s, &key, &entry):
         return 0
     if not _parse_fields(s, 2, 1, "ERR Number of fields must be a positive integer"):
@@ -237,15 +240,17 @@ cdef int _hpersist(Session s) except -1:
     s.reply_array(s.argc - 4)
     for index in range(4, s.argc):
         if entry == NULL or not hash_expiry(s.keyspace, entry, s.argv[index], &old_ms):
-            s.reply_int64(NO_SUCH_FIELD)
+            results.append(NO_SUCH_FIELD)
         elif old_ms == FIELD_NO_EXPIRY:
-            s.reply_int64(NO_EXPIRY)
+            results.append(NO_EXPIRY)
         else:
             entry = hash_set_expiry(s.keyspace, s.database, &key, entry, s.argv[index], FIELD_NO_EXPIRY)
-            s.reply_int64(EXPIRY_SET)
+            results.append(EXPIRY_SET)
             changed += 1
+        s.reply_int64(results[index - 4])
     if changed > 0:
         s.changed(changed)
+        _effect_persist(s, &key, 4, results)
     return 0
 
 
@@ -378,6 +383,7 @@ cdef int _hgetex(Session s) except -1:
 
 cdef int _effect_persist(Session s, Key *key, int first, list results) except -1:
     cdef int count = results.count(EXPIRY_SET), index
+    s.did_besides("hpersist", key.name)
     s.effect(4 + count)
     s.effect_arg_word("HPERSIST")
     s.effect_arg(key.name)
@@ -435,7 +441,8 @@ cdef int _hsetex(Session s) except -1:
             if there == (flags & ONLY_NEW != 0):
                 return s.reply_int64(0)
     if time_index > 0 and _is_past(s, when_ms):
-        _drop_fields(s, &key, entry, first)
+        if delete_fields(s, &key, entry, first, 2) > 0:  # the new values would be gone at once
+            s.did_besides("hdel", key.name)
         return s.reply_int64(1)
     for index in range(first, s.argc, 2):
         entry = hash_put(
@@ -449,16 +456,17 @@ cdef int _hsetex(Session s) except -1:
             &created,
         )
     s.changed((s.argc - first) // 2)
+    if time_index > 0:
+        s.did_besides("hexpire", key.name)
     _effect_setex(s, &key, entry, first, when_ms, flags & KEEP != 0)
     return s.reply_int64(1)
 
 
-# What would be set would be gone at once: what is there goes.
-cdef int _drop_fields(Session s, Key *key, Entry *entry, int first) except -1:
+cdef int delete_fields(Session s, Key *key, Entry *entry, int first, int step) except -1:
     cdef bint removed = False
     cdef list gone = []
     cdef int index
-    for index in range(first, s.argc, 2):
+    for index in range(first, s.argc, step):
         removed = False
         if entry != NULL:
             entry = hash_remove(s.keyspace, s.database, key, entry, s.argv[index], &removed)
@@ -470,7 +478,7 @@ cdef int _drop_fields(Session s, Key *key, Entry *entry, int first) except -1:
     _effect_fields(s, "HDEL", key, -1, <int> len(gone))
     for index in gone:
         s.effect_arg(s.argv[index])
-    return 0
+    return <int> len(gone)
 
 
 cdef int _effect_setex(Session s, Key *key, Entry *entry, int first, int64_t when_ms, bint keep) except -1:

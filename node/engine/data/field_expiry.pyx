@@ -6,7 +6,9 @@ were, when the first field of that hash can: so hashes with nothing due cost not
 due members (due.pyx), as finding due fields within a hash is. The moment kept for a hash is never later than its first
 field's, and is put right when it has come.
 
-Replicas never delete a field by themselves: they are told HDEL, which also removes a hash that has lost its last one.
+Replicas never delete a field by themselves: they are told HDEL, which also removes a hash that has lost its last one. Until then
+an expired field is missing on the primary and present for the replication stream. So a write whose outcome depends on whether a
+field exists (HDEL, HPERSIST, HSETNX, HINCRBY) is replicated as what it changed, not in its own words.
 """
 
 from libc.stdint cimport int64_t, uint32_t, uint64_t
@@ -27,7 +29,7 @@ from node.engine.memory.entry cimport (
 from node.engine.data.entries cimport GONE_FIELDS
 from node.engine.data.keyspace cimport Edit
 from node.engine.structures.members cimport Members, members_count, members_find, members_remove, members_walk
-from node.engine.memory.span cimport span_bytes, span_of
+from node.engine.memory.span cimport Span, span_bytes, span_of
 from node.engine.memory.table cimport GATHER_MAX, table_find, word_entry
 
 cdef enum:
@@ -46,17 +48,6 @@ cdef int _announce(Keyspace keyspace, int database, Span key, Entry **fields, ui
     for index in range(count):
         keyspace.effects.arg(entry_key(fields[index]))
     return 0
-
-
-cdef int lapse_announce(Keyspace keyspace, int database, Span key, Span field) except -1:
-    if keyspace.on_gone is not None:
-        keyspace.on_gone(database, span_bytes(key), GONE_FIELDS)
-    if keyspace.effects is None or not keyspace.effects.active:
-        return 0
-    keyspace.effects.begin(database, 3)
-    keyspace.effects.arg_word("HDEL")
-    keyspace.effects.arg(key)
-    return keyspace.effects.arg(field)
 
 
 cdef int lapse_note(Keyspace keyspace, int database, Key *key, Entry *entry) except -1:

@@ -30,7 +30,8 @@ from node.engine.memory.entry cimport (
     fits_entry,
 )
 from node.engine.data.keyspace cimport EXPIRY_KEEP, EXPIRY_NONE, Edit
-from node.engine.data.field_expiry cimport lapse_announce, lapse_note
+from node.engine.data.entries cimport GONE_FIELDS
+from node.engine.data.field_expiry cimport lapse_note
 from node.engine.structures.members cimport (
     members_count,
     members_empty_some,
@@ -42,7 +43,7 @@ from node.engine.structures.members cimport (
     members_walk,
 )
 from node.engine.memory.run cimport Item, item_bytes, item_of, item_text, item_write, run_count, run_find, run_next, run_skip
-from node.engine.memory.span cimport span_of
+from node.engine.memory.span cimport span_bytes, span_of
 from node.engine.data.splice cimport splice_run
 
 cdef enum:
@@ -322,8 +323,10 @@ cdef Entry *_put_large(
         was_expired = member != NULL and keyspace.is_expired(member)
     if expiry_ms == FIELD_KEEP_EXPIRY:
         expiry_ms = FIELD_NO_EXPIRY if member == NULL or was_expired else entry_expiry_ms(member)
-    if was_expired:  # HSETNX, HINCRBY and their like must find it missing on replicas, too
-        lapse_announce(keyspace, database, key.name, field)
+    if was_expired:  # replicas get no HDEL: of the only field, that would take the key and its time to live along
+        keyspace.expired_fields += 1
+        if keyspace.on_gone is not None:
+            keyspace.on_gone(database, span_bytes(key.name), GONE_FIELDS)
     keyspace.begin_edit(database, key, entry, &edit)
     try:
         _put_member(keyspace, members, field, value, expiry_ms)
