@@ -38,6 +38,7 @@ from node.engine.sockets.pump import Pump, boottime_ms
 from node.serving import limit_collections, users_of
 from router.client.ports import free_port
 from tests.held_clock import HeldClock
+from tests.old_peer import request_for_old_peer
 from tests.protocol import Incomplete, Words, parse_reply, reply_end, request, split_replies
 from tests.waiting import wait_until
 
@@ -624,7 +625,7 @@ def same(words: Words, ours: bytes, theirs: bytes) -> bool:
 def compare(ours: Ours | Wire, theirs: Wire, commands: Sequence[Words]) -> None:
     """Runs commands on both sides, in one pipeline each, and compares every reply."""
     mine = ours.pipeline(commands)
-    its = theirs.ask_peer(commands)
+    its = theirs.ask_peer(commands, list(map(request_for_old_peer, commands, mine)))
     for number, (words, own, other) in enumerate(zip(commands, mine, its, strict=True)):
         if not same(words, own, other):
             history = "\n".join(f"  {b' '.join(before)!r}" for before in commands[:number])

@@ -24,6 +24,7 @@ import importlib
 import json
 import pkgutil
 import random
+import re
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -37,6 +38,7 @@ from bench.measure import commit
 from node.engine.requests.reply import Reply
 from tests.held_clock import HeldClock
 from tests.node.strategies import FLOATS, NUMBERS, ODD_NUMBERS, Command
+from tests.old_peer import CHANGED, request_for_old_peer
 from tests.oracle import FORGETFUL, Ours, RedisServer, Wire, decoded, same
 from tests.protocol import request, split_replies
 
@@ -44,6 +46,8 @@ FREED_AT_ONCE = 1 << 20  # entries of flushed databases; a sequence leaves fewer
 REPORT_S = 30.0
 # Times, which are no matter of opinion when both servers have one clock.
 TIMES = frozenset({b"ttl", b"pttl", b"expiretime", b"pexpiretime", b"time"})
+# redis-server 7.0 miscounts these once entries were trimmed; test_stream_lag.py counts the entries instead.
+_PROGRESS = re.compile(rb"(\$3\r\nlag\r\n|\$12\r\nentries-read\r\n)[^\r]*")
 Item = TypeVar("Item")
 
 
@@ -217,6 +221,8 @@ def parameters(theirs: Wire) -> dict[bytes, bytes]:
 
 def equal(words: Command, own: bytes, raw: bytes) -> bool:
     """Whether two replies to a command are as equal as they must be."""
+    if words[0].lower() == b"xinfo":
+        own, raw = _PROGRESS.sub(rb"\1:0", own), _PROGRESS.sub(rb"\1:0", raw)
     return own == raw or (words[0].lower() not in TIMES and same(words, own, raw))
 
 
@@ -246,12 +252,13 @@ def _stretch(pair: Pair, family: Family, steps: Sequence[Step]) -> tuple[int, st
     commands = [step for step in steps if not isinstance(step, int)]
     sent = list(map(request, commands))
     whole = b"".join(sent)
-    swapping = bool(family.instead) and any(words[0].lower() in family.instead for words in commands)
+    swapping = not CHANGED.union(family.instead).isdisjoint(words[0].lower() for words in commands)
     answers: dict[int, Reply] = {}
     apart = any(words[0].lower() in FORGETFUL for words in commands)
     if swapping:
         stream = pair.ours.feed(whole)
         for number, (words, own) in enumerate(zip(commands, split_replies(stream), strict=True)):
+            sent[number] = request_for_old_peer(words, own)
             swap = family.instead.get(words[0].lower())
             other = swap(words, decoded(own)) if swap is not None else None
             if other is not None:

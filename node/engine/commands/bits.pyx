@@ -275,26 +275,25 @@ cdef int64_t _search(Span value, int64_t first, int64_t last, bint bit) noexcept
 
 cdef int _bitcount(Session s) except -1:
     cdef Key key = s.key_at(1)
-    cdef Entry *entry = s.keyspace.look(s.database, &key) if s.no_touch else s.keyspace.read(s.database, &key)
+    cdef Entry *entry
     cdef uint8_t scratch[24]
     cdef Span value
     cdef int64_t first = 0, last = -1, total
     cdef bint in_bits = False
-    # A missing key answers 0 whatever the other words are, as a real server does before 7.2.
+    if s.argc == 3 or s.argc > 5:
+        return s.reply_syntax_error()
+    if s.argc > 3 and not (s.int64_at(2, &first) and s.int64_at(3, &last)):
+        return 0
+    if s.argc == 5 and not _unit(s, 4, &in_bits):
+        return 0
+    entry = s.keyspace.look(s.database, &key) if s.no_touch else s.keyspace.read(s.database, &key)
     if entry == NULL:
         return s.reply_int64(0)
     if not is_string(s, entry):
         return 0
+    if last < first < 0:
+        return s.reply_int64(0)
     value = entry_string(entry, scratch)
-    if s.argc == 3 or s.argc > 5:
-        return s.reply_syntax_error()
-    if s.argc > 3:
-        if not s.int64_at(2, &first) or not s.int64_at(3, &last):
-            return 0
-        if first < 0 and last < 0 and first > last:
-            return s.reply_int64(0)
-        if s.argc == 5 and not _unit(s, 4, &in_bits):
-            return 0
     total = <int64_t> value.len_bytes * 8 if in_bits else value.len_bytes  # below 2**35
     if not _clip(&first, &last, total):
         return s.reply_int64(0)
@@ -315,12 +314,6 @@ cdef int _bitpos(Session s) except -1:
         return 0
     if bit != 0 and bit != 1:
         return s.reply_error("ERR The bit argument must be 1 or 0.")
-    entry = s.keyspace.look(s.database, &key) if s.no_touch else s.keyspace.read(s.database, &key)
-    if entry == NULL:  # zeros without end
-        return s.reply_int64(-1 if bit else 0)
-    if not is_string(s, entry):
-        return 0
-    value = entry_string(entry, scratch)
     if s.argc > 6:
         return s.reply_syntax_error()
     if s.argc > 3 and not s.int64_at(3, &first):
@@ -329,6 +322,12 @@ cdef int _bitpos(Session s) except -1:
         return 0
     if s.argc > 4 and not s.int64_at(4, &last):
         return 0
+    entry = s.keyspace.look(s.database, &key) if s.no_touch else s.keyspace.read(s.database, &key)
+    if entry == NULL:  # zeros without end
+        return s.reply_int64(-1 if bit else 0)
+    if not is_string(s, entry):
+        return 0
+    value = entry_string(entry, scratch)
     total = <int64_t> value.len_bytes * 8 if in_bits else value.len_bytes
     if not _clip(&first, &last, total):
         return s.reply_int64(-1)

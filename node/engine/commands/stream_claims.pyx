@@ -97,7 +97,13 @@ cdef int64_t entries_up_to(const Stream *stream, StreamId id) noexcept:
 
 
 cdef void advance_group(const Stream *stream, StreamGroup *group, StreamId id) noexcept:
-    if group.entries_read != NOT_KNOWN and group.entries_read < INT64_MAX and not has_holes(stream, id):
+    # Counting on is right only if no entry was trimmed or deleted before the group could read it.
+    if (
+        group.entries_read != NOT_KNOWN
+        and group.entries_read < INT64_MAX
+        and id_compare(group.last_id, stream.first_id) >= 0
+        and not has_holes(stream, group.last_id)
+    ):
         group.entries_read += 1
     elif stream.added > 0:
         group.entries_read = entries_up_to(stream, id)
@@ -274,13 +280,11 @@ cdef struct Claim:
 # Of an entry that is there. 0: it was not idle for long enough.
 cdef bint _take_over(
     Session s, Key *key, Stream *stream, StreamGroup *group, StreamPending *pending, const StreamEntry *entry,
-    const Claim *claim,
+    StreamConsumer *consumer, const Claim *claim,
 ) except -1:
-    cdef StreamConsumer *consumer
     cdef int64_t count = pending.count
     if claim.idle_ms > 0 and s.keyspace.now_ms - pending.delivered_ms < claim.idle_ms:
         return False
-    consumer = _consumer_at(s, key, stream, group)
     pending_assign(s.keyspace.store.heap, stream, group, pending, consumer)
     if claim.count >= 0:
         count = claim.count
@@ -393,7 +397,7 @@ cdef int _xclaim(Session s) except -1:
 
 
 cdef int _claim_ids(Session s, Key *key, Stream *stream, StreamGroup *group, int behind, const Claim *claim) except -1:
-    cdef StreamConsumer *consumer = group_consumer(group, s.argv[3])
+    cdef StreamConsumer *consumer = _consumer_at(s, key, stream, group)
     cdef StreamPending *pending
     cdef StreamEntry entry
     cdef StreamId id
@@ -406,8 +410,6 @@ cdef int _claim_ids(Session s, Key *key, Stream *stream, StreamGroup *group, int
         group.last_id = claim.last_id
         s.changed_aside(1)
         effect_group(s, key.name, group)
-    if consumer != NULL:
-        consumer.seen_ms = s.keyspace.now_ms
     for index in range(5, behind):
         read_id(s.argv[index], 0, STRICT, &id, NULL)
         pending = group_pending(group, id)
@@ -417,11 +419,10 @@ cdef int _claim_ids(Session s, Key *key, Stream *stream, StreamGroup *group, int
             continue
         made = pending == NULL and claim.force
         if made:
-            consumer = _consumer_at(s, key, stream, group)
             pending = pending_add(
                 s.keyspace.store.heap, stream, group, consumer, id, s.keyspace.now_ms - max(claim.idle_ms, <int64_t> 0), 1
             )
-        if pending != NULL and _take_over(s, key, stream, group, pending, &entry, claim):
+        if pending != NULL and _take_over(s, key, stream, group, pending, &entry, consumer, claim):
             told += 1
     return close_array(s, mark, told, 42)
 
@@ -476,7 +477,7 @@ cdef int _xautoclaim(Session s) except -1:
 cdef int _claim_some(
     Session s, Key *key, Stream *stream, StreamGroup *group, StreamId least, int64_t count, const Claim *claim
 ) except -1:
-    cdef StreamConsumer *consumer = group_consumer(group, s.argv[3])
+    cdef StreamConsumer *consumer = _consumer_at(s, key, stream, group)
     cdef StreamPending *pending
     cdef StreamEntry entry
     cdef OrderedCursor cursor
@@ -488,8 +489,6 @@ cdef int _claim_some(
     gone.data = NULL
     gone.used_bytes = 0
     gone.cap_bytes = 0
-    if consumer != NULL:
-        consumer.seen_ms = s.keyspace.now_ms
     s.reply_array(3)
     mark = s.out.used_bytes
     try:
@@ -498,7 +497,7 @@ cdef int _claim_some(
             attempts -= 1
             pending = cursor_pending(&cursor)
             if stream_find(stream, pending.id, &entry):
-                if _take_over(s, key, stream, group, pending, &entry, claim):
+                if _take_over(s, key, stream, group, pending, &entry, consumer, claim):
                     told += 1
                     count -= 1
                 more = ordered_next(&cursor)

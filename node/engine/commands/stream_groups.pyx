@@ -1,6 +1,6 @@
 """XGROUP: consumer groups and their consumers, made, moved and removed."""
 
-from libc.stdint cimport int64_t
+from libc.stdint cimport int64_t, uint64_t
 
 from node.engine.commands.stream_claims cimport no_group_of
 from node.engine.memory.entry cimport Entry
@@ -77,6 +77,21 @@ cdef bint _is_last(Span word) noexcept:
     return word.len_bytes == 1 and word.at[0] == 36
 
 
+# A group cannot have read more entries than were ever added. Replicas get the corrected count: older ones would keep the given one.
+cdef int _limit_entries_read(Session s, const Stream *stream, StreamGroup *group) except -1:
+    cdef int index
+    if s.apply_stream or group.entries_read == NOT_KNOWN or <uint64_t> group.entries_read <= stream.added:
+        return 0
+    group.entries_read = <int64_t> stream.added
+    s.effect(s.argc)
+    for index in range(s.argc):
+        if index > 5 and span_is(s.argv[index - 1], "ENTRIESREAD"):
+            s.effect_arg_int64(group.entries_read)
+        else:
+            s.effect_arg(s.argv[index])
+    return 0
+
+
 cdef int _create(Session s) except -1:
     cdef Key key = s.key_at(2)
     cdef Entry *entry
@@ -111,7 +126,7 @@ cdef int _create(Session s) except -1:
         made = True
     s.keyspace.begin_edit(s.database, &key, entry, &edit)
     try:
-        stream_group_add(s.keyspace.store.heap, stream, s.argv[3], id, entries_read)
+        _limit_entries_read(s, stream, stream_group_add(s.keyspace.store.heap, stream, s.argv[3], id, entries_read))
     finally:
         s.keyspace.end_edit(&edit)
     if made:
@@ -144,7 +159,10 @@ cdef int _setid(Session s) except -1:
     s.keyspace.begin_edit(s.database, &key, entry, &edit)
     group.last_id = id
     group.entries_read = entries_read
-    s.keyspace.end_edit(&edit)
+    try:
+        _limit_entries_read(s, stream_of(entry), group)
+    finally:
+        s.keyspace.end_edit(&edit)
     s.changed_aside(1)
     return s.reply_ok()
 

@@ -24,7 +24,7 @@ from node.engine.requests.session cimport Session
 from node.engine.memory.span cimport span_bytes, span_is, span_of
 from node.engine.structures.stream cimport Stream
 from node.engine.commands.stream_claims cimport entries_up_to, has_holes, no_group_of
-from node.engine.structures.stream_id cimport id_of
+from node.engine.structures.stream_id cimport id_compare, id_of
 from node.engine.commands.stream_ids cimport close_array, is_stream, read_key, reply_id, reply_range, stream_of
 
 
@@ -62,11 +62,13 @@ cdef int _reply_progress(Session s, const Stream *stream, const StreamGroup *gro
     else:
         s.reply_int64(read)
     _name(s, b"lag")
-    if stream.added == 0:
+    if stream.length == 0:
         return s.reply_int64(0)
+    if id_compare(group.last_id, stream.first_id) < 0 and id_compare(stream.deleted_id, stream.first_id) < 0:
+        return s.reply_int64(stream.length)  # trimmed entries will never be delivered
     if read == NOT_KNOWN or has_holes(stream, group.last_id):
         read = entries_up_to(stream, group.last_id)
-    return s.reply_null() if read == NOT_KNOWN else s.reply_int64(<int64_t> stream.added - read)
+    return s.reply_null() if read == NOT_KNOWN else s.reply_int64(max(<int64_t> stream.added - read, <int64_t> 0))
 
 
 cdef int _consumers(Session s) except -1:

@@ -282,14 +282,16 @@ cdef bint _read_for_group(Session s, const Reading *reading, int index, Entry *e
     consumer = group_consumer(group, reading.consumer)
     if consumer != NULL:
         consumer.seen_ms = s.keyspace.now_ms
-    if not serves:
-        return False
+        if not serves:
+            return False
     s.keyspace.begin_edit(s.database, &key, entry, &edit)
     try:
         if consumer == NULL:
             consumer = group_consumer_add(s.keyspace.store.heap, stream, group, reading.consumer, s.keyspace.now_ms)
             s.changed_aside(1)
             effect_consumer(s, key.name, group, consumer)
+        if not serves:
+            return False
         _begin_stream(s, reading, key.name)
         mark = s.out.used_bytes
         s.changed_aside(1)
