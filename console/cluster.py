@@ -172,9 +172,10 @@ class ClusterPages:
             chosen = [*primaries, *_answering(watch.members)][:1]  # it redirects to whoever has the key
         if not chosen:
             raise Refused(409, f"{node or 'nobody'} does not answer")
+        echo = {"redacted": line} if (line := typed.redacted_line(words, spec)) else {}
         if said.get("sure") is not True and (why := typed.why_ask(words, spec)):
             where = "the node that has its key" if has_key and not node else ", ".join(map(str, chosen))
-            return {"ask": f"{why} It goes to {where}."}
+            return {"ask": f"{why} It goes to {where}.", **echo}
         replies: dict[Address, str] = {}
 
         async def ask(address: Address) -> None:
@@ -183,7 +184,7 @@ class ClusterPages:
         async with trio.open_nursery() as nursery:
             for address in chosen:
                 nursery.start_soon(ask, address)
-        return {"replies": [{"node": str(each), "text": replies[each]} for each in chosen]}
+        return {"replies": [{"node": str(each), "text": replies[each]} for each in chosen], **echo}
 
 
 def _answering(members: Members) -> list[Address]:

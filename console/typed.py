@@ -71,6 +71,13 @@ def read_line(line: bytes) -> tuple[list[bytes], CommandSpec | None]:
     return words, spec
 
 
+def redacted_line(words: Sequence[bytes], spec: CommandSpec | None) -> str:
+    """What the page shows in place of a line with credentials; '' when the line has none."""
+    if spec is None or (redacted := spec.redacted(words)) == list(words):
+        return ""
+    return b" ".join(word or b'""' for word in redacted).decode("utf-8", "replace")
+
+
 def why_ask(words: Sequence[bytes], spec: CommandSpec | None) -> str:
     """What it may destroy, or change for everybody; '' when it can run at once."""
     if spec is None:

@@ -414,18 +414,21 @@ const showMatches = () => $("matches").replaceChildren(...matching().map(([name,
 async function run(event) {
   event.preventDefault();
   const what = { line: $("line").value, node: $("where").value };
-  if (lines.at(-1) !== what.line) lines.push(what.line);
+  let shown = what.line.trim().replace(/\s.*/s, " ..."); // until the server has looked for passwords in it
   let told;
   try {
     told = await ask("run", what);
+    shown = told.redacted ?? what.line;
+    if (told.redacted) $("line").value = "";
+    else if (lines.at(-1) !== shown) lines.push(shown);
     if (told.ask) {
-      if (!(await fill(`${what.line}\n\n${told.ask}`))) return;
+      if (!(await fill(`${shown}\n\n${told.ask}`))) return;
       told = await ask("run", { ...what, sure: true });
     }
   } catch (error) {
     told = { replies: [{ node: "", text: error.message }] };
   }
-  $("replies").prepend(make("div", { class: "card" }, make("code", {}, `> ${what.line}`),
+  $("replies").prepend(make("div", { class: "card" }, make("code", {}, `> ${shown}`),
     told.replies.map((each) => [told.replies.length > 1 ? make("span", { class: "dim" }, ` ${each.node}`) : null, make("pre", {}, each.text)])));
   while ($("replies").childElementCount > 20) $("replies").lastElementChild.remove();
 }

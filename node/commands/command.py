@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from node.commands import syntax
 from node.commands.help import answer_help
+from node.commands.secret_arguments import all_from
 from node.commands.table import CommandSpec, KeySpec, command
 from node.engine.memory.glob import matches
 from node.engine.requests.reply import CommandError, Reply, SetReply, Status
@@ -158,11 +159,14 @@ def _keys_of(session: Session, words: list[bytes]) -> list[tuple[int, str]]:
         spec = spec.subcommand(words[1])
     if spec is None:
         raise CommandError("ERR Invalid command specified")
-    if not spec.key_specs and spec.get_keys is None and spec.first_key == 0:
+    only_channels = spec.key_specs and all(keys.access == "not_key" for keys in spec.key_specs)
+    if only_channels or (not spec.key_specs and spec.get_keys is None and spec.first_key == 0):
         raise CommandError("ERR The command has no key arguments")
     if not spec.accepts(len(words)):
         raise CommandError("ERR Invalid number of arguments specified for command")
     found = spec.keys_of(words)
+    if "no_mandatory_keys" in spec.flags:
+        return found
     if spec.key_specs and (
         not found or any(keys.counted and not keys.among(words) for keys in spec.key_specs)
     ):
@@ -192,12 +196,12 @@ COMMANDS = (
                 summary="Explains commands: summary, history, arguments.",
             ),
             _command(
-                "command|getkeys", -4, "loading stale",
+                "command|getkeys", -4, "loading stale", secrets=all_from(3),  # it may quote MIGRATE
                 handler=getkeys, since="2.8.13", complexity="O(N) in the number of words",
                 summary="Answers the keys among the words of a command.",
             ),
             _command(
-                "command|getkeysandflags", -4, "loading stale",
+                "command|getkeysandflags", -4, "loading stale", secrets=all_from(3),
                 handler=getkeysandflags, since="7.0.0", complexity="O(N) in the number of words",
                 summary="Answers the keys of a command and what it does to each.",
             ),

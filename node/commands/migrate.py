@@ -14,6 +14,7 @@ from functools import partial
 from typing import Final
 
 from node.cluster.background_jobs import BackgroundJobs, Line
+from node.commands.secret_arguments import after_keywords
 from node.commands.table import KeySpec, command
 from node.commands.words import SYNTAX_ERROR, integer, shown
 from node.context import node_of
@@ -206,7 +207,7 @@ class _Move:
         except OSError:
             raise CommandError(_NO_ANSWER) from None
         try:
-            answers = _answers(said, greeted)
+            answers = _answers(said, greeted, count)
         except CommandError:
             line.abandon()
             raise
@@ -258,15 +259,17 @@ class _Move:
             said = self._jobs.ask_at_once(order.host, order.port, greeting + command, greeted + 1, _WAIT_MS)
         except OSError:
             raise CommandError(_NO_ANSWER) from None
-        (answer,) = _answers(said, greeted)
+        (answer,) = _answers(said, greeted, 1)
         if not answer.startswith(b"+"):
             return answer[1:].decode("utf-8", "replace")
         self._do(b"DEL", key)
         return ""
 
 
-def _answers(said: bytes, greeted: int) -> list[bytes]:
+def _answers(said: bytes, greeted: int, count: int) -> list[bytes]:
     lines = said.split(b"\r\n")[:-1]
+    if len(lines) != greeted + count:  # no Redis server
+        raise CommandError(_NO_ANSWER)
     for line in lines[:greeted]:
         if not line.startswith(b"+"):
             raise CommandError(
@@ -291,6 +294,7 @@ COMMANDS = (
     command(
         "migrate", -6, "write movablekeys",
         group="generic", since="2.6.0", handler=migrate, get_keys=_keys,
+        secrets=after_keywords(6, auth=1, auth2=2),
         keys=(
             KeySpec("RW access delete", begin=3),
             KeySpec("RW access delete incomplete", begin=-2, last=-1, keyword="KEYS"),

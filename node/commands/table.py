@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 Handler: TypeAlias = "Callable[[Session, list[bytes]], Reply]"
 # From a whole command (name first) to the positions of its keys; for commands whose keys move about.
 GetKeys: TypeAlias = Callable[[Sequence[bytes]], list[int]]
+# The same for its passwords; see node.commands.secret_arguments.
+GetSecrets: TypeAlias = Callable[[Sequence[bytes]], Iterable[int]]
 
 # Flags that put a command into an access category without its row saying so.
 _IMPLIED_CATEGORIES = {
@@ -114,6 +116,7 @@ class CommandSpec:
         categories: access categories without '@'; those implied by flags are added here.
         summary, since, group, complexity: for people; `since` is the Redis version that introduced it.
         get_keys: set when `key_specs` cannot say where the keys are.
+        secrets: set when an argument may be a credential. Code that displays a command calls `redacted`.
         tips: hints for clients and proxies.
         arguments: the syntax, in the notation of `node.commands.syntax`.
         replaced_by, deprecated_since: set together.
@@ -138,6 +141,7 @@ class CommandSpec:
     key_specs: tuple[KeySpec, ...] = ()
     deprecated_since: str = ""
     replaced_by: str = ""
+    secrets: GetSecrets | None = None
 
     def __post_init__(self) -> None:
         implied = {category for flag in self.flags for category in _IMPLIED_CATEGORIES.get(flag, ())}
@@ -165,6 +169,13 @@ class CommandSpec:
             if sub.word.encode() == wanted:
                 return sub
         return None
+
+    def redacted(self, words: Sequence[bytes]) -> list[bytes]:
+        """The words of a command, well-formed or not, with `(redacted)` in place of each credential."""
+        if self.secrets is None:
+            return list(words)
+        hidden = set(self.secrets(words))
+        return [b"(redacted)" if at in hidden else word for at, word in enumerate(words)]
 
     def keys_of(self, words: Sequence[bytes]) -> list[tuple[int, str]]:
         """Where the keys of this very command stand, and what it does to each (words of `KeySpec.access`).
@@ -233,6 +244,7 @@ def command(
     tips: str = "",
     subcommands: Iterable[CommandSpec] = (),
     get_keys: GetKeys | None = None,
+    secrets: GetSecrets | None = None,
     deprecated_since: str = "",
     replaced_by: str = "",
 ) -> CommandSpec:
@@ -261,6 +273,7 @@ def command(
         complexity=complexity,
         subcommands=tuple(subcommands),
         get_keys=get_keys,
+        secrets=secrets,
         tips=tuple(tips.split()),
         arguments=arguments,
         key_specs=key_specs,

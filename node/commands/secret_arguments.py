@@ -1,0 +1,36 @@
+"""Finds the credentials among a command's arguments, for the field `secrets` of the command table.
+
+A command may be malformed or cut short (the slow log keeps 32 words). In doubt a word counts as secret, and
+positions past the last word do no harm.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from node.commands.table import GetSecrets
+from node.commands.words import shown
+from node.redis_conf import BY_ANY_NAME
+
+
+def all_from(first: int) -> GetSecrets:
+    """Every word from position `first` on; the command's name is position 0."""
+    return lambda words: range(first, len(words))
+
+
+def after_keywords(first: int, **counts: int) -> GetSecrets:
+    """The words that follow a keyword at or after position `first`: `auth=2` hides two words after AUTH."""
+
+    def positions(words: Sequence[bytes]) -> Iterator[int]:
+        for at in range(first, len(words)):
+            yield from range(at + 1, at + 1 + counts.get(shown(words[at]).lower(), 0))
+
+    return positions
+
+
+def secret_parameters(words: Sequence[bytes]) -> Iterator[int]:
+    """The values that CONFIG SET gives to secret parameters."""
+    for at in range(2, len(words)):
+        parameter = BY_ANY_NAME.get(shown(words[at]).lower())
+        if parameter is not None and parameter.secret:
+            yield at + 1
