@@ -20,6 +20,7 @@ from __future__ import annotations
 import logging
 import os
 from collections.abc import Awaitable, Callable, Iterator
+from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol
@@ -28,7 +29,7 @@ from node.config import Config
 from node.engine.data.rdb import SnapshotError
 from node.engine.requests.engine import Engine
 from node.persistence.disk import Blocking, Files
-from node.persistence.manifest import LogFile, Manifest
+from node.persistence.manifest import BYTES_MAX, BadManifest, LogFile, Manifest
 from node.persistence.saving import GivenUp, write_snapshot
 from node.replication.feeder import Sessions
 from node.replication.link import command_bytes
@@ -429,13 +430,18 @@ class AppendLog:
         """Writes a new base, and deletes what it replaces."""
         trouble = ""
         try:
-            await self._write_base(rewrite)
+            if self._writer is None:
+                await self._write_base_alone(rewrite)
+            else:
+                await self._write_base(rewrite, self._writer)
         except GivenUp:
             pass
         except OSError as error:
             trouble = error.strerror or str(error)
         except SnapshotError as error:
             trouble = str(error)
+        except BadManifest as error:
+            trouble = f"{self.manifest_path.name}: {error}; move the directory away"
         finally:
             self._rewrite = None
         self._good = not trouble
@@ -447,10 +453,35 @@ class AppendLog:
         self._retry_ms = self._clock_ms() + RETRY_MS
         log.error("cannot write a new base of the log in %s: %s", self.directory, trouble)
 
-    async def _write_base(self, rewrite: _Rewrite) -> None:
-        writer = self._writer
-        if writer is None:
-            raise GivenUp
+    async def _write_base_alone(self, rewrite: _Rewrite) -> None:
+        """While the log is off: a base without increments, which a start with `appendonly yes` loads."""
+        await self._blocking(self._files.make_directory, self.directory)
+        if await self._blocking(self._files.size, self.manifest_path) is not None:
+            # Not read at the start. Its files must stay as they are until the new base is complete.
+            content = await self._blocking(self._files.content, self.manifest_path, BYTES_MAX)
+            self.manifest = Manifest.parse(content.decode(errors="replace"))
+        base = self.manifest.next_base(self._config.text("appendfilename"))
+        with closing(await self._picture()) as snapshot:
+            if not self._whole():
+                raise GivenUp
+            base_bytes = await self._write_file(snapshot, base, lambda: rewrite.wanted)
+        await self._save(Manifest(base, (), (*self.manifest.outdated, *self.manifest.files())))
+        self._rewrites += 1
+        log.info("the log is off and has a new base: %d keys, %d bytes", snapshot.entry_count, base_bytes)
+        await self._tidy()
+
+    async def _write_file(self, snapshot: PacedSnapshot, base: LogFile, wanted: Callable[[], bool]) -> int:
+        return await write_snapshot(
+            snapshot,
+            self.directory / base.name,
+            files=self._files,
+            blocking=self._blocking,
+            pause=self._jobs.pause,
+            wanted=wanted,
+            sync_often=self._config.flag("aof-rewrite-incremental-fsync"),
+        )
+
+    async def _write_base(self, rewrite: _Rewrite, writer: Writer) -> None:
         await self._blocking(self._files.make_directory, self.directory)
         base = self.manifest.next_base(self._config.text("appendfilename"))
         increment, fd = await self._new_increment()
@@ -465,14 +496,8 @@ class AppendLog:
         self._other_bytes = self._size_bytes(writer)
         self._begin(writer, fd)
         try:
-            base_bytes = await write_snapshot(
-                snapshot,
-                self.directory / base.name,
-                files=self._files,
-                blocking=self._blocking,
-                pause=self._jobs.pause,
-                wanted=lambda: rewrite.wanted and not writer.lost and not writer.broken,
-                sync_often=self._config.flag("aof-rewrite-incremental-fsync"),
+            base_bytes = await self._write_file(
+                snapshot, base, lambda: rewrite.wanted and not writer.lost and not writer.broken
             )
         finally:
             snapshot.close()

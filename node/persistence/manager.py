@@ -253,9 +253,7 @@ class Persistence:
         self._jobs.start_own(job, urgent=True)
 
     def rewrite_log(self) -> Reply:
-        """BGREWRITEAOF."""
-        if not self.log.on:
-            raise CommandError("ERR there is no log to rewrite: set appendonly yes first")
+        """BGREWRITEAOF; with `appendonly no` it writes a base that no changes follow."""
         if self.log.rewriting:
             raise CommandError("ERR Background append only file rewriting already in progress")
         if not self._is_whole:
@@ -306,6 +304,8 @@ class Persistence:
             if self._manifest is not None:
                 with self._saying_how_to_go_without(log=True):
                     self.found = await self._log_loader.look(self._manifest)
+                if not self._manifest.increments:  # written while the log was off: later changes are missing
+                    self.found = lacking(self.found)
                 return True
             if await self._size(single):
                 self._single = single
@@ -568,7 +568,8 @@ class Persistence:
             loaded = await self._log_loader.load(manifest)
         self.log.loaded(loaded.manifest, loaded.total_bytes)
         keys = sum(map(keyspace.size, range(keyspace.database_count)))
-        return loaded.standing, keys, began_ms
+        base_only = manifest is not None and not manifest.increments
+        return lacking(loaded.standing) if base_only else loaded.standing, keys, began_ms
 
     async def _reload(self, save: bool) -> Reply:
         engine = self._engine
