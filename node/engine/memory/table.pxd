@@ -146,6 +146,9 @@ cdef inline uint64_t *table_candidate(Table *table, uint64_t hash) noexcept nogi
     return NULL
 
 
+# Gives an empty table the segments for `count` entries that are about to be added, so that none splits meanwhile.
+# Does nothing for a count that fits one segment, or without memory.
+cdef void table_reserve(Store *store, Table *table, uint32_t count) noexcept nogil
 # Adds an entry whose key is not there. NULL: no memory, nothing changed.
 cdef uint64_t *table_insert(Store *store, Table *table, uint64_t hash, Entry *entry) noexcept nogil
 # Takes the word out; the entry is the caller's. The table may get smaller.

@@ -276,6 +276,31 @@ cdef void _collapse(Store *store, Table *table) noexcept nogil:
     table.used_bytes += _line_bytes(&table.root)
 
 
+cdef void table_reserve(Store *store, Table *table, uint32_t count) noexcept nogil:
+    cdef int depth = 0
+    cdef uint32_t place, bucket_count = SEGMENT_BUCKETS_MIN
+    cdef Segment **places
+    while count >> depth > _capacity(SEGMENT_BUCKETS_MAX) and depth < DEPTH_MAX:
+        depth += 1
+    if depth == 0:
+        return
+    if count >> depth > _capacity(SEGMENT_BUCKETS_MIN):  # the two sizes that growing leads to, and that fill an arena
+        bucket_count = SEGMENT_BUCKETS_MAX
+    places = <Segment **> heap_take(store.heap, _directory_bytes(depth))
+    if places == NULL:
+        return
+    memset(places, 0, _directory_bytes(depth))
+    table.used_bytes += heap_block_bytes(places, _directory_bytes(depth))
+    table.root.line = <Bucket *> places
+    table.root.bucket_count = DIRECTORY
+    table.root.depth = <uint8_t> depth
+    for place in range((<uint32_t> 1) << depth):
+        places[place] = _segment_new(store, table, bucket_count, depth, 0)
+        if places[place] == NULL:
+            table_dismantle(store, table)
+            return
+
+
 cdef uint64_t *table_insert(Store *store, Table *table, uint64_t hash, Entry *entry) noexcept nogil:
     cdef Segment *segment = table_segment(table, hash)
     cdef uint64_t word

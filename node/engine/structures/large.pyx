@@ -45,7 +45,7 @@ cdef bint object_free_some(Store *store, Object *value, int64_t *budget) noexcep
 
 cdef Object *object_copy(Store *store, Object *value) noexcept nogil:
     if value.type == TYPE_HASH or value.type == TYPE_SET:
-        return <Object *> members_copy(store, <Members *> value, sizeof(Members))
+        return <Object *> members_copy(store, <Members *> value)
     if value.type == TYPE_LIST:
         return <Object *> list_copy(store.heap, <List *> value)
     if value.type == TYPE_STREAM:

@@ -7,6 +7,9 @@ from node.engine.structures.object cimport Object
 from node.engine.memory.span cimport Span
 from node.engine.memory.table cimport Store, Table
 
+cdef enum:
+    MEMBERS_BATCH = 32  # members handled together, so that their cache misses overlap
+
 cdef struct Members:
     Object head
     Table table
@@ -41,5 +44,10 @@ cdef uint32_t members_walk(Members *members, uint64_t *cursor, Entry **into) noe
 cdef Entry *members_random(Members *members, uint64_t random) noexcept nogil  # it must not be empty
 # Frees about budget[0] members; 1: there are more. They can't be used any more once this has begun.
 cdef bint members_empty_some(Store *store, Members *members, int64_t *budget) noexcept nogil
-cdef Members *members_copy(Store *store, Members *members, size_t struct_bytes) noexcept nogil  # the beginning only
+# Prepares an empty collection for at least `count` members.
+cdef void members_reserve(Store *store, Members *members, int64_t count) noexcept nogil
+# Adds copies of up to 2 * GATHER_MAX members of another collection, none of which is there, and puts the copies in their places in
+# `entries`. 0: no memory; some may have been added.
+cdef bint members_add_copies(Store *store, Members *members, Entry **entries, uint32_t count) noexcept nogil
+cdef Members *members_copy(Store *store, Members *members) noexcept nogil  # of a hash or a set
 cdef uint64_t members_held_bytes(Store *store, Members *members, size_t struct_bytes) noexcept nogil

@@ -23,11 +23,9 @@ from node.engine.memory.entry cimport (
     entry_bytes,
     entry_encoding,
     entry_expiry_ms,
-    entry_int64,
     entry_key,
     entry_mutable_bytes,
     entry_need,
-    entry_run,
     entry_set_expiry_ms,
     entry_set_int64,
     entry_set_raw_len,
@@ -36,7 +34,6 @@ from node.engine.memory.entry cimport (
     is_inline,
 )
 from node.engine.memory.hashing cimport hash_span
-from node.engine.memory.span cimport span_of
 from node.engine.memory.table cimport (
     GATHER_MAX,
     __builtin_prefetch,
@@ -50,6 +47,7 @@ from node.engine.memory.table cimport (
     table_note_expiry,
     table_prefetch,
     table_random,
+    table_reserve,
     table_take_out,
     word_entry,
     word_replace,
@@ -266,34 +264,60 @@ cdef bint members_empty_some(Store *store, Members *members, int64_t *budget) no
     return False
 
 
-cdef Members *members_copy(Store *store, Members *members, size_t struct_bytes) noexcept nogil:
-    cdef Members *copied = members_new(store, members.head.type, struct_bytes)
-    cdef Entry *found[GATHER_MAX]
+cdef void members_reserve(Store *store, Members *members, int64_t count) noexcept nogil:
+    cdef uint64_t before_bytes = members.table.used_bytes
+    table_reserve(store, &members.table, <uint32_t> count)
+    members.head.used_bytes += members.table.used_bytes - before_bytes
+
+
+cdef bint members_add_copies(Store *store, Members *members, Entry **entries, uint32_t count) noexcept nogil:
+    cdef Table *table = &members.table
+    cdef Store own = _own(store, members)
+    cdef uint64_t hashes[2 * GATHER_MAX]
+    cdef uint64_t before_bytes = table.used_bytes
+    cdef uint32_t index, added = 0
+    cdef size_t need
+    cdef Entry *fresh
+    for index in range(count):
+        hashes[index] = hash_span(&own.hash_key, entry_key(entries[index]))
+        table_prefetch(table, hashes[index])
+    for index in range(count):
+        need = entry_bytes(entries[index])
+        fresh = <Entry *> heap_take(store.heap, need)
+        if fresh == NULL:
+            break
+        memcpy(fresh, entries[index], need)
+        fresh.epoch = members.head.polarity
+        if table_insert(&own, table, hashes[index], fresh) == NULL:
+            heap_give(store.heap, fresh, need)
+            break
+        table.used_bytes += heap_block_bytes(fresh, need)
+        if fresh.flags & ENTRY_HAS_EXPIRY:
+            members.expiry_count += 1
+            table_note_expiry(table, hashes[index], entry_expiry_ms(fresh))
+        entries[index] = fresh
+        added += 1
+    members.head.used_bytes += table.used_bytes - before_bytes
+    return added == count
+
+
+cdef Members *members_copy(Store *store, Members *members) noexcept nogil:
+    cdef Members *copied = members_new(store, members.head.type, sizeof(Members))
+    cdef Entry *found[2 * GATHER_MAX]
     cdef uint64_t cursor = 0
-    cdef uint32_t count, index
-    cdef Entry *entry
-    cdef int encoding
-    cdef int64_t budget
+    cdef uint32_t count
+    cdef int64_t budget = 0x7FFFFFFFFFFFFFFF
     if copied == NULL:
         return NULL
+    members_reserve(store, copied, members_count(members))
     while True:
         count = members_walk(members, &cursor, found)
-        for index in range(count):
-            entry = found[index]
-            encoding = entry_encoding(entry)
-            if members_put(
-                store,
-                copied,
-                entry_key(entry),
-                encoding,
-                entry_run(entry) if is_inline(encoding) else span_of(NULL, 0),
-                entry_int64(entry) if encoding == ENCODING_INT else 0,
-                entry_expiry_ms(entry),
-            ) == NULL:
-                budget = 0x7FFFFFFFFFFFFFFF
-                members_empty_some(store, copied, &budget)
-                heap_give(store.heap, copied, struct_bytes)
-                return NULL
+        while cursor != 0 and count < MEMBERS_BATCH:
+            count += members_walk(members, &cursor, found + count)
+        if not members_add_copies(store, copied, found, count):
+            members_empty_some(store, copied, &budget)
+            heap_give(store.heap, copied, sizeof(Members))
+            return NULL
         if cursor == 0:
             return copied
 

@@ -35,8 +35,9 @@ from node.engine.memory.entry cimport (
     entry_set_int64,
 )
 from node.engine.structures.members cimport (
+    MEMBERS_BATCH,
+    members_add_copies,
     members_before,
-    members_copy,
     members_count,
     members_empty_some,
     members_find,
@@ -44,6 +45,7 @@ from node.engine.structures.members cimport (
     members_new,
     members_put,
     members_remove,
+    members_reserve,
     members_walk,
 )
 from node.engine.structures.ordered cimport (
@@ -74,7 +76,7 @@ from node.engine.memory.run cimport (
     run_skip,
 )
 from node.engine.memory.span cimport span_of
-from node.engine.memory.table cimport GATHER_MAX
+from node.engine.memory.table cimport GATHER_MAX, __builtin_prefetch
 
 cdef enum:
     CUT_WORDS = 64
@@ -307,31 +309,39 @@ cdef bint zset_empty_some(Store *store, Zset *zset, int64_t *budget) noexcept no
 
 
 cdef Zset *zset_copy(Store *store, Zset *zset) noexcept nogil:
-    cdef Zset *copied = <Zset *> members_copy(store, &zset.members, sizeof(Zset))
+    cdef Zset *copied = zset_new(store)
+    cdef Entry *entries[MEMBERS_BATCH]
     cdef OrderedCursor cursor
-    cdef uint64_t before_bytes
     cdef int64_t budget = INT64_MAX
-    cdef bint more
+    cdef uint32_t count
+    cdef bint more = ordered_at(&zset.order, 0, &cursor)
     if copied == NULL:
         return NULL
-    before_bytes = copied.order.used_bytes
-    more = ordered_at(&zset.order, 0, &cursor)
+    members_reserve(store, &copied.members, members_count(&zset.members))
     while more:
-        if not _append_copied(store, copied, entry_key(<Entry *> ordered_word(&cursor))):
-            _record(copied, before_bytes)
+        count = 0
+        while more and count < MEMBERS_BATCH:
+            entries[count] = <Entry *> ordered_word(&cursor)
+            __builtin_prefetch(entries[count])
+            count += 1
+            more = ordered_next(&cursor)
+        if not (members_add_copies(store, &copied.members, entries, count) and _append_copied(store, copied, entries, count)):
             zset_empty_some(store, copied, &budget)
             return NULL
-        more = ordered_next(&cursor)
-    _record(copied, before_bytes)
     return copied
 
 
-cdef bint _append_copied(Store *store, Zset *copied, Span member) noexcept nogil:
+cdef bint _append_copied(Store *store, Zset *copied, Entry **entries, uint32_t count) noexcept nogil:
+    cdef uint64_t before_bytes = copied.order.used_bytes
+    cdef uint32_t index
     with gil:
         try:
-            ordered_append(store.heap, &copied.order, <uint64_t> members_find(store, &copied.members, member))
+            for index in range(count):
+                ordered_append(store.heap, &copied.order, <uint64_t> entries[index])
         except MemoryError:
             return False
+        finally:
+            _record(copied, before_bytes)
     return True
 
 
