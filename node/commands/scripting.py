@@ -13,8 +13,9 @@ from node.engine.requests.reply import OK, CommandError, Reply, SetReply, Status
 from node.engine.scripts.functions import (
     Library,
     delete_library,
-    dump_libraries,
+    dump_codes,
     flush_libraries,
+    library_codes,
     load_library,
     read_dump,
     restore_libraries,
@@ -146,7 +147,7 @@ def kill_function(session: Session, _args: list[bytes]) -> Reply:
 
 def dump_functions(session: Session, _args: list[bytes]) -> Reply:
     """FUNCTION DUMP: all libraries in one payload."""
-    return dump_libraries(session.engine)
+    return dump_codes(library_codes(session.engine))
 
 
 def restore_functions(session: Session, args: list[bytes]) -> Reply:
@@ -156,8 +157,9 @@ def restore_functions(session: Session, args: list[bytes]) -> Reply:
     policy = args[3].lower() if len(args) == 4 else b"append"
     if policy not in (b"flush", b"append", b"replace"):
         raise CommandError("ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.")
-    restore_libraries(session.engine, read_dump(args[2]), policy.decode(), limited=not session.apply_stream)
-    session.mark_changed()
+    codes = read_dump(args[2])
+    restore_libraries(session.engine, codes, policy.decode(), limited=not session.apply_stream)
+    session.propagate([*args[:2], dump_codes(codes), *args[3:]])  # in the version that every replica reads
     return OK
 
 

@@ -78,7 +78,7 @@ def _read_moves(words: list[bytes]) -> list[tuple[Ranges, bytes]]:
     seen: set[int] = set()
     at = 0
     while at < len(words):
-        if words[at].lower() != b"slotsrange":
+        if words[at].lower().removesuffix(b"\0") != b"slotsrange":  # valkey-cli 9 sends the NUL along
             raise CommandError(SYNTAX_ERROR)
         at += 1
         ranges = []

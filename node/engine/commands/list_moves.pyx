@@ -111,13 +111,10 @@ cdef int _pop_or_wait(Session s, bint front) except -1:
     cdef int index
     cdef Key key
     cdef Entry *entry
-    cdef bytes ready = s.ready_key
     if not s.wait_ms_at(s.argc - 1, &wait_ms):
         return 0
     for index in range(1, s.argc - 1):
         key = s.key_at(index)
-        if ready is not None and not span_equal(key.name, span_of(<const char *> ready, len(ready))):
-            continue
         entry = s.keyspace.find(s.database, &key)
         if entry == NULL:
             continue
@@ -146,7 +143,6 @@ cdef int _pop_many(Session s, int first, int64_t wait_ms) except -1:
     cdef bint front = False
     cdef Key key
     cdef Entry *entry
-    cdef bytes ready = s.ready_key
     if not whole_number(s, first, 1, "ERR numkeys should be greater than 0", &key_count):
         return 0
     if key_count >= s.argc - first - 1:
@@ -165,8 +161,6 @@ cdef int _pop_many(Session s, int first, int64_t wait_ms) except -1:
         count = 1
     for index in range(first + 1, last + 1):
         key = s.key_at(index)
-        if ready is not None and not span_equal(key.name, span_of(<const char *> ready, len(ready))):
-            continue
         entry = s.keyspace.find(s.database, &key)
         if entry == NULL:
             continue

@@ -9,7 +9,7 @@ from libc.stdint cimport INT64_MAX, int64_t
 from node.engine.memory.entry cimport TYPE_ZSET
 from node.engine.requests.registry cimport Registry
 from node.engine.requests.session cimport Session
-from node.engine.memory.span cimport span_is, span_bytes
+from node.engine.memory.span cimport span_is
 from node.engine.structures.zset cimport Sorted, Walk, sorted_open, walk_begin, walk_next
 from node.engine.commands.zsetedit cimport Editor, bounded_at, edit_at, edit_close, edit_count, edit_cut
 
@@ -103,14 +103,12 @@ cdef int _pop_named(Session s, int index, Editor *editor, bint highest, int64_t 
     return s.effect_arg_int64(count)
 
 
-# Pops from the first of the keys argv[first] to argv[last] that is there; when a client that waited is served, from
-# the key that made it ready. 0: there is none, nothing is answered. nested: as ZMPOP answers.
+# Pops from the first of the keys argv[first] to argv[last] that is there.
+# 0: there is none, nothing is answered. nested: as ZMPOP answers.
 cdef bint _pop_first(Session s, int first, int last, bint highest, int64_t count, bint nested) except -1:
     cdef Editor editor
     cdef int index
     for index in range(first, last + 1):
-        if s.ready_key is not None and span_bytes(s.argv[index]) != s.ready_key:
-            continue
         if not edit_at(s, index, &editor):
             return True
         if editor.entry != NULL:

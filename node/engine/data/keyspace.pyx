@@ -598,3 +598,4 @@ cdef class Keyspace(Collections):
         self.misses = 0
         self.expired = 0
         self.expired_fields = 0
+        self.reclaim.freed_objects = 0

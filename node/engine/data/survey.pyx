@@ -9,6 +9,7 @@ from libc.stdint cimport int64_t, uint32_t, uint64_t
 from node.engine.structures.database cimport GROUP_COUNT, GROUP_SLOTS, Database
 from node.engine.memory.entry cimport entry_expiry_ms
 from node.engine.data.keyspace cimport Keyspace
+from node.engine.structures.members cimport members_count
 from node.engine.structures.object cimport Object
 from node.engine.memory.table cimport BUCKET_WAYS, Segment, table_segment_at, word_entry, word_has_expiry
 from node.engine.memory.value cimport Value
@@ -21,6 +22,7 @@ cdef enum:
 cdef struct Survey:
     int64_t now_ms
     int64_t entries
+    int64_t stale  # of them: expired and not deleted yet
     int64_t buckets
     double total_ms
 
@@ -44,8 +46,10 @@ cdef void _look_at(Segment *segment, Survey *survey) noexcept nogil:
             if not word_has_expiry(word):  # a free word is 0
                 continue
             left_ms = entry_expiry_ms(word_entry(word)) - survey.now_ms
-            if left_ms > 0:
-                survey.entries += 1
+            survey.entries += 1
+            if left_ms <= 0:
+                survey.stale += 1
+            else:
                 survey.total_ms += <double> left_ms
         if _enough(survey):
             return
@@ -57,19 +61,46 @@ def average_ttl_ms(Keyspace keyspace not None, int number):
     Args:
         number: of the database.
     """
+    cdef Survey survey = _survey(keyspace, number)
+    return 0 if survey.entries == survey.stale else round(survey.total_ms / (survey.entries - survey.stale))
+
+
+def stale_share(Keyspace keyspace not None):
+    """The share of keys with a time to live that have expired and are not deleted yet: 0 to 1, from a sample."""
+    cdef Survey survey
+    cdef double stale = 0, expiring = 0
+    cdef int number
+    for number in range(keyspace.shown_count):
+        survey = _survey(keyspace, number)
+        if survey.entries > 0:
+            expiring += keyspace.databases[number].expiry_count
+            stale += <double> keyspace.databases[number].expiry_count * survey.stale / survey.entries
+    return stale / expiring if expiring > 0 else 0.0
+
+
+def expiring_hashes(Keyspace keyspace not None, int number):
+    """How many hashes of a database have fields that expire; a deleted one may count until its first field would have."""
+    keyspace.check_database(number)
+    cdef Database *database = keyspace.databases[number]
+    return 0 if database == NULL or database.lapsing == NULL else members_count(database.lapsing)
+
+
+def lazyfreed_objects(Keyspace keyspace not None):
+    """How many large collections and keys of flushed databases were freed."""
+    return keyspace.reclaim.freed_objects
+
+
+cdef Survey _survey(Keyspace keyspace, int number) except *:
     global _next_group
     cdef Database *database
-    cdef Survey survey
+    cdef Survey survey = Survey(keyspace.now_ms, 0, 0, 0, 0)
     cdef Segment *segment
     cdef uint32_t slot, position, following
     cdef int _groups_left
     keyspace.check_database(number)
     database = keyspace.databases[number]
     if database == NULL or database.expiry_count == 0:
-        return 0
-    survey.now_ms = keyspace.now_ms
-    survey.entries = survey.buckets = 0
-    survey.total_ms = 0
+        return survey
     for _groups_left in range(GROUP_COUNT):
         if _enough(&survey):
             break
@@ -86,7 +117,7 @@ def average_ttl_ms(Keyspace keyspace not None, int number):
                     if position == 0:
                         break
         _next_group = (_next_group + 1) % GROUP_COUNT
-    return 0 if survey.entries == 0 else round(survey.total_ms / survey.entries)
+    return survey
 
 
 def pending_objects(Keyspace keyspace not None):

@@ -387,10 +387,14 @@ cdef int _mset(MemcachedSession s) except -1:
     cdef Span word
     cdef uint8_t scratch[24]
     cdef int index
+    cdef int64_t exptime = meta.exptime
     if verb == VERB_META_SET:
         return s.say(b"CLIENT_ERROR invalid mode for ms M token")
+    if meta.vivify and (verb == VERB_APPEND or verb == VERB_PREPEND) and s.keyspace.find(s.database, &key) == NULL:
+        verb = VERB_ADD
+        exptime = meta.vivify_exptime
     outcome = store(
-        s, &key, verb, s.argc - 1, expires_at(s.keyspace.now_ms, meta.exptime), meta.client_flags,
+        s, &key, verb, s.argc - 1, expires_at(s.keyspace.now_ms, exptime), meta.client_flags,
         meta.has_cas and verb != VERB_ADD, meta.cas, meta.new_cas if meta.has_new_cas else 0, &stored,
     )
     if outcome == EXISTS and meta.stale and (verb == VERB_SET or verb == VERB_REPLACE) and _set_stale(s, &key, &stored):

@@ -20,6 +20,7 @@ cdef class ScriptCache:
     cdef Machine *machine  # borrowed
     cdef dict by_name
     cdef dict evaled  # name -> Script: those that only EVAL has brought, oldest first
+    cdef public long long evicted  # scripts dropped to make room for newer ones
     cdef void *near_names[NEAR]  # borrowed Scripts, for a look before the dictionaries
     cdef void *near_bodies[NEAR]
 

@@ -1,6 +1,7 @@
 class ScriptCache:
     """Scripts by their text and digest. See cache.pyx."""
 
+    evicted: int
     @property
     def text_bytes(self) -> int: ...
     def __len__(self) -> int: ...

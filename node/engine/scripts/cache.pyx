@@ -99,6 +99,7 @@ cdef class ScriptCache:
                 self.evaled[name] = script
                 if len(self.evaled) > EVALED_MAX:
                     self.forget(next(iter(self.evaled.values())))
+                    self.evicted += 1
         if kept and not script.kept:
             script.kept = True
             self.evaled.pop(name, None)

@@ -16,6 +16,7 @@ from node.engine.scripts.scripts cimport Scripts, scripts_of, scripts_opened
 from node.engine.requests.session cimport Session
 from node.engine.memory.span cimport span_bytes
 
+from node.engine.commands.dump import VERSIONS_READ
 from node.engine.memory.crc64 import crc64
 from node.engine.memory.lzf import unpack
 from node.engine.requests.reply import CommandError
@@ -23,7 +24,6 @@ from node.engine.requests.reply import CommandError
 cdef enum:
     OPCODE = 0xF5
     DUMP_VERSION = 10  # the first that knows functions
-    VERSION_NEWEST = 12
     FOOTER_BYTES = 10
 
 cdef str _DAMAGED = "ERR DUMP payload version or checksum are wrong"
@@ -120,11 +120,20 @@ def load_codes(Engine engine not None, list codes not None):
 
 # ---------------------------------------------------------------------------------------- FUNCTION DUMP
 
-def dump_libraries(Engine engine not None):
-    """FUNCTION DUMP: all libraries, as FUNCTION RESTORE takes them here and in Redis."""
-    payload = b"".join(b"\xf5" + _length(len(code)) + code for code in library_codes(engine))
-    payload += DUMP_VERSION.to_bytes(2, "little")
+def dump_codes(list codes not None):
+    """FUNCTION DUMP: the libraries with these codes, as FUNCTION RESTORE takes them here and in Redis."""
+    payload = _encoded(codes) + DUMP_VERSION.to_bytes(2, "little")
     return payload + crc64(payload).to_bytes(8, "little")
+
+
+def functions_snapshot(Engine engine not None):
+    """An RDB file with all libraries and no keys, for `redis-cli --functions-rdb`."""
+    content = b"REDIS%04d%b\xff" % (DUMP_VERSION, _encoded(library_codes(engine)))
+    return content + crc64(content).to_bytes(8, "little")
+
+
+def _encoded(list codes):
+    return b"".join(b"\xf5" + _length(len(code)) + code for code in codes)
 
 
 def _length(int count):
@@ -145,7 +154,7 @@ def read_dump(bytes payload not None):
     if end < 0:
         raise CommandError(_DAMAGED)
     version = int.from_bytes(payload[end : end + 2], "little")
-    if version > VERSION_NEWEST or crc64(payload[: end + 2]) != int.from_bytes(payload[end + 2 :], "little"):
+    if version not in VERSIONS_READ or crc64(payload[: end + 2]) != int.from_bytes(payload[end + 2 :], "little"):
         raise CommandError(_DAMAGED)
     data = payload[:end]
     at = 0

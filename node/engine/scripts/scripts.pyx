@@ -7,14 +7,14 @@ Replicas are told what the commands did, as one transaction. They never see a sc
 """
 
 from cpython.object cimport PyObject
-from libc.stdint cimport int64_t, uint64_t
+from libc.stdint cimport int64_t, uint32_t, uint64_t
 
 from node.engine.data.keyspace cimport Keyspace
 from node.engine.memory.buf cimport buf_free
 from node.engine.memory.span cimport span_bytes
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.frame cimport Frame
-from node.engine.requests.registry cimport Command, Registry
+from node.engine.requests.registry cimport FLAG_DENYOOM, FLAG_MAY_REPLICATE, FLAG_WRITE, Command, Registry
 from node.engine.requests.session cimport Session
 from node.engine.scripts.cache cimport Script, ScriptCache
 from node.engine.scripts.heads cimport (
@@ -24,6 +24,7 @@ from node.engine.scripts.heads cimport (
     SCRIPT_NO_CLUSTER,
     SCRIPT_NO_WRITES,
     SCRIPT_PLAIN,
+    read_script_head,
 )
 from node.engine.scripts.job cimport Job
 from node.engine.scripts.lua cimport (
@@ -163,6 +164,28 @@ cdef class Scripts:
     def library_bytes(self):
         """Length of the code of all libraries."""
         return sum(len(library.code) for library in self.libraries.values())
+
+    def command_flags(self, Session caller not None, Command command not None):
+        """The flags of the caller's EVAL, EVALSHA or FCALL, adjusted by what its script declares (`no-writes`, `allow-oom`)."""
+        cdef uint32_t flags = command.flags & ~<uint32_t> FLAG_MAY_REPLICATE
+        cdef int declared = SCRIPT_PLAIN
+        cdef Script script = None
+        if command.name == "fcall":
+            script = self.functions.get(span_bytes(caller.argv[1]).lower())
+        elif command.name == "evalsha":
+            script = self.cache.find(caller.argv[1])
+        elif caller.argv[1].len_bytes > 2 and caller.argv[1].at[0] == 35 and caller.argv[1].at[1] == 33:  # "#!"
+            try:
+                declared = read_script_head(span_bytes(caller.argv[1]).partition(b"\n")[0])
+            except CommandError:  # EVAL itself reports it
+                return command.flags
+        if script is not None:
+            declared = script.flags
+        if declared & SCRIPT_PLAIN:
+            return command.flags
+        if declared & SCRIPT_NO_WRITES:
+            return flags
+        return flags | FLAG_WRITE | (0 if declared & SCRIPT_ALLOW_OOM else FLAG_DENYOOM)
 
     def keep(self, bytes body not None):
         """SCRIPT LOAD: the digest of a script that stays until it is flushed.

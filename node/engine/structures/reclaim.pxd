@@ -12,6 +12,7 @@ cdef struct Reclaim:
     Database *cleared  # owned: swapped out, one behind the other
     Object *condemned  # owned: large collections that went
     uint64_t condemned_bytes  # in them still
+    uint64_t freed_objects  # large collections and keys of cleared databases, for INFO
 
 # Takes an entry that left its table. A large collection is freed in the background, the rest now.
 cdef void reclaim_entry(Reclaim *reclaim, Entry *entry) noexcept nogil

@@ -18,13 +18,13 @@ No single step may be long either, whatever the size: the segments of a table go
 
 from libc.stdint cimport uint32_t
 
-from node.engine.memory.alloc cimport heap_give
+from node.engine.memory.alloc cimport block_arena, heap_give
 from node.engine.structures.database cimport GROUP_SLOTS, database_free
 from node.engine.memory.entry cimport ENCODING_LARGE, ENCODING_OBJECT, entry_bytes, entry_encoding, entry_object, entry_value
 from node.engine.memory.hashing cimport SLOT_COUNT
 from node.engine.structures.large cimport object_count, object_free_some
 from node.engine.structures.members cimport Members, members_empty_some
-from node.engine.memory.table cimport GATHER_MAX, Table, table_dismantle, table_gather, word_entry
+from node.engine.memory.table cimport GATHER_MAX, Table, __builtin_prefetch, table_dismantle, table_gather, word_entry
 from node.engine.memory.value cimport value_leave, values_free_some
 
 cdef enum:
@@ -119,6 +119,10 @@ cdef bint _free_cleared(Reclaim *reclaim, int64_t *budget_entries) noexcept nogi
             continue
         found = table_gather(table, database.free_position, words, GATHER_MAX, &following)
         found = min(found, <uint32_t> GATHER_MAX)
+        reclaim.freed_objects += found
+        for index in range(found):  # the cache misses of one bucket overlap
+            __builtin_prefetch(word_entry(words[index]))
+            __builtin_prefetch(block_arena(word_entry(words[index])))
         for index in range(found):
             reclaim_entry(reclaim, word_entry(words[index]))
         budget_entries[0] -= found
@@ -163,6 +167,7 @@ cdef bint _free_condemned(Reclaim *reclaim, int64_t *budget_elements) noexcept n
             reclaim.condemned_bytes += value.used_bytes
             return True
         link[0] = following
+        reclaim.freed_objects += 1
     # Snapshots may read more of them than we look at: those behind wait for them, too.
     return freed and link[0] != NULL
 
