@@ -29,6 +29,7 @@ import trio
 import trio.lowlevel
 from greenlet import GreenletExit, getcurrent, greenlet  # type: ignore[import-untyped]
 
+from gossip.alarm import alarm_clock
 from node.commands.scripting import BUSY
 from node.engine.scripts.aside import Aside
 from node.engine.scripts.scripts import scripts_in
@@ -124,14 +125,17 @@ async def drive_pump(pump: Pump, *, task_status: trio.TaskStatus[None] = trio.TA
         pump.watch_others(await epoll_of_trio())
         while not pump.measure_ticks():  # noqa: ASYNC110 (time itself is awaited)
             await trio.sleep(TICKS_PAUSE_S)
-        task_status.started()
-        while True:
-            sleep_us = 0
-            if not bystanders.ready and not turns.halted:
-                sleep_s = trio.lowlevel.current_statistics().seconds_to_next_deadline
-                sleep_us = max(0, math.ceil(min(sleep_s, SLEEP_MAX_S) * 1_000_000))
-            turns.run(ALONE_US if sleep_us else SHARED_US, sleep_us)
-            await trio.lowlevel.checkpoint()
+        with alarm_clock() as alarms:
+            task_status.started()
+            while True:
+                sleep_us = 0
+                if not bystanders.ready and not turns.halted:
+                    deadline_s = trio.lowlevel.current_statistics().seconds_to_next_deadline
+                    sleep_s = min(deadline_s, alarms.seconds_to_next(), SLEEP_MAX_S)
+                    sleep_us = math.ceil(max(0, sleep_s) * 1_000_000)
+                turns.run(ALONE_US if sleep_us else SHARED_US, sleep_us)
+                alarms.ring_due()
+                await trio.lowlevel.checkpoint()
     finally:
         turns.end()
         trio.lowlevel.remove_instrument(bystanders)

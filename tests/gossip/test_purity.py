@@ -10,7 +10,17 @@ import pytest
 import gossip
 
 ROOM = Path(gossip.__file__).parent
-SHELLS = ("service", "transport", "conversations", "kernel", "state_writer", "state", "log_names", "__init__")
+SHELLS = (
+    "service",
+    "transport",
+    "conversations",
+    "kernel",
+    "state_writer",
+    "state",
+    "log_names",
+    "alarm",
+    "__init__",
+)
 CORES = sorted(path.stem for path in ROOM.glob("*.py") if path.stem not in SHELLS)
 FORBIDDEN = (
     "trio",

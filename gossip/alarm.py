@@ -1,0 +1,93 @@
+"""A timer for tasks that wake many times a minute in an idle process. Part of the trio shell.
+
+A trio timeout is a cancel scope and an exception, which cost more than most of these tasks do when they
+wake. A node's event loop computes its own sleep anyway (node/event_loop.py), so it rings alarms directly.
+Without such a loop an alarm uses a trio timeout.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import trio
+from trio.lowlevel import Abort, RunVar, Task, current_task, reschedule, wait_task_rescheduled
+
+
+class Alarm:
+    """One task sleeps on it; others may wake it early."""
+
+    def __init__(self) -> None:
+        self._task: Task | None = None
+        self._rung = False
+
+    def ring(self) -> None:
+        """Ends the present sleep, or the next one when nobody sleeps."""
+        task, self._task = self._task, None
+        if task is None:
+            self._rung = True
+        else:
+            reschedule(task)
+
+    async def sleep(self, duration_ms: int) -> None:
+        """Returns after `duration_ms` or a `ring`. A checkpoint."""
+        clock = _CLOCK.get()
+        if self._rung or duration_ms <= 0:
+            await trio.lowlevel.checkpoint()
+        elif clock is None:
+            with trio.move_on_after(duration_ms / 1000):
+                self._task = current_task()
+                await wait_task_rescheduled(self._abort)
+        else:
+            clock.due_s[self] = trio.current_time() + duration_ms / 1000
+            self._task = current_task()
+            try:
+                await wait_task_rescheduled(self._abort)
+            finally:
+                del clock.due_s[self]
+        self._rung = False
+
+    def _abort(self, _raise_cancel: object) -> Abort:
+        self._task = None
+        return Abort.SUCCEEDED
+
+
+class AlarmClock:
+    """The alarms that tasks sleep on, for the loop that rings them.
+
+    Attributes:
+        due_s: when each is due, on trio's clock.
+    """
+
+    def __init__(self) -> None:
+        self.due_s: dict[Alarm, float] = {}
+
+    def seconds_to_next(self) -> float:
+        return min(self.due_s.values(), default=math.inf) - trio.current_time()
+
+    def ring_due(self) -> None:
+        now_s = trio.current_time()
+        for alarm, due_s in self.due_s.items():
+            if due_s <= now_s:
+                alarm.ring()
+
+
+_CLOCK: RunVar[AlarmClock | None] = RunVar("alarm clock", default=None)
+_LOOPS: RunVar[int] = RunVar("loops that ring alarms", default=0)
+
+
+@contextmanager
+def alarm_clock() -> Iterator[AlarmClock]:
+    """The caller has to call `ring_due` in time until the block ends. Then sleepers wake early."""
+    clock = _CLOCK.get() or AlarmClock()
+    _CLOCK.set(clock)
+    _LOOPS.set(_LOOPS.get() + 1)  # several nodes may share one trio run
+    try:
+        yield clock
+    finally:
+        _LOOPS.set(_LOOPS.get() - 1)
+        if not _LOOPS.get():
+            _CLOCK.set(None)
+            for alarm in clock.due_s:
+                alarm.ring()
