@@ -51,6 +51,7 @@ class AclLog:
         self, session: Session, reason: int, context: str, name: bytes, user: bytes | None = None
     ) -> None:
         """Keeps a refusal. `user`: who the client said it was, if it is not who it is."""
+        session.engine.event_counts[f"acl_access_denied_{REASONS[reason]}"] += 1
         now_ms = self._clock_ms()
         user = session.user.name if user is None else user
         client = self._describe(session)

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 from node.acl.rules import CATEGORIES, Permissions, RuleError
 from node.acl.users import new_password
 from node.commands.help import answer_help
+from node.commands.secret_arguments import all_from
 from node.commands.table import command
 from node.commands.words import integer, shown, wrong_subcommand
 from node.context import process_of
@@ -219,7 +220,7 @@ COMMANDS = (
                 arguments="username:string...", summary="Removes users and ends their connections.",
             ),
             _acl(
-                "acl|dryrun", -4, _ADMIN,
+                "acl|dryrun", -4, _ADMIN, secrets=all_from(4),
                 handler=dry_run, since="7.0.0", arguments="username:string command:string [arg:string]...",
                 summary="Says whether a user may run a command, without running it.",
             ),
@@ -255,7 +256,7 @@ COMMANDS = (
                 summary="Writes the users to the ACL file.",
             ),
             _acl(
-                "acl|setuser", -3, _ADMIN,
+                "acl|setuser", -3, _ADMIN, secrets=all_from(2),
                 handler=set_user, complexity="O(N) in the number of rules",
                 tips="request_policy:all_nodes response_policy:all_succeeded",
                 arguments="username:string [rule:string]...", summary="Makes a user, or changes its rules.",

@@ -6,6 +6,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from node.commands.help import answer_help
+from node.commands.secret_arguments import secret_parameters
 from node.commands.table import command
 from node.commands.words import SYNTAX_ERROR, shown
 from node.config import ConfigError, SetError
@@ -109,7 +110,7 @@ COMMANDS = (
                 summary="Writes changed parameters into the configuration file.",
             ),
             _config(
-                "config|set", -4, _ADMIN,
+                "config|set", -4, _ADMIN, secrets=secret_parameters,
                 handler=change, since="2.0.0", complexity=_EACH,
                 tips=_EVERYWHERE,
                 arguments="parameter_value=(parameter:string value:string)...",

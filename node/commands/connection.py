@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from node.commands import monitor, pubsub
 from node.commands.client import check_name
+from node.commands.secret_arguments import after_keywords, all_from
 from node.commands.table import command
 from node.commands.words import SYNTAX_ERROR, integer, shown
 from node.context import process_of
@@ -123,12 +124,12 @@ COMMANDS = (
     ),
     _connection(
         "auth", -2, "noscript loading stale fast no_auth allow_busy",
-        handler=auth, since="1.0.0", arguments="[username:string] password:string",
+        handler=auth, secrets=all_from(1), since="1.0.0", arguments="[username:string] password:string",
         summary="Says who the client is.",
     ),
     _connection(
         "hello", -1, "noscript loading stale fast no_auth allow_busy",
-        handler=hello, since="6.0.0",
+        handler=hello, secrets=after_keywords(1, auth=2), since="6.0.0",
         arguments="[arguments=(protover:integer"
         " [AUTH username_password=(username:string password:string)] [SETNAME clientname:string])]",
         summary="Chooses the protocol version; answers what this server is.",

@@ -291,7 +291,7 @@ COMMANDS = (
         summary="Waits until so many replicas have everything written before.",
     ),
     command(
-        "waitaof", 4, "noscript",
+        "waitaof", 4, "",
         group="generic", handler=waitaof, since="7.2.0", categories="connection",
         arguments="numlocal:integer numreplicas:integer timeout:integer",
         tips="request_policy:all_shards response_policy:agg_min",

@@ -61,6 +61,7 @@ rules = st.one_of(
             "+acl|whoami",
         ]
     ),
+    st.sampled_from(["%RW", "%r"]),
     st.builds("{}{}".format, st.sampled_from(["~", "%R~", "%W~", "%rw~", "&"]), globs),
 )
 users = st.tuples(st.lists(rules, max_size=8), st.lists(st.lists(rules, max_size=4), max_size=2))
