@@ -42,6 +42,7 @@ from router.one_shard import only_shard, readable
 from router.sentinel_view import (
     Group,
     Instance,
+    expects_successor,
     group_of,
     master_fields,
     news,
@@ -111,6 +112,7 @@ class Sentinel:
         self._cluster, self._watch = cluster, watch
         self._sentinels: dict[str, Instance] = {}  # other routers' Sentinel ports
         self._told: Group | None = None
+        self._down_since_s: float | None = None  # the primary
         self._logged_in = {self.engine.default_user.name: self.engine.default_user}
         users.watchers.append(self._follow_users)
         users.pumps.append(self.pump)
@@ -189,6 +191,10 @@ class Sentinel:
             self.pump.tick()
             changed = self._watch.changed
             group = self._group()
+            if group is None or not group.primary.down:
+                self._down_since_s = None
+            elif self._down_since_s is None:
+                self._down_since_s = trio.current_time()
             if group is not None:
                 moved = self._told is not None and self._told.primary.id != group.primary.id
                 if not moved or self._watch.serves:
@@ -273,7 +279,10 @@ class Sentinel:
         return [] if group is None else [self._describe(group)]
 
     def _describe(self, group: Group) -> Reply:
-        return _told(master_fields(group, self._answered_ms().get(group.primary.id, 0)))
+        answered_ms = self._answered_ms().get(group.primary.id, 0)
+        down_ms = 0 if self._down_since_s is None else 1000 * (trio.current_time() - self._down_since_s)
+        electing = self._cluster.health.hears_majority and expects_successor(group, down_ms)
+        return _told(master_fields(group, answered_ms, electing=electing))
 
     def _replicas(self, _session: Session, args: list[bytes]) -> Reply:
         group, ago_ms = self._named(args[2]), self._answered_ms()

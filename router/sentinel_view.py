@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
+from typing import Final
 
 from gossip.topology import MemberView, Topology
 from node.cluster.endpoints import endpoint, member_address
 from router.one_shard import only_shard
+
+ELECTION_LEASES: Final = 5  # an election takes one or two
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,12 +106,22 @@ def _common(instance: Instance, name: str, role: str, answered_ms: int) -> dict[
     }
 
 
-def master_fields(group: Group, answered_ms: int = 0) -> dict[str, object]:
-    """SENTINEL MASTER. `answered_ms`: how long ago it did."""
+def expects_successor(group: Group, down_ms: float) -> bool:
+    """Whether the primary, down for so long, is about to be replaced."""
+    candidates = any(not each.down for each in group.replicas.values())
+    return group.primary.down and candidates and down_ms < ELECTION_LEASES * group.down_after_ms
+
+
+def master_fields(group: Group, answered_ms: int = 0, *, electing: bool = False) -> dict[str, object]:
+    """SENTINEL MASTER.
+
+    Args:
+        answered_ms: how long ago the primary did.
+        electing: a successor is expected. Clients take `s_down` to mean that there is no primary at all.
+    """
     fields = _common(group.primary, group.name, "master", answered_ms)
-    if group.primary.down:
-        fields["flags"] = "master,s_down,o_down"
-    if group.heir:
+    fields["flags"] = "master,s_down,o_down" if group.primary.down and not electing else "master"
+    if group.heir or electing:
         fields["flags"] = f"{fields['flags']},failover_in_progress"
     return fields | {
         "down-after-milliseconds": group.down_after_ms,

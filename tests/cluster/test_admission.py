@@ -6,7 +6,6 @@ from pathlib import Path
 from urllib.request import urlopen
 
 import pytest
-import redis
 
 from node.commands import all_commands
 from router.client.ports import free_ports
@@ -47,7 +46,7 @@ def absent(tmp_path_factory) -> tuple[int, Path]:
 
 @pytest.fixture(scope="module")
 def group(tmp_path_factory, absent):
-    settings = ("masteruser=default", f"masterauth={PASSWORD}", "appendonly=yes", f"http-port={free_ports(3).start}")
+    settings = ("masteruser=default", f"masterauth={PASSWORD}", "appendonly=yes")
     words = ["--router-mode", "proxy", *(word for each in settings for word in ("--set", each))]
     with running_group(tmp_path_factory.mktemp("group"), *words, replicas=1) as group:
         join = ("--join", f"127.0.0.1:{group.nodes[0]}")
@@ -91,7 +90,7 @@ def test_the_sentinel_port_shows_other_clients_to_administrators_only(group: Gro
     guarded = [
         each.name.replace("|", " ") + " x" * (abs(each.arity) - 2)
         for each in client.subcommands
-        if each.name not in OWN_CONNECTION
+        if each.name not in OWN_CONNECTION and "no_auth" not in each.flags
     ]
     assert "client list" in guarded
     for line in (*guarded, "SENTINEL FAILOVER mymaster"):
@@ -121,6 +120,10 @@ def test_the_proxy_refuses_what_a_node_refuses(group: Group, line: str) -> None:
     assert raw(group.router, "AUTH few few", line)[1].startswith("-NOPERM")
 
 
+def test_the_proxy_sets_no_password_that_it_would_not_ask_for(group: Group) -> None:
+    assert "this router" in raw(group.router, LOGIN, "CONFIG SET hz 10 RequirePass other")[1]
+
+
 def test_the_proxy_looks_like_a_primary(group: Group) -> None:
     with group.client(group.router, password=PASSWORD) as client:
         assert (client.info("replication")["role"], client.role()) == ("master", [b"master", 0, []])
@@ -133,20 +136,21 @@ def test_no_other_user_can_read_data_or_state(group: Group) -> None:
     assert {each.suffix for each in files if each.stat().st_mode & 0o077} <= {".log", ".lock"}
 
 
-def test_idle_connections_keep_neither_probes_nor_clients_out(group: Group) -> None:
+def test_idle_connections_keep_neither_probes_nor_clients_out(group: Group, tmp_path: Path) -> None:
     def gets_in() -> bool:
         with suppress(OSError):
-            return raw(group.primary, LOGIN) == ["+OK"]
+            return raw(primary, LOGIN) == ["+OK"]
         return False
 
-    with redis.Redis(port=group.router, password=PASSWORD) as router, ExitStack() as stack:
-        pages = int(router.config_get("http-port")["http-port"])
+    port, primary, pages = free_ports(3)
+    file = tmp_path / "router.conf"
+    file.write_text(f"maxclients 4\nmasterauth {PASSWORD}\nrouter-primary-port {primary}\nhttp-port {pages}")
+    words = ("--join", f"127.0.0.1:{group.nodes[0]}", "--config", str(file))
+    with member("router", port, tmp_path, *words), ExitStack() as stack:
         idle = [stack.enter_context(first_connection(pages)) for _ in range(40)]
         with urlopen(f"http://127.0.0.1:{pages}/healthz", timeout=10) as page:
             assert page.status == 200
-        router.config_set("maxclients", 4)
-        stack.callback(router.config_set, "maxclients", 1000)
-        known, talker, *_silent = [stack.enter_context(first_connection(group.primary)) for _ in range(4)]
+        known, talker, *_silent = [stack.enter_context(first_connection(primary)) for _ in range(4)]
         assert known.call(b"AUTH", PASSWORD.encode()) == b"+OK\r\n"
         assert talker.call(b"PING").startswith(b"-NOAUTH")
         assert not gets_in()

@@ -5,8 +5,12 @@ import sys
 
 import pytest
 
+from tests.oracle import Ours
+
 SCRIPT = """
 import socket
+from node.client_networks import ClientNetworks
+from node.config import Config
 from node.engine.requests.engine import Engine
 from node.engine.sockets.pump import Pump
 
@@ -26,6 +30,8 @@ for family, everywhere, hosts in (
                 pump.run(1000, 0)
             print(host, pump.protected_mode, client.recv(1000)[:7])
 print(pump.engine.statistics()["rejected_connections"])
+networks = ClientNetworks(Config.load(None, ["client-allow=203.0.113.0/24"]))
+print(*map(networks.admits_host, ("198.51.100.1", "2001:db8::1", "198.51.100.2")))
 """
 
 
@@ -68,4 +74,19 @@ def test_only_clients_of_this_machine_are_served() -> None:
         "2001:db8::1 False b'-ERR un'",
         "2001:db8::1 True b'-DENIED'",
         "2",
+        "True True False",  # client-allow knows this machine by each of its addresses
     ]
+
+
+def test_protected_mode_holds_only_while_no_password_is_asked() -> None:
+    ours = Ours("protected-mode=yes")
+    assert ours.pump.protected_mode
+    for line, protected in (
+        (b"CONFIG SET requirepass x", False),
+        (b"ACL SETUSER default nopass", True),
+        (b"CONFIG SET protected-mode no", False),
+    ):
+        ours.value(*line.split())
+        assert ours.pump.protected_mode == protected, line
+    ours.users.set_unconfirmed(True)
+    assert ours.pump.protected_mode

@@ -5,7 +5,7 @@ import pytest
 from gossip.topology import SLOT_COUNT, MemberView, Range, ShardView, Topology
 from gossip.votes import VoterSet
 from router.one_shard import nearest_first, present_office, readable
-from router.sentinel_view import Group, group_of, master_fields, news, replica_fields
+from router.sentinel_view import Group, expects_successor, group_of, master_fields, news, replica_fields
 
 WHOLE = ((0, SLOT_COUNT - 1, "s"),)
 
@@ -74,3 +74,13 @@ def test_readers_go_to_replicas_in_sync_and_share_them() -> None:
         MemberView(name, "10.0.0.1", 1, 2, zone=zone) for name, zone in (("a", "x"), ("b", "y"), ("c", "y"))
     )
     assert [each.id for each in nearest_first(replicas, "y", {"b": 3, "c": 1})] == ["c", "b", "a"]
+
+
+def test_a_primary_counts_as_down_once_no_successor_can_be_expected() -> None:
+    def expected(down_ms: int, **status: str) -> bool:
+        return expects_successor(group_of(topology(**status), "shop", down_after_ms=1000), down_ms)
+
+    assert expected(4999, a="dead")
+    assert not expected(5000, a="dead")
+    assert not expected(0, a="dead", b="dead", c="dead")
+    assert not expected(0)
