@@ -11,6 +11,8 @@ from urllib.parse import unquote, urlsplit
 if TYPE_CHECKING:
     from router.client.topology import Address
 
+HOST: Final = "127.0.0.1"
+PORT: Final = 7000
 URL_PORT: Final = 6379  # where a URL names none
 PORT_MAX: Final = 65_535
 
@@ -57,13 +59,18 @@ def _shown(text: str) -> str:
     return scheme + found + rest.rpartition("@")[2]
 
 
-def add_access(parser: argparse.ArgumentParser) -> None:
-    """The options by which a command finds any member and comes in. `enter` understands them."""
+def add_access(parser: argparse.ArgumentParser, *, optional: bool = False) -> None:
+    """The options by which a command finds any member and comes in. `enter` understands them.
+
+    Args:
+        optional: the command has another way to find the cluster; host and port are None unless given.
+    """
+    instead = "instead of --dir" if optional else "default: %(default)s"
     parser.add_argument(
-        "--host", default="127.0.0.1", metavar="H", help="address of any member (default: %(default)s)"
+        "--host", default=None if optional else HOST, metavar="H", help=f"address of any member ({instead})"
     )
     parser.add_argument(
-        "--port", type=port, default=7000, metavar="P", help="port of any member (default: %(default)s)"
+        "--port", type=port, default=None if optional else PORT, metavar="P", help=f"its port ({instead})"
     )
     parser.add_argument(
         "-u", "--url", type=url, metavar="URL",
@@ -99,7 +106,7 @@ def enter(options: argparse.Namespace) -> Address:
 
     given: Url | None = options.url
     speak(options, given)
-    return Address(given.host, given.port) if given else Address(options.host, options.port)
+    return Address(given.host, given.port) if given else Address(options.host or HOST, options.port or PORT)
 
 
 def speak(options: argparse.Namespace, given: Url | None = None) -> None:

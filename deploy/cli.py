@@ -13,9 +13,10 @@ import signal
 import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NoReturn
+from typing import TYPE_CHECKING, Final
 
-from deploy.access import add_access, add_credentials, enter, port, url
+from deploy.access import add_access, enter, port
+from node.argument_parser import Parser
 
 if TYPE_CHECKING:
     from deploy.screen import Screen
@@ -32,13 +33,6 @@ OTHER_ROOMS: Final = {
     "chaos": "hurt a running cluster and check that it keeps its promises",
     "bench": "measure a stand-alone node beside redis-server and memcached",
 }
-
-
-class Parser(argparse.ArgumentParser):
-    """Says what is wrong in one line; the usage is a --help away."""
-
-    def error(self, message: str) -> NoReturn:
-        self.exit(2, f"{self.prog}: {message} (see {self.prog} --help)\n")
 
 
 def _bytes(text: str) -> int:
@@ -168,19 +162,13 @@ def build_parser() -> Parser:
     )
 
     down = commands.add_parser("down", help="stop the cluster of a directory, in order; its data stays")
-    down.add_argument(
-        "--dir", type=Path, default=DIRECTORY, metavar="DIR", dest="directory",
-        help="the cluster's directory (default: %(default)s)",
-    )  # fmt: skip
+    _add_directory(down)
 
     enable = commands.add_parser(
         "enable-cluster",
         help="make a running group without cluster mode a cluster with one shard, which can grow",
     )
-    enable.add_argument(
-        "--dir", type=Path, default=DIRECTORY, metavar="DIR", dest="directory",
-        help="the group's directory (default: %(default)s)",
-    )  # fmt: skip
+    _add_directory(enable)
     enable.add_argument("--yes", action="store_true", help="do it; else only what will change is told")
 
     scale = commands.add_parser(
@@ -188,7 +176,8 @@ def build_parser() -> Parser:
         help="change the number of shards and replicas of a running cluster",
         description="Starts or ends nodes of a cluster that grapevine up looks after, and moves slots until"
         " all shards have an even share, while clients go on. Says first what it will do. Ctrl-C leaves a"
-        " whole cluster.",
+        " whole cluster. With --url, or the address of a cluster that runs elsewhere (Kubernetes), the nodes"
+        " take the shape, but none is started or ended.",
     )
     wanted = scale.add_mutually_exclusive_group()
     wanted.add_argument("--shards", type=int, metavar="N", help="number of shards (default: as many as now)")
@@ -203,18 +192,24 @@ def build_parser() -> Parser:
     scale.add_argument(
         "--replicas", type=int, metavar="N", help="replicas of each shard (default: as many as now)"
     )
-    scale.add_argument(
-        "--dir", type=Path, default=DIRECTORY, metavar="DIR", dest="directory",
-        help="the cluster's directory (default: %(default)s)",
-    )  # fmt: skip
+    _add_directory(scale)
     scale.add_argument("--dry-run", action="store_true", help="only say what would be done")
     _add_auto(scale)
-    scale.add_argument(
-        "-u", "--url", type=url, metavar="URL",
-        help="a cluster that somebody else looks after, such as Kubernetes: redis://HOST:PORT of any member."
-        " Its nodes take that shape; to start and end them is not done from here",
+    add_access(scale, optional=True)
+
+    restart = commands.add_parser(
+        "restart",
+        help="restart the processes of a running cluster, one after the other",
+        description="A rolling restart of a cluster that grapevine up looks after: replicas, then primaries,"
+        " which hand over first, then routers. It waits until all replicas are in sync before each step.",
+    )
+    _add_directory(restart)
+    restart.add_argument("--config", type=Path, metavar="FILE", help="change these parameters on the way")
+    restart.add_argument(
+        "--set", action="append", default=[], metavar="NAME=VALUE", dest="settings",
+        help="change one parameter on the way; wins over the file",
     )  # fmt: skip
-    add_credentials(scale)
+    restart.add_argument("--force", action="store_true", help="also restart nodes that would lose their data")
 
     balance = commands.add_parser(
         "rebalance",
@@ -306,6 +301,13 @@ def build_parser() -> Parser:
     for name, text in OTHER_ROOMS.items():
         commands.add_parser(name, help=text, add_help=False)
     return parser
+
+
+def _add_directory(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--dir", type=Path, default=DIRECTORY, metavar="DIR", dest="directory",
+        help="the cluster's directory (default: %(default)s)",
+    )  # fmt: skip
 
 
 def _node_ports(text: str) -> tuple[int, ...]:
@@ -514,14 +516,22 @@ def _command(options: argparse.Namespace) -> int:
 
         directory = options.directory.absolute()
         return _closing(Screen(), lambda screen: enable_cluster(directory, screen, agreed=options.yes))
+    if options.command == "restart":
+        from deploy.restart import restart
+
+        directory = options.directory.absolute()
+        return _closing(
+            Screen(),
+            lambda screen: restart(directory, options.config, options.settings, screen, force=options.force),
+        )
     if options.command == "scale":
+        if options.url or ((options.host or options.port) and not _find_directory(options)):
+            return _scale_from_afar(options)
         if options.auto:
             return _autoscale(options)
         from deploy.memcached_scaling import has_memcached_nodes, scale_nodes
         from deploy.scale import scale
 
-        if options.url:
-            return _scale_from_afar(options)
         directory = options.directory.absolute()
         if has_memcached_nodes(directory):
             return _closing(
@@ -616,11 +626,25 @@ def _autoscale(options: argparse.Namespace) -> int:
     return _closing(Screen(), lambda screen: autoscale(directory, wish, screen, dry_run=options.dry_run))
 
 
+def _find_directory(options: argparse.Namespace) -> bool:
+    """Sets `directory` to that of the local cluster at --host and --port; False: no launcher started it."""
+    from deploy.status import local_directory
+
+    try:
+        found = local_directory(enter(options))
+    except ValueError:  # _scale_from_afar meets it again, and reports it
+        return False
+    options.directory = found or options.directory
+    return found is not None
+
+
 def _scale_from_afar(options: argparse.Namespace) -> int:
     from deploy.screen import Screen
     from deploy.wanted_shape import want
 
     try:
+        if options.auto:
+            raise ValueError("--auto starts and ends nodes: name the directory of a local cluster with --dir")
         address = enter(options)
     except ValueError as error:
         print(f"grapevine scale: {error}", file=sys.stderr)

@@ -29,6 +29,7 @@ from gossip.service import BUS_PORT_OFFSET, MeetRefused, Service
 from gossip.shape import Shape, ShapeError
 from gossip.state import StateError
 from gossip.transport import resolve
+from node.argument_parser import Parser
 from node.cluster.gossip_keys import PARAMETER
 from node.cluster.reshaping import due
 from node.config import Config, ConfigError
@@ -54,7 +55,7 @@ TELL_S: Final = 30.0
 
 
 def parser() -> argparse.ArgumentParser:
-    made = argparse.ArgumentParser(
+    made = Parser(
         prog="grapevine pod",
         description="Runs a node or a router as one of the pods of a cluster that forms itself.",
     )

@@ -154,9 +154,8 @@ fi
 for part in run $extras; do
     fresh ".venv/.installed-$part" pyproject.toml && continue
     : >"$log"
-    [ "$part" = run ] && wanted= || wanted=$part
-    # shellcheck disable=SC2086  # no extra means no argument
-    requirements $wanted >.venv/requirements.txt || fail "cannot read pyproject.toml"
+    [ "$part" = run ] && wanted=examples || wanted=$part
+    requirements "$wanted" >.venv/requirements.txt || fail "cannot read pyproject.toml"
     if [ "$part" = run ]; then say "installing what Grapevine needs"; else say "installing what 'make $part' needs"; fi
     pip_install --quiet -r .venv/requirements.txt
     printf '%s\n' "$identity" >".venv/.installed-$part"

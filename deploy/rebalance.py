@@ -124,10 +124,7 @@ async def see(address: Address, *, needs_slots: bool = True) -> dict[Address, No
     if isinstance(first, str):
         raise Failed(nobody_answers(address, first))
     views = {at: view for at, view in seen.items() if isinstance(view, NodeView)}
-    rows = build_rows(seen)
-    if not needs_slots:
-        rows = [row for row in rows if row.state != "owns no slots"]
-    troubles = find_troubles(rows)
+    troubles = find_troubles(build_rows(seen), allow_spares=not needs_slots)
     if troubles:
         raise Failed(f"the cluster is not whole, so nothing is moved: {'; '.join(troubles)}")
     return views

@@ -203,7 +203,7 @@ async def _until_whole(address: Address, source: Source, reporter: Reporter) -> 
             view, seen = await look(address)
             if not isinstance(view, str) and not view.cluster:
                 return  # there are none
-            troubles = find_troubles(build_rows(seen))
+            troubles = find_troubles(build_rows(seen), allow_spares=True)
             if not troubles:
                 return
             reporter.progress(f"the replicas copy it: {troubles[0]}")

@@ -35,6 +35,11 @@ def parse_slot_text(text: str) -> Iterator[int]:
         yield from range(int(first), int(last or first) + 1)
 
 
+def timed_out(view: NodeView | str) -> bool:
+    """Whether a member was too slow, as opposed to answering or refusing."""
+    return isinstance(view, str) and " within " in view
+
+
 def build_rows(views: Mapping[Address, NodeView | str]) -> list[Row]:
     """Rows in the order of shards: each primary, its replicas, then members of no shard.
 
@@ -50,12 +55,16 @@ def build_rows(views: Mapping[Address, NodeView | str]) -> list[Row]:
             known = line.id if line else ""
             owner = line.primary_id or line.id if line else ""
             kind = "router" if any(address in one.routers for one in heard) else "node"
+            # Too slow for us, but the others hear it: it still serves its slots.
+            busy = timed_out(view) and not any(
+                each.failed for one in heard for each in one.lines if each.id == known
+            )
             rows.append(
                 Row(
                     f"{kind}-{address.port}",
                     "unknown",
                     shard_of.get(owner, 0),
-                    "",
+                    slot_text(line.slots) if line and busy else "",
                     str(address),
                     0,
                     view,
@@ -82,19 +91,21 @@ def build_rows(views: Mapping[Address, NodeView | str]) -> list[Row]:
     return sorted(rows, key=lambda row: (row.shard == 0, row.shard, order[row.role], row.address))
 
 
-def find_troubles(rows: Sequence[Row], *, plain: bool = False) -> list[str]:
+def find_troubles(rows: Sequence[Row], *, plain: bool = False, allow_spares: bool = False) -> list[str]:
     """What is wrong with the cluster that these rows show, a line each; nothing when all is well.
 
     Args:
         plain: cluster mode is disabled, and nobody thinks of slots.
+        allow_spares: a node without slots and without a primary is no trouble.
     """
+    rows = [row for row in rows if not (allow_spares and row.state == "owns no slots")]
     if rows and all(row.state == "stand-alone" for row in rows):
         return [f"{row.node} is a stand-alone node, no cluster" for row in rows]
     troubles = []
     served = {
         slot
         for row in rows
-        if row.role == "primary" and row.state == "ok"
+        if row.role == "unknown" or row.state == "ok"
         for slot in parse_slot_text(row.slots)
     }
     missing = [slot for slot in range(SLOT_COUNT) if slot not in served]
@@ -116,7 +127,7 @@ def _shards(heard: Sequence[NodeView]) -> dict[str, int]:
 
     Shards are numbered by their lowest slot, which stays the same when a replica takes over.
     """
-    lines = {line.id: line for view in heard for line in view.lines if line.slot_count}
+    lines = {line.id: line for view in heard for line in view.lines if line.slots}
     return {
         line.id: number
         for number, line in enumerate(sorted(lines.values(), key=lambda each: each.first_slot), 1)
@@ -124,6 +135,8 @@ def _shards(heard: Sequence[NodeView]) -> dict[str, int]:
 
 
 def _state(view: NodeView, owns_slots: bool) -> str:
+    if view.link_trouble.startswith("damaged: "):  # names the command or the snapshot that it cannot apply
+        return f"no link: {view.link_trouble.removeprefix('damaged: ')}"
     if not view.cluster:
         return "stand-alone"
     if view.loading:

@@ -186,7 +186,7 @@ def scaling_alone(directory: Path) -> Iterator[None]:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise Failed(
-                f"the cluster in {directory} is being scaled already: wait until that is done"
+                f"the cluster in {directory} is being scaled already, or restarted: wait until that is done"
             ) from None
         yield
 
@@ -325,7 +325,7 @@ class _Scaling:
 
     async def _retire(self, going: Sequence[int], plan: ClusterPlan, views: dict[int, NodeView]) -> None:
         """Nodes leave the cluster for good, and end. They are forgotten first: their votes pass to others.
-        Clients that stayed would hear CLUSTERDOWN then, and not all of them look around for it."""
+        They redirect their clients until they end."""
         staying = [port for port in plan.node_ports if port not in going]
         for port in going:
             if port in views:
@@ -333,7 +333,6 @@ class _Scaling:
             if self._refusal and "Unknown node" not in self._refusal:
                 await trio.sleep(LOOK_S)
                 return  # it is looked at again
-            await self._send(Command(port, ("CLIENT", "KILL", "TYPE", "normal")), plan)
         self._refusal = ""
         await self._resize(staying)
 

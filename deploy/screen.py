@@ -171,17 +171,20 @@ class Screen:
             least = RANGE_WIDTH if name == "slots" and any(row.slots for row in rows) else None
             table.add_column(name, no_wrap=name != "slots", overflow="fold", min_width=least)
         table.add_column("pid", justify="right", no_wrap=True)
-        troubled = any(row.state != "ok" for row in rows)
-        if troubled:
+        states = {row: row.state.removeprefix(f"{row.address}: ") for row in rows if row.state != "ok"}
+        # A terminal has no room for another column: there the states follow the table.
+        in_column = bool(states) and not self._console.is_terminal
+        if in_column:
             table.add_column("state", overflow="fold", min_width=STATE_WIDTH)
         for row in rows:
             place = [] if plain else [str(row.shard or ""), row.slots]
             cells = [row.node, row.role, *place, row.address, str(row.pid or "")]
-            if troubled:
-                state = row.state.removeprefix(f"{row.address}: ")
-                cells.append(state if state == "ok" else f"[red]{escape(state)}[/red]")
-            table.add_row(*cells)
+            if in_column:
+                cells.append(escape(states.get(row, "ok")))
+            table.add_row(*cells, style="red" if row in states else None)
         self._whole(table)
+        for row, state in () if in_column else states.items():
+            self._console.say(f"[red]{row.node}[/red]: {escape(state)}")
 
     def _whole(self, table: Table) -> None:
         """Shows a table with nothing cut off: a narrow terminal breaks its lines, a pipe takes any width."""

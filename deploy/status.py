@@ -12,7 +12,7 @@ from deploy.observe import NodeView, observe_all
 from deploy.ports import cluster_directory
 from deploy.processes import is_alive
 from deploy.record import RecordError, read_record
-from deploy.rows import build_rows, find_troubles
+from deploy.rows import build_rows, find_troubles, timed_out
 from gossip.shape import Shape
 from router.client.login import PASSWORD_VARIABLE
 from router.client.tls import present_tls
@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from deploy.screen import Screen
 
 ASK_MS: Final = 2_000
+BUSY_MS: Final = 8_000  # a second try, for members that are slow and alive
 
 
 async def look(address: Address) -> tuple[NodeView | str, dict[Address, NodeView | str]]:
@@ -31,11 +32,19 @@ async def look(address: Address) -> tuple[NodeView | str, dict[Address, NodeView
     port led there.
     """
     seen = await observe_all([address], ASK_MS)
+    if timed_out(seen[address]):
+        seen = await observe_all([address], BUSY_MS)
     view = seen[address]
     if isinstance(view, NodeView):
         others = dict.fromkeys([*(line.address for line in view.lines), *view.routers])
         others.pop(address, None)
         found = await observe_all(others, ASK_MS)
+        if slow := [at for at, each in found.items() if timed_out(each)]:
+            # By now gossip has told the frozen members from the busy ones.
+            if isinstance(newer := (await observe_all([address], BUSY_MS))[address], NodeView):
+                seen[address] = view = newer
+            alive = {*view.routers, *(line.address for line in view.lines if not line.failed)}
+            found |= await observe_all(alive.intersection(slow), BUSY_MS)
         if any(isinstance(other, NodeView) and other.id == view.id != "" for other in found.values()):
             return view, found
         seen |= found
@@ -48,7 +57,22 @@ def nobody_answers(address: Address, reason: str) -> str:
         text += f". Put its password into the environment: {PASSWORD_VARIABLE}, as for redis-cli"
     elif present_tls() is None and ("closed the connection" in reason or "reset" in reason):
         text += ". If it speaks TLS, say --tls --cacert FILE"
+    elif "certificate is not accepted" in reason and "expired" not in reason:
+        text += ". Name the CA that signed it: --cacert FILE"
+    elif "certificate required" in reason:
+        text += ". It asks for a client certificate: --cert FILE --key FILE"
     return text
+
+
+def local_directory(address: Address) -> Path | None:
+    """The directory of the cluster that has a member at `address`, if a local launcher started it."""
+    view = trio.run(observe_all, [address], BUSY_MS)[address]
+    directory = cluster_directory(view.pid) if isinstance(view, NodeView) and _is_here(address) else ""
+    return Path(directory) if directory else None
+
+
+def _is_here(address: Address) -> bool:
+    return address.host.startswith("127.") or address.host == "localhost"
 
 
 def failovers(address: Address, screen: Screen, *, as_json: bool) -> int:
@@ -77,8 +101,7 @@ def status(address: Address, screen: Screen, *, as_json: bool) -> int:
     plain = any(each.plain for each in heard.values())
     endpoints = {where: each.endpoints for where, each in heard.items() if any(each.endpoints.ports())}
     troubles = find_troubles(rows, plain=plain)
-    here = address.host.startswith("127.") or address.host == "localhost"
-    orphaned = _without_launcher(view) if here else ""
+    orphaned = _without_launcher(view) if _is_here(address) else ""
     if as_json:
         screen.json(
             rows, troubles, launcher_died=bool(orphaned), plain=plain, endpoints=endpoints, shape=view.shape

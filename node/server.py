@@ -28,6 +28,7 @@ from gossip.service import Service
 from gossip.state import StateDirectory, StateError
 from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms
 from node.acl.cluster_users import ClusterUsers
+from node.argument_parser import Parser
 from node.assembly import assemble_engine, observe
 from node.backups.keeper import Keeper
 from node.backups.manager import Backups
@@ -482,7 +483,7 @@ async def _run_and_cancel(
 
 
 def build_parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(
+    parser = Parser(
         prog="grapevine node",
         description="One cache process. Without --cluster it is a stand-alone server.",
     )

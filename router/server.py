@@ -28,6 +28,7 @@ from gossip.slots import SLOT_COUNT
 from gossip.state import StateError
 from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms
 from node.acl.cluster_users import ClusterUsers
+from node.argument_parser import Parser
 from node.assembly import assemble_engine, observe
 from node.certificate_expiry import CertificateExpiry
 from node.client_networks import guard_bus
@@ -267,7 +268,7 @@ class Router:
 
 
 def build_parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(
+    parser = Parser(
         prog="grapevine router",
         description="Runs a router: it tells clients of a cluster where their keys are, and votes when the "
         "cluster decides. It holds no data.",

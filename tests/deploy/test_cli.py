@@ -74,3 +74,18 @@ def test_the_command_imports_nothing_a_node_does_not_need() -> None:
         [sys.executable, "-c", code], env=child_environment(), capture_output=True, text=True, check=True
     )
     assert done.stdout.strip() == "set()"
+
+
+@pytest.mark.parametrize(
+    ("typed", "meant"),
+    [
+        ("stauts", "status"),
+        ("up --shrads=3", "--shards"),
+        ("status --prot 7000", "--port"),
+        ("up --router-mode proxi", "proxy"),
+    ],
+)
+def test_a_typing_error_gets_a_suggestion(typed: str, meant: str, capsys) -> None:
+    with pytest.raises(SystemExit):
+        build_parser().parse_args(typed.split())
+    assert f"did you mean {meant}?" in capsys.readouterr().err

@@ -1,14 +1,21 @@
 """deploy/observe.py and deploy/rows.py: from the members' answers to a table."""
 
+import re
 from dataclasses import replace
 from itertools import combinations
+from pathlib import Path
 
 import pytest
+import trio
 
-from deploy.observe import NodeView, parse_view
+from deploy import status
+from deploy.observe import NodeView, ShapeView, parse_view
+from deploy.plan import Endpoints
 from deploy.rows import Row, build_rows, find_troubles, slot_text
+from deploy.screen import Screen
 from router.client.resp import Reply
 from router.client.topology import Address, parse_info, parse_nodes, parse_slots
+from tests.oracle import NodeServer
 
 A, B, C = (Address("127.0.0.1", port) for port in (7000, 7001, 7002))
 IDS = {A: "a" * 40, B: "b" * 40, C: "c" * 40}
@@ -137,3 +144,47 @@ def test_a_member_in_trouble_is_told(number: int) -> None:
     rows = [replace(row, state="loading") if at == number else row for at, row in enumerate(WELL)]
     assert any(f"{WELL[number].node} (loading)" in text for text in find_troubles(rows))
     assert len(find_troubles(rows)) == (2 if WELL[number].slots else 1), "what it owns is not served"
+
+
+def test_slots_of_a_slow_member_are_served_until_the_others_miss_it() -> None:
+    def troubles(reason: str, other: NodeView) -> str:
+        return find_troubles(build_rows({A: other, B: reason}))[0]
+
+    slow = f"{B} did not answer within 2000 ms"
+    lines = [
+        replace(each, flags=each.flags | {"fail"}) if each.address == B else each for each in view(A).lines
+    ]
+    assert "do not answer" in troubles(slow, view(A))
+    assert "nobody serves" in troubles(slow, replace(view(A), lines=tuple(lines)))
+    assert "nobody serves" in troubles(f"{B}: Connection refused", view(A))
+
+
+def test_a_busy_member_gets_a_second_try(monkeypatch) -> None:
+    with NodeServer() as node:
+        monkeypatch.setattr(status, "ASK_MS", 0)
+        assert trio.run(status.look, Address("127.0.0.1", node.port))[0].pid == node.pid
+
+
+def test_a_spare_node_holds_up_no_restore() -> None:
+    rows = build_rows({each: view(each) for each in IDS})
+    rows.append(replace(rows[0], slots="", shard=0, state="owns no slots"))
+    assert find_troubles(rows)
+    assert not find_troubles(rows, allow_spares=True)
+
+
+def test_a_silent_member_wraps_no_row_at_80_columns(monkeypatch, capsys) -> None:
+    monkeypatch.setenv("COLUMNS", "80")
+    monkeypatch.setenv("FORCE_COLOR", "1")
+    rows = build_rows({A: view(A), B: view(B), C: f"{C} did not answer within 2000 ms"})
+    Screen().table([replace(row, pid=4_000_000, node=f"router-1{row.node[-4:]}") for row in rows])
+    lines = [line for line in re.sub(r"\x1b.*?m", "", capsys.readouterr().out).splitlines() if line.strip()]
+    assert (len(lines), max(map(len, lines)) <= 80) == (2 + len(rows) + 1, True), lines
+
+
+def test_the_manual_names_every_field_of_the_json(capsys) -> None:
+    more = {"endpoints": {A: Endpoints()}, "shape": ShapeView(1, 1, "")}
+    Screen().json(build_rows({A: view(A)}), [], launcher_died=False, plain=False, **more)
+    manual = (Path(__file__).parents[2] / "docs" / "operations.md").read_text()
+    fields = re.findall(r'"(\w+)":', capsys.readouterr().out)
+    assert fields
+    assert [each for each in fields if f"`{each}`" not in manual] == []

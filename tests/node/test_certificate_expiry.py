@@ -11,6 +11,7 @@ from node.config import Config, SetError
 from node.serving import StartError
 from router.client.ports import free_ports
 from tests.certificates import Authority
+from tests.cluster.local import grapevine
 from tests.oracle import NodeServer
 
 
@@ -56,5 +57,6 @@ def test_a_node_reports_the_time_left(tmp_path: Path) -> None:
         with pytest.raises(redis.ResponseError, match="expired on"):
             use(days=-1)
         assert DAY_S < client.info("server")["tls_server_cert_expires_in_seconds"] <= 2 * DAY_S
+        assert "--cacert" in grapevine("status", "--tls", "--port", str(secure)).stderr
         with urlopen(f"http://127.0.0.1:{pages}/metrics", timeout=10) as page:
             assert b"\nredis_tls_server_cert_expires_in_seconds 1" in page.read()

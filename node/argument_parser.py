@@ -1,0 +1,34 @@
+"""The parser of every `grapevine` command line: an error is one line; a typo gets a suggestion."""
+
+from __future__ import annotations
+
+import argparse
+import difflib
+import re
+from collections.abc import Iterable, Sequence
+from typing import Any, NoReturn
+
+
+class Parser(argparse.ArgumentParser):
+    """Says what is wrong in one line; the usage is a --help away."""
+
+    def parse_known_args(
+        self, args: Iterable[str] | None = None, namespace: Any = None
+    ) -> tuple[Any, list[str]]:
+        """Refuses unknown words here: only the parser of a subcommand knows what they may have meant."""
+        options, unknown = super().parse_known_args(None if args is None else list(args), namespace)
+        if unknown:
+            hint = _suggestion(unknown[0].partition("=")[0], list(self._option_string_actions))
+            self.error(f"unrecognized arguments: {' '.join(unknown)}{hint}")
+        return options, unknown
+
+    def error(self, message: str) -> NoReturn:
+        choice = re.fullmatch(r"(.*invalid choice: '(.*)') \(choose from (.*)\)", message)
+        if choice and (hint := _suggestion(choice[2], choice[3].replace("'", "").split(", "))):
+            message = choice[1] + hint
+        self.exit(2, f"{self.prog}: {message} (see {self.prog} --help)\n")
+
+
+def _suggestion(typed: str, known: Sequence[str]) -> str:
+    close = difflib.get_close_matches(typed, known, n=1, cutoff=0.7)
+    return f"; did you mean {close[0]}?" if close else ""
