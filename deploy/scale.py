@@ -29,6 +29,7 @@ from deploy.rebalance import check_versions, see, show_moves
 from deploy.record import Record, RecordError, Wanted, read_record, write_wanted
 from deploy.reshaping import Step, foresee, next_step, nodes_of
 from deploy.slot_moves import Interrupted, is_moving, move_slots
+from gossip.pacing import pause_ms
 from gossip.shape import Shape, ShapeError
 from node.backups.primaries import Failed
 from node.cluster.reshaping import Node
@@ -261,7 +262,7 @@ class _Scaling:
                 raise Failed(f"still: {waiting}; logs: {self._directory}/*/node.log{self._refusal}")
             if waits:
                 self._show(step, waits)
-                await trio.sleep(LOOK_S)
+                await trio.sleep(LOOK_S + 6 * pause_ms(plan.node_count) / 1000)  # a look costs every node
             else:
                 await self._do(step, plan, views, stop)
 

@@ -20,10 +20,11 @@ import sys
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
+from typing import Final
 
 import trio
 
-from gossip.config import GossipConfig
+from gossip.alarm import Alarm
 from gossip.service import Service
 from gossip.state import StateDirectory, StateError
 from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms
@@ -38,6 +39,7 @@ from node.client_networks import guard_bus
 from node.client_ports import ClientPorts
 from node.cluster.announcement import announced, follow_announcement, parse_seeds
 from node.cluster.background_jobs import BackgroundJobs
+from node.cluster.gossip_config import gossip_config
 from node.cluster.gossip_keys import PARAMETER, follow_keys, reload_on_hangup
 from node.cluster.hot_keys import HotKeyNews
 from node.cluster.member_node import ClusterNode
@@ -79,6 +81,8 @@ from node.serving import (
 )
 from node.write_refusals import Reason, WriteRefusals
 from router.client.topology import Address
+
+IDLE_COMMANDS: Final = 5  # in one beat: acknowledgements of replicas and pings of a primary are no load
 
 log = logging.getLogger("grapevine.node")
 
@@ -316,12 +320,6 @@ class Node:
     def _make_service(self, port: int) -> Service:
         """Gossip and votes; the directory is ours from now on."""
         config = self.config
-        gossip_config = GossipConfig(
-            probe_interval_ms=config.integer("probe-interval-ms"),
-            probe_timeout_ms=config.integer("probe-timeout-ms"),
-            lease_ms=config.integer("lease-ms"),
-            beat_ms=IDLE_BEAT_MS,
-        )
         me = announced(config, "node", port)
         seeds = parse_seeds(self._seeds)
         try:
@@ -330,7 +328,7 @@ class Node:
             raise StartError(str(error)) from error
         dice = random.Random(secrets.randbits(64))
         return Service(
-            gossip_config,
+            gossip_config(config),
             me,
             Path(config.text("dir")),
             dice,
@@ -398,14 +396,16 @@ class Node:
 
     async def _beat(self) -> None:
         """What is looked at `hz` times a second, and who does the housekeeping is told to."""
-        commands = -1
+        alarm = Alarm()
+        commands = -IDLE_COMMANDS - 1
         while True:
             now_ms = boottime_ms()
             period_ms = max(1, 1000 // self.config.integer("hz"))
-            if commands == (commands := self.engine.statistics()["commands"]) and not self.housekeeping.more:
+            before, commands = commands, self.engine.statistics()["commands"]
+            if 0 <= commands - before <= IDLE_COMMANDS and not self.housekeeping.more:
                 period_ms = max(period_ms, IDLE_BEAT_MS)
             due_ms = next_beat_ms(now_ms, period_ms)
-            await trio.sleep((due_ms - now_ms) / 1000)
+            await alarm.sleep(due_ms - now_ms)
             self.pump.tick()
             self.meter.sample(self.engine.monotonic_now_ms)
             turns = self.pump.take_turns()

@@ -22,7 +22,6 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from gossip.config import GossipConfig
 from gossip.service import Service
 from gossip.slots import SLOT_COUNT
 from gossip.state import StateError
@@ -35,6 +34,7 @@ from node.client_networks import guard_bus
 from node.client_ports import ClientPorts
 from node.cluster.announcement import PORT_MAX, announced, follow_announcement, parse_seeds
 from node.cluster.background_jobs import BackgroundJobs
+from node.cluster.gossip_config import gossip_config
 from node.cluster.gossip_keys import PARAMETER, follow_keys, reload_on_hangup
 from node.cluster.health import ClusterHealth
 from node.cluster.member import ClusterMember
@@ -305,18 +305,12 @@ def make_router(options: argparse.Namespace) -> Router:
     )
     me = announced(config, "router")
     rng = random.Random(secrets.randbits(64))
-    gossip_config = GossipConfig(
-        probe_interval_ms=config.integer("probe-interval-ms"),
-        probe_timeout_ms=config.integer("probe-timeout-ms"),
-        lease_ms=config.integer("lease-ms"),  # the primaries whose leases it grants count with the same
-        beat_ms=IDLE_BEAT_MS,
-    )
     try:
         keyring = load_keyring(PARAMETER, config.text(PARAMETER))
     except ValueError as error:
         raise StartError(str(error)) from error
     service = Service(
-        gossip_config,
+        gossip_config(config),
         me,
         options.dir,
         rng,

@@ -5,11 +5,16 @@ from urllib.request import urlopen
 
 import pytest
 import redis
+import trio
 
+from console.advice import advise
+from console.members import look_at
+from deploy.rows import build_rows
 from node.certificate_expiry import CERTIFICATE_FIELDS, DAY_S, CertificateExpiry
 from node.config import Config, SetError
 from node.serving import StartError
 from router.client.ports import free_ports
+from router.client.topology import Address
 from tests.certificates import Authority
 from tests.cluster.local import grapevine
 from tests.oracle import NodeServer
@@ -58,5 +63,8 @@ def test_a_node_reports_the_time_left(tmp_path: Path) -> None:
             use(days=-1)
         assert DAY_S < client.info("server")["tls_server_cert_expires_in_seconds"] <= 2 * DAY_S
         assert "--cacert" in grapevine("status", "--tls", "--port", str(secure)).stderr
+        members = trio.run(look_at, [Address("127.0.0.1", node.port)])
+        (advice,) = advise(members, build_rows({at: each.view for at, each in members.items()}))
+        assert "certificate of tls-cert-file expires in" in advice.what
         with urlopen(f"http://127.0.0.1:{pages}/metrics", timeout=10) as page:
             assert b"\nredis_tls_server_cert_expires_in_seconds 1" in page.read()
