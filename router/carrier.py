@@ -64,6 +64,11 @@ class Carrier(Generic[Label]):
         for node in [node for label, node in self._pairs.values() if chosen(label)]:
             self._pump.close(node, "its clients are led elsewhere")
 
+    def cut_half_closed(self) -> None:
+        """Ends the pairs that the node has closed: a client that never reads would keep its place."""
+        for node in [node for _, node in self._pairs.values() if node.said_all]:
+            self._pump.close(node, "the node has closed it")
+
     def _ended(self, client: Carried, session: Session) -> None:
         """The pump's: one end has gone."""
         if client in self._pairs:

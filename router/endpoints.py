@@ -285,6 +285,7 @@ class Endpoints:
             for node in {led.to for led in self.carrier.load}:
                 await _kill_unauthenticated(node)
             await trio.sleep(ASK_AGAIN_MS / 1000)  # the pump sees those ends in its next turn
+        self.carrier.cut_half_closed()
 
     async def _speaks_tls(self, client: trio.socket.SocketType) -> bool:
         """Whether it is to be led to a port for that. Its first byte tells, where members have two ports."""

@@ -7,7 +7,7 @@ cdef class Carried(Session):
     cdef Pump pump
     cdef Carried other  # None: it has ended
     cdef bint unheard  # nothing is read: the other one takes no more now, or this one has said its last word
-    cdef bint said_all
+    cdef readonly bint said_all
     cdef bint parked  # not even watched: it has gone, and something of what it said is still to be read
 
     cdef bint end_of_input(self) except -1
