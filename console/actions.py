@@ -221,12 +221,12 @@ async def _set_everywhere(name: str, value: str, told: Sequence[Address], _repor
     return f"{name} is {value or 'empty'} at {len(told)} members."
 
 
-async def _request(address: Address, *words: str | bytes, timeout_ms: float = ASK_MS) -> Reply:
+async def _request(address: Address, *words: str | bytes, timeout_ms: float | None = None) -> Reply:
     """The reply; that there was none is an error reply."""
     try:
         connection = await Connection.open(address, ASK_MS)
         try:
-            return await connection.request(*words, timeout_ms=timeout_ms)
+            return await connection.request(*words, timeout_ms=timeout_ms or ASK_MS)
         finally:
             connection.abandon()
     except (NotConnected, ConnectionLost) as error:

@@ -199,6 +199,8 @@ class ManagedConsole:
             "EngineVersion": version,
         }
         if engine == MEMCACHED:
+            if said.get("tls") or said.get("password"):
+                raise CannotDo("memcached has no password and no encryption here: choose redis or valkey")
             operation = "CreateCacheCluster"
             wanted |= {"CacheClusterId": name, "NumCacheNodes": shape.shards}
         else:

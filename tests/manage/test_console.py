@@ -56,6 +56,7 @@ async def test_what_the_api_would_refuse_is_refused_before_it_is_asked_for(tmp_p
         ({"node_type": "cache.huge"}, "cache.t2.micro"),
         ({"engine": "oracle 1"}, "there are redis"),
         ({"password": "short"}, "16 to 128"),
+        ({"engine": "memcached 1.6.22", "password": "a" * 16}, "memcached has no password"),
         ({"replicas": "9"}, "choose 0 to"),
         ({"shards": "many"}, "how many shards"),
     ):
