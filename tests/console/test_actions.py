@@ -1,0 +1,160 @@
+"""The console's buttons: when they are refused, and what they send to which member."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from functools import partial
+from unittest.mock import AsyncMock
+
+import pytest
+
+from console.actions import CannotDo, parameters, plan, primaries
+from console.members import Member, Sample
+from deploy.observe import parse_view
+from node.redis_conf import EFFECTIVE_PARAMETERS, EVERY_PARAMETER
+from router.client.resp import ErrorReply
+from router.client.topology import Address
+from tests.in_process import HANG_UP, TIMEOUT_MS, start_node, start_scripted
+from tests.views import node_views
+
+NAME = "slowlog-max-len"
+NO = ErrorReply("ERR not here")
+SECRETS = {row.name for row in EVERY_PARAMETER if row.secret}
+ADDRESSES = [Address("127.0.0.1", port) for port in range(1, 5)]  # for plans that connect to nobody
+
+
+@pytest.fixture(autouse=True)
+def allow_for_a_busy_machine(monkeypatch):
+    monkeypatch.setattr("console.actions.ASK_MS", TIMEOUT_MS)
+
+
+def members_of(views):
+    return {view.address: Member(view, {"used_memory": "100"}, Sample(), (), ()) for view in views}
+
+
+def alone(*addresses):
+    return members_of(parse_view(address, {}, None, (), ()) for address in addresses)
+
+
+def cluster(at=0, last_slot=8191, **changes):
+    views = node_views(ADDRESSES, last_slot)
+    views[at] = replace(views[at], **changes)
+    return members_of(views)
+
+
+async def scripted(nursery, *replies):
+    remaining = iter(replies)
+    return await start_scripted(nursery, lambda _: next(remaining))
+
+
+@pytest.mark.parametrize(
+    ("replies", "text"),
+    [
+        (([NAME, "3"], NO), r"^nothing has changed: \S+ not here"),
+        (([NAME, "3"], HANG_UP), "^nothing has changed"),
+        ((NO,), "not here"),
+        (([],), r"it answers \[\]"),
+    ],
+)
+async def test_when_one_member_refuses_a_parameter_each_keeps_its_own_value(nursery, tmp_path, replies, text):
+    nodes, addresses = zip(
+        *[await start_node(nursery, tmp_path, f"{NAME}={old}") for old in (1, 2)], strict=True
+    )
+    deed = plan(
+        "parameter", {"name": NAME, "value": "77"}, alone(*addresses, await scripted(nursery, *replies))
+    )
+    with pytest.raises(CannotDo, match=text):
+        await deed.do(None)
+    assert [node.config.integer(NAME) for node in nodes] == [1, 2]
+
+
+async def test_a_rollback_that_fails_names_the_member(nursery):
+    stuck, refusing = await scripted(nursery, [NAME, "1"], "OK", NO), await scripted(nursery, [NAME, "2"], NO)
+    with pytest.raises(CannotDo, match=f"could not be set back at {stuck}: {refusing}: not here"):
+        await plan("parameter", {"name": NAME, "value": "77"}, alone(stuck, refusing)).do(None)
+
+
+async def test_a_parameter_is_set_at_the_members_that_answer(nursery, tmp_path):
+    (node, address), silent = await start_node(nursery, tmp_path), await scripted(nursery)
+    for value, shown in (("60 1", "60 1"), ("", "empty")):
+        deed = plan("parameter", {"name": "save", "value": value}, alone(address) | {silent: "no answer"})
+        assert deed.text.startswith(f"save becomes {shown} at all 1 ")
+        assert deed.text.endswith(f"keep what they have: {silent}.")
+        assert await deed.do(None) == f"save is {shown} at 1 members."
+        assert node.config.shown()["save"] == value
+
+
+async def test_the_page_lists_every_parameter_except_secrets(nursery, tmp_path):
+    _, address = await start_node(nursery, tmp_path, "tls-key-file-pass=hunter2", f"{NAME}=5")
+    rows = await parameters(alone(address, await scripted(nursery, NO)) | {await scripted(nursery): "silent"})
+    values = {row["name"]: row["values"] for row in rows}
+    assert values.keys() == {row.name for row in EFFECTIVE_PARAMETERS} - SECRETS
+    assert values.keys() >= {
+        "appendonly",
+        "tls-port",
+        "client-allow",
+        "snapshot-window",
+        "notify-keyspace-events",
+    }
+    assert values[NAME] == {"5": [str(address)]}
+    assert "hunter2" not in json.dumps(rows)
+    assert await parameters(alone(await scripted(nursery, [1, "a", NAME, 1, "odd"]))) == []
+
+
+def test_every_password_is_marked_secret():
+    assert {
+        row.name for row in EVERY_PARAMETER if row.name.endswith(("pass", "auth", "password", "secret"))
+    } <= SECRETS
+
+
+def test_secrets_and_start_up_parameters_cannot_be_set():
+    for row in EFFECTIVE_PARAMETERS:
+        change = partial(plan, "parameter", {"name": row.name, "value": row.kind.show(row.default)}, {})
+        if row.secret or not row.runtime:
+            with pytest.raises(CannotDo, match="no parameter" if row.secret else "cannot change"):
+                change()
+        else:
+            assert change().text.startswith(row.name)
+
+
+@pytest.mark.parametrize(
+    ("name", "members", "text"),
+    [
+        ("failover", cluster(3, role="primary"), "is no replica"),
+        ("failover", cluster(3, link_up=False), "no link"),
+        ("failover", cluster(3, loading=True), "loading"),
+        ("failover", cluster() | {ADDRESSES[1]: "silent"}, "shard 2 has no primary"),
+        ("rebalance", cluster(last_slot=9) | {ADDRESSES[2]: "silent"}, "do not answer"),
+        ("rebalance", cluster(last_slot=9, plain=True), "this is none"),
+        ("rebalance", cluster(), "all 2 shards have their share"),
+        ("backup", {ADDRESSES[0]: "silent"}, "nothing to save"),
+    ],
+)
+def test_a_button_is_refused_when_the_cluster_is_not_ready(name, members, text):
+    with pytest.raises(CannotDo, match=text):
+        plan(name, {"node": str(ADDRESSES[3])}, members)
+
+
+async def test_a_failover_goes_to_the_chosen_replica_and_is_never_forced(nursery):
+    addresses = [await scripted(nursery) for _ in range(3)]
+    addresses.append(await start_scripted(nursery, lambda command: ErrorReply(f"ERR got {command}")))
+    deed = plan("failover", {"node": str(addresses[3])}, members_of(node_views(addresses)))
+    assert f"shard 2, and {addresses[1]} its replica" in deed.text
+    with pytest.raises(CannotDo, match=r"got CLUSTER FAILOVER$"):
+        await deed.do(None)
+
+
+async def test_an_empty_primary_gets_slots_and_has_no_part_in_a_backup(monkeypatch):
+    members = cluster(3, role="primary", primary_id="")
+    assert primaries(members) == ADDRESSES[:2]
+    assert primaries(alone(ADDRESSES[0]) | cluster(cluster=False, role="replica")) == [ADDRESSES[1]]
+    assert primaries(alone(ADDRESSES[0])) == [ADDRESSES[0]]
+    backup, rebalance = plan("backup", {}, members), plan("rebalance", {}, members)
+    assert (backup.long, rebalance.long) == (True, True)
+    assert "at most 200 " in backup.text
+    assert "1 of them have none yet" in rebalance.text
+    assert "none yet" not in plan("rebalance", {}, cluster(last_slot=9)).text
+    monkeypatch.setattr("console.actions.move_slots", move_slots := AsyncMock())
+    await rebalance.do(None)
+    assert {move.target for move in move_slots.call_args.args[0]} == {"n3"}

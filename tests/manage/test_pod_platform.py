@@ -1,0 +1,232 @@
+"""What the manager deletes in Kubernetes, and in which order it scales. The API is a list of objects."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+import trio
+
+from deploy.plan import MEMCACHED
+from manage.asking import Refused
+from manage.kubernetes import pods as module
+from manage.kubernetes.api import Answered
+from manage.kubernetes.manifests import COMPONENT, RESTORES, VERSION, labels_of
+from manage.kubernetes.plan import PodPlan, name_of
+from manage.kubernetes.pod_state import number_of
+from manage.platform import Found
+from manage.seen import Node, Seen
+from manage.settings import Kubernetes, Settings
+from manage.state import Restart, Told
+from manage.steps import Outcome, Scale, Scaled, Start
+from node.backups.primaries import Failed
+from node.version import GRAPEVINE_VERSION
+from router.client.topology import Address
+
+CLAIM = "PersistentVolumeClaim"
+NAME = name_of("my-app")
+
+
+class Namespace:
+    """Stands in for the API and for the members. `events`: what the manager did, in order."""
+
+    def __init__(self, directory):
+        self.objects, self.events, self.stuck = {}, [], False
+        self.plan, other = (
+            PodPlan(3, 0, 6379, 0, directory / "groups" / group, host="h", name=name_of(group), domain="d")
+            for group in ("my-app", "other")
+        )
+        for plan in (self.plan, other):
+            plan.directory.mkdir(parents=True)
+            self._start_pods(plan)
+            for kind in (
+                "Pod",
+                CLAIM,
+                "Secret",
+                "Service",
+                "ConfigMap",
+                "NetworkPolicy",
+                "PodDisruptionBudget",
+            ):
+                self._add(plan, kind, f"{plan.name}-router-0", "router")
+
+    def _add(self, plan, kind, name, component="node"):
+        labels = {**labels_of(plan.directory.name), COMPONENT: component}
+        self.objects[kind, name] = {
+            "metadata": {
+                "name": name,
+                "uid": name,
+                "labels": labels,
+                "annotations": {VERSION: GRAPEVINE_VERSION},
+            },
+            "spec": {"replicas": plan.node_count},
+            "status": {"podIP": f"ip{name[-1]}", "conditions": [{"type": "Ready", "status": "True"}]},
+        }
+
+    def _start_pods(self, plan):
+        self._add(plan, "StatefulSet", plan.name)
+        for number in range(12):
+            self.objects.pop(("Pod", f"{plan.name}-{number}"), None)
+        for number in range(plan.node_count):
+            self._add(plan, "Pod", f"{plan.name}-{number}")
+            self._add(plan, CLAIM, f"data-{plan.name}-{number}")
+
+    async def apply(self, plan, told, **options):
+        self.events.append(f"{plan.node_count} pods")
+        if not self.stuck:
+            self._start_pods(plan)
+
+    async def list(self, kind, labels):
+        await trio.sleep(0.1)
+        return [
+            item
+            for key, item in self.objects.items()
+            if key[0] == kind and labels.items() <= item["metadata"]["labels"].items()
+        ]
+
+    async def get(self, kind, name):
+        if (kind, name) not in self.objects:
+            raise Answered(404, "not found")
+        return self.objects[kind, name]
+
+    async def delete(self, kind, item, grace_s=None):
+        del self.objects[kind, item["metadata"]["name"]]
+        self.events.append(f"{'kill' if grace_s == 0 else 'delete'} {item['metadata']['name']}")
+
+    async def annotate(self, kind, name, notes):
+        self.objects[kind, name]["metadata"]["annotations"] |= notes
+
+    async def record(self, address, what, *_):
+        self.events.append(f"{address.host}: {what}")
+
+    async def scale(self, shards, **changes):
+        await self.pods.find(self.plan)
+        return await self.pods.scale(Scale(replace(self.plan, **changes), shards, 0, Told()), None)
+
+
+@pytest.fixture
+def space(tmp_path, monkeypatch):
+    space = Namespace(tmp_path)
+    monkeypatch.setattr(module, "Upkeep", lambda *_: space)
+    monkeypatch.setattr(module, "take_detour", Mock())
+    for name in ("reach_shape", "ask", "fill"):
+        monkeypatch.setattr(module, name, space.record)
+    for name in ("FORM_S", "SHAPE_S", "END_S"):
+        monkeypatch.setattr(module, name, 5)
+    space.pods = module.Pods(
+        Settings(tmp_path, "secret"), Kubernetes("caches", "image"), space, beside_pods=True
+    )
+    return space
+
+
+async def test_scaling_in_moves_the_data_first_and_deletes_only_the_volumes_of_removed_pods(
+    space, autojump_clock
+):
+    assert (await space.scale(2)).scaled == Scaled(2, 0, (6380, 6381), 3)
+    assert space.events == ["ip0: 2 shards without replicas", "2 pods", f"delete data-{NAME}-2"]
+
+
+@pytest.mark.parametrize("shards", [4, 11])
+async def test_scaling_out_starts_the_pods_first_and_deletes_nothing(space, autojump_clock, shards):
+    assert (await space.scale(shards, first_shards=1)).scaled.first_shards == 1
+    assert space.events == [f"{shards} pods", f"ip0: {shards} shards without replicas"]
+    assert space.pods.reach(Address(space.plan.pod_host(f"{NAME}-3"), 1)) == Address("ip3", 1)
+
+
+async def test_no_pod_goes_while_its_slots_cannot_move(space, autojump_clock, monkeypatch):
+    monkeypatch.setattr(module, "reach_shape", AsyncMock(side_effect=Failed("no majority")))
+    with pytest.raises(Refused, match="no majority"):
+        await space.scale(2)
+    assert space.events == []
+
+
+@pytest.mark.parametrize(
+    ("shards", "engine", "status"),
+    [(2, "redis", {"podIP": "ip"}), (3, "redis", {}), (3, MEMCACHED, {"podIP": "ip"})],
+)
+async def test_no_volume_goes_until_exactly_the_wanted_pods_run(
+    space, autojump_clock, shards, engine, status
+):
+    space.stuck, space.objects["Pod", f"{NAME}-1"]["status"] = True, status
+    with pytest.raises(Refused, match="nodes have a pod"):
+        await space.scale(shards, engine=engine)
+    assert space.events[-1] == f"{shards} pods"
+
+
+async def test_memcached_clients_get_time_to_forget_a_node(space, autojump_clock, monkeypatch):
+    monkeypatch.setattr(module, "HEARD_S", 100)
+    await space.scale(2, engine=MEMCACHED)
+    assert space.events[:3] == ["ip0: CONFIG", "ip1: CONFIG", "2 pods"]
+    assert trio.current_time() > 100
+
+
+@pytest.mark.parametrize("verb", ["kill", "delete"])
+async def test_a_restart_ends_only_the_container_that_was_meant(space, autojump_clock, verb):
+    host, number = space.plan.pod_host(f"{NAME}-1"), number_of(space.objects["Pod", f"{NAME}-1"])
+    await space.pods.end(Restart(host, number + 1))
+    assert space.events == []
+    for _ in range(2):
+        await space.pods.end(Restart(host, number, kill=verb == "kill"))
+    assert space.events == [f"{verb} {NAME}-1"]
+    space.get = AsyncMock(side_effect=Answered(403, "forbidden"))
+    with pytest.raises(Answered):
+        await space.pods.end(Restart(host, number))
+
+
+async def test_stopping_keeps_the_volumes_and_erasing_keeps_other_groups(space, autojump_clock):
+    others = {key for key in space.objects if "other" in key[1]}
+    assert await space.pods.stop(space.plan) == Outcome("its pods have not ended yet")
+    assert space.events == [f"delete {NAME}"]
+    assert await space.pods.find(space.plan) == Found(there=False, running=True)
+    space.objects = {key: item for key, item in space.objects.items() if key[0] != "Pod" or key in others}
+    assert await space.pods.stop(space.plan) == Outcome()
+    await space.pods.erase(space.plan)
+    assert space.objects.keys() == others
+    assert [path.name for path in space.plan.directory.parent.iterdir()] == ["other"]
+
+
+async def test_a_silent_api_does_not_mean_that_a_group_is_gone(space, autojump_clock):
+    space.list = AsyncMock(side_effect=Refused("silent"))
+    assert await space.pods.find(space.plan) == Found(True, True, True, troubles=("silent",))
+
+
+async def test_a_group_counts_as_launched_with_our_version_and_its_data(space, autojump_clock):
+    space.objects["Pod", f"{NAME}-1"]["status"] = {}
+    found = await space.pods.find(replace(space.plan, port=7000))
+    assert (found.there, found.launched, found.troubles) == (True, True, (f"the pod {NAME}-1 is not ready",))
+    assert [str(each.address) for each in found.processes] == ["ip0:7000", "ip2:7000", "ip0:6379"]
+    await space.pods.relaunch(space.plan)
+    assert not (await space.pods.find(space.plan)).launched
+    await space.annotate("StatefulSet", NAME, {VERSION: GRAPEVINE_VERSION, RESTORES: "yes"})
+    found = await space.pods.find(space.plan)
+    assert (found.launched, found.troubles[-1]) == (False, module.COMES)
+
+
+async def test_only_a_group_that_waits_for_its_snapshot_is_flushed(space, autojump_clock, monkeypatch):
+    monkeypatch.setattr(module, "find_source", lambda *_: "snapshot")
+    seen = Seen(nodes={"a": Node(1, "primary", 0), "b": Node(2, "replica", 0)}, troubles=(module.COMES,))
+    step = Start(space.plan, Told(), ("file",))
+    await space.pods.start(replace(step, restore=()), AsyncMock(return_value=seen))
+    with pytest.raises(Refused, match="not restored yet"):
+        await space.pods.start(step, AsyncMock(return_value=replace(seen, troubles=())))
+    assert space.events == ["3 pods"] * 2
+    await space.pods.start(step, AsyncMock(return_value=seen))
+    assert space.events[3:] == ["a: FLUSHALL", "a: snapshot", "3 pods"]
+
+
+async def test_pods_get_token_keys_when_these_change(space, autojump_clock):
+    for users, updates in (([], 0), (["a"], 1), (["a"], 1), (["b"], 2)):
+        await space.pods.renew_token_keys(space.plan, Told(token_users=users))
+        assert len(space.events) == updates
+
+
+def test_free_memory_is_what_the_limit_leaves(space):
+    for info, free in (
+        ({"maxmemory": "9", "used_memory": "2"}, 7),
+        ({"limit_maxbytes": "9", "bytes": "3"}, 6),
+        ({"bytes": "3"}, 0),
+        ({"maxmemory": "9"}, 9),
+        ({}, 0),
+    ):
+        assert space.pods.memory_figures(info) == {"FreeableMemory": free, "SwapUsage": 0}

@@ -1,0 +1,82 @@
+"""Which backups stay on a node's disk."""
+
+import hashlib
+import os
+
+import pytest
+
+from node.backups.schedule import Window, expendable, parse_window
+from node.backups.store import Store
+from node.engine.memory.crc64 import crc64
+from node.persistence.disk import Files
+from tests.node.backups.test_manifest import WHOLE
+from tests.node.persistence.recorded_files import RecordedFiles
+
+SNAPSHOT = b"data" + crc64(b"data", 0).to_bytes(8, "little")
+DAYS = [f"automatic-2027-01-0{day}" for day in (2, 3, 1)]
+MANIFEST = WHOLE.to_text()
+
+
+@pytest.mark.parametrize(("keep", "days"), [(0, "12"), (1, "12"), (2, "1"), (3, ""), (35, "")])
+def test_retention_never_deletes_the_newest_backup_or_a_manual_one(keep, days):
+    found = expendable(keep, ["a", *DAYS, "before-automatic-upgrade"])
+    assert sorted(found) == [f"automatic-2027-01-0{day}" for day in days]
+
+
+def test_a_window_of_one_hour_may_begin_at_any_minute():
+    assert parse_window("23:30-00:30") == Window(23 * 60 + 30, 60)
+
+
+@pytest.fixture
+def store(tmp_path):
+    return Store(tmp_path / "backups", Files())
+
+
+def make(store, name, manifest=MANIFEST):
+    store.begin(name).write_bytes(SNAPSHOT)
+    store.seal(name, manifest)
+
+
+def test_a_failed_attempt_is_no_backup_and_does_not_block_the_next(store):
+    part = store.begin("daily")
+    part.write_bytes(b"half")
+    part.with_name("manifest.json").write_text(MANIFEST)
+    assert store.names() == []
+    assert list(store.begin("daily").parent.iterdir()) == []
+    make(store, "daily")
+    assert (store.manifest("daily"), store.part("daily").read_bytes()) == (WHOLE, SNAPSHOT)
+
+
+def test_only_drop_deletes_a_backup_and_only_the_named_one(store, tmp_path):
+    for name in ("a", "ab"):
+        make(store, name)
+    store.begin("a")
+    assert store.names() == ["a", "ab"]
+    for name in ("a", "none"):
+        store.drop(name)
+    assert os.listdir(tmp_path / "backups") == ["ab"]
+
+
+def test_a_damaged_manifest_hides_no_other_backup(store):
+    make(store, "a", "{}")
+    make(store, "b")
+    assert store.manifests() == {"b": MANIFEST}
+
+
+def test_a_part_that_the_disk_changed_is_noticed(store):
+    store.begin("a").write_bytes(SNAPSHOT)
+    assert store.sum("a") == hashlib.sha256(SNAPSHOT).hexdigest()
+    store.begin("a").write_bytes(b"D" + SNAPSHOT[1:])
+    with pytest.raises(OSError, match="does not have what was written"):
+        store.sum("a")
+
+
+def test_a_sealed_backup_outlives_a_power_cut(tmp_path):
+    with RecordedFiles() as disk:
+        make(Store(tmp_path / "backups", Files()), "a")
+    assert disk.calls[-3:] == ["fsync a.partial", "rename a", "fsync backups"]
+
+
+def test_a_name_is_never_a_path():
+    assert all(map(Store.is_name, ("a", "A_1-b", "a" * 100)))
+    assert not any(map(Store.is_name, ("", ".", "..", "a/b", "/a", "a.partial", "a\n", "-a", "a" * 101)))

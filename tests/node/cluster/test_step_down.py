@@ -1,0 +1,38 @@
+"""A primary that loses its role never confirms a write that its replicas lack."""
+
+import pytest
+import trio
+
+from node.cluster.election import Detach, Follow, Withhold
+from tests.node.cluster.parts import members
+from tests.node.cluster.test_durability import accepting, error, stop_applying
+from tests.waiting import until
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("how", ["follow", "withhold", "detach"])
+async def test_held_replies_end_with_an_error(tmp_path, how):
+    replies = {}
+
+    async def ask(*words):
+        replies[words[0]] = await primary.call(*words)
+
+    settings = ("write-durability=quorum", "write-quorum-timeout-ms=20000", "lease-ms=4000")
+    async with members(tmp_path, *settings) as cluster:
+        primary, replica = await cluster.shard(1)
+        await accepting(primary)
+        stop_applying(replica)
+        gate, shard = primary.node.engine.gate, primary.cluster.election.shard
+        actions = {
+            "follow": Follow(shard.id, replica.id, shard.epoch + 1),
+            "withhold": Withhold(shard.id),
+            "detach": Detach(),
+        }
+        async with trio.open_nursery() as clients:
+            clients.start_soon(ask, "SET", "k", "lost")
+            await until(lambda: gate.waiting_count == 1)
+            clients.start_soon(ask, "GET", "k")
+            await until(lambda: gate.waiting_count == 2)
+            primary.cluster.shard_role.react([actions[how]])
+    assert error(replies["SET"]).startswith("UNKNOWN")
+    assert error(replies["GET"]).startswith("TRYAGAIN")

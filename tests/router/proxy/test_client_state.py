@@ -1,0 +1,110 @@
+"""The proxy sends a write once, and runs every command as the user that its client logged in as."""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+from contextlib import asynccontextmanager, suppress
+
+import pytest
+import trio
+
+from gossip.config import GossipConfig
+from gossip.service import SelfMeta, Service
+from gossip.topology import SLOTS_REGISTER, ShardView, shard_register
+from router.client.client import ConnectionLost
+from router.client.ports import free_port
+from router.client.topology import Address
+from router.server import build_parser, make_router
+from tests.in_process import HANG_UP, pipeline, start_node, start_scripted
+from tests.node.replication.parts import Client
+from tests.waiting import until
+
+pytestmark = pytest.mark.slow
+
+# Each user may read the key of its own name only.
+WHO_AM_I = """
+for _, name in ipairs({'default', 'admin', 'app'}) do
+    if redis.acl_check_cmd('get', name) then return {ok='I am ' .. name} end
+end
+"""
+
+
+@asynccontextmanager
+async def proxy_for(node, directory):
+    """A real router that takes the server at `node` for the owner of all slots."""
+    member = Service(
+        GossipConfig(), SelfMeta(node.host, node.port, shard_id="s"), directory / "m", random.Random(1)
+    )
+    port = free_port()
+    options = [
+        "--port",
+        str(port),
+        "--join",
+        str(node),
+        "--dir",
+        str(directory / "r"),
+        "--set",
+        "router-mode=proxy",
+    ]
+    router = make_router(build_parser().parse_args(options))
+    async with trio.open_nursery() as nursery:
+        await nursery.start(member.run)
+        await member.propose(
+            shard_register("s"), lambda _: ShardView("s", member.id, (member.id,), 1).to_data()
+        )
+        await member.propose(SLOTS_REGISTER, lambda _: ((0, 16383, "s"),))
+        await nursery.start(router.run)
+        await until(lambda: router.service.topology.slots_assigned() == 16384)
+        yield router, Address("127.0.0.1", port)
+        nursery.cancel_scope.cancel()
+        router.pump.close_all()
+
+
+async def test_after_a_broken_connection_only_harmless_commands_are_sent_again(nursery, tmp_path):
+    received, commands = Counter(), [None]
+
+    def answer(command):
+        received[command] += 1
+        return HANG_UP if command == commands[-1] and received[command] == 1 else b"+OK\r\n"
+
+    async with proxy_for(await start_scripted(nursery, answer, free_port()), tmp_path) as (_, proxy):
+        for script, times in {
+            "GET k": 2, "INCR k": 1, "RPUSH k v": 1, "SET k v NX": 1, "EVAL x 1 k": 1,
+            "XREAD STREAMS k 0": 2, "XREADGROUP GROUP g c STREAMS k >": 1,
+            "MULTI, GET k, TTL k, EXEC": 2, "MULTI, GET k, INCR k, EXEC": 1, "MULTI, INCR k, GET k, EXEC": 1,
+            "WATCH k, MULTI, SET k v, EXEC": 1,
+        }.items():  # fmt: skip
+            received.clear()
+            commands = script.split(", ")
+            with suppress(ConnectionLost):  # so the client learns that the outcome is unknown
+                await pipeline(proxy, *commands)
+            assert received[commands[-1]] == times, script
+
+
+async def test_the_login_lasts_until_another_one_or_reset(nursery, tmp_path):
+    node, address = await start_node(nursery, tmp_path)
+
+    async with (
+        proxy_for(address, tmp_path) as (router, proxy),
+        await trio.open_tcp_stream(proxy.host, proxy.port) as stream,
+    ):
+        for users in (node.users, router.users):
+            for name in ("app", "admin"):
+                users.set_user(name, ["on", ">pw", f"~{name}", "+@all"])
+        client = Client(stream)
+        for command, user in (
+            (b"AUTH app pw", b"app"),
+            (b"HELLO 3", b"app"),
+            (b"HELLO 2", b"app"),
+            (b"AUTH admin wrong", b"app"),
+            (b"HELLO 3 AUTH admin pw", b"admin"),
+            (b"HELLO 2 SETNAME n", b"admin"),
+            (b"RESET", b"default"),
+        ):
+            await client.send(*command.split())
+            await client.send(b"EVAL", WHO_AM_I.encode(), b"0")
+            with trio.fail_after(20):
+                while not (line := await client.line()).startswith(b"+I am "):
+                    pass
+            assert line == b"+I am " + user, command

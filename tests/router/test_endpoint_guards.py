@@ -1,0 +1,160 @@
+"""The primary and reader endpoints: who is let in, and to which node."""
+
+from __future__ import annotations
+
+from contextlib import AsyncExitStack
+
+import pytest
+import trio
+
+from node.event_loop import drive_pump
+from router import endpoints as module
+from router.client.ports import free_ports
+from router.endpoints import Endpoints
+from tests.in_process import HANG_UP, TIMEOUT_MS
+from tests.node.replication.parts import Client
+from tests.oracle import Ours
+from tests.router.scripted_cluster import ScriptedCluster
+from tests.waiting import until
+
+DEAD = {"status": "dead"}
+
+
+class Router(AsyncExitStack):
+    def __init__(self, cluster):
+        super().__init__()
+        self.ports = dict(zip(("primary", "reader"), free_ports(2), strict=True))
+        self.cluster, self.process = (
+            cluster,
+            Ours(*(f"router-{kind}-port={port}" for kind, port in self.ports.items())),
+        )
+        self.endpoints = Endpoints(cluster, self.process.config, self.process.pump, self.process.users)
+        self.callback(self.process.pump.close_all)
+
+    async def connect(self, kind):
+        return Client(
+            await self.enter_async_context(await trio.open_tcp_stream("127.0.0.1", self.ports[kind]))
+        )
+
+    async def leads_to(self, kind):
+        """The member that answers a new connection, or the error."""
+        reply = await (await self.connect(kind))(b"WHO")
+        return reply.decode() if isinstance(reply, bytes) else str(reply)
+
+    def clients(self):
+        """At the primary, at replicas, waiting."""
+        return [count for name, count in self.endpoints.info_fields() if "clients" in name]
+
+
+@pytest.fixture
+async def router(nursery, monkeypatch):
+    monkeypatch.setattr(module, "DIAL_S", TIMEOUT_MS / 1000)
+    async with Router(await ScriptedCluster().start(nursery)) as router:
+        await nursery.start(router.endpoints.run)
+        await nursery.start(drive_pump, router.process.pump)
+        await until(lambda: router.endpoints.watch.serves)
+        yield router
+
+
+@pytest.mark.parametrize("kind", ["primary", "reader"])
+async def test_protected_mode_and_client_allow_keep_other_machines_out(router, monkeypatch, kind):
+    with trio.socket.socket() as any_socket:  # the connections are local, and seem to come from elsewhere
+        monkeypatch.setattr(type(any_socket), "getpeername", lambda _: ("192.0.2.1", 5000))
+    monkeypatch.setattr("node.client_networks._is_own", lambda host: False)
+    for name, value, refusal in (
+        ("protected-mode", "yes", module.DENIED),
+        ("requirepass", "secret", None),
+        ("client-allow", "192.0.2.2/32", module.NOT_ALLOWED),
+        ("client-allow", "192.0.2.0/24", None),
+    ):
+        router.process.config.set_many([(name, value)])
+        assert await router.leads_to(kind) in ([refusal[1:-2].decode()] if refusal else ["a", "b", "c"])
+    assert [command for _, command in router.cluster.received].count("WHO") == 2
+
+
+async def test_maxclients_counts_both_endpoints_and_waiting_clients(router, monkeypatch):
+    monkeypatch.setattr(module, "EVICT_PAUSE_S", 60)
+    monkeypatch.setattr(module, "ASK_MS", TIMEOUT_MS)
+    router.process.config.set_many([("maxclients", "2"), ("protected-mode", "yes")])
+    assert await router.leads_to("reader") == "b"
+    router.cluster.hears_majority = False
+    monkeypatch.setattr(module, "DEAF_S", 60)
+    await router.connect("primary")
+    await until(lambda: router.clients() == [0, 1, 1])
+    for kind in router.ports:
+        assert "max number of clients" in await router.leads_to(kind)
+    assert [name for name, command in router.cluster.received if command.startswith("CLIENT KILL")] == ["b"]
+    router.cluster.hears_majority = True
+    router.cluster.change()
+    await until(lambda: router.clients() == [1, 1, 0], within_s=9)
+
+
+@pytest.mark.parametrize(
+    "reply",
+    [{"CLUSTER INFO": "cluster_state:fail"}, {"INFO replication": "role:slave"}, {"CLUSTER INFO": HANG_UP}],
+)
+async def test_after_a_failover_writers_are_cut_off_and_wait_until_the_new_primary_serves(
+    router, monkeypatch, reply
+):
+    cluster, writer, reader = router.cluster, await router.connect("primary"), await router.connect("reader")
+    assert (await writer(b"WHO"), await reader(b"WHO")) == (b"a", b"b")
+    cluster.replies["c"] |= reply
+    cluster.change(shards={"s": "cab"})
+    await until(lambda: router.clients() == [0, 1, 0])
+    with monkeypatch.context() as patch:
+        patch.setattr(module, "HOLD_S", 0.05)
+        assert "no primary serves" in await router.leads_to("primary")
+    cluster.replies["c"] = cluster.replies["a"]
+    assert (await router.leads_to("primary"), await reader(b"WHO")) == ("c", b"b")
+
+
+async def test_readers_spread_over_replicas_with_data_and_use_the_primary_last(router):
+    assert [await router.leads_to("reader") for _ in range(3)] == ["b", "c", "b"]
+    router.cluster.change(b=DEAD, c={"offset": -1})
+    await until(lambda: router.clients() == [0, 0, 0])
+    assert await router.leads_to("reader") == "a"
+    router.cluster.change()
+    assert await router.leads_to("primary") == "a"
+    assert router.clients() == [1, 1, 0]
+    router.cluster.change(c={})
+    await until(lambda: router.clients() == [1, 0, 0])
+
+
+async def test_a_router_that_cannot_know_the_primary_says_so(router, monkeypatch):
+    monkeypatch.setattr(module, "DEAF_S", 0)
+    router.cluster.hears_majority = False
+    assert "hears no majority" in await router.leads_to("primary")
+    router.cluster.change(shards={"s": "a", "t": "b"}, ranges=((0, 0, "s"), (1, 16383, "t")))
+    assert "this one has 2" in await router.leads_to("primary")
+
+
+@pytest.mark.parametrize(("kind", "shard", "member"), [("primary", "cab", "c"), ("reader", "ba", "b")])
+async def test_a_failover_during_the_connect_is_noticed(router, monkeypatch, kind, shard, member):
+    async def dial_once(*address):
+        monkeypatch.setattr(module, "_dial", dial)
+        router.cluster.change(shards={"s": shard})
+        await until(lambda: router.endpoints.watch.office.member_id == member)
+        return await dial(*address)
+
+    dial = module._dial
+    monkeypatch.setattr(module, "_dial", dial_once)
+    assert await router.leads_to(kind) == member
+
+
+async def test_a_tls_client_goes_to_the_tls_port_and_an_unreachable_primary_is_checked_again(
+    router, monkeypatch
+):
+    async def unreachable(host, port):
+        dialled.append(port)
+        if len(dialled) == 2:
+            raise module.Nobody("ERR enough")
+
+    cluster, dialled = router.cluster, []
+    cluster.change(a={"tls_port": cluster.ports["x"]})
+    assert await router.leads_to("primary") == "a"
+    cluster.received.clear()
+    monkeypatch.setattr(module, "_dial", unreachable)
+    client = await router.connect("primary")
+    await client.stream.send_all(module.TLS_BEGINS + b"\x03")
+    assert await client.line() == b"-ERR enough"
+    assert (dialled, cluster.received[0]) == ([cluster.ports["x"]] * 2, ("a", "CLUSTER INFO"))
