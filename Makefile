@@ -1,7 +1,7 @@
 # Every target prepares .venv first (deploy/prepare.sh: quick when nothing changed).
 # Options for a target's command go into ARGS: make test ARGS="-k router -x"
 .DEFAULT_GOAL := help
-.PHONY: help up manage test quick frameworks console sanitize kubernetes site image build wheel bench lint clean
+.PHONY: help up manage test quick frameworks console sanitize mutants kubernetes site image build wheel bench lint clean
 ARGS ?=
 BIN := .venv/bin
 # Everything that feeds the compiled room and starts no other server.
@@ -42,6 +42,10 @@ console: ## try the console in Debian's Chromium (chromium, chromium-driver), an
 sanitize: ## run the tests of the compiled room under the address and undefined-behaviour sanitizers
 	$(PREPARE) test
 	@sh deploy/sanitize.sh python -m pytest --hypothesis-profile=ci -n 2 --dist loadfile -m "not oracle" $(or $(ARGS),$(SANITIZED))
+
+mutants: ## plant small bugs in guards and decision cores, and list those that no test notices
+	$(PREPARE) test
+	@$(BIN)/python -m tests.mutants $(ARGS)
 
 # GRAPEVINE_KUBECONFIG=FILE names the cluster, GRAPEVINE_IMAGE=NAME:TAG the image as it finds it. Without them three nodes are
 # made here, as root, from the programs that tests/kubernetes/local_cluster.py names.
