@@ -122,6 +122,7 @@ class Router:
         self.users = users_of(self)
         self.endpoints = Endpoints(self.cluster, config, self.pump, self.users)
         self.proxy = Proxy(self.engine, self.pump, config)
+        self.users.on_login = self.proxy.on_login
         self._tags.on_invalidated = self.proxy.hot.forget
         self.ports = ClientPorts(config, self.pump)
         for name in ("masteruser", "masterauth"):

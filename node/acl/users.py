@@ -62,6 +62,7 @@ class Users:
         self._users: dict[str, User] = {DEFAULT: engine.default_user}
         self._unconfirmed = False
         self.watchers: list[Callable[[], None]] = []  # called after each change of who may come in
+        self.on_login: Callable[[Session, bytes, bytes], None] = lambda _session, _name, _password: None
         self.put(Account.default())
         for name in ("protected-mode", "masterauth"):
             config.after_change(name, self._guard)
@@ -122,6 +123,7 @@ class Users:
             return False
         session.user = self._users[account.name]
         session.authenticated = True
+        self.on_login(session, name, password)
         return True
 
     def _has_token(self, name: str, password: bytes) -> bool:

@@ -207,7 +207,7 @@ class Proxy:
         """The session's: it is blocked until this is answered."""
         if name == "memcached|login":  # that it was right has been said
             who, _, password = words[0].strip(b" ").partition(b" ")
-            self._use_login(client, "auth", [b"auth", who, password.strip(b" ")])
+            self.on_login(client, who, password.strip(b" "))
         elif client.subscribed and name not in WHILE_SUBSCRIBED:
             client.unblock(Failure(ONLY_LISTENS % name.encode()))
         elif name == "role":  # to its clients the proxy is one primary without replicas
@@ -233,21 +233,25 @@ class Proxy:
         except CommandError as error:
             return client.unblock(error.failure)
         if name in LOGINS:
-            self._use_login(client, name, words)
+            self._use_login(client, name)
         if name == "hello" and isinstance(reply, dict):
             reply = {**reply, b"mode": b"standalone"}  # that is how it looks from here
         return client.unblock(reply)
 
-    def _use_login(self, client: Client, name: str, words: list[bytes]) -> None:
-        """It has said who it is, or what protocol it speaks: others use the same connections."""
+    def on_login(self, session: Session, name: bytes, password: bytes) -> None:
+        """The router has accepted a login, whatever becomes of the command: the nodes see that user too."""
+        if isinstance(session, Client):
+            self._move(session, replace(self._of[session.pool].identity, name=name, password=password))
+
+    def _use_login(self, client: Client, name: str) -> None:
+        """It may have chosen another protocol, or reset everything."""
         before = self._of[client.pool].identity
         if name == "reset":
             self._alone.unwatch(client)
             self._hear_no_more(client)
             client.lead = None
             return self._move(client, Identity(reads=before.reads))
-        who, password = said_login(words) or (before.name, before.password)
-        return self._move(client, replace(before, name=who, password=password, resp=client.resp))
+        return self._move(client, replace(before, resp=client.resp))
 
     def _move(self, client: Client, identity: Identity) -> None:
         """It uses connections of this kind from now on."""
@@ -458,14 +462,6 @@ class Door:
     def refusal(text: bytes) -> bytes:
         """An error as they read it."""
         return text
-
-
-def said_login(words: list[bytes]) -> tuple[bytes, bytes] | None:
-    """Name and password in an AUTH or HELLO that was right; None: it has none."""
-    if words[0].lower() == b"auth":
-        return (words[1], words[2]) if len(words) > 2 else (b"default", words[1])
-    at = next((at for at, word in enumerate(words) if at > 1 and word.lower() == b"auth"), None)
-    return None if at is None else (words[at + 1], words[at + 2])
 
 
 def _not_running(*_: object) -> None:
