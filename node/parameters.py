@@ -155,6 +155,17 @@ class HostAndPort(Kind):
 
 
 @dataclass(frozen=True, slots=True)
+class NamePairs(Kind):
+    """`old new`, any number of times."""
+
+    def parse(self, text: str, _before: Value, /) -> Value:
+        words = text.lower().split()
+        if len(words) % 2 or not all(re.fullmatch(r"[a-z0-9_-]{1,20}", word) for word in words):
+            raise BadValue("write pairs of a command and its new name, of up to 20 letters and digits")
+        return " ".join(words)
+
+
+@dataclass(frozen=True, slots=True)
 class Only(Kind):
     """One possible value; `reason` says why no other, and what to use."""
 
@@ -350,6 +361,16 @@ PARAMETERS = (
         doc="How long at most the node looks, before it sleeps, whether busy clients have something to say:"
         " rousing it costs them time (docs/turns.md). Less saves processor time, where nodes have to share"
         " it. 0: it sleeps at once.",
+    ),
+    Parameter(
+        "close-on-replica-write", _YES_NO, False,
+        doc="Close a connection after a replica has refused its write, so that the client reconnects and"
+        " finds the new primary.",
+    ),
+    Parameter(
+        "rename-commands", NamePairs(), "",
+        doc="Pairs of a command and the name that clients must use for it: `flushall wipe keys blocked`. The"
+        " name `blocked` disables a command. Replication and the user of `masteruser` keep the real names.",
     ),
     # --- data ----------------------------------------------------------------------------------------
     Parameter(

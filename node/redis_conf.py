@@ -248,7 +248,7 @@ NOT_THERE: Final = (
 
 # First words of lines that are no parameters, and why they cannot be followed.
 DIRECTIVES: Final[Mapping[str, str]] = {
-    "rename-command": "commands keep their names: let only those reach the port who may use all of them",
+    "rename-command": "write all of them as one line, rename-commands OLD NEW ..., or use ACL rules",
     "loadmodule": "modules cannot be loaded",
     "sentinel": "a cluster replaces dead primaries by itself (docs/failover.md)",
 }

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from ipaddress import IPv4Network, IPv6Network, ip_network
 from typing import Final, TypeAlias
 
-from node.parameters import INT64_MAX, BadValue, Choice, Integer, Kind, Parameter, Value
+from node.parameters import INT64_MAX, BadValue, Choice, Integer, Kind, Parameter, Value, YesNo
 
 _TEXT: Final = Kind()
 
@@ -50,6 +50,11 @@ SECURITY_PARAMETERS: Final = (
     Parameter(
         "masterauth", _TEXT, "", secret=True,
         doc="The password that goes with it. Empty: none is said.",
+    ),
+    Parameter(
+        "accept-unneeded-auth", YesNo(), False,
+        doc="Answer `AUTH password` with OK, not with an error, while the user `default` needs none. Clients"
+        " can then get the password before the server asks for it.",
     ),
     Parameter(
         "aclfile", _TEXT, "", runtime=False,

@@ -1,18 +1,23 @@
 """The timings of gossip and votes, from the parameters. Nodes and routers use the same."""
 
-from gossip.config import GossipConfig
+from gossip.config import ConfigError, GossipConfig
 from gossip.timer_alignment import IDLE_BEAT_MS
 from node.config import Config
+from node.serving import StartError
 
 
 def gossip_config(config: Config) -> GossipConfig:
-    """For a member with these parameters."""
-    lease_ms = config.integer("lease-ms")
-    return GossipConfig(
-        probe_interval_ms=config.integer("probe-interval-ms"),
-        probe_timeout_ms=config.integer("probe-timeout-ms"),
-        lease_ms=lease_ms,
-        # Long leases are for slow members, whose votes take longer too.
-        round_timeout_ms=max(GossipConfig().round_timeout_ms, lease_ms * 3 // 10),
-        beat_ms=IDLE_BEAT_MS,
-    )
+    """For a member with these parameters. Raises StartError: they do not fit together."""
+    lease_ms, usual = config.integer("lease-ms"), GossipConfig()
+    try:
+        return GossipConfig(
+            probe_interval_ms=config.integer("probe-interval-ms"),
+            probe_timeout_ms=config.integer("probe-timeout-ms"),
+            lease_ms=lease_ms,
+            # Long leases are for slow members, whose votes take longer too.
+            round_timeout_ms=max(usual.round_timeout_ms, lease_ms * 3 // 10),
+            propose_timeout_ms=max(usual.propose_timeout_ms, 2 * lease_ms),
+            beat_ms=IDLE_BEAT_MS,
+        )
+    except ConfigError as error:
+        raise StartError(f"lease-ms, probe-interval-ms and probe-timeout-ms do not fit: {error}") from error

@@ -81,7 +81,8 @@ def greet(session: Session, args: list[bytes], *, strangers: bool) -> dict[bytes
 def auth(session: Session, args: list[bytes]) -> Reply:
     if len(args) > 3:
         raise CommandError(SYNTAX_ERROR)
-    if len(args) == 2 and session.engine.default_user.open:
+    unneeded = len(args) == 2 and session.engine.default_user.open
+    if unneeded and not process_of(session).config.flag("accept-unneeded-auth"):
         raise CommandError(_NO_PASSWORD)
     _authenticate(session, args[1] if len(args) == 3 else b"default", args[-1])
     return OK
