@@ -1,7 +1,7 @@
 # Every target prepares .venv first (deploy/prepare.sh: quick when nothing changed).
 # Options for a target's command go into ARGS: make test ARGS="-k router -x"
 .DEFAULT_GOAL := help
-.PHONY: help up manage test quick frameworks console sanitize mutants kubernetes site image build wheel bench lint clean
+.PHONY: help up manage test quick frameworks console sanitize mutants kubernetes partitions site image build wheel bench lint clean
 ARGS ?=
 BIN := .venv/bin
 # Everything that feeds the compiled room and starts no other server.
@@ -52,6 +52,11 @@ mutants: ## plant small bugs in guards and decision cores, and list those that n
 kubernetes: ## try the manifests on a real Kubernetes, yours or one made here, and hurt them under load
 	$(PREPARE) test
 	@$(BIN)/python -m pytest -m "kubernetes or not kubernetes" -o faulthandler_timeout=1800 $(or $(ARGS),tests/kubernetes)
+
+# GRAPEVINE_RUNS=5 repeats each cut. It needs root, iproute2 and iptables.
+partitions: ## cut the network between real processes in namespaces, and time the outages
+	$(PREPARE) test
+	@$(BIN)/python -m pytest -m partitions $(or $(ARGS),tests/partitions)
 
 site: ## make the documents a site with a search, in build/site: open its index.html
 	@sh deploy/prepare.sh site
