@@ -27,7 +27,6 @@ if TYPE_CHECKING:
 
 Address = tuple[str, int]
 
-PATIENCE_MS: Final = (300, 1500)
 REST_MS: Final = (10, 80)
 OWN_KEYS: Final = 3
 OWN_SHARE: Final = 0.5
@@ -54,7 +53,7 @@ class Client:
 
     def __init__(self, cluster: Cluster, number: int, keys: tuple[Key, ...], options: Options) -> None:
         self._cluster, self._keys, self._rest_ms = cluster, keys, options.rest_ms
-        self._lasts_ms = options.lasts_ms
+        self._lasts_ms, self._patience_ms = options.lasts_ms, options.patience_ms
         # Replicas of a group without cluster mode answer GET, and refuse what could write.
         self._read = b"GETEX" if "replication-group=yes" in options.settings else b"GET"
         self._own = tuple(own_key(key, number) for key in keys[:OWN_KEYS]) if options.lasts_ms[1] else ()
@@ -116,7 +115,7 @@ class Client:
         self._attempt += 1
         attempt = self._attempt
         self._events.at(
-            self._events.now_ms + self._dice.randint(*PATIENCE_MS),
+            self._events.now_ms + self._dice.randint(*self._patience_ms),
             lambda: self._out_of_time(attempt, address),
         )
         end = self._ends.get(address)

@@ -15,6 +15,7 @@ from chaos.sim.checkers.lapses import Lapses
 from chaos.sim.checkers.owners import one_owner
 from chaos.sim.checkers.reigns import MovingKeys, Reign, Reigns
 from chaos.sim.checkers.serving import OneServing
+from chaos.sim.checkers.write_gaps import WriteGaps
 from chaos.sim.clients import Client
 from chaos.sim.clock import Clock
 from chaos.sim.disk import DataDisk
@@ -26,6 +27,7 @@ from chaos.sim.scenario import Options
 from chaos.sim.streams import OUTSIDE, End, Streams
 from chaos.sim.tags import TagClient
 from gossip.messages import Address, Envelope
+from gossip.participant import VOTES
 from gossip.saved_state import SavedState
 from gossip.slots import slot_of
 from gossip.state import StateError, decode_state, encode_state
@@ -38,7 +40,7 @@ from node.engine.data.keyspace import Keyspace
 CONNECT_MS: Final = (1, 3)
 KEYS_PER_SHARD: Final = 6
 DEPARTED_MAX: Final = 8
-CALM_MS: Final = 4_000  # without a fault: longer than an empty primary looks for a replica with data
+MISSING_COPY_TIMEOUT_MS: Final = 10_000  # within the time that scenarios give a cluster to work again
 JOIN_RETRY_MS: Final = 300
 EMPTY: Final = SavedState(True, "", CLUSTER_ID)
 
@@ -111,6 +113,7 @@ class Cluster:
         self.serving, self.epochs, self.reigns = OneServing(), EpochsRise(), Reigns(durability)
         if moving:
             self.reigns = MovingKeys(durability)
+        self.write_gaps = WriteGaps()
         self.histories = Histories()
         self.lapses = Lapses(durability)
         self.invalidations = Invalidations()
@@ -118,7 +121,7 @@ class Cluster:
         self.failed_over = 0
         self.disturbed_ms = 0
         """When a fault last began or ended."""
-        self._settings = (*settings, f"write-durability={durability}")
+        self._settings = (f"missing-copy-timeout-ms={MISSING_COPY_TIMEOUT_MS}", *settings, f"write-durability={durability}")
         self._durability = durability
         self._one_machine = one_machine
         self._departed: deque[Process] = deque(maxlen=DEPARTED_MAX)
@@ -346,7 +349,7 @@ class Cluster:
         others = [other for other in self.processes() if self._belongs(other) and not other.machine.paused]
         if others:
             other = self._dice.choice(others)
-            if self.network.connected(process.machine.number, other.machine.number):
+            if self.network.connected(process.machine.number, other.machine.number, "gossip"):
                 process.join(other)
                 if not process.core.meta.shard_id and not self.reshaping:
                     process.update_self(shard_id=self.shards[process.machine.number % len(self.shards)])
@@ -389,10 +392,11 @@ class Cluster:
                 return  # not a word to it
             if process is not None and there and not self.network.rejects(machine.number):
                 process.deliver(envelope, back)
-            elif self.network.passes(machine.number, source.machine.number):
+            elif self.network.passes(machine.number, source.machine.number, "gossip"):
                 source.later(self._dice.randint(*CONNECT_MS), lambda: source.hear_refused(address))
 
-        self.network.datagram(source.machine.number, machine.number, arrive)
+        traffic = "votes" if isinstance(envelope.message, VOTES) else "gossip"
+        self.network.datagram(source.machine.number, machine.number, arrive, traffic)
 
     def over_connection(self, source: Process, address: Address, then: Callable[[Process], None]) -> None:
         """`then` with the process at the other end, if it is there and can be talked to."""
@@ -408,7 +412,7 @@ class Cluster:
                 return
             if self.network.rejects(machine.number):
                 return
-            if self.network.connected(source.machine.number, machine.number):
+            if self.network.connected(source.machine.number, machine.number, "gossip"):
                 then(process)
 
         source.later(self.network.round_trip_ms(), talk)
@@ -446,6 +450,9 @@ class Cluster:
             self.events.at(self.events.now_ms + self.streams.delay_ms(), tell)
 
         def attempt() -> None:
+            if machine is not None and self.network.resets(number, machine.number):
+                answer(None)
+                return
             if machine is None or not self.network.connected(number, machine.number):
                 return  # no answer: whoever dials loses patience
             process = machine.process
@@ -464,12 +471,14 @@ class Cluster:
     def start_clients(self, options: Options) -> None:
         """As many as the scenario has."""
         self._foreign_keys = self._moving or bool(options.lasts_ms[1]) or options.tagged
+        self.write_gaps.allowed_ms = options.write_gap_ms_max
         for number in range(options.clients):
             client = (TagClient if options.tagged else Client)(self, number, self.keys, options)
             self._clients.append(client)
             client.start()
 
     def stop_clients(self) -> None:
+        self.write_gaps.end(self.events.now_ms)
         for client in self._clients:
             client.stop()
 
@@ -517,7 +526,7 @@ class Cluster:
             Reign(shard, epoch, process.life, history.id, keys),
             continued=continued,
             offset=offset,
-            witness=self._witness(process),
+            witness=self._witness(process, shard),
             alive=frozenset(other.life for other in self.processes()),
             counted_on=frozenset(other.life for other in self.processes() if self.name(other.id) in in_sync),
         )
@@ -538,16 +547,17 @@ class Cluster:
             if process.office is not None
         )
 
-    def _witness(self, process: Process) -> str:
-        """Somebody in sync with a whole copy, who could be heard while `process` looked for one; '' if nobody
-        certainly could."""
-        if self.events.now_ms - self.disturbed_ms < CALM_MS:
+    def _witness(self, process: Process, shard: str) -> str:
+        """A member of the shard that holds a whole copy with keys, reachable or not; '' if there is none, or
+        if `process` has waited for it as long as it had to."""
+        records = process.node.cluster.election.failover_records
+        timeout_ms = process.node.config.integer("missing-copy-timeout-ms")
+        if records and 0 < timeout_ms <= process.now_ms() - records[-1].noticed_ms:
             return ""
-        in_sync = process.node.cluster.election.shard.in_sync
         for other in self.processes():
-            election = other.node.cluster.election
-            has_data = other.node.replication.complete and election.announced_offset > 0
-            if other is not process and other.id in in_sync and not other.machine.paused and has_data:
+            replication = other.node.replication
+            belongs = other.node.cluster.election.shard.id == replication.data_of[0] == shard
+            if other is not process and belongs and replication.complete and other.node.engine.keyspace.size(0):
                 return other.life
         return ""
 

@@ -8,8 +8,11 @@
     partition, one-way, swizzle cuts between machines
     cut-link                    between a primary and one of its replicas only
     cut-voters                  between a primary and everybody but its replicas
+    cut                         of chosen traffic between a primary and chosen peers (scenario.py has the keys)
+    restart-empty               replicas are cut off, and the rest of their shard restarts without its data
+    slow-processors             every process gets the processor only now and then
     firewall                    one in front of a machine's bus rejects everything, as if nobody listened
-    there reset                       all connections of a node break
+    reset                       all connections of a node break
     set-clock                   somebody sets a wall clock, an hour or so, forward or back
     slow-disk                   the state file takes long to write
     busy-disks                  all machines' disks are kept busy: most writes are quick, some take long
@@ -47,6 +50,7 @@ from functools import partial
 from typing import Final
 
 from chaos.sim.cluster import Cluster, Machine
+from chaos.sim.cuts import Cut
 from chaos.sim.process import Process
 from chaos.sim.resharding import Resharding
 from chaos.sim.scenario import Fault
@@ -59,6 +63,9 @@ HOUR_MS: Final = 3_600_000
 SLOW_DISK_MS: Final = (50, 600)
 STRIKE_PATIENCE_MS: Final = 2_000
 COPY_BACK_MS: Final = 50
+LAGGING_MS: Final = 3_000  # a replica that is cut off for so long has left the in-sync set
+RUNNING_MS: Final = (3, 20)
+DESCHEDULED_MS: Final = (0, 450)
 BOOT_MS: Final = (20, 500)
 FAREWELL_MS: Final = 2 * GossipConfig().gossip_interval_ms
 
@@ -346,6 +353,41 @@ class Faults:
         network.part([target.number], rest)
         self._until(fault, lambda: network.part([target.number], rest, mend=True))
 
+    def _cut(self, fault: Fault, target: Machine) -> None:
+        self._until(fault, Cut(self._cluster, fault.cut, target, self._dice).mend)
+
+    def _restart_empty(self, fault: Fault, target: Machine) -> None:
+        replicas, network = self._cluster.replicas_of(target), self._cluster.network
+        away = [each.number for each in self._dice.sample(replicas, min(len(replicas), self._dice.randint(1, 2)))]
+        rest = [each.number for each in self._cluster.machines if each.number not in away]
+        self._events.trace(f"machines {away} are cut off from {rest}")
+        network.part(away, rest)
+
+        def restart() -> None:
+            for machine in (target, *replicas):
+                if machine.number not in away:
+                    self._cluster.kill(machine)
+                    self._after(self._dice.randint(*BOOT_MS), partial(self._come_back, machine))
+            self._until(fault, lambda: network.part(away, rest, mend=True))
+
+        self._after(self._dice.choice((0, LAGGING_MS)), restart)
+
+    def _slow_processors(self, fault: Fault, _target: Machine) -> None:
+        until_ms = self._events.now_ms + self._dice.randint(*fault.for_ms)
+
+        def deschedule(machine: Machine) -> None:
+            self._cluster.pause(machine)
+            self._after(self._dice.randint(*DESCHEDULED_MS), partial(schedule, machine))
+
+        def schedule(machine: Machine) -> None:
+            self._cluster.resume(machine)
+            if self._events.now_ms < until_ms:
+                self._after(self._dice.randint(*RUNNING_MS), partial(deschedule, machine))
+
+        for machine in self._cluster.machines:
+            deschedule(machine)
+        self._after(until_ms - self._events.now_ms, lambda: self._plan(fault))
+
     def _firewall(self, fault: Fault, target: Machine) -> None:
         self._events.trace(f"a firewall rejects what is meant for the bus of machine {target.number}")
         network = self._cluster.network
@@ -614,6 +656,9 @@ BEGIN: Final[Mapping[str, Callable[[Faults, Fault, Machine], None]]] = {
     "rot": Faults._rot,
     "cut-link": Faults._cut_link,
     "cut-voters": Faults._cut_voters,
+    "cut": Faults._cut,
+    "restart-empty": Faults._restart_empty,
+    "slow-processors": Faults._slow_processors,
     "firewall": Faults._firewall,
     "busy-disks": Faults._busy_disks,
     "reset": Faults._reset,

@@ -4,8 +4,8 @@ A firewall in front of a machine's bus answers for it: whoever sends something t
 listens, as if the process had ended, and the machine's own datagrams vanish. Clients and copies use another
 port and notice nothing.
 
-Cuts have a direction. A connection needs both directions; it is either there or not, because what a real one
-does while packets are lost (it waits) looks to its ends like delay.
+Cuts have a direction and apply to some kinds of traffic. They drop packets silently, or reject connections.
+A new connection needs both directions.
 """
 
 from collections.abc import Callable, Iterable
@@ -14,6 +14,8 @@ from typing import Final
 
 from chaos.sim.events import Events
 
+TRAFFIC: Final = ("replication", "votes", "gossip")
+"""Connections to client ports; leases and register rounds; the rest of the bus."""
 LATE_FACTOR: Final = 20
 """A datagram that is reordered takes up to so many times the longest ordinary delay."""
 
@@ -40,12 +42,12 @@ class Network:
         self.weather = weather
         self._events = events
         self._dice = events.dice("network")
-        self._cuts: dict[tuple[int, int], None] = {}
+        self._cuts: dict[tuple[int, int, str], bool] = {}  # True: it rejects
         self._firewalls: dict[int, None] = {}
 
-    def datagram(self, source: int, target: int, deliver: Callable[[], None]) -> None:
+    def datagram(self, source: int, target: int, deliver: Callable[[], None], traffic: str = "gossip") -> None:
         """Perhaps, once or twice, and some time later: `deliver`."""
-        if self._cuts and (source, target) in self._cuts:
+        if self._cuts and (source, target, traffic) in self._cuts:
             return
         if self._firewalls and source in self._firewalls:
             return
@@ -64,13 +66,17 @@ class Network:
         """A drawn time for question and answer over a connection."""
         return self._dice.randint(*self.weather.delay_ms) + self._dice.randint(*self.weather.delay_ms)
 
-    def passes(self, source: int, target: int) -> bool:
+    def passes(self, source: int, target: int, traffic: str = "replication") -> bool:
         """Whether packets pass in this direction."""
-        return not self._cuts or (source, target) not in self._cuts
+        return not self._cuts or (source, target, traffic) not in self._cuts
 
-    def connected(self, one: int, other: int) -> bool:
+    def connected(self, one: int, other: int, traffic: str = "replication") -> bool:
         """Whether packets pass in both directions."""
-        return (one, other) not in self._cuts and (other, one) not in self._cuts
+        return not self._cuts or (self.passes(one, other, traffic) and self.passes(other, one, traffic))
+
+    def resets(self, source: int, target: int) -> bool:
+        """Whether a connection's packets in this direction are answered with a reset."""
+        return self._cuts.get((source, target, "replication"), False)
 
     def rejects(self, target: int) -> bool:
         """Whether a firewall refuses what is meant for the bus there."""
@@ -83,12 +89,14 @@ class Network:
     def take_firewall(self, target: int) -> None:
         self._firewalls.pop(target, None)
 
-    def cut(self, source: int, target: int) -> None:
-        """Nothing from `source` reaches `target` any more."""
-        self._cuts[source, target] = None
+    def cut(self, source: int, target: int, traffic: Iterable[str] = TRAFFIC, *, reject: bool = False) -> None:
+        """No such traffic from `source` reaches `target` any more."""
+        for kind in traffic:
+            self._cuts[source, target, kind] = reject
 
-    def mend(self, source: int, target: int) -> None:
-        self._cuts.pop((source, target), None)
+    def mend(self, source: int, target: int, traffic: Iterable[str] = TRAFFIC) -> None:
+        for kind in traffic:
+            self._cuts.pop((source, target, kind), None)
 
     def part(self, left: Iterable[int], right: Iterable[int], *, mend: bool = False) -> None:
         """Cut, or mend, both directions between two groups."""

@@ -368,6 +368,7 @@ class Process(Membership):
             office = self._last_office
         end.peer.note = self.cluster.answered(self, office, held=held)
         if write is not None and office is not None:
+            self.cluster.write_gaps.acknowledges(office[0], self.events.now_ms)
             self.cluster.reigns.acknowledges(
                 office[0],
                 write,

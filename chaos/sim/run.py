@@ -57,6 +57,7 @@ class Outcome:
     violation: '' when every promise was kept.
     digest: of the whole trace. acknowledged: operations of clients that ended well. lost: writes of them
         that a failover forgot. converged_ms: from healing to the moment when everything worked.
+    write_gap_ms: the longest time that a shard went without an acknowledged write.
     """
 
     seed: int
@@ -69,6 +70,7 @@ class Outcome:
     faults: int
     failovers: int
     lost: int
+    write_gap_ms: int
 
 
 def options_of(scenario: str, seed: int, *, safety_ms_max: int = ANY_NUMBER) -> Options:
@@ -166,6 +168,7 @@ def _run(options: Options, seed: int, bugs: frozenset[str], tell: Callable[[str]
         faults=faults.injected,
         failovers=cluster.failed_over,
         lost=cluster.reigns.lost,
+        write_gap_ms=cluster.write_gaps.longest_ms,
     )
 
 

@@ -18,6 +18,8 @@
     value_bytes = 400               # of what is written, at least
     moved_only = true               # an error that is no MOVED, or a lost connection, is a violation
     wait_ms_max = 200               # so is an operation that takes longer
+    write_gap_ms_max = 2000         # and a shard that acknowledges no write for longer
+    patience_ms = [300, 1500]       # until they give an operation up
     tagged = true                   # they write keys with tags, and invalidate those
     lasts_ms = [500, 5000]          # time to live of what is written to keys of its own; none when missing
 
@@ -40,6 +42,13 @@
     for_ms = [200, 4000]            # until restart, resume, mending
     lose_disk = 0.2                 # kill: how likely the disk goes, once in a run at most
     torn = true                     # it is not empty then but damaged
+    between = "replicas"            # cut: the target and its "replicas", the "others" or "everybody";
+                                    # "replicas-from-all": its replicas and all the rest
+    direction = ["in", "out"]       # drawn from these and "both", which is the default
+    traffic = ["votes", "gossip"]   # and "replication"; all when missing
+    reject = true                   # connections are reset; else packets vanish
+    noticed_ms_max = 2500           # by then both ends have given up a replication link that is cut
+    caught_up_ms_max = 1500         # so long after the cut replicas have what was written during it
 
 Unknown keys are refused: a misspelt fault would be one that never happens.
 """
@@ -51,7 +60,7 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
-from chaos.sim.network import Weather
+from chaos.sim.network import TRAFFIC, Weather
 
 DIRECTORY: Final = Path(__file__).parent.parent / "scenarios"
 ANY_NUMBER: Final = 1 << 30
@@ -61,13 +70,26 @@ KINDS: Final = (
     "swizzle", "cut-link", "cut-voters", "reset", "set-clock", "slow-disk", "disk-errors", "move",
     "firewall", "busy-disks", "old-disk", "lost-fsync", "hand-over", "give-back", "force", "change-voters",
     "leave", "replace", "remove", "kill-all", "power", "power-of-shard", "data-full", "data-errors",
-    "data-lies", "rot", "migrate", "reshape", "reshard",
+    "data-lies", "rot", "migrate", "reshape", "reshard", "cut", "restart-empty", "slow-processors",
 )  # fmt: skip
+BETWEEN: Final = ("replicas", "others", "everybody", "replicas-from-all")
 TARGETS: Final = ("primary", "replica", "any")
 
 
 class BadScenario(Exception):
     """A scenario file that cannot be run. The text names the file and the key."""
+
+
+@dataclass(frozen=True, slots=True)
+class CutOptions:
+    """Of a fault of the kind `cut`; the module's text explains them. A bound of 0 is not checked."""
+
+    between: str = "replicas"
+    directions: tuple[str, ...] = ("both",)
+    traffic: tuple[str, ...] = TRAFFIC
+    reject: bool = False
+    noticed_ms_max: int = 0
+    caught_up_ms_max: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +102,7 @@ class Fault:
     for_ms: tuple[int, int]
     lose_disk: float
     torn: bool
+    cut: CutOptions = CutOptions()
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,6 +125,8 @@ class Options:
     tagged: bool
     moved_only: bool
     wait_ms_max: int
+    write_gap_ms_max: int
+    patience_ms: tuple[int, int]
     settings: tuple[str, ...]
     clocks: tuple[tuple[int, int], ...]
     weather: Weather
@@ -174,6 +199,8 @@ def draw_from(name: str, content: Mapping[str, object], dice: Random) -> Options
         tagged=clients.flag("tagged"),
         moved_only=clients.flag("moved_only"),
         wait_ms_max=clients.whole("wait_ms_max", ANY_NUMBER),
+        write_gap_ms_max=clients.whole("write_gap_ms_max", ANY_NUMBER),
+        patience_ms=clients.span("patience_ms", (300, 1500)),
         settings=tuple(
             f"{key}={dice.choice(value) if isinstance(value, list) else value}"
             for key, value in settings.items()
@@ -204,9 +231,21 @@ def _fault(name: str, content: Mapping[str, object], dice: Random) -> Fault:
         table.span("for_ms", None),
         table.chance("lose_disk"),
         table.flag("torn"),
+        _cut(table) if content.get("kind") == "cut" else CutOptions(),
     )
     table.refuse_rest()
     return fault
+
+
+def _cut(table: "_Table") -> CutOptions:
+    return CutOptions(
+        table.text("between", BETWEEN),
+        table.words("direction", ("in", "out", "both"), ("both",)),
+        table.words("traffic", TRAFFIC, TRAFFIC),
+        table.flag("reject"),
+        table.whole("noticed_ms_max"),
+        table.whole("caught_up_ms_max"),
+    )
 
 
 class _Table:

@@ -1,8 +1,8 @@
 """Connections under virtual time: bytes in order, with delay, until somebody closes or breaks them.
 
 What a lost packet costs a real connection is time, so loss is delay here, and a cut holds everything back
-until it is mended. Only an end that goes away, or a fault, breaks a connection; the other end hears of it
-when the network lets it.
+until the first retransmission after it is mended; as in TCP, the time between those doubles. An end that goes
+away, a timeout or a fault breaks a connection; the other end hears of it when the network lets it.
 """
 
 from __future__ import annotations
@@ -45,6 +45,7 @@ class End:
             connection was reset (True).
         room: called when what we sent has arrived and there is room for more.
         later: how its owner is woken: runs what it is given at once, when the owner goes on, or never.
+        timeout_ms: as TCP_USER_TIMEOUT with keepalive probes; 0: it waits for ever.
     """
 
     def __init__(self, streams: Streams, number: int) -> None:
@@ -59,10 +60,24 @@ class End:
         self._flying: deque[tuple[int, bytes | None]] = deque()  # on the way to us; None: the end of it
         self._reset = False
         self._due_ms = 0
+        self.timeout_ms = 0
+        self._unconfirmed_since_ms = 0  # what we sent then has met a cut, or its confirmation has
         self.note: object = None
         """What the other end wants known beside the bytes, for the checkers."""
         self.flying_bytes = 0
         """Sent by us and not arrived yet."""
+
+    @property
+    def retransmissions(self) -> int:
+        """How often in a row the kernel has sent something again without an answer."""
+        return (self._streams.unconfirmed_ms(self) // RETRANSMIT_MS + 1).bit_length() - 1
+
+    def abort(self) -> None:
+        """The kernel gives the connection up, and reports that to the owner."""
+        gone = self.gone
+        if self.open:
+            self.close(reset=True)
+            gone(True)
 
     def send(self, data: bytes) -> None:
         """To the other end. Nothing happens when the connection is over."""
@@ -116,15 +131,41 @@ class Streams:
         if len(flying) == 1:
             self._events.at(due_ms, partial(self._land, source, target))
 
-    def _land(self, source: End, target: End) -> None:
+    def unconfirmed_ms(self, end: End) -> int:
+        """For how long a cut has kept what `end` sent from being confirmed."""
+        if not end.flying_bytes and self._network.connected(end.number, end.peer.number):
+            end._unconfirmed_since_ms = 0
+        return end._unconfirmed_since_ms and self._events.now_ms - end._unconfirmed_since_ms
+
+    def _meet_cut(self, source: End, target: End) -> None:
+        """Starts the timeouts of both ends: the sender retransmits, the receiver sends keepalive probes."""
+        now_ms = source._unconfirmed_since_ms = self._events.now_ms
+
+        def time_out(end: End) -> None:
+            if self.unconfirmed_ms(source) and source._unconfirmed_since_ms == now_ms:
+                end.later(end.abort)
+
+        for end, first_ms in ((source, RETRANSMIT_MS), (target, target.timeout_ms)):
+            if end.timeout_ms:
+                self._events.at(now_ms + first_ms + end.timeout_ms, partial(time_out, end))
+
+    def _land(self, source: End, target: End, retransmit_ms: int = RETRANSMIT_MS) -> None:
         """What is due arrives, unless the way is cut; then somebody tries again later."""
         flying = target._flying
-        if not flying or not target.open:
-            flying.clear()
+        if not flying:
             return
         now_ms = self._events.now_ms
+        if self._network.connected(source.number, target.number):
+            source._unconfirmed_since_ms = 0
+        elif self._network.resets(source.number, target.number):
+            source.later(source.abort)
+        elif not source._unconfirmed_since_ms:
+            self._meet_cut(source, target)
+        if not target.open:
+            flying.clear()
+            return
         if not self._network.passes(source.number, target.number):
-            self._events.at(now_ms + RETRANSMIT_MS, partial(self._land, source, target))
+            self._events.at(now_ms + retransmit_ms, partial(self._land, source, target, 2 * retransmit_ms))
             return
         data, ended = b"", False
         while flying and flying[0][0] <= now_ms:

@@ -108,10 +108,9 @@ class Reigns:
             reign: with the keys it begins with.
             continued: the history its data comes from; one that no primary wrote when it has none.
             offset: up to where.
-            witness: who, beside it, has a copy in sync and could have been asked; '' for nobody.
+            witness: who, beside it, has a copy that was not given up; '' for nobody.
             alive: lives that have not ended.
-            counted_on: lives of those in the in-sync set until now. Who is empty and finds all of them empty
-                may lead: a copy outside of the set has no claim, since nobody knows what it lacks.
+            counted_on: lives of those in the in-sync set until now. A copy outside of it may be given up.
         Raises:
             Violation: its data is not what that history says.
         """

@@ -1,0 +1,30 @@
+"""No shard goes without an acknowledged write for longer than the scenario allows."""
+
+from chaos.sim.checkers import Violation
+from chaos.sim.scenario import ANY_NUMBER
+
+
+class WriteGaps:
+    """Gets every acknowledged write, in the order of time.
+
+    Attributes:
+        allowed_ms: the longest gap that is no violation. longest_ms: the longest one so far.
+    """
+
+    def __init__(self) -> None:
+        self.allowed_ms = ANY_NUMBER
+        self.longest_ms = 0
+        self._last_ms: dict[str, int] = {}
+
+    def acknowledges(self, shard: str, now_ms: int) -> None:
+        """Raises Violation: the write before it was too long ago."""
+        gap_ms = now_ms - self._last_ms.get(shard, now_ms)
+        self._last_ms[shard] = now_ms
+        self.longest_ms = max(self.longest_ms, gap_ms)
+        if gap_ms > self.allowed_ms:
+            raise Violation(f"write-gap: shard {shard} acknowledged no write for {gap_ms} ms")
+
+    def end(self, now_ms: int) -> None:
+        """The clients stop. Raises Violation: a gap that is still open is too long."""
+        for shard in self._last_ms:
+            self.acknowledges(shard, now_ms)
