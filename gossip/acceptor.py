@@ -5,15 +5,15 @@ ballot lower than one that was promised to, and remember what was accepted until
 ballot replaces it.
 
 A third is for speed alone: whoever is in the middle of a round is left to finish it. With slow disks two
-candidates would else take each other's promises away, again and again. It ends as soon as the voter was
-asked to accept, whatever it said, and a little after that round was last heard of.
-"""
+candidates would else take each other's promises away, again and again. It ends as soon as the voter was asked
+to accept, whatever it said, and a little after that round was last heard of. A proposer that hears no answers
+repeats itself for seconds, so repetitions count only at first."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 from gossip.votes import (
     NAMES_MAX,
@@ -38,6 +38,8 @@ from gossip.votes import (
     VoterSet,
 )
 
+PATIENCES_MAX: Final = 3  # one round keeps others out for so many times the patience at most
+
 MayChange: TypeAlias = Callable[[str, Plain, Plain], "bool | str"]
 """(register, old content as far as this voter knows, new content) -> True, or why not now."""
 
@@ -46,13 +48,14 @@ MayChange: TypeAlias = Callable[[str, Plain, Plain], "bool | str"]
 class Ledger:
     """What a voter remembers about one register.
 
-    `busy_until_ms` (not on disk): so long others wait for the round that was promised to.
+    `busy_until_ms` (not on disk): so long others wait for the round that was promised to, at `promised_ms`.
     """
 
     promised: Ballot = ZERO_BALLOT
     accepted_ballot: Ballot | None = None
     accepted: Value | None = None
     busy_until_ms: int = 0
+    promised_ms: int = 0
 
 
 def always(_register: str, _old: Plain, _new: Plain) -> bool | str:
@@ -107,7 +110,10 @@ class Acceptor:
         if now_ms < ledger.busy_until_ms and request.ballot.member_id != ledger.promised.member_id:
             return Conflict(request.register, request.ballot, ledger.promised), changed
         if isinstance(request, Prepare):
-            ledger.busy_until_ms = now_ms + self._patience_ms
+            if request.ballot > ledger.promised:
+                ledger.promised_ms = now_ms
+            latest_ms = ledger.promised_ms + PATIENCES_MAX * self._patience_ms
+            ledger.busy_until_ms = min(now_ms + self._patience_ms, latest_ms)
         changed = changed or request.ballot > ledger.promised
         ledger.promised = request.ballot
         return Promise(request.register, request.ballot, ledger.accepted_ballot, ledger.accepted), changed

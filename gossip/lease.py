@@ -16,6 +16,10 @@ tenth of the lease it asks all of them, each tenth again: six attempts fit into 
 single packet or voter costs nothing. It stays with those that answered last. They notice when it falls
 silent, long before its lease ends.
 
+Each request confirms the newest one that a majority has answered. A voter extends its grant only if that has
+moved since the last extension; otherwise it repeats what is left of it. So a primary that is heard and hears
+nobody loses its lease as quickly as a dead one.
+
 Why two primaries never serve at once: the voters that granted and the voters that accept a new primary are
 two majorities and share a voter. If that one granted first, it declines the change until its grant has run
 out; if it accepted first, it grants the old primary nothing more, since what it accepted names another one.
@@ -68,8 +72,13 @@ does.
 RETRIES_LATER: Final = 8
 """After so many of those we are silent for two leases. Some voters may grant us what others refuse because
 they have accepted another primary, and with a voter gone neither are a majority: what the first granted has
-to run out before they can accept it too.
+to run out before they can accept it too. No silence is needed while no majority answers and all voters are
+known to demand confirmations: their grants run out anyway.
 """
+GRACE_FACTOR: Final = 6
+"""A renewal passes through several waits for a processor, each perhaps longer than the longest one seen."""
+GRACE_LEASES_MAX: Final = 3
+DELAY_MEMORY_LEASES: Final = 5
 
 
 def renewal_ms(lease_ms: int) -> int:
@@ -88,6 +97,7 @@ class _Grant:
     epoch: int
     until_ms: int
     asked: Asked
+    confirmed_ms: int
 
 
 class LeaseVoter:
@@ -110,14 +120,21 @@ class LeaseVoter:
         self._heard: dict[str, tuple[str, int]] = {}  # shard -> (primary, when it last asked), oldest first
 
     def ask(
-        self, primary: str, epoch: int, shard: ShardView, now_ms: int, wanted_ms: int, asked: Asked
+        self,
+        primary: str,
+        epoch: int,
+        shard: ShardView,
+        now_ms: int,
+        wanted_ms: int,
+        asked: Asked,
+        confirmed_ms: int = -1,
     ) -> int:
         """For how long from now `primary` gets the lease for `shard`; 0: not at all.
 
         Args:
             epoch: of the configuration under which it asks. wanted_ms: how long a lease it wants.
             shard: the newest configuration that this voter knows *or has accepted*, decided or not.
-            asked: which request of the primary's this is.
+            asked: which request of the primary's this is. confirmed_ms: as in LeaseRequest.
         """
         if wanted_ms <= 0 or epoch < shard.epoch or (epoch == shard.epoch and primary != shard.primary):
             return 0
@@ -137,8 +154,11 @@ class LeaseVoter:
         if grant is not None and grant.primary == primary:
             if grant.until_ms > now_ms:
                 asked = max(asked, grant.asked)  # they overtake each other
+            if grant.epoch == epoch and 0 <= confirmed_ms == grant.confirmed_ms:
+                grant.asked = asked
+                return max(0, min(granted_ms, grant.until_ms - now_ms))
             until_ms = max(until_ms, grant.until_ms)  # a shorter wish does not take back what was granted
-        self._grants[shard.id] = _Grant(primary, epoch, until_ms, asked)
+        self._grants[shard.id] = _Grant(primary, epoch, until_ms, asked, confirmed_ms)
         self._asked.add(shard.id)
         self._heard.pop(shard.id, None)
         self._heard[shard.id] = (primary, now_ms)
@@ -227,6 +247,9 @@ class LeaseHolder:
         self._given_back_ms = -1
         self._attempts = 0
         self._valid_until_ms = 0
+        self._answered_ms: dict[str, int] = {}  # by voter: the newest request that it granted or refused
+        self._demand_confirmation: set[str] = set()
+        self._delay_ms = self._delay_until_ms = 0  # the longest of late, and when to forget it
 
     @property
     def shard_id(self) -> str:
@@ -247,6 +270,26 @@ class LeaseHolder:
         """We may serve while the clock is below this. 0 without a lease."""
         return self._valid_until_ms
 
+    @property
+    def confirmed_ms(self) -> int:
+        """When our newest request left that a majority has answered; 0 before."""
+        return self._of_majority(self._answered_ms)
+
+    def grace_ms(self, now_ms: int) -> int:
+        """For how long after the end of our lease a renewal may be merely late. 0 unless our timers or the
+        voters' answers have been slow recently: a cut makes nothing slow. Never a time to serve in."""
+        if not self._valid_until_ms:
+            return 0
+        self._note_delay(now_ms - self._due_ms, now_ms)
+        if now_ms >= self._delay_until_ms:
+            return 0
+        return min(GRACE_FACTOR * self._delay_ms, GRACE_LEASES_MAX * self._lease_ms)
+
+    def _note_delay(self, delay_ms: int, now_ms: int) -> None:
+        if delay_ms >= self._lease_ms // 10:
+            self._delay_ms = max(delay_ms, self._delay_ms if now_ms < self._delay_until_ms else 0)
+            self._delay_until_ms = now_ms + DELAY_MEMORY_LEASES * self._lease_ms
+
     def serve(self, shard_id: str, epoch: int, voters: VoterSet, now_ms: int) -> None:
         """What we want a lease for, and from whom. Grants of another shard or
         an older epoch are worth nothing now.
@@ -262,6 +305,8 @@ class LeaseHolder:
         if voters != self._voters:
             self._voters = voters
             self._order = _beginning_with(self._me, voters.everyone())
+            self._answered_ms = {voter: at for voter, at in self._answered_ms.items() if voter in self._order}
+            self._demand_confirmation.intersection_update(self._order)
         self._revalue()
 
     def give_back(self, now_ms: int) -> int:
@@ -288,10 +333,14 @@ class LeaseHolder:
             return ()  # the last: two requests that left in one ms could not be told apart
         granted_ms = self.majority_granted_ms()
         late = granted_ms == 0 or self._asked_ms > granted_ms
+        self._note_delay(now_ms - self._due_ms, now_ms)
         self._attempts += 1
         retry_ms = self._lease_ms // (10 if self._attempts <= RETRIES_SOON else 4)
         if self._attempts >= RETRIES_SOON + RETRIES_LATER:
-            self._attempts, retry_ms = RETRIES_SOON, 2 * self._lease_ms
+            self._attempts = RETRIES_SOON
+            answered = self.confirmed_ms > now_ms - self._lease_ms
+            if answered or not self._demand_confirmation.issuperset(self._order):
+                retry_ms = 2 * self._lease_ms
         self._asked_ms = now_ms
         self._due_ms = now_ms + retry_ms
         if late:
@@ -301,6 +350,16 @@ class LeaseHolder:
             if self._voters.has_quorum(ranked[:count]):
                 return tuple(ranked[:count])
         return self._order
+
+    def answered(self, voter: str, sent_ms: int, now_ms: int, *, demands_confirmation: bool) -> None:
+        """A voter granted or refused what we asked at `sent_ms`."""
+        if voter not in self._order or not self._answered_ms.get(voter, 0) < sent_ms <= self._asked_ms:
+            return
+        if sent_ms > self.confirmed_ms:  # a slow voter that we did not need delays nothing
+            self._note_delay(now_ms - sent_ms, now_ms)
+        self._answered_ms[voter] = sent_ms
+        if demands_confirmation:
+            self._demand_confirmation.add(voter)
 
     def granted(
         self, voter: str, shard_id: str, epoch: int, sent_ms: int, granted_ms: int, now_ms: int

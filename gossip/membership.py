@@ -14,8 +14,9 @@ from gossip.config import GossipConfig
 from gossip.member_role import MemberRole
 from gossip.messages import Address
 from gossip.participant import Participant
+from gossip.pre_vote import Verdict
 from gossip.register import Change
-from gossip.topology import Topology
+from gossip.topology import ShardView, Topology
 from gossip.votes import Plain
 
 
@@ -178,6 +179,10 @@ class Membership(ABC):
         """
         return self.core.voting.held.valid_until_ms
 
+    def lease_grace_ms(self) -> int:
+        """For how long after the end of our lease its renewal may be merely late; 0 while nothing is slow."""
+        return self.core.voting.held.grace_ms(self.now_ms())
+
     def act_as(self, role: MemberRole) -> None:
         """`role` is told and asked from now on."""
         self.core.role = role
@@ -312,6 +317,15 @@ class Membership(ABC):
         """
         self.core.tell(register, members, self.now_ms())
         self.carry_out()
+
+    def pre_vote(self, shard: ShardView | None) -> Verdict:
+        """Whether the voters would let us replace the primary of `shard`. They are asked again and again
+        until this is called with None. A proposal for that shard that follows a yes fails at the first no.
+        """
+        voting = self.core.voting
+        if voting.run_pre_vote(shard, self.now_ms()):
+            self.carry_out()
+        return "open" if voting.pre_vote is None else voting.pre_vote.verdict
 
     def release_lease(self) -> None:
         """Stop serving now and tell the voters, so that a planned successor need not wait for our lease to

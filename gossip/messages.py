@@ -210,22 +210,33 @@ class Forgot:
 
 @dataclass(frozen=True, slots=True)
 class LeaseRequest:
-    """Let me serve `shard_id` for `lease_ms` from `sent_ms` (my clock, echoed)."""
+    """Let me serve `shard_id` for `lease_ms` from `sent_ms` (my clock, echoed); for 0 ms it is a pre-vote.
+
+    `confirmed_ms` is the `sent_ms` of my newest request that a majority has answered, 0 before the first; -1
+    from a version that does not say.
+    """
 
     shard_id: str
     epoch: int
     sent_ms: int
     lease_ms: int
+    confirmed_ms: int = -1
 
 
 @dataclass(frozen=True, slots=True)
 class LeaseGrant:
-    """I am bound for `granted_ms`; 0: no, I know or have accepted a newer configuration of the shard."""
+    """I am bound for `granted_ms`; 0: no, I know or have accepted a newer configuration of the shard, or
+    you have not confirmed my last grant.
+
+    `wait_ms` answers a pre-vote: so long I would still decline you as primary; -1 from a version that knows
+    neither pre-votes nor confirmations.
+    """
 
     shard_id: str
     epoch: int
     sent_ms: int
     granted_ms: int
+    wait_ms: int = -1
 
 
 @dataclass(frozen=True, slots=True)
@@ -531,8 +542,8 @@ WIRE: Final[dict[int, tuple[type[Any], tuple[_Field, ...]]]] = {
     4: (Nack, (_INTEGER,)),
     5: (News, ()),
     6: (Refused, (_ID, _INTEGER)),
-    7: (LeaseRequest, (_TEXT, _INTEGER, _INTEGER, _INTEGER)),
-    8: (LeaseGrant, (_TEXT, _INTEGER, _INTEGER, _INTEGER)),
+    7: (LeaseRequest, (_TEXT, _INTEGER, _INTEGER, _INTEGER, _INTEGER)),
+    8: (LeaseGrant, (_TEXT, _INTEGER, _INTEGER, _INTEGER, _INTEGER)),
     9: (RegisterRound, (_PLAIN,)),
     10: (LeaseRelease, (_TEXT, _INTEGER, _INTEGER)),
     11: (Exchange, (_RECORDS, _REGISTERS, _FLAG)),

@@ -17,6 +17,7 @@ from gossip.config import GossipConfig
 from gossip.errors import PeerError
 from gossip.lease import LeaseHolder, LeaseVoter
 from gossip.messages import LeaseGrant, LeaseRelease, LeaseRequest
+from gossip.pre_vote import PreVote
 from gossip.register import (
     Action,
     Change,
@@ -72,7 +73,7 @@ class Voting:
         now_ms: the time of the event that is being handled: registers ask for our voter's word in the middle
             of a round.
         is_gone: whether it is certain that a member's process has ended: our own kernel says so, no network.
-        lease_moved: called whenever the end of the lease we hold has moved.
+        lease_moved: called whenever the end of the lease we hold has moved, or the verdict of our pre-vote.
     """
 
     def __init__(
@@ -104,6 +105,7 @@ class Voting:
         self._electorate = self.registers.voter_set.voters
         self.held = LeaseHolder(me, config.lease_ms, config.lease_margin_ms, config.beat_ms)
         self.repair = Repair(config.lease_ms, Random(rng.getrandbits(64)))
+        self.pre_vote: PreVote | None = None
         self._lease_told_ms = 0
         self._actions: list[Action] = []
         self.messages_dropped = 0
@@ -123,7 +125,7 @@ class Voting:
         due_ms: int | None = None
         for other_ms in (
             self.registers.wake_ms(),
-            self.held.next_due_ms(),
+            self.held.next_due_ms() if self.pre_vote is None else self.pre_vote.due_ms,
             self.granted.next_silence_ms(),
             self.repair.next_due_ms(),
         ):
@@ -145,6 +147,8 @@ class Voting:
         """Which shard the registers let us lead ('' for none), and so what to hold a lease for."""
         if self.held.shard_id != shard_id:
             self.repair.settle(shard_register(self.held.shard_id), ("leaseless",))
+        if shard_id:
+            self.pre_vote = None
         self.held.serve(shard_id, epoch, self.voter_set, now_ms)
         self._tell_lease()
 
@@ -161,6 +165,9 @@ class Voting:
         proposal_id, actions = self.registers.propose(
             register, change, self._now_ms(), timeout_ms=timeout_ms, stops=stops
         )
+        vote = self.pre_vote
+        if vote is not None and vote.verdict == "yes" and register == shard_register(vote.shard_id):
+            vote.proposal_id = proposal_id
         self.queue(actions)
         return proposal_id
 
@@ -227,6 +234,9 @@ class Voting:
                 self.repair.settle(action.register, ("unknown",))
             elif isinstance(action, Failed) and isinstance(action.error, NoMajority) and action.error.unknown:
                 self.repair.doubt(action.register, "unknown", now_ms)
+            vote = self.pre_vote
+            if vote and isinstance(action, Decided | Failed) and action.proposal_id == vote.proposal_id:
+                vote.proposal_id = None
             if isinstance(action, Send) and len(self._actions) >= ACTIONS_MAX:
                 self.messages_dropped += 1
             else:
@@ -294,15 +304,26 @@ class Voting:
 
     def answer(self, request: LeaseRequest, sender: str, incarnation: int, now_ms: int) -> LeaseGrant:
         """Our voter's answer to a primary, which asked in that incarnation of its."""
-        granted_ms = 0
+        granted_ms = wait_ms = 0
         self._note_electorate(now_ms)
-        if self.registers.is_voter:
+        if request.lease_ms == 0:
+            wait_ms = self._wait_ms(self.newest_shard(request.shard_id), sender, now_ms)
+        elif self.registers.is_voter:
             shard = self.newest_shard(request.shard_id)
             asked = (incarnation, request.sent_ms)
-            granted_ms = self.granted.ask(sender, request.epoch, shard, now_ms, request.lease_ms, asked)
-        return LeaseGrant(request.shard_id, request.epoch, request.sent_ms, granted_ms)
+            granted_ms = self.granted.ask(
+                sender, request.epoch, shard, now_ms, request.lease_ms, asked, request.confirmed_ms
+            )
+        return LeaseGrant(request.shard_id, request.epoch, request.sent_ms, granted_ms, wait_ms)
 
     def hear_grant(self, grant: LeaseGrant, sender: str, now_ms: int) -> None:
+        vote = self.pre_vote
+        if vote is not None:
+            if (grant.shard_id, grant.epoch) == (vote.shard_id, vote.epoch):
+                vote.answered(sender, grant.sent_ms, grant.wait_ms, now_ms)
+                self._count_pre_vote(vote)
+            return
+        self.held.answered(sender, grant.sent_ms, now_ms, demands_confirmation=grant.wait_ms >= 0)
         if grant.granted_ms > 0:
             self.held.granted(sender, grant.shard_id, grant.epoch, grant.sent_ms, grant.granted_ms, now_ms)
             self._tell_lease()
@@ -313,13 +334,40 @@ class Voting:
         """The request that is due within `slack_ms` and the voters to send it to;
         our own voter has answered already.
         """
-        voters = self.held.renewals(now_ms, slack_ms)
-        if not voters:
+        vote, held = self.pre_vote, self.held
+        if vote is not None and vote.due_ms <= now_ms:
+            vote.asked(now_ms)
+            self._count_pre_vote(vote)
+            voters, request = self.voter_set.everyone(), LeaseRequest(vote.shard_id, vote.epoch, now_ms, 0)
+        elif voters := held.renewals(now_ms, slack_ms):
+            request = LeaseRequest(held.shard_id, held.epoch, now_ms, held.lease_ms, held.confirmed_ms)
+        else:
             return None
-        request = LeaseRequest(self.held.shard_id, self.held.epoch, now_ms, self.held.lease_ms)
         if self._me in voters:
             self.hear_grant(self.answer(request, self._me, OURS, now_ms), self._me, now_ms)
         return request, tuple(voter for voter in voters if voter != self._me)
+
+    def run_pre_vote(self, shard: ShardView | None, now_ms: int) -> bool:
+        """Keeps a pre-vote against the primary of `shard` going; None ends it. True when one begins."""
+        vote = self.pre_vote
+        if shard is None or self.held.shard_id:
+            self.pre_vote = None
+        elif vote is None or (vote.shard_id, vote.epoch) != (shard.id, shard.epoch):
+            self.pre_vote = PreVote(shard.id, shard.epoch, shard.primary, self._config.lease_ms, now_ms)
+            return True
+        return False
+
+    def _count_pre_vote(self, vote: PreVote) -> None:
+        if not vote.count(self.voter_set):
+            return
+        if vote.verdict == "no" and vote.proposal_id is not None:  # the primary got its lease back first
+            proposal_id, register = vote.proposal_id, shard_register(vote.shard_id)
+            self.cancel(proposal_id)
+            error = NoMajority(
+                register, self.voter_set, self.voter_set.everyone(), vote.objections, unknown=True
+            )
+            self.queue([Failed(proposal_id, register, error)])
+        self._lease_moved()
 
     def release(self, now_ms: int) -> LeaseRelease | None:
         """Give our lease up; what to tell the voters, None when there was none."""
@@ -361,16 +409,22 @@ class Voting:
         now_ms = self._now_ms()
         self._note_electorate(now_ms)
         before = self.newest_shard(shard_id)
-        # Whom we granted under an epoch that we have not heard of yet leads by that: what we know of the
-        # primary is outdated then.
-        unheard = self.granted.holder(shard_id, now_ms, above=before.epoch)
-        if before.primary in ("", after.primary) and unheard in ("", after.primary):
+        wait_ms = self._wait_ms(before, after.primary, now_ms)
+        if not wait_ms:
             return True
         holder = self.granted.holder(shard_id, now_ms) or before.primary
-        wait_ms = self.granted.wait_ms(shard_id, after.primary, now_ms)
-        if wait_ms <= 0 or self._is_gone(holder):
-            return True
         return (
             f"shard {shard_id} epoch {before.epoch}: the lease of primary {holder} may run {wait_ms} ms more,"
             " and nothing proves from here that its process has ended"
         )
+
+    def _wait_ms(self, shard: ShardView, successor: str, now_ms: int) -> int:
+        """For how long our voter still declines `successor` as the shard's primary."""
+        # Whom we granted under an epoch that we have not heard of yet leads by that: what we know of the
+        # primary is outdated then.
+        unheard = self.granted.holder(shard.id, now_ms, above=shard.epoch)
+        if shard.primary in ("", successor) and unheard in ("", successor):
+            return 0
+        holder = self.granted.holder(shard.id, now_ms) or shard.primary
+        wait_ms = self.granted.wait_ms(shard.id, successor, now_ms)
+        return 0 if wait_ms <= 0 or self._is_gone(holder) else wait_ms

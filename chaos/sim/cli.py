@@ -62,7 +62,8 @@ def main(argv: Sequence[str]) -> int:
         print(
             f"  digest {outcome.digest} faults {outcome.faults} failovers {outcome.failovers}"
             f" acknowledged {outcome.acknowledged} lost {outcome.lost}"
-            f" converged_ms {outcome.converged_ms} write_gap_ms {outcome.write_gap_ms} events {outcome.events}"
+            f" converged_ms {outcome.converged_ms} write_gap_ms {outcome.write_gap_ms}"
+            f" events {outcome.events}"
         )
         if outcome.violation:
             broken += 1

@@ -121,7 +121,11 @@ class Cluster:
         self.failed_over = 0
         self.disturbed_ms = 0
         """When a fault last began or ended."""
-        self._settings = (f"missing-copy-timeout-ms={MISSING_COPY_TIMEOUT_MS}", *settings, f"write-durability={durability}")
+        self._settings = (
+            f"missing-copy-timeout-ms={MISSING_COPY_TIMEOUT_MS}",
+            *settings,
+            f"write-durability={durability}",
+        )
         self._durability = durability
         self._one_machine = one_machine
         self._departed: deque[Process] = deque(maxlen=DEPARTED_MAX)
@@ -557,7 +561,12 @@ class Cluster:
         for other in self.processes():
             replication = other.node.replication
             belongs = other.node.cluster.election.shard.id == replication.data_of[0] == shard
-            if other is not process and belongs and replication.complete and other.node.engine.keyspace.size(0):
+            if (
+                other is not process
+                and belongs
+                and replication.complete
+                and other.node.engine.keyspace.size(0)
+            ):
                 return other.life
         return ""
 

@@ -62,5 +62,5 @@ class Cut:
         for machine in self._replicas:
             if machine.process is not None and not machine.process.node.holds(history, offset):
                 raise Violation(
-                    f"links: {machine.process.life} still lags {self._options.caught_up_ms_max} ms after a cut"
+                    f"links: {machine.process.life} lags {self._options.caught_up_ms_max} ms after a cut"
                 )

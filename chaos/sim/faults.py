@@ -8,7 +8,7 @@
     partition, one-way, swizzle cuts between machines
     cut-link                    between a primary and one of its replicas only
     cut-voters                  between a primary and everybody but its replicas
-    cut                         of chosen traffic between a primary and chosen peers (scenario.py has the keys)
+    cut                         of chosen traffic between a primary and chosen peers (see scenario.py)
     restart-empty               replicas are cut off, and the rest of their shard restarts without its data
     slow-processors             every process gets the processor only now and then
     firewall                    one in front of a machine's bus rejects everything, as if nobody listened
@@ -358,7 +358,9 @@ class Faults:
 
     def _restart_empty(self, fault: Fault, target: Machine) -> None:
         replicas, network = self._cluster.replicas_of(target), self._cluster.network
-        away = [each.number for each in self._dice.sample(replicas, min(len(replicas), self._dice.randint(1, 2)))]
+        away = [
+            each.number for each in self._dice.sample(replicas, min(len(replicas), self._dice.randint(1, 2)))
+        ]
         rest = [each.number for each in self._cluster.machines if each.number not in away]
         self._events.trace(f"machines {away} are cut off from {rest}")
         network.part(away, rest)

@@ -45,7 +45,9 @@ class Network:
         self._cuts: dict[tuple[int, int, str], bool] = {}  # True: it rejects
         self._firewalls: dict[int, None] = {}
 
-    def datagram(self, source: int, target: int, deliver: Callable[[], None], traffic: str = "gossip") -> None:
+    def datagram(
+        self, source: int, target: int, deliver: Callable[[], None], traffic: str = "gossip"
+    ) -> None:
         """Perhaps, once or twice, and some time later: `deliver`."""
         if self._cuts and (source, target, traffic) in self._cuts:
             return
@@ -89,7 +91,9 @@ class Network:
     def take_firewall(self, target: int) -> None:
         self._firewalls.pop(target, None)
 
-    def cut(self, source: int, target: int, traffic: Iterable[str] = TRAFFIC, *, reject: bool = False) -> None:
+    def cut(
+        self, source: int, target: int, traffic: Iterable[str] = TRAFFIC, *, reject: bool = False
+    ) -> None:
         """No such traffic from `source` reaches `target` any more."""
         for kind in traffic:
             self._cuts[source, target, kind] = reject

@@ -42,6 +42,7 @@ from node.engine.requests.session import Session
 from node.persistence.append_log import Writer
 from node.persistence.manager import Persistence
 from node.replication.actions import Cause
+from node.replication.link import State
 from node.replication.manager import ReplicationManager
 from node.write_refusals import WriteRefusals
 
@@ -91,9 +92,14 @@ class SimulatedWire:
         self._end: End | None = None
         self._attempt = 0
 
-    def dial(self, host: str, port: int) -> None:
+    def dial(self, host: str, port: int, timeout_ms: int) -> None:
         self._attempt += 1
         attempt = self._attempt
+
+        def time_out() -> None:
+            if attempt == self._attempt and self._node.replication.link_state is State.DIALING:
+                self._node.replication.follower.broken(Cause.UNREACHABLE, "cannot be reached: timed out")
+                self._process.settle()
 
         def done(end: End | None) -> None:
             if attempt != self._attempt:
@@ -105,12 +111,15 @@ class SimulatedWire:
             if end is None:
                 follower.broken(Cause.REFUSED, "refused the connection")
             else:
+                end.timeout_ms = timeout_ms
                 end.hear = self._hear
                 end.gone = self._gone
                 follower.connected()
             self._process.settle()
 
         self._process.dial(host, port, done)
+        if timeout_ms:
+            self._process.later(timeout_ms, time_out)
 
     def send(self, data: bytes) -> None:
         if self._end is not None:
@@ -258,6 +267,8 @@ class Node:
         self.active_expiry = True
         self.sessions: dict[int, Session] = {}
         self.link: Session | None = None
+        self.lease_check_ms = 0
+        self.on_lease_check: Callable[[], None] | None = None
         self._ends: dict[int, End] = {}
         self._sent: dict[int, int] = {}  # by session id of a replica: how much of the stream it was sent
         self._replies: list[tuple[Session, bytes]] = []
@@ -287,6 +298,7 @@ class Node:
             work_us=lambda: 0,
             new_id=lambda: "a" * 40 if "same-history" in process.bugs else f"{dice.getrandbits(160):040x}",
         )
+        self.replication.feeder.retransmissions = lambda session: self._ends[session.id].retransmissions
         jobs = self.jobs = SimulatedJobs(self._later, process.dial)
         refusals = WriteRefusals(self.engine)
         planted = {"hold-nobody": _Hasty, "serve-unheard": _Unheard}
@@ -367,6 +379,9 @@ class Node:
             wall_ms = self._steady.now_ms(wall_ms, now_ms)
         self.engine.set_clock_ms(wall_ms, now_ms)
         engine = self.engine
+        if 0 < self.lease_check_ms <= now_ms and self.on_lease_check is not None and not self._replies:
+            self.lease_check_ms = 0
+            self.on_lease_check()
         if 0 < engine.lease_until_ms <= now_ms and not engine.cluster and not engine.stale:
             engine.stale = True
             if engine.lease_until_ms > 1:

@@ -88,6 +88,13 @@ class Durability:
         return self._config.integer("write-quorum")
 
     @property
+    def blocking_copies(self) -> frozenset[str]:
+        """While writes are refused: members of the in-sync set that kept up with us once, and do not now."""
+        if self._in_sync is None or self.write_refusal is None:
+            return frozenset()
+        return self._in_sync.fallen_behind
+
+    @property
     def look_ms(self) -> int:
         """How often `look` wants to be called while we lead."""
         return self._bound_ms // LOOKS_PER_BOUND

@@ -6,8 +6,9 @@ come out.
 
 A replica stands when its primary is dead by gossip, or refuses connections (the voters then look for
 themselves before they agree). The best candidate goes first: data of the present epoch, in the in-sync set,
-highest offset, lowest id; the k-th waits k turns, so that normally nobody competes. Before it asks it stops
-taking the old primary's stream: whatever was acknowledged must be in the data it stands with.
+highest offset, lowest id; the k-th waits k turns, so that normally nobody competes. It goes on replicating
+until a pre-vote says that it can win (gossip/pre_vote.py). Then it stops taking the old primary's stream:
+whatever was acknowledged must be in the data it stands with.
 
 It never stands with data that is not of the decided epoch: an empty replica, one in the middle of a full
 sync, or one that missed a whole reign could only win by forgetting what others acknowledged. If no other
@@ -22,16 +23,16 @@ keeps the claim of its data as it steps down, and leads again if its successor d
 
 A primary that comes back, restarted so quickly that nobody noticed, still holds office by the register. What
 it had in memory is gone: it must not serve emptiness, nor let its replicas copy it. It is `returning`: it
-cedes to an in-sync replica that has more, and only if there is none after a while does it lead, with a new
-epoch. With `quorum` it waits for as long as a member of the in-sync set is missing: that one may have what
-was acknowledged.
+cedes to an in-sync replica that has more. Without one the fullest copy of the shard leads in a new epoch, in
+sync or not. While nobody has any data and a member of the shard cannot be asked, the shard waits, for
+`missing_copy_timeout_ms` at most. With `quorum` it waits for as long as a member of the in-sync set is
+missing: that one may have what was acknowledged.
 
 Data from a disk is *stored* until a primary has confirmed it or its owner leads: it may be older than what
-lived in memory. It counts only among members of the decided in-sync set, and when none of those kept its
-memory. Then the one with most leads, the returning primary if it has as much; with `quorum` not before all of
-them were heard, unless acknowledgements count on disks (`synced`).
-If the primary itself stays away, a replica stands with stored data after it has waited for
-it.
+lived in memory. It counts when no member of the in-sync set kept its memory. Then the one with most leads,
+the returning primary if it has as much; with `quorum` not before all of them were heard, unless
+acknowledgements count on disks (`synced`). A copy in memory that may not stand is announced as stored, too.
+If the primary itself stays away, an in-sync replica stands with stored data after it has waited for it.
 
 Rejected: letting every replica ask at once and the voters choose. The voters would need the offsets, which
 change all the time, in what they persist.
@@ -46,6 +47,7 @@ from dataclasses import dataclass, field
 from typing import Final, TypeAlias
 
 from gossip.messages import NOTHING_STORED
+from gossip.pre_vote import Verdict
 from gossip.register import Change
 from gossip.topology import MemberView, ShardView, Topology
 from node.cluster.failover_record import UNKNOWN, FailoverRecord
@@ -55,7 +57,7 @@ from node.cluster.succession import cession, promotion, renewal
 #
 #   alone      we belong to no shard
 #   following  a replica with its primary, or waiting for one
-#   waiting    a candidate whose turn has not come
+#   waiting    a candidate whose turn has not come, or whom the voters would not elect yet
 #   standing   our proposal is with the voters
 #   leading    the primary, by decision
 #   returning  primary by decision, but this process began without data
@@ -219,11 +221,13 @@ class Election:
     `heard_ms` when the stream last brought anything.
 
     `stored` is the epoch and offset of what we have from our disk, and `stored_shard` whose data that is.
-    While it is `loading` we give an office to whoever has more, and take none.
+    While it is `loading` we give an office to whoever has more, and take none. `keyless`: we hold no key.
+
+    `missing_copy_timeout_ms` is the parameter of that name; 0: no limit.
 
     `deposed` is whom we replaced without its help when we took office; '' after a handover.
 
-    `accounts` tell of elections, the last few; `take_ended` gives each once, when it is over.
+    `failover_records` tell of elections, the last few; `take_ended` gives each once, when it is over.
     """
 
     member_id: str
@@ -236,6 +240,8 @@ class Election:
     stored: tuple[int, int] = NOTHING_STORED
     stored_shard: str = ""
     loading: bool = False
+    keyless: bool = False
+    missing_copy_timeout_ms: int = 0
     heard_ms: int = UNKNOWN
     wake_ms: int | None = None
     why_not: str = ""
@@ -248,7 +254,10 @@ class Election:
     _founded: str = ""
     _refused: bool = False
     _attempts: int = 0
-    _return_deadline_ms: int = 0
+    _verdict: Verdict = "yes"
+    _led_epoch: int = 0  # we were deposed, and still have the data of that epoch
+    _returned_ms: int = 0
+    _called_off: FailoverRecord | None = None  # the last one since our link was up
     _record: FailoverRecord | None = None
     _ended: list[FailoverRecord] = field(default_factory=list)
     _accusers: dict[str, int] = field(default_factory=dict)
@@ -290,14 +299,26 @@ class Election:
 
     def sync_started(self) -> None:
         """A full copy begins to replace our data: until it is complete we hold nothing."""
-        self.data_epoch = 0
+        self.data_epoch = self._led_epoch = 0
         self.stored = NOTHING_STORED
 
     def synced(self, epoch: int) -> None:
         """We hold a complete copy of the primary of that epoch and follow its stream."""
         self.data_epoch = epoch
         self.stored = NOTHING_STORED
-        self._refused = False
+        self._refused, self._called_off = False, None
+        self._attempts = self._led_epoch = 0
+
+    def pre_voted(self, verdict: Verdict, now_ms: int) -> list[Action]:
+        """What the voters say of our candidacy now; call it before `tick`. We stand only after a yes."""
+        before, self._verdict = self._verdict, verdict
+        if self.state != "waiting":
+            return []
+        if verdict == "no":
+            self._refused = False
+        if verdict == "yes" and before != "yes":  # our rivals got theirs in the same moment
+            self.wake_ms = max(self.wake_ms or 0, now_ms + self._rank()[0] * self.policy.turn_ms)
+        return self._look_again(now_ms)
 
     def won(self, shard: ShardView, now_ms: int) -> list[Action]:
         """Our proposal was decided; `shard` is the decided configuration."""
@@ -324,6 +345,16 @@ class Election:
         """What to tell the others about our data."""
         whole = self.data_epoch > 0 and not self._reason_not_to_stand()
         return self.offset if whole or self.state == "leading" else -1
+
+    @property
+    def announced_stored(self) -> tuple[int, int]:
+        """Epoch and offset of data that `announced_offset` does not announce: better than none at all."""
+        epoch = self.data_epoch or self._led_epoch
+        return (epoch, self.offset) if epoch and self.announced_offset < 0 else self.stored
+
+    @property
+    def is_candidate(self) -> bool:
+        return self.state in ("waiting", "standing")
 
     @property
     def has_data(self) -> bool:
@@ -353,7 +384,7 @@ class Election:
         self._close_account("left the shard", event.now_ms)
         self.state, self.shard, self.wake_ms = "alone", NO_SHARD, None
         self._followed = None
-        self.data_epoch = 0
+        self.data_epoch = self._led_epoch = 0
         self._refused = False
         self._actions.append(Detach())
 
@@ -366,17 +397,20 @@ class Election:
             self._accusers = {}
         self._enter(shard)
         self.state, self.shard, self.wake_ms = "following", shard, None
-        wanted = (shard.id, shard.primary, shard.epoch)
+        self._ask_for_stream()
+        if event.kind == "primary_down":
+            self._consider(event)
+
+    def _ask_for_stream(self) -> None:
+        wanted = (self.shard.id, self.shard.primary, self.shard.epoch)
         if wanted != self._followed:
             self._followed = wanted
             self._actions.append(Follow(*wanted))
-        if event.kind == "primary_down":
-            self._consider(event)
 
     def _enter(self, shard: ShardView) -> None:
         """A copy of another shard counts for nothing in this one, though its epoch may be the same."""
         if shard.id != self.shard.id:
-            self.data_epoch = 0
+            self.data_epoch = self._led_epoch = 0
         if shard.id != self.stored_shard:
             self.stored = NOTHING_STORED
 
@@ -459,6 +493,11 @@ class Election:
         if same and self._refused:
             self.shard = event.shard
             return
+        record, last = self._record, self._called_off
+        if same and record and last and (record.epoch, record.attempts) == (last.epoch, 0):
+            self.failover_records.pop()  # a link that stays down must not push real elections out of the log
+            self._record = None
+        self._called_off = record
         outcome = "called off: the primary is there" if same else "somebody else was decided"
         self._close_account(outcome, event.now_ms)
         self._follow(event)
@@ -469,6 +508,8 @@ class Election:
             self._close_account(self.why_not, event.now_ms)
             self.state = "following"
             return
+        if self._verdict != "yes":
+            return  # `pre_voted` sets the timer again
         self.state = "standing"
         self._followed = None  # whoever is followed next is asked anew
         self._attempts += 1
@@ -485,7 +526,7 @@ class Election:
     def _retry(self, event: Event) -> None:
         """Nothing decided that we know of.
 
-        Wait a little longer each time; for a primary that shows up, go back.
+        Replicate again, and wait a little longer each time.
         """
         self.state = "waiting"
         self.wake_ms = event.now_ms + self._backoff_ms()
@@ -494,6 +535,8 @@ class Election:
             self._record.note_answer(event.why)
         if self._topology is not None:
             self._actions = self._look_again(event.now_ms)
+        if self.state == "waiting":
+            self._ask_for_stream()
 
     def _backoff_ms(self) -> int:
         """Before the next attempt; nothing before the first."""
@@ -539,7 +582,9 @@ class Election:
             self._lead(event.shard)
             return
         self.state, self.shard = "returning", event.shard
-        self._return_deadline_ms = event.now_ms + self.policy.return_wait_ms
+        if self._led_epoch:
+            self.remember(event.shard.id, self._led_epoch, self.offset)
+        self._returned_ms = event.now_ms
         self._attempts = 0
         reason = "this primary came back with what was on its disk"
         if self.stored == NOTHING_STORED:
@@ -551,7 +596,7 @@ class Election:
     def _lead(self, shard: ShardView, deposed: str = "") -> None:
         self.deposed = "" if deposed == self.member_id else deposed
         self.state, self.shard, self.wake_ms = "leading", shard, None
-        self.data_epoch = shard.epoch
+        self.data_epoch, self._led_epoch = shard.epoch, 0
         self.stored = NOTHING_STORED
         self.why_not = ""
         self._founded, self._followed = "", None
@@ -576,9 +621,10 @@ class Election:
         But not our claim, where the set still counts on us: nothing was acknowledged without us since then.
         """
         self._close_account("another member is the decided primary", event.now_ms)
-        self._founded = ""
+        self._founded = self.why_not = ""
         counted_on = event.shard.quorum and self.member_id in event.shard.in_sync
         if self.state in ("leading", "returning", "ceding") and not counted_on:
+            self._led_epoch = self.data_epoch
             self.data_epoch = 0  # ours is another history until the new primary says otherwise (`synced`)
         self._follow(event)
 
@@ -606,44 +652,66 @@ class Election:
         members = self._topology.members
         others = [member_id for member_id in self.shard.in_sync if member_id != self.member_id]
         there = [members[other] for other in others if other in members and members[other].usable]
-        late = event.now_ms >= self._return_deadline_ms
+        deadline_ms = self._returned_ms + self.policy.return_wait_ms
+        late = event.now_ms >= deadline_ms
         # Stored data of an older epoch says nothing by its offset: that history may have forked.
         enough = self.stored[1] if self.stored[0] == self.shard.epoch else -1
         # What others or our disk tell of its data may be of its last life: good enough when time is up.
         # Before, after a restart of everything, primaries would go to replicas that are as empty.
         heirs = [member for member in there if member.offset > enough and (late or member.epoch_seen)]
-        all_heard = self.has_data and len([member for member in there if member.epoch_seen]) == len(others)
         if heirs:
             heir = min(heirs, key=lambda member: (-member.offset, member.id))
             self._office_proposal(cession(self.member_id, heir.id, self.shard, floor=self._floor))
             return
-        best = max(there, key=lambda member: (_stored(member), member.id), default=None)
-        heir_id = best.id if best is not None and _stored(best) > self.stored else ""
-        settled = not others or all_heard or (late and not self._missing(others))
+        copies = {member.id: _stored(member) for member in there}
+        unheard = [other for other in others if other not in copies or not members[other].epoch_seen]
+        set_has_data = max((self.stored, *copies.values())) != NOTHING_STORED
+        if not (self.shard.synced and set_has_data):  # else its disks have all that was acknowledged
+            outside = self._copies_outside()
+            copies |= {other: copy for other, copy in outside.items() if copy is not None}
+            unheard += [other for other, copy in outside.items() if copy is None]
+        best = max(copies, key=lambda other: (copies[other], other), default="")
+        heir_id = best if best and copies[best] > self.stored else ""
+        has_keys = bool(heir_id) or (self.has_data and not self.keyless)
+        usable = has_keys and (set_has_data or not self.shard.quorum)
+        awaited = self._awaited(unheard, event.now_ms, usable=usable)
+        self.why_not = f"no current data, and {', '.join(awaited)} may have it" if late and awaited else ""
+        settled = not awaited if late else not unheard and (self.has_data or not others)
         if settled and (heir_id or not self.loading):
+            if self._record is not None:
+                self._record.given_up = tuple(unheard)
             # Nobody kept more: a new epoch, so that no copy of the old one can ever be elected.
             self._office_proposal(renewal(self.member_id, self.shard, heir=heir_id, floor=self._floor))
         else:
-            soon_ms = min(event.now_ms + self.policy.return_look_ms, self._return_deadline_ms)
-            self.wake_ms = event.now_ms + self.policy.retry_cap_ms // 5 if late else soon_ms
+            soon_ms = min(event.now_ms + self.policy.return_look_ms, deadline_ms)
+            self.wake_ms = event.now_ms + self.policy.turn_ms if late else soon_ms
+
+    def _copies_outside(self) -> dict[str, tuple[int, int] | None]:
+        """Epoch and offset at each member of the shard outside the in-sync set; None: it has yet to say."""
+        assert self._topology is not None
+        shard = self.shard
+        copies: dict[str, tuple[int, int] | None] = {}
+        for member in self._topology.replicas_of(shard.id):
+            if member.id in shard.in_sync or member.status == "left":
+                continue
+            believes_in_sync = shard.quorum and member.offset >= 0
+            if not member.usable or member.epoch_seen < shard.epoch or believes_in_sync:
+                copies[member.id] = None
+            else:
+                copies[member.id] = (shard.epoch, member.offset) if member.offset >= 0 else _stored(member)
+        return copies
 
     def _note_shard(self, event: Event) -> None:
         """Decided by our former life, perhaps: the next attempt goes by it."""
         self.shard = event.shard
 
-    def _missing(self, others: Iterable[str]) -> list[str]:
-        """With `quorum`: whose word we wait for, because they may have what was acknowledged."""
-        assert self._topology is not None
-        members = self._topology.members
-        if not self.shard.quorum or self._stored_is_whole:
+    def _awaited(self, unheard: list[str], now_ms: int, *, usable: bool) -> list[str]:
+        """Which of these members the shard still waits for. `usable`: a copy to go on with is at hand."""
+        if self._stored_is_whole:
             return []
-        missing = [
-            other
-            for other in others
-            if other not in members or not members[other].usable or members[other].epoch_seen == 0
-        ]  # alive by what others said, before it told of its data itself, is missing too
-        self.why_not = f"no data, and in-sync {', '.join(missing)} may have it" if missing else ""
-        return missing
+        if usable or 0 < self.missing_copy_timeout_ms <= now_ms - self._returned_ms:
+            return [other for other in unheard if self.shard.quorum and other in self.shard.in_sync]
+        return unheard
 
     def _office_proposal(self, change: Change) -> None:
         self.state, self.wake_ms = "ceding", None
@@ -698,7 +766,22 @@ class Election:
         """The election ended with us in office."""
         if self._record is not None:
             self._record.decided_ms, self._record.new_epoch = event.now_ms, event.shard.epoch
+            self._record.missing = self._may_lack(self._record)
         self._close_account("won", event.now_ms)
+
+    def _may_lack(self, record: FailoverRecord) -> str:
+        """Which acknowledged writes the data that we take office with may lack; '' for a current copy."""
+        if not self.has_data and not self._led_epoch:
+            return "all earlier writes: this node had no copy of the shard"
+        behind = f"writes behind offset {self.offset}, acknowledged ones too"
+        if self.data_epoch == 0:
+            return "" if self._stored_is_whole else f"{behind}: no current copy was left in memory"
+        appointed = record.stood_ms < 0
+        if self.member_id not in self.shard.in_sync and (self.shard.quorum or appointed):
+            return f"{behind}: this copy was not in sync"
+        if appointed and record.primary_offset < 0 and not self.shard.quorum and not self.shard.heir:
+            return f"{behind}: the old primary had lost its data"
+        return ""
 
     def _close_account(self, outcome: str, now_ms: int) -> None:
         if self._record is not None:

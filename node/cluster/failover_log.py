@@ -64,3 +64,5 @@ class FailoverLog:
 def _write(record: FailoverRecord) -> None:
     """The event line: what CLUSTER FAILOVER-LOG answers, as one JSON object."""
     log.info("failover %s", json.dumps(dict(record.fields())))
+    if record.missing:
+        log.warning("shard %s epoch %d has lost %s", record.shard_id, record.new_epoch, record.lost)

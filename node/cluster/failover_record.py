@@ -34,6 +34,8 @@ class FailoverRecord:
         primary_offset: what the old primary had last announced; -1 unknown.
         silent_ms: how long we had heard nothing from it when we stood.
         discarded_bytes: how much of its stream it had to drop when it came back; -1: not known.
+        missing: what the new primary's data may lack because it was no current copy; '' if it was one.
+        given_up: members of the shard that could not be asked for their copies.
         *_ms: on the clock of this machine since its start; -1: it did not come to that.
         unix_ms: wall clock when noticed.
     """
@@ -61,6 +63,8 @@ class FailoverRecord:
     ended_ms: int = UNKNOWN
     outcome: str = ""
     discarded_bytes: int = UNKNOWN
+    missing: str = ""
+    given_up: tuple[str, ...] = ()
 
     def note_answer(self, why: str) -> None:
         """An attempt failed."""
@@ -77,7 +81,10 @@ class FailoverRecord:
     def lost(self) -> str:
         """What was lost, or may have been, in words."""
         if not self.won:
-            return "nothing: no change of office"
+            return "nothing by this node: it did not take office"
+        if self.missing:
+            given_up = f"; unreachable and given up: {', '.join(self.given_up)}" if self.given_up else ""
+            return f"possibly {self.missing}{given_up}"
         if self.discarded_bytes >= 0:
             what = f"{self.discarded_bytes} bytes of the stream, dropped when the old primary came back"
         elif self.silent_ms >= 0:

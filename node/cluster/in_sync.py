@@ -190,6 +190,13 @@ class InSync:
             staying |= {name for name, each in self._members.items() if each.standing == OVERDUE}
         return (self.member_id, *sorted(staying))
 
+    @property
+    def fallen_behind(self) -> frozenset[str]:
+        """Overdue members that had kept up in this reign."""
+        return frozenset(
+            name for name, each in self._members.items() if each.standing == OVERDUE and each.sure
+        )
+
     def _staying(self) -> set[str]:
         """Members and those to be, without those whose time is up."""
         return {name for name, each in self._members.items() if each.standing in (READY, IN, LATE)}

@@ -45,6 +45,7 @@ from node.cluster.election import (
 from node.cluster.endpoints import client_port
 from node.cluster.failover_log import FailoverLog
 from node.cluster.health import ClusterHealth
+from node.cluster.isolated_primary import IsolatedPrimary
 from node.cluster.manual_moves import ManualMoves
 from node.cluster.misplaced_keys import MisplacedKeys
 from node.cluster.planned_failover import PlannedFailover
@@ -52,9 +53,10 @@ from node.cluster.reconciler import Reconciler
 from node.cluster.replica_migration import ReplicaMigration
 from node.cluster.replies import free_shard_id
 from node.cluster.routes import Routes
+from node.cluster.shard_change import holds_keys
 from node.cluster.slot_changes import founding, in_sync_set, nomination
 from node.cluster.slot_migrations import SlotMigrations
-from node.cluster.succession import promotion
+from node.cluster.succession import promotion, renewal
 from node.config import Config
 from node.engine.data.labels import has_labels
 from node.engine.requests.engine import Engine
@@ -144,6 +146,11 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self.learn_missed: Callable[[], Awaitable[bool]] | None = None
         self._learns = self._holds_tags = False
         self._served_until_ms = 0  # the end of our last lease
+        self._late_lease_ms = 0  # clients wait for the renewal of the lease that ends then
+        self._isolation = IsolatedPrimary(self)
+        self._probe_due_ms = 0
+        self._logged_why_not = ""
+        replication.pump.on_lease_check = self._wait_for_late_lease
         service.act_as(self)
         replication.report_to(self)
         config.on_change("cluster-require-full-coverage", lambda _: self._coverage_changed(config))
@@ -206,13 +213,20 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         """Does what is due; returns when to call again, at the latest."""
         self.note_data()
         self.election.refresh(self.service.topology)
+        verdict = self.service.pre_vote(self.election.shard if self.election.is_candidate else None)
+        self._act(self.election.pre_voted(verdict, now_ms))
         self._act(self.election.tick(now_ms))
+        if not self.election.is_candidate:
+            self.service.pre_vote(None)
+        if self._withholding:
+            self._look_for_copies(now_ms)
         self._publish()
         self.serve_or_not()
         self.manual_moves.pass_on()  # to replicas that came meanwhile
         self._failover_log.tell(now_ms, self.engine.now_ms, serves=self.election.leads and self.has_lease)
         self._tend(now_ms)
         self._mind_lease(now_ms)
+        self._isolation.tick(now_ms)
         self._consider_moving(now_ms)
         if self.engine.cluster and self.election.leads and self.has_lease:
             self.migrations.imports.tend(now_ms)
@@ -288,6 +302,8 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
 
     def lease_moved(self) -> None:
         self.serve_or_not()
+        if self.election.is_candidate:
+            self.wake()
 
     def _coverage_changed(self, config: Config) -> None:
         self.full_coverage = config.flag("cluster-require-full-coverage")
@@ -297,11 +313,14 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self.replication.note_durability(self.election.shard.quorum)
         self.election.offset = self.replication.offset
         self.election.heard_ms = self.replication.heard_ms
+        if self.election.data_epoch == 0:
+            self.election.keyless = not holds_keys(self)
+            self.election.missing_copy_timeout_ms = self._config.integer("missing-copy-timeout-ms")
         if not self.replication.complete:
             self.election.sync_started()
 
     def _publish(self) -> None:
-        self.service.update_self(offset=self.election.announced_offset, stored=self.election.stored)
+        self.service.update_self(offset=self.election.announced_offset, stored=self.election.announced_stored)
 
     async def _carry(self, proposal: Propose) -> None:
         register = shard_register(proposal.shard_id)
@@ -364,7 +383,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
 
     def _follow_address(self) -> None:
         """The primary we follow may have moved to another address, or only now be known to gossip."""
-        if self.election.state != "following":
+        if self.election.state not in ("following", "waiting"):
             return
         shard = self.election.shard
         primary = self.service.topology.members.get(shard.primary)
@@ -415,6 +434,22 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             self.replication.stop_following()
         self.route()
 
+    def _look_for_copies(self, now_ms: int) -> None:
+        """Probes the other members of the shard: their answers say what data they have."""
+        shard_id, why_not = self.election.shard.id, self.election.why_not
+        if why_not and why_not != self._logged_why_not:
+            log.warning(
+                "shard %s waits: %s. Bring them back, or give their data up with CLUSTER FAILOVER TAKEOVER"
+                " (see also missing-copy-timeout-ms)",
+                shard_id,
+                why_not,
+            )
+        self._logged_why_not = why_not
+        if now_ms >= self._probe_due_ms:
+            self._probe_due_ms = now_ms + TICK_MS
+            for member in self.topology.replicas_of(shard_id):
+                self.service.report_broken(member.id)
+
     def _end_withholding(self) -> None:
         if self._withholding:
             self._withholding = False
@@ -462,7 +497,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         if moving:
             self.migrations.imports.adopt()
         self.routes.unsettled = self.migrations.withheld() | self.manual_moves.withheld() if moving else set()
-        follows = election.state == "following"
+        follows = election.state in ("following", "waiting")
         self.routes.tell(self.service.client_topology, election.shard, leads=election.leads, follows=follows)
         if moving and not election.loading:
             self.misplaced_keys.check()
@@ -488,19 +523,35 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
     def resume_clients(self) -> None:
         """They go on, or hear whatever is right by now."""
         if self._paused_until_ms:
-            self._paused_until_ms = 0
+            self._paused_until_ms = self._late_lease_ms = 0
             self.serve_or_not()
             self.engine.unpause()
             self.replication.pump.resume_stalled()
+
+    def _wait_for_late_lease(self) -> None:
+        """Our lease is about to end, or has. On a slow machine clients wait for its renewal."""
+        if not self.election.leads or self.handing_over:
+            return
+        now_ms, lease_ms = self.service.now_ms(), self.service.lease_valid_until_ms()
+        until_ms = lease_ms + self.service.lease_grace_ms()
+        if until_ms > max(now_ms, lease_ms):
+            self._late_lease_ms = lease_ms
+            self.pause_clients(max(until_ms, self._paused_until_ms))
+        elif now_ms < lease_ms:
+            self.replication.pump.lease_check_ms = lease_ms
 
     def serve_or_not(self) -> None:
         engine, now_ms = self.engine, self.service.now_ms()
         lease_ms = self.service.lease_valid_until_ms() if self.election.leads else 0
         begins = lease_ms > now_ms >= self._served_until_ms
+        if lease_ms != self._served_until_ms:
+            # Early, since a lease that ends in the middle of a turn costs its clients their connections.
+            early_ms = lease_ms - self.service.config.lease_ms // 5
+            self.replication.pump.lease_check_ms = early_ms if early_ms > now_ms else lease_ms
         self._served_until_ms = lease_ms
         if begins and self._begin_to_serve(now_ms):
             return
-        served = lease_ms > now_ms and not self._holds_tags
+        served = lease_ms > max(now_ms, self._late_lease_ms) and not self._holds_tags
         enough = served or now_ms >= self._paused_until_ms or not self.election.leads
         if self._paused_until_ms and enough and not self.handing_over:
             self.resume_clients()
@@ -593,20 +644,24 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
                 without a majority of the voters; 'takeover' also takes office with data of an older epoch,
                 and with none where nobody has any: a shard that waits for a copy that is gone for good.
         Raises:
-            CommandError: we hold no complete copy of the shard's data, or somebody else does.
+            CommandError: we hold no complete copy of the shard's data, somebody else does, or it is loading.
             Refused, NoMajority: as `Membership.propose`.
         """
+        if self.election.loading or (self.engine.loading and not self._withholding):
+            raise CommandError("LOADING Redis is loading the dataset in memory")
         shard = self.election.shard
         if not mode:
             await self.service.propose(shard_register(shard.id), nomination(self.id, shard))
             return
         takeover, floor = mode == "takeover", self.topology.epoch
-        if not self.replication.complete or not (self.election.has_data or takeover):
+        if not self.replication.complete or not (self.election.has_data or (takeover and holds_keys(self))):
             holders = self._who_has_data(shard.id) if takeover else []
             if holders or not takeover:
                 others = f"; {', '.join(holders)} does" if holders else ""
                 raise CommandError(f"ERR this node holds no complete copy of its shard's data{others}")
         change = promotion(self.id, shard, floor=floor, force=True, takeover=takeover)
+        if shard.primary == self.id:  # it came back: within the old epoch its replicas would refuse it
+            change = renewal(self.id, shard, floor=floor)
         self.replication.stop_following()
         try:
             decided = await self.service.propose(shard_register(shard.id), change)
@@ -652,8 +707,8 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         hears the voters stands. Their grants have ended by then, so they agree at once."""
         if not self.election.leads or self.handing_over or self.has_lease:
             return
-        self._leaseless_since_ms = self._leaseless_since_ms or now_ms
-        patience_ms = LEASELESS_LEASES * self.service.config.lease_ms
+        self._leaseless_since_ms = self._leaseless_since_ms or self._served_until_ms or now_ms
+        patience_ms = LEASELESS_LEASES * self.service.config.lease_ms + self.service.lease_grace_ms()
         if now_ms - self._leaseless_since_ms >= patience_ms and not self.replication.feeder.no_lease:
             self.replication.feeder.send_away("this primary has no lease: no majority of the voters hears it")
 

@@ -23,7 +23,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol
 
-from gossip.timer_alignment import IDLE_BEAT_MS, on_beat
+from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms, on_beat
 from node.context import UNBLOCK_NOTE, UNBLOCKED
 from node.engine.data.field_expiry import lapsing_hash
 from node.engine.data.rdb import VERSION_FIELDS, SnapshotError
@@ -31,12 +31,14 @@ from node.engine.data.snapshot import SnapshotBusy
 from node.engine.requests.engine import Engine
 from node.engine.requests.reply import BLOCKED, NO_REPLY, CommandError, Failure, Reply
 from node.engine.requests.session import Session
+from node.engine.scripts.functions import functions_snapshot
 from node.replication.dialect import Dialect, dialect_of
 from node.replication.follower import STREAM_DATABASE
 from node.replication.history import Continue, Full, History, Ring
 from node.replication.listener import ReplicationListener
 from node.replication.settings import Settings
 from node.replication.source import Action, Event, Replica, Source, Stage
+from node.replication.tcp_health import tcp_retransmissions
 from node.snapshots import PacedSnapshot
 
 if TYPE_CHECKING:
@@ -60,6 +62,8 @@ class Sessions(Protocol):
     """The connections of this process: the pump."""
 
     sessions: dict[int, Session]
+    lease_check_ms: int  # the first turn from then on begins with `on_lease_check`; 0: none does
+    on_lease_check: Callable[[], None] | None
 
     def close(self, session: Session, reason: str = "") -> None:
         """Ends a connection now; what was not sent is lost."""
@@ -116,6 +120,7 @@ class Feeder:
         kept_for: others who go on reading the stream, and from which offset (`check_ring` when that changed).
         listener: whom to tell what replicas do.
         spool: sends snapshots whose length comes first; None: those who want that are refused.
+        retransmissions: asks the kernel about a connection, see tcp_health.py.
     """
 
     def __init__(
@@ -132,6 +137,7 @@ class Feeder:
     ) -> None:
         self.source = Source()
         self.spool: Spool | None = None
+        self.retransmissions: Callable[[Session], int] = tcp_retransmissions
         self.full_sync_count = 0
         self.partial_sync_count = 0
         self.refused_partial_count = 0
@@ -207,6 +213,8 @@ class Feeder:
     def ask_full(self, session: Session, why: Full) -> Reply:
         """A full sync for this session, with the next snapshot."""
         replica = self.greet(session)
+        if replica.functions_only:
+            return self._send_functions(session, replica)
         self._check_dialect(replica)
         if "eof" not in replica.capabilities and self.spool is None:
             raise CommandError(
@@ -336,7 +344,26 @@ class Feeder:
         due_ms = [on_beat(now_ms + 1000, IDLE_BEAT_MS, late_ms=IDLE_BEAT_MS)]
         due_ms += [waiter.deadline_ms for waiter in self._waiters if waiter.deadline_ms is not None]
         due_ms += [now_ms + DISK_LOOK_MS for waiter in self._waiters if waiter.for_disk]
+        due_ms += [self._check_cut(each, now_ms) for each in list(self.source.attached()) if each.epoch >= 0]
         return min(due_ms)
+
+    def _check_cut(self, replica: Replica, now_ms: int) -> int:
+        """Drops a member of the cluster that is silent and that our packets do not reach. Returns when to
+        look again."""
+        settings = self._settings()
+        missed_ms = replica.heard_ms + settings.ack_period_ms
+        if now_ms <= missed_ms:
+            return next_beat_ms(missed_ms, IDLE_BEAT_MS)
+        if replica.stage is Stage.ONLINE and replica.probed_ms <= replica.heard_ms:
+            replica.probed_ms = now_ms
+            self._append([b"PING"])
+        cut_ms = missed_ms + settings.cut_timeout_ms
+        if now_ms < cut_ms:
+            return cut_ms
+        session = self._pump.sessions.get(replica.session_id)
+        if session is not None and self.retransmissions(session):
+            self._drop(session.id, Event.SILENT, "it is silent, and packets to it stay unconfirmed")
+        return next_beat_ms(now_ms, IDLE_BEAT_MS)
 
     def is_drained(self, offset: int, member_id: str = "") -> bool:
         """Whether every replica acknowledged everything before `offset`; or this one, if named."""
@@ -405,7 +432,18 @@ class Feeder:
         log.info("replica %s goes on from offset %d", session.address, decision.offset)
         return NO_REPLY
 
+    def _send_functions(self, session: Session, replica: Replica) -> Reply:
+        if not (replica.rdb_only and replica.plain_sync):
+            raise CommandError("ERR a filtered snapshot needs REPLCONF rdb-only 1 and SYNC")
+        content = functions_snapshot(self._engine)
+        session.write(b"$%d\r\n%b" % (len(content), content))
+        session.close_after_reply("it asked for functions only")
+        return NO_REPLY
+
     def _start_stream(self, session: Session, replica: Replica) -> None:
+        if replica.rdb_only:
+            session.close_after_reply("it asked for a snapshot only")
+            return
         effects = self._engine.effects
         if not effects.can_continue_from(replica.offset):
             self._drop(session.id, Event.OVERRUN, _overrun_text(replica, effects.start))
@@ -543,6 +581,8 @@ class Feeder:
                 self.source.happened(replica.session_id, Event.SENT)
                 where = f"{replica.address}:{replica.port}"
                 log.info("full sync: %d bytes to %s", sending.snapshot.written_bytes, where)
+                if replica.rdb_only:  # it will not acknowledge
+                    self._start_stream(sessions[replica.session_id], replica)
             self.close()
         return 0
 

@@ -40,8 +40,12 @@ STREAM_DATABASE = b"repl-stream-db"  # Redis's name for it among the facts at th
 class Wire(Protocol):
     """One connection to a primary at a time."""
 
-    def dial(self, host: str, port: int) -> None:
-        """Connects. Answered with `Follower.connected` or `broken`, unless `hang_up` comes first."""
+    def dial(self, host: str, port: int, timeout_ms: int) -> None:
+        """Connects. Answered with `Follower.connected` or `broken`, unless `hang_up` comes first.
+
+        Args:
+            timeout_ms: packets that stay unconfirmed for so long break the connection; 0: as TCP has it.
+        """
         ...
 
     def send(self, data: bytes) -> None:
@@ -190,6 +194,7 @@ class Follower:
 
     def received(self, data: bytes) -> None:
         """Bytes from the primary, until the connection is the pump's."""
+        self._engine.event_counts["sync_input_bytes"] += len(data)
         if self._loading is not None:
             self._carry_out(self.link.heard(self._clock_ms()))
             self._load(self._loading, data)
@@ -229,7 +234,7 @@ class Follower:
         for action in sorted(actions, key=lambda action: isinstance(action, Report)):
             match action:
                 case Dial(host, port):
-                    self._wire.dial(host, port)
+                    self._wire.dial(host, port, self.link.cut_timeout_ms)
                 case Send(data):
                     self._wire.send(data)
                 case Load() | Stream():

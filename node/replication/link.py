@@ -132,6 +132,11 @@ class Link:
         self._followed: tuple[str, int] | None = None  # (member, epoch) that our data came from
         self._differed_ms: int | None = None  # when the stream last brought what we could not apply
 
+    @property
+    def cut_timeout_ms(self) -> int:
+        """See Settings; 0 outside a cluster, where repl-timeout alone counts, as in Redis."""
+        return self.settings.cut_timeout_ms if self.target is not None and self.target.epoch >= 0 else 0
+
     # --- events -------------------------------------------------------------------------------------------
     def follow(self, target: Target, myself: Myself, now_ms: int) -> list[Action]:
         """Follows `target` from now on; the same one again is fine and starts afresh."""
@@ -232,7 +237,8 @@ class Link:
         report = Report(cause, f"primary {self.target.address} {text}")
         self.refused = report
         hang_up: list[Action] = [HangUp(), report]
-        if was_online:  # it may be back already; nothing is gained by waiting
+        timed_out = cause is Cause.UNREACHABLE and 0 < self.cut_timeout_ms // 2 <= now_ms - self.since_ms
+        if was_online or timed_out:  # it may be back already; nothing is gained by waiting
             return hang_up + self._dial(now_ms)
         self._enter(State.RESTING, now_ms, self._rest_ms())
         return hang_up
@@ -322,6 +328,8 @@ class Link:
         if not failed and not line.startswith(b"+"):
             return Cause.PROTOCOL, f"answered {awaited} with {text[:80]!r}"
         match awaited:
+            case "AUTH" if self.target.member_id and "without any password configured" in text:
+                pass  # a cluster gets `masterauth` first and its password afterwards
             case "AUTH" | "PING":
                 if failed:
                     return Cause.DENIED, f"answered {awaited} with: {text[1:]}"

@@ -637,6 +637,7 @@ def _settings_of(config: Config) -> Settings:
     return Settings(
         timeout_ms=config.integer("repl-timeout") * 1000,
         ping_period_ms=config.integer("repl-ping-replica-period") * 1000,
+        cut_timeout_ms=config.integer("lease-ms"),
         user=config.text("masteruser"),
         password=config.text("masterauth"),
         assumed_rdb_version=12 if config.text("repl-assumed-version") == "7.4" else 11,

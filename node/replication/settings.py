@@ -18,6 +18,8 @@ class Settings:
             period makes the lag that INFO shows younger and costs one small packet each.
         dial_timeout_ms: for the TCP connection alone; shorter than `timeout_ms` because a host that does
             not answer a SYN should not delay the next attempt.
+        cut_timeout_ms: between members of a cluster, packets that stay unconfirmed for so long end the link
+            [lease-ms].
         rest_first_ms, rest_max_ms: pause before the next attempt: doubles from the first to the last,
             then multiplied by a random factor in 0.5..1, so that replicas of one primary do not come back
             in step. The first attempt after a link broke waits for nothing.
@@ -42,6 +44,7 @@ class Settings:
     ping_period_ms: int = 10_000
     ack_period_ms: int = 1_000
     dial_timeout_ms: int = 5_000
+    cut_timeout_ms: int = 1_000
     rest_first_ms: int = 100
     rest_max_ms: int = 1_000
     differs_rest_ms: int = 60_000

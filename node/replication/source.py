@@ -120,6 +120,7 @@ class Replica:
         ack_offset: how far it says it came. synced_offset: and how far its disk; -1: it keeps no log.
         heard_ms: when it last acknowledged anything, or bytes went either way.
         moved_bytes: how many did so far.
+        probed_ms: when we last sent it something only to see whether that arrives.
     """
 
     session_id: int
@@ -135,7 +136,10 @@ class Replica:
     ack_offset: int = 0
     synced_offset: int = -1
     moved_bytes: int = 0
+    probed_ms: int = 0
     plain_sync: bool = False  # it said SYNC: it gets no +FULLRESYNC line and need not acknowledge
+    rdb_only: bool = False  # it wants a snapshot and no stream (redis-cli --rdb)
+    functions_only: bool = False  # and no keys in it (redis-cli --functions-rdb)
 
     def lag_s(self, now_ms: int) -> int:
         """Seconds since we last heard of it, as INFO shows it."""

@@ -17,6 +17,7 @@ from node.engine.sockets.pump import Pump
 from node.engine.sockets.tls import TlsContext, TlsStream
 from node.member_tls import shake_hands, tls_ready
 from node.replication.actions import Cause
+from node.replication.tcp_health import link_timeout_options
 
 RECEIVE_BYTES = 64 << 10
 
@@ -41,14 +42,14 @@ class Sockets:
     def __init__(self, pump: Pump, tls: Callable[[], TlsContext | None] = lambda: None) -> None:
         self._pump = pump
         self._tls = tls
-        self._wanted: tuple[str, int] | None = None
+        self._wanted: tuple[str, int, int] | None = None
         self._woken = trio.Event()
         self._scope: trio.CancelScope | None = None  # of the conversation
         self._connection: _Connection | None = None
         self._outgoing = b""
 
-    def dial(self, host: str, port: int) -> None:
-        self._wanted = (host, port)
+    def dial(self, host: str, port: int, timeout_ms: int) -> None:
+        self._wanted = (host, port, timeout_ms)
         self._woken.set()
 
     def send(self, data: bytes) -> None:
@@ -82,7 +83,7 @@ class Sockets:
                 await self._converse(wanted, ears)
             self._scope = None
 
-    async def _converse(self, wanted: tuple[str, int], ears: Ears) -> None:
+    async def _converse(self, wanted: tuple[str, int, int], ears: Ears) -> None:
         # An await may return although we were told to hang up meanwhile; what it returned must then touch
         # nothing. Hence checkpoint_if_cancelled after each of them, before anything is done with it.
         try:
@@ -162,7 +163,7 @@ class _Connection:
         return data
 
 
-async def _connect(host: str, port: int) -> trio.socket.SocketType:
+async def _connect(host: str, port: int, timeout_ms: int) -> trio.socket.SocketType:
     """A connected socket to the first address of `host` that answers.
 
     Raises:
@@ -173,6 +174,8 @@ async def _connect(host: str, port: int) -> trio.socket.SocketType:
     for family, kind, protocol, _, address in addresses:
         connection = trio.socket.socket(family, kind, protocol)
         try:
+            for option in link_timeout_options(timeout_ms) if timeout_ms else ():
+                connection.setsockopt(*option)
             await connection.connect(address)
             connection.setsockopt(trio.socket.IPPROTO_TCP, trio.socket.TCP_NODELAY, 1)
         except OSError as error:

@@ -237,3 +237,22 @@ async def test_a_replica_reports_the_durability_of_its_shard(tmp_path: Path) -> 
         _, replica = await cluster.shard(1)
         await until(lambda: replica.cluster.election.shard.quorum)
         assert dict(replica.cluster.shard_role.info_fields())["grapevine_write_durability"] == "quorum"
+
+
+async def test_takeover_at_a_waiting_empty_primary_begins_a_new_epoch(tmp_path: Path) -> None:
+    async with members(tmp_path) as cluster:
+        primary, replica = await cluster.shard(1)
+        await until(lambda: replica.id in primary.cluster.election.shard.in_sync)
+        if primary.cluster.topology.voter_set.voters != (primary.id,):
+            await primary.cluster.service.change_voters(
+                (primary.id,), primary.cluster.topology.voter_set.version
+            )
+        epoch = primary.cluster.election.shard.epoch
+        await replica.kill()
+        await until(lambda: primary.cluster.election.shard.in_sync == (primary.id,))
+        await primary.kill()
+        await cluster.start(primary)
+        await until(lambda: replica.id in primary.cluster.election.why_not)
+        assert await primary.call("CLUSTER", "FAILOVER", "TAKEOVER") == b"OK"
+        await until(lambda: primary.leads)
+        assert primary.cluster.election.shard.epoch > epoch

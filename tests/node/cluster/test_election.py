@@ -273,6 +273,23 @@ def test_refused_connection_needs_no_gossip() -> None:
     assert election.wake_ms > 50
 
 
+def test_a_candidate_keeps_its_stream_until_the_pre_vote_says_yes() -> None:
+    election = replica(R, offset=90)
+    election.link_refused(10)
+    assert election.pre_voted("open", 10) == election.tick(500) == []
+    assert election.pre_voted("yes", 900) == election.tick(1_099) == [], "the better replica goes first"
+    assert [type(action) for action in election.tick(1_100)] == [StopStream, Propose]
+
+
+def test_a_no_ends_a_candidacy_and_repetitions_share_one_record() -> None:
+    election = replica()
+    for now_ms in (10, 1_000, 2_000):
+        election.link_refused(now_ms)
+        assert election.pre_voted("no", now_ms) == []
+        assert election.state == "following"
+    assert len(election.failover_records) == 1
+
+
 def test_attempts_slow_down_but_never_end_while_the_primary_is_dead() -> None:
     election = replica()
     election.observe(DOWN, 0)
@@ -371,15 +388,19 @@ def test_empty_primary_goes_by_hearsay_when_nobody_speaks_for_itself() -> None:
 
 
 def test_empty_primary_waits_for_replicas_it_has_not_heard_of() -> None:
-    election = Election(P, random.Random(1), POLICY)
+    election = Election(P, random.Random(1), POLICY, missing_copy_timeout_ms=9_000)
     nobody = topology(SHARD, member(P), member(Q, status="dead"), member(R, offset=-1))
     assert election.observe(nobody, 0) == [Withhold("s")]
-    assert election.tick(1999) == []
-    (proposal,) = election.tick(2000)
+    assert election.tick(8_000) == []
+    assert Q in election.why_not
+    (proposal,) = election.tick(9_000)
     assert isinstance(proposal, Propose)
     decided = ShardView.from_data("s", proposal.change(SHARD.to_data()))
     assert decided == ShardView("s", P, (P,), 2), "a new epoch, so that old copies can never win"
-    assert election.won(decided, 2010) == [Lead("s", 2)]
+    assert election.won(decided, 9_010) == [Lead("s", 2)]
+    lost = election.failover_records[-1].lost
+    assert lost.startswith("possibly all earlier writes")
+    assert f"given up: {Q}" in lost
 
 
 def test_empty_primary_that_never_had_replicas_leads_at_once() -> None:
@@ -489,6 +510,7 @@ def test_accounts_are_bounded() -> None:
     for number in range(FAILOVER_RECORDS_MAX + 10):
         election.observe(DOWN, 10 * number)
         election.observe(UP, 10 * number + 5)
+        election.synced(1)
     assert len(election.failover_records) == FAILOVER_RECORDS_MAX
 
 
@@ -691,6 +713,9 @@ class ShardWorld:
                     other,
                     status="alive" if other in alive or other == name else "dead",
                     offset=self.nodes[other].election.announced_offset,
+                    epoch_seen=self.believed[other][0].epoch,
+                    stored_epoch=self.nodes[other].election.announced_stored[0],
+                    stored_offset=self.nodes[other].election.announced_stored[1],
                 )
                 for other in self.names
             ),

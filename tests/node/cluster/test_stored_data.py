@@ -9,7 +9,7 @@ import pytest
 
 from gossip.topology import ShardView
 from node.cluster.election import Action, Election, Follow, Lead, Propose, Withhold
-from tests.node.cluster.test_election import POLICY, SHARD, P, Q, R, member, topology
+from tests.node.cluster.test_election import POLICY, SHARD, P, Q, R, member, primary, replica, topology
 
 QUORUM = replace(SHARD, quorum=True)
 EMPTY = {"offset": -1}
@@ -115,3 +115,35 @@ def test_data_is_stored_no_more_once_a_primary_confirmed_it() -> None:
     election.offset = 120
     assert election.announced_offset == 120
     assert election.stored == (0, -1)
+
+
+@pytest.mark.parametrize("mode", [SHARD, QUORUM, replace(QUORUM, synced=True)])
+def test_an_empty_set_waits_for_the_copy_outside_and_lets_it_lead(mode: ShardView) -> None:
+    shard, empty = replace(mode, in_sync=(P, Q)), member(Q, offset=-1, epoch_seen=1)
+    election, given = returning(shard, None, empty, member(R, status="dead"))
+    assert given == election.tick(1_000_000) == []
+    back = topology(shard, member(P), empty, stored(R, 50))  # type: ignore[arg-type]
+    assert chosen(election.observe(back, 1_000_001), shard) == R
+
+
+def test_a_file_without_keys_is_no_reason_to_give_copies_up() -> None:
+    election, _ = returning(SHARD, 0, member(Q, status="dead"), member(R, status="dead"))
+    election.keyless = True
+    assert election.tick(1_000_000) == []
+
+
+def test_a_copy_outside_the_set_announces_its_data_and_says_what_it_may_lack() -> None:
+    election = replica(R, offset=50)
+    election.observe(topology(replace(QUORUM, in_sync=(P, Q)), member(P), member(R)), 10)
+    assert (election.announced_offset, election.announced_stored) == (-1, (1, 50))
+    election.observe(topology(replace(QUORUM, primary=R, in_sync=(R,), epoch=2), member(P), member(R)), 20)
+    assert "writes behind offset 50, acknowledged ones too" in election.failover_records[-1].lost
+
+
+def test_a_deposed_primary_announces_its_data_until_a_sync_replaces_it() -> None:
+    election = primary()
+    election.offset = 70
+    election.observe(topology(ShardView("s", Q, (Q,), 2), member(P), member(Q)), 10)
+    assert election.announced_stored == (1, 70)
+    election.sync_started()
+    assert election.announced_stored == (0, -1)

@@ -166,3 +166,14 @@ def test_it_is_written_anew_when_it_has_grown(tmp_path: Path) -> None:
         node.kill()
         node.start()
         assert node.call(b"STRLEN", b"k") == 1000
+
+
+def test_a_log_with_an_unknown_command_is_refused_by_its_name(tmp_path: Path) -> None:
+    logs = tmp_path / "a" / "appendonlydir"
+    logs.mkdir(parents=True)
+    (logs / "appendonly.aof.manifest").write_text("file appendonly.aof.1.incr.aof seq 1 type i\n")
+    (logs / "appendonly.aof.1.incr.aof").write_bytes(b"*2\r\n$5\r\nNEWER\r\n$6\r\nsecret\r\n")
+    with Lasting(tmp_path / "a", *LOG) as node:
+        assert node.spawn().wait(30) == 1
+        assert "refuses the command 'newer'" in node.log
+        assert "secret" not in node.log

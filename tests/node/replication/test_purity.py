@@ -19,7 +19,7 @@ CORES = (
     "source",
     "standalone_failover",
 )
-SHELLS = ("feeder", "follower", "manager", "report", "spool", "wire")
+SHELLS = ("feeder", "follower", "manager", "report", "spool", "tcp_health", "wire")
 TRIO = {"manager", "wire"}  # all others can be driven under virtual time
 FORBIDDEN = {"trio", "socket", "time", "select", "threading", "asyncio", "secrets", "os", "logging"}
 

@@ -1,0 +1,79 @@
+"""A primary with a lease and without links to its in-sync replicas hands the shard to one of them.
+
+With `quorum` such a primary can acknowledge nothing, and no replica can be elected against its lease. Every
+member of the in-sync set has all acknowledged writes, so the heir need not catch up first.
+
+The heir must have kept up under this primary. So two nodes that cannot reach each other at all swap roles
+once, and not for ever.
+"""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from gossip.register import NoMajority, Refused
+from gossip.topology import MemberView, ShardView, shard_register
+from node.cluster.succession import cession
+
+if TYPE_CHECKING:
+    from node.cluster.shard_role import ShardRole
+
+log = logging.getLogger("grapevine.cluster")
+
+PATIENCE_LEASES: Final = 2  # a replica that can reach us has dialled by then, and a dead one is suspected
+
+
+class IsolatedPrimary:
+    """Of one node."""
+
+    def __init__(self, node: ShardRole) -> None:
+        self._node = node
+        self._unlinked_since_ms: dict[str, int] = {}
+        self._ceding = False
+
+    def tick(self, now_ms: int) -> None:
+        """Starts the handover when it is due."""
+        node, unlinked = self._node, self._unlinked()
+        since_ms = {each.id: self._unlinked_since_ms.get(each.id, now_ms) for each in unlinked}
+        self._unlinked_since_ms = since_ms
+        due_ms = now_ms - PATIENCE_LEASES * node.service.config.lease_ms
+        heirs = [each for each in unlinked if each.status == "alive" and since_ms[each.id] <= due_ms]
+        for member in unlinked:
+            node.service.report_broken(member.id)  # probes it, by way of others too
+        if heirs:
+            heir = max(heirs, key=lambda member: (member.offset, member.id))
+            self._ceding = node.background_jobs.start_own(partial(self._cede, node.election.shard, heir.id))
+
+    def _unlinked(self) -> list[MemberView]:
+        """Living copies that block our writes and have no connection to us."""
+        node = self._node
+        blocking = node.durability.blocking_copies
+        if not blocking or self._ceding or not node.has_lease:
+            return []
+        attached = {replica.member_id for replica in node.replication.feeder.source.attached()}
+        return [
+            member
+            for member in node.topology.replicas_of(node.election.shard.id)
+            if member.id in blocking - attached and member.usable and member.offset >= 0
+        ]
+
+    async def _cede(self, shard: ShardView, heir: str) -> None:
+        node = self._node
+        log.warning(
+            "shard %s: in-sync replicas cannot reach this primary; handing over to %s", shard.id, heir
+        )
+        change = cession(node.id, heir, shard, floor=node.topology.epoch, with_data=True)
+        try:
+            await node.service.propose(shard_register(shard.id), change, half_way=self._release_lease)
+        except (Refused, NoMajority) as error:
+            log.warning("shard %s: handing over failed: %s", shard.id, error)
+        finally:
+            self._ceding = False
+            node.service.lease_wanted = True
+
+    async def _release_lease(self) -> None:
+        if not self._node.durability.blocking_copies:
+            raise Refused("its writes are blocked no longer")
+        self._node.service.release_lease()

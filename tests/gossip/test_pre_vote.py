@@ -1,0 +1,75 @@
+"""Pre-votes, confirmed lease renewals and the grace for late ones; also beside members that know none."""
+
+from gossip.lease import LeaseHolder
+from gossip.messages import LeaseGrant, LeaseRequest
+from gossip.register import Failed, Persist
+from gossip.topology import ShardView
+from gossip.votes import VOTERS, VoterSet
+from tests.gossip.test_voting import ME, House, P, Q, led_by, shard
+
+
+def candidate() -> House:
+    house = House()
+    house.voting.learn(VOTERS, VoterSet(2, (ME, P, Q)).as_value())
+    led_by(house, P)
+    house.now_ms += 2_000
+    house.voting.actions()
+    house.voting.run_pre_vote(ShardView("s", P, (P, ME), 1), house.now_ms)
+    return house
+
+
+def verdict_after(house: House, wait_ms: int) -> str:
+    """One round, in which our own voter agrees and Q answers so."""
+    house.now_ms += 200
+    assert house.voting.renewals(house.now_ms, 0) == (LeaseRequest("s", 1, house.now_ms, 0), (P, Q))
+    house.voting.hear_grant(LeaseGrant("s", 1, house.now_ms, 0, wait_ms), Q, house.now_ms)
+    assert house.voting.pre_vote is not None
+    return house.voting.pre_vote.verdict
+
+
+def test_the_verdict_follows_the_lease_and_costs_no_disk_write() -> None:
+    house = candidate()
+    verdicts = [verdict_after(house, wait_ms) for wait_ms in (900, 700, 900, 700, 0)]
+    assert verdicts == ["open", "open", "no", "no", "yes"]
+    assert Persist() not in house.voting.actions()
+
+
+def test_a_voter_that_knows_no_pre_votes_does_not_block_an_election() -> None:
+    assert verdict_after(candidate(), -1) == "yes"
+
+
+def test_a_no_ends_the_proposal_that_followed_a_yes() -> None:
+    house = candidate()
+    assert verdict_after(house, 0) == "yes"
+    proposal_id = house.voting.propose("shard/s", lambda _data: shard(ME, 2), None)
+    assert verdict_after(house, 900) == "no"
+    (failed,) = [action for action in house.voting.actions() if isinstance(action, Failed)]
+    assert failed.proposal_id == proposal_id
+    assert "renews its lease" in str(failed.error)
+    assert house.voting.registers.proposal_count == 0
+
+
+def test_a_lease_is_extended_only_after_a_confirmation() -> None:
+    house = House()
+    led_by(house, P)
+
+    def granted_ms(confirmed_ms: int) -> int:
+        house.now_ms += 400
+        request = LeaseRequest("s", 1, house.now_ms, 1_000, confirmed_ms)
+        return house.voting.answer(request, P, 1, house.now_ms).granted_ms
+
+    assert [granted_ms(confirmed) for confirmed in (5, 5, 5, 5, 5, 6)] == [1_000, 600, 200, 0, 0, 1_000]
+    assert [granted_ms(-1), granted_ms(-1)] == [1_000, 1_000], "a primary that cannot confirm"
+
+
+def test_slowness_earns_a_grace_and_a_cut_earns_none() -> None:
+    for answered_after_ms, grace_ms in ((2, 0), (200, 1_200), (900, 3_000)):
+        holder = LeaseHolder(P, 1_000, 10)
+        holder.serve("s", 1, VoterSet(1, (Q,)), 1_000)
+        holder.renewals(1_000)
+        answered_ms = 1_000 + answered_after_ms
+        holder.answered(Q, 1_000, answered_ms, demands_confirmation=True)
+        holder.granted(Q, "s", 1, 1_000, 1_000, answered_ms)
+        for now_ms in range(answered_ms, 2_000):
+            holder.renewals(now_ms)
+        assert (holder.valid_until_ms, holder.grace_ms(2_000)) == (1_990, grace_ms)
