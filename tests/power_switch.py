@@ -44,17 +44,15 @@ class PowerSwitch:
     def cut(self, directory: Path) -> int:
         """The processes have ended. Returns how many bytes of files that stay are gone.
 
-        Logs for people stay as they are, and so does a directory that nobody ever flushed.
+        Logs for people stay as they are. A directory that was never flushed loses all its other files.
         """
         lost_bytes = 0
         for folder in (directory, *(path for path in directory.rglob("*") if path.is_dir())):
             listed = self._notes / f"d-{folder.stat().st_ino}"
-            if not listed.exists():
-                continue
             for path in folder.iterdir():
                 if path.is_file() and not path.name.endswith("log"):
                     path.unlink()
-            for line in listed.read_text().splitlines():
+            for line in listed.read_text().splitlines() if listed.exists() else ():
                 inode, name = line.split(" ", 1)
                 if name.endswith("log"):
                     continue

@@ -9,6 +9,7 @@ import pytest
 import trio
 
 from console.entrance import WRONG_S, Entrance
+from console.pages import Console, static_pages
 from console.visitors import IDLE_S, SESSIONS_MAX, Visitors, is_here, is_ours
 from node.http import Request
 from router.client.login import Login
@@ -117,3 +118,13 @@ def test_idle_sessions_expire_and_the_least_recently_used_makes_room():
     visitors.enter(login, IDLE_S)
     assert [each for each in cookies if visitors.find(each, IDLE_S).login != login] == [cookies[1]]
     assert visitors.find(cookies[0], 2 * IDLE_S + 1).login == Login()
+
+
+async def test_every_page_except_the_static_ones_is_guarded():
+    pages = Console([]).pages()
+    guarded = pages.keys() - static_pages().keys() - {"POST /console/login", "POST /console/logout"}
+    assert guarded >= {"/console/state", "POST /console/act", "POST /console/run"}
+    for name in guarded:
+        assert (await pages[name](Request(client=ELSEWHERE))).status == 401, name
+        if name.startswith("POST"):
+            assert (await pages[name](Request(client="127.0.0.1"))).status == 403, name

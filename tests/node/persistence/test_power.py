@@ -60,3 +60,14 @@ def test_a_loss_of_power_takes_no_more_than_was_promised(tmp_path: Path, policy:
                     assert not missing or ended - missing[0] < lost_s, server.log
                     counts[writer.key] += there
                 server.kill()
+
+
+def test_a_confirmed_snapshot_outlives_a_loss_of_power(tmp_path: Path) -> None:
+    with PowerSwitch(tmp_path) as power, Lasting(tmp_path / "data") as server:
+        server.environment = power.environment()
+        server.start()
+        server.call(b"SET", b"k", b"saved")
+        server.call(b"SAVE")
+        server.kill()
+        power.cut(server.directory)
+        assert server.start().call(b"GET", b"k") == b"saved"

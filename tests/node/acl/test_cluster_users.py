@@ -1,0 +1,124 @@
+"""Users that the cluster decides: what is refused, and when a member trusts what it knows."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from unittest.mock import Mock
+
+import pytest
+import trio
+
+from gossip.register import Refused
+from gossip.topology import USER_PREFIX
+from node.acl.cluster_users import CATCH_UP_S, CONFIRM_S, ClusterUsers
+from tests.node.acl.test_logins import client, valid_passwords
+from tests.oracle import Ours
+from tests.views import topology_of
+
+
+class Member:
+    """The member a, with real users. The test decides what gossip brings."""
+
+    id, cluster_id = "a", "one"
+
+    def __init__(self, *settings, members="abc", seeds=(), searches=False, ranges=(), **view):
+        self.topology, self.seeds = topology_of({}, ranges, free=members, **view), seeds
+        self.node, self.exchange_soon = Ours(*settings), Mock()
+        self.users = ClusterUsers(self.node.users, self, searches=searches)
+
+    def decide(self, **users):
+        self.topology = replace(self.topology, users=self.topology.users | users)
+
+    async def propose(self, register, change):
+        name = register.removeprefix(USER_PREFIX)
+        self.decide(**{name: change(change(self.topology.users.get(name)))})  # a retry sees its own effect
+
+    async def wait_changed(self, version):
+        await trio.sleep(1)
+
+
+async def test_a_change_builds_on_what_the_cluster_decided_and_holds_at_once():
+    member = Member()
+    member.node.users.set_user("app", ["on", ">a"])
+    await member.users.set_user("app", [">b"])
+    assert valid_passwords(member.node, "app") == "ab"
+    member.decide(app="on +newer-command >b >c")
+    await member.users.set_user("app", ["<b"])
+    assert (valid_passwords(member.node, "app"), member.node.users.decided) == ("c", {"app"})
+    assert await member.users.delete(["app", "app", "none"]) == 1
+    assert list(member.node.users.accounts) == ["default"]
+
+
+async def test_changes_that_would_break_the_cluster_are_refused():
+    member, mixed = (
+        Member(b={"version": "0.1.0", "status": "left"}, c={"version": "0.2"}),
+        Member(b={"version": "0.1.0"}),
+    )
+    for change, arguments, text in (
+        (member.users.set_user, ("a b", []), "spaces"),
+        (member.users.set_user, ("a" * 101, []), "at most"),
+        (member.users.set_user, ("app", ["?"]), "Syntax"),
+        (member.users.set_user, ("default", [">a"]), "masterauth"),
+        (member.users.delete, (["default"],), "cannot be removed"),
+        (mixed.users.set_user, ("app", []), "upgrade b:7000 first"),
+        (mixed.users.delete, (["app"],), "upgrade b:7000 first"),
+    ):
+        with pytest.raises(Refused, match=text):
+            await change(*arguments)
+    assert member.topology.users == mixed.topology.users == {}
+    for name in ("default", "a" * 100):
+        await member.users.set_user(name, ["-keys"])
+    await Member("masterauth=a").users.set_user("default", [">a"])
+
+
+@pytest.mark.parametrize(
+    ("view", "at_once", "after_exchange"),
+    [
+        ({"members": "a"}, True, True),
+        ({"voters": "ab", "seeds": ["b"]}, True, True),
+        ({"members": "a", "seeds": ["b"]}, False, True),
+        ({"voters": "abc"}, False, True),
+        ({"voters": "b"}, False, True),
+        ({"searches": True}, False, False),
+        ({"searches": True, "ranges": [(0, 0, "s")]}, True, True),
+    ],
+)
+async def test_nopass_counts_only_when_no_decision_can_have_been_missed(
+    autojump_clock, view, at_once, after_exchange
+):
+    member = Member("masterauth=b", **view)
+    await member.users.wait_confirmed()
+    assert (trio.current_time(), valid_passwords(member.node)) == (
+        (0, "abc") if at_once else (CONFIRM_S, "b")
+    )
+    member.on_exchange()
+    assert valid_passwords(member.node) == ("abc" if after_exchange else "b")
+
+
+@pytest.mark.parametrize(
+    ("voters", "after_s", "cluster_id", "ends"),
+    [("a", CATCH_UP_S, "one", False), ("a", 1, "one", True), ("a", 60, "two", True), ("b", 60, "one", True)],
+)
+async def test_a_password_that_a_member_learns_late_ends_connections_without_one(
+    autojump_clock, voters, after_s, cluster_id, ends
+):
+    member = Member(voters=voters)
+    member.users.follow()
+    session = client(member.node, "PING")
+    await trio.sleep(after_s)
+    member.cluster_id = cluster_id
+    member.decide(default="on >a +@all")
+    member.on_exchange()
+    assert session.closing == ends
+
+
+async def test_a_member_asks_living_members_until_one_answers_and_then_follows(nursery, autojump_clock):
+    member = Member(voters="abc", c={"status": "dead"})
+    nursery.start_soon(member.users.run)
+    await trio.sleep(5.1)
+    member.on_exchange()
+    session = client(member.node, "PING")
+    member.decide(default="on >a +@all")
+    await trio.sleep(5)
+    assert [each.args for each in member.exchange_soon.call_args_list] == [("b",)] * 20
+    assert (valid_passwords(member.node), session.closing) == ("a", False)
