@@ -1,7 +1,7 @@
 # Every target prepares .venv first (deploy/prepare.sh: quick when nothing changed).
 # Options for a target's command go into ARGS: make test ARGS="-k router -x"
 .DEFAULT_GOAL := help
-.PHONY: help up manage test quick frameworks console sanitize mutants kubernetes partitions site image build wheel bench lint clean
+.PHONY: help up manage test quick frameworks awsclients console sanitize mutants kubernetes partitions site image build wheel bench lint clean
 ARGS ?=
 BIN := .venv/bin
 # Everything that feeds the compiled room and starts no other server.
@@ -34,6 +34,10 @@ quick: ## build and run what is fast, in two processes: under two minutes, for w
 frameworks: ## run Celery, BullMQ, Jedis and others against us; installs them below .frameworks
 	$(PREPARE) test
 	@$(BIN)/python -m tests.frameworks $(ARGS)
+
+awsclients: ## run Terraform, the aws CLI and the Java and Go SDKs against grapevine manage
+	$(PREPARE) test
+	@$(BIN)/python -m pytest -m aws_clients $(or $(ARGS),tests/manage/clients)
 
 console: ## try the console in Debian's Chromium (chromium, chromium-driver), and take its pictures for docs/
 	@sh deploy/prepare.sh test browser

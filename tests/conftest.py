@@ -2,6 +2,7 @@
 
 import os
 
+import pytest
 from hypothesis import HealthCheck, Phase, settings
 
 # A busy machine takes far longer for an example than a quiet one: time proves nothing, and a test that
@@ -13,3 +14,12 @@ settings.register_profile(
     suppress_health_check=list(HealthCheck),
 )  # fmt: skip
 settings.load_profile("mutants" if "MUTANT_UNDER_TEST" in os.environ else "house")
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Tests that need AWS's clients installed run only when -m names their marker."""
+    if "aws_clients" not in config.getoption("markexpr"):
+        config.hook.pytest_deselected(
+            items=[each for each in items if each.get_closest_marker("aws_clients")]
+        )
+        items[:] = [each for each in items if not each.get_closest_marker("aws_clients")]
