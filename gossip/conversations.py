@@ -26,7 +26,7 @@ import trio
 from gossip import kernel, meeting
 from gossip.config import GossipConfig
 from gossip.errors import PeerError
-from gossip.exchange import CHUNKS_MAX, as_value
+from gossip.exchange import CHUNKS_MAX, as_value, half
 from gossip.messages import (
     Address,
     Codec,
@@ -36,6 +36,7 @@ from gossip.messages import (
     Meet,
     MeetAnswer,
     Message,
+    News,
     Record,
     RegisterNews,
     RegisterRound,
@@ -44,6 +45,7 @@ from gossip.transport import FrameReader, family_of, resolve, send_frame
 from gossip.views import check_content
 from gossip.votes import VOTERS, MessageError, Value, VoterSet
 
+ALL_REGISTERS: Final = "*"
 EXCHANGES_MAX: Final = 8
 JOBS_WAITING_MAX: Final = 32
 MEETING_PAUSE_MS: Final = 250
@@ -71,7 +73,7 @@ class Ties:
     Attributes:
         codec: of our cluster; its id changes when we move.
         speak: wraps a message in our name and vitals.
-        half: our half of an exchange. take: takes the other's, told by the member of that id.
+        records, registers: our half of an exchange. take: takes the other's, told by the member of that id.
         standing: of our cluster, going by the lists alone.
         know: whether a member is listed. wait_changed: returns after the lists changed.
         move: takes another cluster's id, members, voters and registers for ours; returns when it is saved.
@@ -81,7 +83,8 @@ class Ties:
 
     codec: Codec
     speak: Callable[[Message], Envelope]
-    half: Callable[[], list[Exchange]]
+    records: Callable[[], tuple[Record, ...]]
+    registers: Callable[[], tuple[RegisterNews, ...]]
     take: Callable[[str, tuple[Record, ...], tuple[RegisterNews, ...]], None]
     standing: Callable[[], meeting.Standing]
     know: Callable[[str], bool]
@@ -155,7 +158,7 @@ class Conversations:
 
     async def _fetch(self, address: Address) -> None:
         async with await self._connect(address) as stream:
-            await self._say(stream, Fetch(()))
+            await self._say(stream, Fetch((ALL_REGISTERS,)))
             teller, (_records, registers) = await self._listen_half(self._reader(stream), self._ties.codec)
         self._ties.take(teller, (), registers)
 
@@ -214,7 +217,7 @@ class Conversations:
         ours = self._standing()
         async with await self._connect(address) as stream:
             reader = self._reader(stream)
-            mine = self._ties.half()[0].records[0]
+            mine = self._ties.records()[0]
             await self._say(stream, Meet(mine, ours.alone, ours.owns_slots))
             envelope = await self._listen(reader, self._ties.codec)
             answer, other = envelope.message, envelope.sender
@@ -307,7 +310,8 @@ class Conversations:
         if isinstance(message, Meet) and may_meet:
             await self._answer_meet(stream, reader, envelope, message, source)
         elif isinstance(message, Fetch):
-            await self._say_half(stream)
+            # Only a member that joins needs the members, too.
+            await self._say_half(stream, members=ALL_REGISTERS not in message.names)
         elif isinstance(message, Exchange):
             records, registers = message.records, message.registers
             if not message.last:
@@ -315,7 +319,7 @@ class Conversations:
                 records, registers = records + more[0], registers + more[1]
             self._ties.take(envelope.sender, records, registers)
             await self._say_half(stream)
-        elif isinstance(message, RegisterRound):
+        elif isinstance(message, RegisterRound | News):
             self._ties.hear(envelope, source)
         else:
             raise PeerError("type", f"{type(message).__name__} does not belong on a connection")
@@ -325,7 +329,7 @@ class Conversations:
     ) -> None:
         asker = meeting.Standing(envelope.cluster, asked.alone, asked.owns_slots)
         verdict, text = meeting.judge_meeting(asker, self._standing())
-        answer = MeetAnswer(verdict, text, self._ties.half()[0].records[0])
+        answer = MeetAnswer(verdict, text, self._ties.records()[0])
         if verdict == meeting.ADOPT_MINE:
             self._hosting += 1
             try:
@@ -362,18 +366,24 @@ class Conversations:
 
     async def _connect(self, address: Address) -> trio.SocketStream:
         try:
-            family_of(address[0])
+            family = family_of(address[0])
         except ValueError:  # a peer claims to live there; names are not looked up for it
             raise PeerError("malformed", f"{address[0]!r} is not an IP address") from None
-        with trio.fail_after(self._config.connect_timeout_ms / 1000):
-            return await trio.open_tcp_stream(*address)
+        connection = trio.socket.socket(family)
+        try:
+            with trio.fail_after(self._config.connect_timeout_ms / 1000):
+                await connection.connect(address)
+            return trio.SocketStream(connection)
+        except BaseException:
+            connection.close()
+            raise
 
     async def _say(self, stream: trio.SocketStream, message: Message, cluster_id: str | None = None) -> None:
         codec = self._ties.codec if cluster_id is None else self._ties.codec.of(cluster_id)
         await send_frame(stream, codec.encode(self._ties.speak(message), frame=True))
 
-    async def _say_half(self, stream: trio.SocketStream) -> None:
-        for chunk in self._ties.half():
+    async def _say_half(self, stream: trio.SocketStream, *, members: bool = True) -> None:
+        for chunk in half(self._ties.records() if members else (), self._ties.registers()):
             await self._say(stream, chunk)
 
     async def _listen(self, reader: FrameReader, codec: Codec) -> Envelope:

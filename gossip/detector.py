@@ -18,7 +18,7 @@ Source: SWIM (Das, Gupta, Motivala 2002); Lifeguard (arXiv 1707.00788).
 """
 
 from collections import OrderedDict
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from dataclasses import replace
 from random import Random
 from typing import Final, TypeAlias
@@ -62,6 +62,7 @@ from gossip.messages import (
     encode_claim,
     encode_news,
 )
+from gossip.pacing import TokenBucket, pause_ms
 from gossip.probes import Probes
 from gossip.refusal import Refusals
 from gossip.refutation import SELF_TABLE, Presence, SelfEffect, event_of
@@ -89,6 +90,14 @@ BEAT_LATE_MS: Final = 20
 """A timer moves to a beat that comes at most so much later than it was due."""
 REFUSED_RESEND_MS: Final = 100
 FETCH_PAUSE_MS: Final = 50
+CATCH_UP_PAUSE_MS_MIN: Final = 400
+ROUTINE_BURST: Final = 5
+"""More pieces of routine news in a row are a flood."""
+FLOOD_PAUSES: Final = 3
+"""In a flood, fetches and exchanges are so many pauses (pacing.py) apart, and so many without news end it."""
+MEMBERS_PER_HUB: Final = 16
+CATCH_UP_EXCHANGES: Final = 2
+"""After a flood of news (broadcast.py) we exchange state often, until so many brought nothing new."""
 STRANGERS_MAX: Final = 256
 STRANGER_PAUSE_MS: Final = 1_000
 CONFIRMERS: Final = 8
@@ -138,7 +147,10 @@ class Detector:
         self._probes = Probes(self.members, self.awareness, config, rng, self._send)
         self._checked_ms: OrderedDict[str, int] = OrderedDict()
         self._strangers_ms: OrderedDict[str, int] = OrderedDict()
-        self._fetched_ms = now_ms - FETCH_PAUSE_MS
+        self._fetch_due_ms = now_ms
+        self._catch_up_left = 0
+        self._routine_news = TokenBucket(ROUTINE_BURST)
+        self._flooded_until_ms = 0
         self.majority_ms = 0
         """When a majority of the voters was certainly there, by our own ears or by what others passed on; 0:
         never.
@@ -146,13 +158,17 @@ class Detector:
         self._majority_hops = 0
         self.vitals_revision = 0
         """Counts changes of others' offsets and epochs, which come too often to be announced one by one."""
+        self.vitals_moved: set[str] = set()
+        """Whose they are; the reader empties it."""
         self._stale_accuser = False
         self._kept: Callable[[str], bool] = lambda _member: False
         self._now_ms = now_ms
         self._settled_ms = now_ms + SETTLE_MS
         self._probe_due_ms = now_ms + rng.randrange(config.probe_interval_ms)
         self._gossip_due_ms = now_ms
-        self._gossiped_ms = now_ms - config.gossip_interval_ms
+        # Slower probes are meant to take load off, and make suspicions longer: news may be slower, too.
+        self._gossip_interval_ms = max(config.gossip_interval_ms, config.probe_interval_ms // 4)
+        self._gossiped_ms = now_ms - self._gossip_interval_ms
         self._exchange_due_ms = now_ms + self.exchange_pause_ms()
         self._reconnect_due_ms = now_ms + config.reconnect_interval_ms
 
@@ -255,8 +271,7 @@ class Detector:
         if len(encoded) > self._room_bytes() // 2:
             news = replace(news, data=None)
             encoded = encode_news(news)
-        self.news.add(("register", news.name), news, len(encoded))
-        self._gossip_soon()
+        self._queue(("register", news.name), news, len(encoded), routine=True)
 
     def merge(self, records: tuple[Record, ...], teller: str, now_ms: int) -> None:
         """Take the other half of a state exchange, told by `teller`."""
@@ -280,6 +295,7 @@ class Detector:
             told_of_none = listed.epoch_seen > 0 and listed.offset < 0
             if record.offset > listed.offset and not (told_of_none and self._now_ms < self._settled_ms):
                 listed.offset = record.offset
+                self._note_vitals(listed)
             listed.serial = max(listed.serial, record.serial)
 
     def leave(self, now_ms: int) -> None:
@@ -392,12 +408,27 @@ class Detector:
             self._reconnect_due_ms = self._on_beat(now_ms + self.config.reconnect_interval_ms)
             self._reconnect()
         if self._exchange_due_ms <= now_ms:
-            self._exchange_due_ms = self._on_beat(now_ms + self.exchange_pause_ms())
-            present = self.members.all_present()
-            if present:
-                self._out.append(ExchangeWith(self._rng.choice(present).meta.bus_address))
+            self._exchange(now_ms)
         if len(self.news) and self._gossip_due_ms <= now_ms:
             self._gossip()
+
+    def _exchange(self, now_ms: int) -> None:
+        self._exchange_due_ms = self._on_beat(now_ms + self.exchange_pause_ms())
+        present = self.members.all_present()
+        if self._catch_up_left:
+            # All choose among the same few, so two or three rounds spread everything. Voters are busy enough.
+            hubs = sorted(present, key=lambda member: (member.id in self.voters, member.id))
+            present = hubs[: 2 + len(hubs) // MEMBERS_PER_HUB]
+            self._catch_up_left -= 1
+        if self._catch_up_left:
+            self._plan_catch_up()
+        if present:
+            self._out.append(ExchangeWith(self._rng.choice(present).meta.bus_address))
+
+    def _plan_catch_up(self) -> None:
+        least_ms = max(CATCH_UP_PAUSE_MS_MIN, FLOOD_PAUSES * pause_ms(len(self.members)))
+        due_ms = self._now_ms + self._rng.randint(least_ms, 2 * least_ms)
+        self._exchange_due_ms = min(self._exchange_due_ms, due_ms)
 
     def _on_beat(self, due_ms: int) -> int:
         return on_beat(due_ms, self.config.beat_ms, BEAT_LATE_MS)
@@ -442,6 +473,8 @@ class Detector:
         """Note the sender's vitals."""
         listed = self.members.get(envelope.sender)
         if listed is None:
+            if self._catch_up_left and self.me not in self.voters:
+                return  # one of many that arrive: the next exchange tells of all
             last_ms = self._strangers_ms.get(envelope.sender)
             if last_ms is None or self._now_ms - last_ms >= STRANGER_PAUSE_MS:
                 self._strangers_ms.pop(envelope.sender, None)
@@ -469,14 +502,21 @@ class Detector:
             ):
                 listed.offset, listed.epoch_seen = vitals.offset, vitals.epoch_seen
                 listed.stored_epoch, listed.stored_offset = stored
-                self.vitals_revision += 1
+                self._note_vitals(listed)
             listed.registers_sum = vitals.registers_sum
+        if self._catch_up_left and listed.status is Status.ALIVE:
+            return  # the next exchange brings what the sender knows and we do not
         if vitals.incarnation > listed.incarnation and not listed.behind:
             listed.behind = True  # its alive claim passed us by; the probe asks for it, see _accusation
             self._probes.start(listed, self._now_ms)
-        if vitals.registers_sum > self.registers_sum and self._now_ms - self._fetched_ms >= FETCH_PAUSE_MS:
-            self._fetched_ms = self._now_ms
+        if vitals.registers_sum > self.registers_sum and self._now_ms >= self._fetch_due_ms:
+            pauses = FLOOD_PAUSES if self._flooded else 1
+            self._fetch_due_ms = self._now_ms + FETCH_PAUSE_MS + pauses * pause_ms(len(self.members))
             self._out.append(FetchFrom(listed.meta.bus_address, vitals.registers_sum))
+
+    def _note_vitals(self, member: Member) -> None:
+        self.vitals_revision += 1
+        self.vitals_moved.add(member.id)
 
     def has_forgotten(self, envelope: Envelope) -> bool:
         """Whether the sender once had a newer state file than it had as it wrote this."""
@@ -514,9 +554,7 @@ class Detector:
 
     def _reconnect(self) -> None:
         """Try one of the dead. Our belief rides along, so that a live one can deny it."""
-        if len(self.members) == self.members.present:
-            return  # nobody is; not looked for one by one, which thousands of members would make dear
-        dead = [member for member in self.members if member.status is Status.DEAD]
+        dead = [member for member in self.members.all_gone() if member.status is Status.DEAD]
         if dead:
             self._probes.start(self._rng.choice(dead), self._now_ms)
 
@@ -569,7 +607,9 @@ class Detector:
 
     def _changed(self, change: Change) -> None:
         if change.spread is not None:
-            self._spread(change.spread)
+            # A new incarnation that changes nothing visible denies an accusation that we have not heard.
+            unaccused = change.before in (Status.UNKNOWN, Status.ALIVE) and change.after is Status.ALIVE
+            self._spread(change.spread, routine=unaccused and change.visible)
         if change.visible:
             self._out.append(MemberChanged(change.member, change.before, change.after))
         if change.before is change.after and not change.visible:
@@ -601,18 +641,43 @@ class Detector:
         if mate or self.me in self.voters or self._rng.random() * (self.members.present + 1) < CONFIRMERS:
             self._probes.start(listed, self._now_ms, urgent=True)
 
-    def _spread(self, claim: MemberClaim) -> None:
-        self.news.add(claim.member, claim, len(encode_claim(claim)))
-        self._gossip_soon()
+    def _spread(self, claim: MemberClaim, *, routine: bool = False) -> None:
+        self._queue(claim.member, claim, len(encode_claim(claim)), routine=routine)
 
-    def _gossip_soon(self) -> None:
-        soon_ms = max(self._now_ms, self._gossiped_ms + BURST_PAUSE_MS)
-        if not self._now_ms <= self._gossip_due_ms <= soon_ms:  # left over from quiet times, or far off
-            self._gossip_due_ms = soon_ms
+    def _queue(self, subject: Hashable, claim: Claim, size_bytes: int, *, routine: bool) -> None:
+        self.news.add(subject, claim, size_bytes, routine=routine)
+        if self.news.overflowed or (routine and self._catch_up_left):
+            if not self._catch_up_left:
+                self._plan_catch_up()
+            self.news.overflowed, self._catch_up_left = False, CATCH_UP_EXCHANGES
+        if routine and self._now_ms >= self._routine_news.due_ms:
+            self._routine_news.spend(len(self.members), self._now_ms)
+        elif routine:
+            self._flooded_until_ms = self._now_ms + FLOOD_PAUSES * pause_ms(len(self.members))
+        if self._gossip_due_ms < self._now_ms:  # left over from quiet times
+            self._plan_gossip()
+        # Where members are slow, doubts wait for the next round: the election needs the processors first.
+        at_once = not self._flooded if routine else self._gossip_interval_ms == self.config.gossip_interval_ms
+        if at_once:
+            soon_ms = max(self._now_ms, self._gossiped_ms + BURST_PAUSE_MS)
+            self._gossip_due_ms = min(self._gossip_due_ms, soon_ms)
+
+    @property
+    def _flooded(self) -> bool:
+        """Whether routine news comes so fast that it only rides on packets that leave anyway."""
+        return self._catch_up_left > 0 or self._now_ms < self._flooded_until_ms
+
+    def _plan_gossip(self) -> None:
+        interval_ms = self._gossip_interval_ms
+        # On a common beat a member hears the rounds of several others in one wake-up.
+        beat_ms = min(self.config.beat_ms, interval_ms)
+        self._gossip_due_ms = on_beat(self._now_ms + interval_ms, beat_ms, interval_ms)
 
     def _gossip(self) -> None:
+        self._plan_gossip()
+        if self._flooded and self.news.only_routine:
+            return
         self._gossiped_ms = self._now_ms
-        self._gossip_due_ms = self._now_ms + self.config.gossip_interval_ms
         present = self.members.all_present()
         for member in self._rng.sample(present, min(self.config.gossip_fanout, len(present))):
             if not len(self.news):
@@ -666,8 +731,8 @@ class Detector:
         """
         count = self.members.present + 1
         scale = min(max(1.0, count / 32), EXCHANGE_SCALE_MAX)
-        pause_ms = int(self.config.exchange_interval_ms * scale)
-        return pause_ms - self._rng.randrange(pause_ms // 4 + 1)
+        longest_ms = int(self.config.exchange_interval_ms * scale)
+        return longest_ms - self._rng.randrange(longest_ms // 4 + 1)
 
 
 EXCHANGE_SCALE_MAX: Final = 40

@@ -20,18 +20,20 @@ Rejected: connections that are held open (one for each pair of members), and pro
 else in another container, and nothing says whose they are).
 """
 
+import atexit
 import errno
 import socket
 import time
 from collections import OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import cache
 from typing import Final
 
 from gossip.messages import Address
 
 LOOK_PAUSE_MS: Final = 250
-"""Who speaks or is spoken to is looked for at most so often: 10 us each."""
+"""Who speaks or is spoken to is looked for at most so often: one system call each."""
 LAST_WORDS_MS: Final = 250
 """What a process sent before it ended is read within this time, unless we stand still."""
 ADDRESSES_MAX: Final = 8_192
@@ -62,11 +64,18 @@ def reserve(address: Address) -> socket.socket | None:
     return held
 
 
+@cache
+def _asker() -> socket.socket:
+    """One socket for all lookups: to open and close one costs several times as much as to connect it."""
+    asker = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+    atexit.register(asker.close)
+    return asker
+
+
 def is_held(address: Address) -> bool | None:
     """Whether a process here holds that bus. None: the kernel does not say."""
     try:
-        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as asker:
-            asker.connect(_name(address))
+        _asker().connect(_name(address))
     except ConnectionRefusedError:
         return False
     except OSError:
@@ -106,7 +115,9 @@ class Neighbours:
 
     def spoken_to(self, address: Address) -> None:
         """A datagram goes there."""
-        self._met(address)
+        sight = self._sights.get(address)
+        if sight is None or not sight.seen or sight.left_ms is not None:
+            self._met(address)
 
     def is_gone(self, address: Address) -> bool | None:
         """Whether the process that held the bus there has ended. None: nothing proves it, or the contrary."""

@@ -22,7 +22,9 @@ def name_and_address(member: MemberView) -> str:
 
 
 def with_names(line: str, members: Mapping[str, MemberView]) -> str:
-    """`line` with name and address behind the id of each of `members`."""
+    """`line` with name and address behind the id of each of `members`. JSON is left as it is."""
+    if '{"' in line:
+        return line
 
     def named(match: re.Match[str]) -> str:
         digits = match[0]

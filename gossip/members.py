@@ -259,6 +259,12 @@ class Members:
         """Those that `present` counts, in order of arrival."""
         return [member for member in self._listed.values() if member.status in PRESENT]
 
+    def all_gone(self) -> list[Member]:
+        """The listed members that are dead or have left. Constant time when there are none."""
+        if self._present == len(self._listed):
+            return []
+        return [member for member in self._listed.values() if member.status not in PRESENT]
+
     @property
     def tombstones(self) -> int:
         return len(self._tombstones)
@@ -346,8 +352,8 @@ class Members:
             for member, tombstone in list(self._tombstones.items()):
                 if tombstone.until_ms <= now_ms:
                     self._happen(member, Event.EXPIRE, now_ms, Left(member, 0))
-            for listed in list(self._listed.values()):
-                gone = listed.status not in PRESENT and now_ms - listed.since_ms >= self._dead_keep_ms
+            for listed in self.all_gone():
+                gone = now_ms - listed.since_ms >= self._dead_keep_ms
                 if gone and not keep(listed.id):
                     changes.append(
                         self._happen(listed.id, Event.REAP, now_ms, Left(listed.id, listed.incarnation))

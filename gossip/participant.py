@@ -64,12 +64,14 @@ from gossip.messages import (
     RegisterNews,
     RegisterRound,
 )
+from gossip.pacing import TokenBucket, pause_ms
 from gossip.register import Action as RegisterAction
 from gossip.register import Change, Decided, Failed, Learned, Promised, RegisterError
 from gossip.register import Persist as RegisterPersist
 from gossip.register import Send as RegisterSend
 from gossip.removal import dismissal, farewell
 from gossip.saved_state import SavedState
+from gossip.shape import SHAPE_REGISTER
 from gossip.timer_alignment import on_beat
 from gossip.topology import SHARD_PREFIX, ShardView, Topology
 from gossip.views import Views, check_content
@@ -80,6 +82,8 @@ from gossip.voting import Voting, void
 TIMER_SLACK_MS: Final = 20
 """Timers due this soon fire with whatever woke us: keeps the wake-ups of an idle member near its packets."""
 KNOWN_TRIED_AT_START: Final = 3
+PICTURES_AT_ONCE: Final = 4
+"""Enough for a failover elsewhere: suspect, dead, the new primary, its in-sync set."""
 VOTES: Final = (LeaseRequest, LeaseGrant, RegisterRound)
 
 
@@ -167,7 +171,11 @@ class Participant:
         self._maintenance_due_ms: int | None = None
         self._voters_asked: tuple[int, tuple[str, ...]] | None = None
         self._vitals_revision = self.detector.vitals_revision
-        self._stale = False
+        self._stale = True  # a new picture is needed now
+        self._outdated = False  # or as soon as `_pictures` allows
+        self._pictures = TokenBucket(PICTURES_AT_ONCE)
+        self._voters_sound_in = 0  # version of the picture that needed no change of voters
+        self._registers_moved = False
         self._views = Views()
         self._follow_registers()
         self.topology = self._build(None, 1)
@@ -181,7 +189,10 @@ class Participant:
         """
         if self._vitals_revision != self.detector.vitals_revision:
             self._vitals_revision = self.detector.vitals_revision
-            self.topology = self._build(self.topology, self.topology.version)
+            if self._stale:
+                self.topology = self._build(self.topology, self.topology.version)
+            else:
+                self.topology = self._views.with_vitals(self.detector, self.topology)
         return self.topology
 
     def next_due_ms(self) -> int:
@@ -192,6 +203,8 @@ class Participant:
             due_ms = voting_ms
         if self._maintenance_due_ms is not None and self._maintenance_due_ms < due_ms:
             due_ms = self._maintenance_due_ms
+        if self._outdated and self._pictures.due_ms < due_ms:
+            due_ms = self._pictures.due_ms
         return due_ms
 
     def quiet(self, now_ms: int) -> bool:
@@ -452,7 +465,8 @@ class Participant:
         if removal.incarnation <= self.detector.incarnation or not self.role.may_go():
             return False
         self._see(now_ms)
-        self.before_removal = self.fresh_topology().without_shard_of(self.id)
+        last = self.fresh_topology()
+        self.before_removal = last.with_members([replace(last.members[self.id], shard_id="")])
         self.detector.members.clear()
         self.update_meta(replace(self.meta, shard_id=""), now_ms)
         # We deny it where nobody hears: above the leap our word counts again once we have met somebody.
@@ -476,6 +490,7 @@ class Participant:
         self.detector.news.clear()  # what was decided among ourselves would count as decided there
         self.voting.move_to(voters, decided)
         self._follow_registers()
+        self._stale = True
         if records:
             self.detector.merge(records, records[0].member, now_ms)
         self.detector.announce(now_ms)
@@ -485,7 +500,7 @@ class Participant:
     def actions(self, now_ms: int) -> list[Action]:
         """What is to be done now, in order. Empties the list."""
         self._see(now_ms)
-        while self._follow_detector() or self._follow_voting() or (self._stale and self._publish()):
+        while self._follow_detector() or self._follow_voting() or self._publish():
             pass
         out, self._out = self._out, []
         return out
@@ -504,6 +519,8 @@ class Participant:
             elif isinstance(action, RegisterHeard):
                 self.learn(action.news)
             elif isinstance(action, FetchFrom):
+                if self._registers_moved:  # so that the same news does not make us fetch what we hold
+                    self._follow_registers()
                 if action.registers_sum > self.detector.registers_sum:
                     self._out.append(action)
             elif isinstance(action, IncarnationRaised):
@@ -514,7 +531,7 @@ class Participant:
                     self._out.append(action)
             else:
                 if isinstance(action, MemberChanged):
-                    self._stale = self._unsaved = True
+                    self._note_change(ours=self._is_sibling(action.member))
                 self._out.append(action)
         return True
 
@@ -548,6 +565,7 @@ class Participant:
                 self._learned(action)
                 if action.ours:
                     self._tell_primary(action.register, action.value)
+                    self._tell_voters(action.register, action.value)
             elif isinstance(action, Promised):
                 self._out.append(HalfWay(action.proposal_id))
             elif isinstance(action, Decided):
@@ -565,9 +583,24 @@ class Participant:
         if primary not in ("", self.id):
             self._tell(primary, register, value)
 
+    def _tell_voters(self, register: str, value: Value) -> None:
+        """News may be slow in a large cluster, and each voter that has accepted a value without learning that
+        it was decided starts a round to find out (repair.py). Routers and the shard's copies act on it."""
+        if not pause_ms(len(self.detector.members)):
+            return
+        for member in self.detector.members.all_present():
+            if (
+                member.id in self.detector.voters
+                or member.meta.kind == "router"
+                or self._is_sibling(member.id)
+            ):
+                self._tell(member.id, register, value)
+
     def _tell(self, member: str, register: str, value: Value) -> None:
         news = RegisterNews(register, value.version, value.data)
-        self._send_to(member, self.detector.envelope(News(), (news,)))
+        listed = self.detector.members.get(member)
+        if listed is not None:  # a large slot map needs a connection
+            self._out.append(Deliver(listed.meta.bus_address, self.detector.envelope(News(), (news,))))
 
     def _conclude(self, proposal_id: int, value: Value | None, error: RegisterError | None) -> None:
         if self._voters_asked is not None and self._voters_asked[0] == proposal_id:
@@ -604,36 +637,57 @@ class Participant:
             self._out.append(Dropped("malformed", str(error)))
             return
         if newer:
-            self._follow_registers()  # so that the same news does not make us fetch what we hold
+            self._registers_moved = True
+            self._note_change(ours=self._concerns_us(news.name, value))
 
     def _learned(self, learned: Learned) -> None:
         """A newer decided value, learned or decided by ourselves: pass it on."""
-        self._unsaved = True
-        self._follow_registers()
         value = learned.value
+        self._registers_moved = True
+        self._note_change(ours=learned.ours or self._concerns_us(learned.register, value))
         self.detector.spread_register(RegisterNews(learned.register, value.version, value.data), self._now_ms)
         self._out.append(learned)
 
     def _follow_registers(self) -> None:
         """Tell the detector what the registers hold now; the followers hear of it with the next picture."""
+        self._registers_moved = False
         decided = self.voting.decided
-        found = self._views.shards(decided)
-        voters = self.voting.voter_set.everyone()
-        named = dict.fromkeys(
-            member for shard in found.values() for member in (shard.primary, *shard.in_sync)
-        )
-        named.update(dict.fromkeys(voters))
         self.detector.set_decided(
-            voters,
-            min(INTEGER_MAX, sum(value.version for value in decided.values())),
-            max((shard.epoch for shard in found.values()), default=0),
-            named.__contains__,
+            self.voting.voter_set.everyone(),
+            min(INTEGER_MAX, sum([value.version for value in decided.values()])),
+            max([shard.epoch for shard in self._views.shards(decided).values()], default=0),
+            self._is_named,
         )
-        self._stale = True
+
+    def _is_named(self, member: str) -> bool:
+        """Whether a register names it."""
+        shards = self._views.shards(self.voting.decided).values()
+        return member in self.detector.voters or any(member in (s.primary, *s.in_sync) for s in shards)
+
+    def _note_change(self, *, ours: bool) -> None:
+        """The picture is outdated. What concerns only other shards may wait for more (pacing.py)."""
+        self._unsaved = self._outdated = True
+        self._stale = self._stale or ours
+
+    def _concerns_us(self, register: str, value: Value) -> bool:
+        if not register.startswith(SHARD_PREFIX) or register == SHAPE_REGISTER:
+            return True
+        shard = ShardView.from_data(register.removeprefix(SHARD_PREFIX), value.data)
+        return shard.id in (self.meta.shard_id, self.voting.held.shard_id) or shard.primary == self.id
+
+    def _is_sibling(self, member: str) -> bool:
+        listed = self.detector.members.get(member)
+        return listed is not None and listed.meta.shard_id == self.meta.shard_id != ""
 
     def _publish(self) -> bool:
         """A new picture for everybody who follows, and the lease that goes with it; there may be more."""
-        self._stale = False
+        if self._registers_moved:
+            self._follow_registers()
+        if not self._stale:
+            if not self._outdated or self._now_ms < self._pictures.due_ms:
+                return False
+            self._pictures.spend(len(self.detector.members), self._now_ms)
+        self._stale = self._outdated = False
         self._vitals_revision = self.detector.vitals_revision
         self.topology = self._build(self.topology, self.topology.version + 1)
         moved = self.before_removal is not None and self.before_removal.cluster_id != self.cluster_id
@@ -686,19 +740,20 @@ class Participant:
 
     def _maintain(self, now_ms: int) -> None:
         """Saves what can be relearned now and then, and lets the voter set grow or heal."""
-        if self._unsaved and now_ms - self._saved_ms >= self.config.save_interval_ms:
+        interval_ms = self.config.save_interval_ms + 4 * pause_ms(len(self.detector.members))
+        if self._unsaved and now_ms - self._saved_ms >= interval_ms:
             self._saved_ms = now_ms
             self._save_wanted = True
         if self._voters_asked is not None:
             return
-        gone_since_ms = {
-            member.id: member.since_ms
-            for member in self.detector.members
-            if member.status in (Status.DEAD, Status.LEFT)
-        }
+        gone_since_ms = {member.id: member.since_ms for member in self.detector.members.all_gone()}
+        if self._voters_sound_in == self.topology.version and not gone_since_ms:
+            return
         wish = self.topology.wish
         spare = () if wish is None else wish.spare
         wanted = self.voting.voters_due(self.topology.members, gone_since_ms, self._policy, spare)
-        if wanted is not None:
+        if wanted is None:
+            self._voters_sound_in = self.topology.version
+        else:
             version = self.voting.voter_set.version
             self._voters_asked = (self.voting.change_voters(wanted, version), wanted)

@@ -10,6 +10,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Final, TypeAlias
 
+from gossip.contention import Contention
 from gossip.votes import (
     ZERO_BALLOT,
     Accepted,
@@ -168,6 +169,13 @@ Action: TypeAlias = Persist | Send | Learned | Promised | Decided | Failed
 #
 #   state      event       what the proposer does
 TABLE: Final[Mapping[tuple[str, str], str]] = {
+    ("queueing", "promise"): "pass_gate",  # only one voter is asked: contention.py
+    ("queueing", "accepted"): "ignore",
+    ("queueing", "names"): "ignore",
+    ("queueing", "conflict"): "wait_at_gate",
+    ("queueing", "declined"): "skip_gate",
+    ("queueing", "stale"): "renew",
+    ("queueing", "timer"): "ask_gate",
     ("preparing", "promise"): "count_promise",
     ("preparing", "accepted"): "ignore",
     ("preparing", "names"): "ignore",
@@ -242,6 +250,8 @@ class Proposal:
     against: dict[str, None] = field(default_factory=dict)  # who promised to somebody else in this round
     declined: int = 0  # how often somebody declined in this round
     round_ends_ms: int = 0
+    contention: Contention = field(default_factory=Contention)
+    gate: str = ""  # the voter that this round asked first
     request: Request | None = None  # of the present phase, for those who have not answered
     reasons: dict[str, str] = field(default_factory=dict)  # the last word of each, over all rounds
     value: Value | None = None

@@ -328,10 +328,13 @@ class Registers:
             self._send(sender, reply)
             return
         proposal = self._active.get(message.register)
-        if not isinstance(message, Reply) or proposal is None or message.ballot != proposal.ballot:
-            return  # an answer to a round that is over
-        if sender not in proposal.voter_set.everyone():
+        if not isinstance(message, Reply) or proposal is None or sender not in proposal.voter_set.everyone():
             return
+        proposal.contention.answered(sender)
+        if isinstance(message, Conflict):
+            proposal.contention.lost_to(message.promised.member_id, sender, now_ms)
+        if message.ballot != proposal.ballot:
+            return  # an answer to a round that is over
         self._apply(proposal, EVENTS[type(message)], sender, message, now_ms)
 
     def _apply(self, proposal: Proposal, event: str, sender: str, reply: Reply | None, now_ms: int) -> None:
@@ -366,7 +369,41 @@ class Registers:
         else:
             proposal.state = "preparing"
             request = Prepare(proposal.register, proposal.ballot, proposal.voter_set)
-        self._begin_phase(proposal, request, now_ms)
+        proposal.gate = proposal.contention.gate(
+            proposal.voter_set.everyone(), self.timing.round_timeout_ms, now_ms
+        )
+        if proposal.gate:
+            proposal.state, proposal.request, proposal.replies = "queueing", request, {}
+            proposal.round_ends_ms = min(now_ms + self.timing.round_timeout_ms, proposal.deadline_ms)
+            self._on_ask_gate(proposal, self.member_id, None, now_ms)
+        else:
+            self._begin_phase(proposal, request, now_ms)
+
+    def _on_ask_gate(self, proposal: Proposal, sender: str, reply: Reply | None, now_ms: int) -> None:
+        assert proposal.request is not None
+        if now_ms >= proposal.round_ends_ms:
+            self._on_skip_gate(proposal, sender, reply, now_ms)
+            return
+        proposal.wake_ms = min(now_ms + max(1, self.timing.round_timeout_ms // 4), proposal.round_ends_ms)
+        self._send(proposal.gate, proposal.request)
+
+    def _on_skip_gate(self, proposal: Proposal, sender: str, reply: Reply | None, now_ms: int) -> None:
+        proposal.contention.silent(proposal.gate)
+        self._on_start(proposal, sender, reply, now_ms)
+
+    def _on_wait_at_gate(self, proposal: Proposal, sender: str, reply: Reply | None, now_ms: int) -> None:
+        assert isinstance(reply, Conflict)
+        self._note(proposal, sender, reply)
+        if reply.promised > proposal.ballot:  # our ballot was too low: the gate may be free
+            self._on_start(proposal, sender, reply, now_ms)
+        else:
+            self._on_rest(proposal, sender, reply, now_ms)
+
+    def _on_pass_gate(self, proposal: Proposal, sender: str, reply: Reply | None, now_ms: int) -> None:
+        assert proposal.request is not None
+        proposal.state = "preparing"
+        self._begin_phase(proposal, proposal.request, now_ms)
+        self._on_count_promise(proposal, sender, reply, now_ms)
 
     def _begin_phase(self, proposal: Proposal, request: Request, now_ms: int) -> None:
         proposal.request = request
@@ -523,7 +560,10 @@ class Registers:
         span_ms = min(
             self.timing.backoff_cap_ms, self.timing.backoff_floor_ms << min(proposal.attempts - 1, 16)
         )
-        self.acceptor.let_others_in(proposal.register, proposal.ballot)
+        if proposal.gate:  # if it has promised to us, we ask again before that turn is over
+            span_ms = min(span_ms, self.timing.round_timeout_ms // 3)
+        if proposal.gate != self.member_id:
+            self.acceptor.let_others_in(proposal.register, proposal.ballot)
         proposal.state = "resting"
         proposal.wake_ms = min(now_ms + 1 + round(span_ms * self._random.random()), proposal.deadline_ms)
 

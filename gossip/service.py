@@ -47,11 +47,12 @@ from gossip.actions import (
     Send,
     VotersTended,
 )
+from gossip.alarm import Alarm
 from gossip.config import GossipConfig
 from gossip.conversations import Conversations, MeetRefused
 from gossip.conversations import Ties as ConversationTies
 from gossip.errors import PeerError
-from gossip.exchange import half
+from gossip.exchange import as_news
 from gossip.log_names import names_in_logs
 from gossip.meeting import Standing
 from gossip.members import PRESENT
@@ -61,7 +62,6 @@ from gossip.messages import (
     Address,
     Codec,
     Envelope,
-    Exchange,
     Meta,
     Record,
     RegisterNews,
@@ -442,7 +442,8 @@ class Service(Membership):
         return ConversationTies(
             codec=self._codec,
             speak=self.core.detector.envelope,
-            half=self._half,
+            records=self.core.detector.records,
+            registers=lambda: as_news(self.core.voting.decided),
             take=self._take,
             standing=self._standing,
             know=lambda member: self.core.detector.members.status_of(member) in PRESENT,
@@ -457,6 +458,7 @@ class Service(Membership):
         """Reads the UDP socket and drives every timer. Messages first, then the clock."""
         datagrams = self._datagrams
         assert datagrams is not None
+        gathering = Alarm()
         while True:
             wait_ms = self.core.next_due_ms() - boottime_ms()
             if wait_ms > 0:
@@ -471,7 +473,7 @@ class Service(Membership):
                 await trio.sleep_forever()
             await self._drain(datagrams)
             if self._fire(datagrams) and self.core.quiet(boottime_ms()):
-                await trio.sleep(GATHER_MS / 1000)
+                await gathering.sleep(GATHER_MS)
                 await self._drain(datagrams)
                 self.carry_out()
 
@@ -494,6 +496,7 @@ class Service(Membership):
                 count += 1
             if count < DATAGRAMS_PER_TURN:
                 return
+            self.carry_out()  # answers do not wait for the end of the flood
             await trio.lowlevel.checkpoint()
 
     async def _write(self) -> None:
@@ -637,9 +640,6 @@ class Service(Membership):
 
     async def _wait_next_change(self) -> None:
         await self.wait_changed(self.core.topology.version)
-
-    def _half(self) -> list[Exchange]:
-        return half(*self.core.half())
 
     async def _move(
         self, cluster_id: str, records: tuple[Record, ...], voters: VoterSet, decided: dict[str, Value]

@@ -230,7 +230,7 @@ class Topology:
 
     version: int
     cluster_id: str
-    members: Mapping[str, MemberView]
+    members: MappingProxyType[str, MemberView]
     shards: Mapping[str, ShardView]
     voter_set: VoterSet
     epoch: int
@@ -285,9 +285,10 @@ class Topology:
         """Everyone whose vote counts now, those of a coming voter set included."""
         return self.voter_set.everyone()
 
-    def without_shard_of(self, member_id: str) -> Topology:
-        """The same, but that member is nobody's replica."""
-        members = {**self.members, member_id: replace(self.members[member_id], shard_id="")}
+    def with_members(self, changed: Iterable[MemberView]) -> Topology:
+        """The same snapshot with other views of these members."""
+        members = self.members.copy()
+        members.update({member.id: member for member in changed})
         return replace(self, members=MappingProxyType(members), _replicas={})
 
     def slot_owner(self, slot: int) -> str:

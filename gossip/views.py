@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from gossip.detector import Detector
-from gossip.members import Status
+from gossip.members import Member, Status
 from gossip.messages import Meta
 from gossip.refutation import Presence
 from gossip.shape import SHAPE_REGISTER, Wish
@@ -47,16 +47,8 @@ class Views:
         """The picture now. Cost: one pass over members and shards; the slot table
         is shared while ranges stay the same.
         """
-        status: ViewStatus = "left" if detector.presence is Presence.LEAVING else "alive"
-        mine = _view(
-            detector.me,
-            detector.meta,
-            status,
-            detector.incarnation,
-            detector.offset,
-            detector.epoch_seen,
-            detector.stored,
-        )
+        detector.vitals_moved.clear()
+        mine = _own_view(detector)
         members = {mine.id: mine}
         kept = self._members
         listed: dict[str, tuple[Meta, Status, MemberView]] = {}
@@ -72,16 +64,7 @@ class Views:
                 or last[2].stored_offset != member.stored_offset
                 or last[2].stored_epoch != member.stored_epoch
             ):
-                view = _view(
-                    member.id,
-                    member.meta,
-                    _STATUSES[member.status],
-                    member.incarnation,
-                    member.offset,
-                    member.epoch_seen,
-                    (member.stored_epoch, member.stored_offset),
-                )
-                last = (member.meta, member.status, view)
+                last = (member.meta, member.status, _view_of(member))
             listed[member.id] = last
             members[member.id] = last[2]
         self._members = listed
@@ -100,6 +83,17 @@ class Views:
             users=self._rules(decided),
             wish=self._wanted(decided),
         )
+
+    def with_vitals(self, detector: Detector, topology: Topology) -> Topology:
+        """The same picture with the newest offsets. Cost: by the members whose offsets moved."""
+        changed = [_own_view(detector)]
+        for member_id in sorted(detector.vitals_moved):
+            member, last = detector.members.get(member_id), self._members.get(member_id)
+            if member and last and last[0] == member.meta and last[1] is member.status:
+                changed.append(_view_of(member))
+                self._members[member_id] = (member.meta, member.status, changed[-1])
+        detector.vitals_moved.clear()
+        return topology.with_members(changed)
 
     def _wanted(self, decided: Mapping[str, Value]) -> Wish | None:
         value = decided.get(SHAPE_REGISTER)
@@ -158,6 +152,16 @@ _STATUSES: Final[Mapping[Status, ViewStatus]] = {
     Status.DEAD: "dead",
     Status.LEFT: "left",
 }
+
+
+def _own_view(me: Detector) -> MemberView:
+    status: ViewStatus = "left" if me.presence is Presence.LEAVING else "alive"
+    return _view(me.me, me.meta, status, me.incarnation, me.offset, me.epoch_seen, me.stored)
+
+
+def _view_of(member: Member) -> MemberView:
+    status, stored = _STATUSES[member.status], (member.stored_epoch, member.stored_offset)
+    return _view(member.id, member.meta, status, member.incarnation, member.offset, member.epoch_seen, stored)
 
 
 def _view(

@@ -9,6 +9,7 @@ import sys
 
 import pytest
 
+from gossip import kernel
 from gossip.kernel import ADDRESSES_MAX, LAST_WORDS_MS, LOOK_PAUSE_MS, Neighbours, is_held, reserve
 from gossip.messages import Address
 from gossip.transport import Datagrams
@@ -104,5 +105,6 @@ def test_a_machine_without_such_names_proves_nothing(monkeypatch: pytest.MonkeyP
         raise OSError(97, "Address family not supported by protocol")
 
     monkeypatch.setattr(socket, "socket", refuse)
+    monkeypatch.setattr(kernel, "_asker", kernel._asker.__wrapped__)  # as in a new process
     assert reserve(THERE) is None
     assert is_held(THERE) is None

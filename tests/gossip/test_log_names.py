@@ -21,7 +21,9 @@ def test_a_member_is_named_once(caplog: pytest.LogCaptureFixture, digits: str) -
     assert caplog.messages == [f"following {digits} (node-7001 127.0.0.1:7001), 100%", digits]
 
 
-@pytest.mark.parametrize("line", [f"shard {ID}", f"register 'shard/{ID}'", "ab" * 20, ID + "00"])
+@pytest.mark.parametrize(
+    "line", [f"shard {ID}", f"register 'shard/{ID}'", "ab" * 20, ID + "00", f'{{"old": "{ID}"}}']
+)
 def test_other_ids_get_no_name(line: str) -> None:
     assert with_names(line, MEMBERS) == line
 

@@ -276,7 +276,7 @@ def test_the_primary_hears_first_what_we_had_decided_of_its_shard() -> None:
     told = [
         action.address
         for action in house.done
-        if isinstance(action, Send) and isinstance(action.envelope.message, News) and action.envelope.news
+        if isinstance(action, Deliver) and isinstance(action.envelope.message, News) and action.envelope.news
     ]
     assert meta_of(P).bus_address in told
 
@@ -514,7 +514,7 @@ def test_a_voter_answers_a_primary_and_counts_as_company() -> None:
         for action in house.of(Send)
         if isinstance(action, Send) and isinstance(action.envelope.message, LeaseGrant)
     ]
-    assert grants == [LeaseGrant("s", 1, 77, 800)]
+    assert grants == [LeaseGrant("s", 1, 77, 800, 0)]
 
 
 def test_a_lease_given_back_is_told_to_every_other_voter() -> None:

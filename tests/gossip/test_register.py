@@ -734,7 +734,7 @@ def test_messages_survive_the_wire(message) -> None:  # type: ignore[no-untyped-
 
 
 def test_state_table_covers_the_product() -> None:
-    states = {"preparing", "promised", "accepting", "listing", "resting"}
+    states = {"queueing", "preparing", "promised", "accepting", "listing", "resting"}
     events = {"promise", "accepted", "names", "conflict", "declined", "stale", "timer"}
     assert set(TABLE) == set(itertools.product(states, events))
     for handler in TABLE.values():
