@@ -17,7 +17,7 @@ import trio
 from deploy.backup_directory import empty, finish, partial, told
 from deploy.backup_files import files_with
 from deploy.nodes_key import find_key_file
-from deploy.observe import observe
+from deploy.observe import client_map, observe
 from deploy.status import nobody_answers
 from node.backups.manifest import Manifest, ShardFile
 from node.backups.primaries import (
@@ -131,9 +131,10 @@ async def find_primaries(address: Address) -> list[Primary]:
     """
     try:
         view = await observe(address, ASK_MS)
+        ranges = await client_map(address, ASK_MS) if view.cluster else ()
     except (NotConnected, ConnectionLost, BadView) as error:
         raise Failed(nobody_answers(address, str(error))) from None
-    addresses = [address] if not view.cluster else list(dict.fromkeys(each.primary for each in view.ranges))
+    addresses = [address] if not view.cluster else list(dict.fromkeys(each.primary for each in ranges))
     if not addresses:
         raise Failed(f"the cluster at {address} has no slots yet")
     return await open_all(addresses)

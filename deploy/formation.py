@@ -108,19 +108,24 @@ class Formation:
         """Commands for nodes that have no part yet; None when all have one."""
         due: list[Command] = []
         waiting: list[str] = []
+        slot_map: list[str] = []  # in one change: primaries that each propose their own wait for each other
+        first_node = views[self._plan.node_ports[0]]
         for process in self._plan.nodes():
             view = views[process.port]
             primary = views[self._plan.primary_port(process.shard)]
             if process.primary:
                 first, last = self._plan.slot_range(process.shard)
-                if not view.owned and not _served(view, first, last):
-                    due.append(Command(process.port, ("CLUSTER", "ADDSLOTSRANGE", str(first), str(last))))
+                if not view.owned and not _served(first_node, first, last):
+                    due.append(Command(process.port, ("CLUSTER", "ADDSHARD")))
+                    slot_map += [view.id, str(first), str(last)]
                     waiting.append(f"{process.name} to own slots {first}-{last}")
             elif view.role == "primary" and not view.owned:
                 # A node can follow a primary only when it has heard that this one owns slots.
                 if view.slots_of(primary.id):
                     due.append(Command(process.port, ("CLUSTER", "REPLICATE", primary.id)))
                 waiting.append(f"{process.name} to follow node-{self._plan.primary_port(process.shard)}")
+        if slot_map:
+            due.append(Command(self._plan.node_ports[0], ("CLUSTER", "ASSIGNSLOTS", *slot_map)))
         if not waiting:
             return None
         return Step(self._fresh(due, now_ms), _some(waiting))

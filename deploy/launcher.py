@@ -33,6 +33,7 @@ from typing import Final
 import trio
 
 from deploy.adoption import Adopted, Running, find_running, running_as
+from deploy.crowding import crowded_settings, usable_cores
 from deploy.encryption_key import encryption_key
 from deploy.formation import Formation, planned_role
 from deploy.hints import hints_of
@@ -49,16 +50,18 @@ from deploy.spawn import child_environment, describe_exit, grapevine_argv, last_
 from deploy.supervision import TERMINATE_MS, Action, Event, Order, State, Supervision
 from deploy.template import Template, TemplateDied
 from deploy.tls_files import process_settings
+from gossip.pacing import pause_ms
 from node.backups.primaries import Failed
 from router.client.client import Connection, ConnectionLost, NotConnected
 from router.client.resp import ErrorReply
 from router.client.topology import Address
 
 LOOK_MS: Final = 40  # between two looks at all processes while forming
-LOOK_PER_PROCESS_MS: Final = (
-    5  # a look costs every member four answers; large clusters are looked at less often
-)
-ASK_MS: Final = 2_000  # for one member to answer four questions; the machine may be busy starting the others
+LOOK_PER_PROCESS_MS: Final = 5  # a look costs every member some answers, so large clusters get fewer
+ASK_MS: Final = 2_000  # for one member to answer; the machine may be busy starting the others
+COMMANDS_AT_ONCE: Final = 8  # each leads to a round of votes
+SAMPLE: Final = 12
+START_TURN_S: Final = 1  # a process that takes longer to answer does not keep the next one waiting
 GREET_MS: Final = 50
 ROLES_MS: Final = 500  # to find out who is a replica before an ordered end
 LOGS_S: Final = 1  # between two looks at the logs' sizes
@@ -84,6 +87,8 @@ def process_words(plan: ClusterPlan, process: ProcessPlan) -> list[str]:
     words = node_arguments(plan, process)
     for setting in process_settings(plan.directory, plan.address_of(process.port).port):
         words[1:1] = ["--set", setting]  # first, so that --set of the cluster wins
+    for setting in crowded_settings(plan, usable_cores()):
+        words[1:1] = ["--set", setting]
     if (key := encryption_key(plan.directory)).exists():
         words[1:1] = ["--set", f"encryption-key-file={key.absolute()}"]
     if (shared := own_config(plan.directory)).exists():
@@ -125,6 +130,7 @@ class Child:
     def __init__(self, process: ProcessPlan, *, restart: bool) -> None:
         self.plan = process
         self.core = Supervision(restart=restart)
+        self.answered = trio.Event()
         self.ended = trio.Event()
         # Four kinds of events, each at most a few times per life; a full channel would be a bug of ours.
         self.events, self.arriving = trio.open_memory_channel[Event | None](
@@ -146,6 +152,7 @@ class Launcher:
         argv: the command line of a process.
         fill: brings data into the new cluster before it counts as ready.
         template: forks the processes; else each is started by its command line.
+        fork_later: also those that start once the cluster is ready. They miss an upgrade of the program.
     """
 
     def __init__(
@@ -159,6 +166,7 @@ class Launcher:
         argv: Argv = process_argv,
         fill: Callable[[], Awaitable[None]] | None = None,
         template: Template | None = None,
+        fork_later: bool = True,
     ) -> None:
         self.plan = plan
         self.record = record
@@ -168,6 +176,7 @@ class Launcher:
         self._fill = fill
         self._restart = restart
         self._template = template
+        self._fork_later = fork_later
         self._environment = child_environment()
         self._children = [Child(process, restart=restart) for process in plan.processes()]
         self._changed = trio.Event()  # the record is newer than the file
@@ -204,10 +213,12 @@ class Launcher:
             nursery.start_soon(self._resize_when_told, nursery)
             for child in self._children:
                 nursery.start_soon(self._keep, child)
-                child.events.send_nowait(Event.START)
             formed = False
             with self._forming:
+                await self._start_all()
                 formed = await self._form()
+            if not self._fork_later:
+                self._template = None
             if self._let_go:
                 nursery.cancel_scope.cancel("its processes run on")
             elif formed:
@@ -358,14 +369,11 @@ class Launcher:
         told: set[Path] = set()
         while True:
             await trio.sleep(LOGS_S)
-            for child in self._children:
-                path = log_path(self.plan, child.plan)
-                try:
-                    await trio.to_thread.run_sync(shorten, path, self._log_bytes_max)
-                except OSError as error:
-                    if path not in told:
-                        self.reporter.note(f"{path} cannot be shortened, so it grows: {error}")
-                    told.add(path)
+            paths = [log_path(self.plan, child.plan) for child in self._children]
+            for path, error in await trio.to_thread.run_sync(_shorten_all, paths, self._log_bytes_max):
+                if path not in told:
+                    self.reporter.note(f"{path} cannot be shortened, so it grows: {error}")
+                told.add(path)
 
     async def _watch_disk(self) -> None:
         """Says that the disk is full: the cluster goes on, but hardly anybody else has the room to say it."""
@@ -483,6 +491,7 @@ class Launcher:
                     break
                 except (NotConnected, ConnectionLost):
                     await trio.sleep(GREET_MS / 1000)
+            child.answered.set()
             if child.core.lives > 1:
                 self.reporter.note(
                     f"{child.plan.name} is back (pid {child.process.pid if child.process else 0})"
@@ -517,6 +526,28 @@ class Launcher:
 
     # ---- the cluster -------------------------------------------------------------------------------------
 
+    async def _start_all(self) -> None:
+        """Forked processes of a new cluster start a few at a time: a hundred at once would starve and suspect
+        each other. At a later start all come at once, because members miss those that come late."""
+        if slower := crowded_settings(self.plan, usable_cores()):
+            self.reporter.note(
+                f"{self.plan.node_count} nodes share {usable_cores()} cores, so they start with"
+                f" {', '.join(slower)}; --set one of these to choose for yourself"
+            )
+        turns = trio.Semaphore(4 * usable_cores())
+
+        async def wait_for(child: Child) -> None:
+            with trio.move_on_after(START_TURN_S):
+                await child.answered.wait()
+            turns.release()
+
+        async with trio.open_nursery() as nursery:
+            for child in self._children:
+                if self._template is not None and not self.record.formed and not self._taken_over:
+                    await turns.acquire()
+                    nursery.start_soon(wait_for, child)
+                child.events.send_nowait(Event.START)
+
     async def _form(self) -> bool:
         """Leads the processes to a serving cluster. False: it did not work out and `_failure` says why."""
         formation = Formation(self.plan, assign=not self.record.formed, empty=not self._taken_over)
@@ -529,7 +560,7 @@ class Launcher:
         limit_ms = (TAKE_OVER_MS if self._taken_over else FORM_MS) + count * FORM_PER_PROCESS_MS
         with trio.move_on_after(limit_ms / 1000) as limit:
             while True:
-                seen = await observe_all(addresses, ASK_MS)
+                seen = await _look(addresses, seen)
                 views = {ports[where]: view for where, view in seen.items() if isinstance(view, NodeView)}
                 step = formation.next(views, _now_ms())
                 if step.ready and self._fill is not None:
@@ -552,10 +583,11 @@ class Launcher:
                     return True
                 waiting_for = step.waiting_for
                 self.reporter.progress(f"waiting for {waiting_for}")
-                async with trio.open_nursery() as nursery:
-                    for command in step.commands:
-                        nursery.start_soon(self._send, command.port, command.words, refusals)
-                await trio.sleep((LOOK_MS + count * LOOK_PER_PROCESS_MS) / 1000)
+                for first in range(0, len(step.commands), COMMANDS_AT_ONCE):
+                    async with trio.open_nursery() as nursery:
+                        for command in step.commands[first : first + COMMANDS_AT_ONCE]:
+                            nursery.start_soon(self._send, command.port, command.words, refusals)
+                await trio.sleep((LOOK_MS + max(count * LOOK_PER_PROCESS_MS, 2 * pause_ms(count))) / 1000)
         if self._taken_over:
             self.reporter.note(f"the cluster is looked after again, but is still waiting for {waiting_for}")
             self._ready = True
@@ -654,6 +686,32 @@ class Launcher:
     async def _cancel_in_hurry(self, limit: trio.CancelScope) -> None:
         await self._hurry.wait()
         limit.cancel("ending everything at once")
+
+
+def _shorten_all(paths: Sequence[Path], bytes_max: int) -> list[tuple[Path, OSError]]:
+    """Returns the logs that could not be shortened."""
+    failed = []
+    for path in paths:
+        try:
+            shorten(path, bytes_max)
+        except OSError as error:
+            failed.append((path, error))
+    return failed
+
+
+async def _look(
+    addresses: Sequence[Address], last: dict[Address, NodeView | str]
+) -> dict[Address, NodeView | str]:
+    """Asks all processes. Nothing can be done while one is silent or knows too few others, and a look at all
+    would slow them down: so a few of those are asked first."""
+    known = {where: 0 if isinstance(view, str) else len(view.lines) for where, view in last.items()}
+    most = max(known.values(), default=0) - 1  # a router lists itself, too
+    behind = sorted((where for where in known if known[where] < most), key=known.__getitem__)
+    if len(behind) > SAMPLE:
+        again = await observe_all(behind[:SAMPLE], ASK_MS)
+        if any(isinstance(view, str) or len(view.lines) < most for view in again.values()):
+            return last | again
+    return await observe_all(addresses, ASK_MS)
 
 
 def _now_ms() -> int:

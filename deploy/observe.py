@@ -6,6 +6,7 @@ for `grapevine status`, and to find out who is a replica before an ordered shutd
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Final
 
 import trio
@@ -27,7 +28,7 @@ from router.client.topology import (
 )
 
 NO_ENDPOINTS: Final = Endpoints()
-QUESTIONS = (("INFO",), ("CLUSTER", "INFO"), ("CLUSTER", "SLOTS"), ("CLUSTER", "NODES"))
+QUESTIONS = (("INFO",), ("CLUSTER", "INFO"), ("CLUSTER", "NODES"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +60,7 @@ class NodeView:
     version: str
     routers: tuple[Address, ...]  # CLUSTER NODES leaves them out
     lines: tuple[NodeLine, ...]  # CLUSTER NODES as it tells it
-    ranges: tuple[SlotRange, ...]  # CLUSTER SLOTS as it tells it
+    ranges: tuple[SlotRange, ...]  # the slots in `lines`, without replicas
     plain: bool = False  # clients do not see the cluster: its mode is disabled
     endpoints: Endpoints = NO_ENDPOINTS  # a router's, for clients that know no cluster
     writes_refused: str = ""  # with what
@@ -94,7 +95,7 @@ class NodeView:
 
 def parse_view(address: Address, info: dict[str, str], cluster: dict[str, str] | None,
                ranges: tuple[SlotRange, ...], lines: tuple[NodeLine, ...]) -> NodeView:  # fmt: skip
-    """Puts the four answers of a member together. `cluster` is None when cluster mode is off."""
+    """Puts the answers of a member together. `cluster` is None when cluster mode is off."""
     own = next((line for line in lines if "myself" in line.flags), None)
     replica = info.get("role") == "slave"
     role = "router" if info.get("grapevine_kind") == "router" else "replica" if replica else "primary"
@@ -182,10 +183,23 @@ def read_view(address: Address, replies: Sequence[Reply]) -> NodeView:
         )
     if isinstance(replies[1], ErrorReply) and info.get("cluster_enabled", "0") == "0":
         return parse_view(address, info, None, (), ())
-    return parse_view(
-        address, info, parse_info(replies[1], address),
-        parse_slots(replies[2], address), parse_nodes(replies[3], address),
-    )  # fmt: skip
+    lines = parse_nodes(replies[2], address)
+    owned = tuple(sorted([(*run, line.address) for line in lines for run in line.slots]))
+    return parse_view(address, info, parse_info(replies[1], address), _slot_ranges(owned), lines)
+
+
+@lru_cache(maxsize=4)  # all members tell the same map
+def _slot_ranges(owned: tuple[tuple[int, int, Address], ...]) -> tuple[SlotRange, ...]:
+    return tuple(SlotRange(first, last, primary, ()) for first, last, primary in owned)
+
+
+async def client_map(address: Address, timeout_ms: float) -> tuple[SlotRange, ...]:
+    """CLUSTER SLOTS of one member: it names others as clients have to reach them. Raises as `observe`."""
+    connection = await Connection.open(address, timeout_ms)
+    try:
+        return parse_slots(await connection.request("CLUSTER", "SLOTS", timeout_ms=timeout_ms), address)
+    finally:
+        connection.abandon()
 
 
 async def observe_all(addresses: Iterable[Address], timeout_ms: float) -> dict[Address, NodeView | str]:

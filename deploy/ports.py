@@ -1,5 +1,6 @@
 """Are the ports free that a cluster needs? Asked before anything starts, so that the answer is one line."""
 
+import os
 import socket
 from collections.abc import Container, Iterator, Sequence
 from pathlib import Path
@@ -7,7 +8,7 @@ from typing import Final
 
 from deploy.observe import NodeView, observe_all
 from deploy.plan import PORT_MAX, ClusterPlan, is_beside_bus
-from deploy.processes import command_line
+from deploy.processes import PROC, command_line
 from router.client.ports import BUS_OFFSET, LOCAL_HOST, can_bind, is_free
 
 ROUTER_PORT: Final = 6379
@@ -81,7 +82,10 @@ async def check_ports(plan: ClusterPlan, running: Container[str] = ()) -> None:
 def cluster_directory(pid: int) -> str:
     """The directory of the cluster that a launcher started this process for; '' when none did."""
     words = command_line(pid)
-    if "--dir" not in words[:-1]:
+    if "up" in words:  # forked: it has the launcher's command line, and its log tells where it lives
+        directory = Path(os.path.realpath(PROC / str(pid) / "fd" / "1")).parent.parent
+    elif "--dir" in words[:-1]:
+        directory = Path(words[words.index("--dir") + 1]).parent
+    else:
         return ""
-    directory = Path(words[words.index("--dir") + 1]).parent
     return str(directory) if (directory / "cluster.json").exists() else ""

@@ -146,6 +146,7 @@ def _serve(launcher: socket.socket) -> None:
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
     # Blocked and not ignored: one that comes to a new process at once reaches it when it can obey.
     signal.pthread_sigmask(signal.SIG_BLOCK, LAUNCHERS)
+    import node.server  # noqa: F401, PLC0415
     import router.server  # noqa: F401, PLC0415
 
     gc.collect()

@@ -50,6 +50,7 @@ PORT: Final = 7000
 MEMCACHED_NODES: Final = 1
 MEMCACHED_PORT: Final = 11211
 NO_ROUTER: Final = 0
+FORK_ABOVE_NODES: Final = 12  # loading the program takes each process most of a second of processor time
 HOSTS_NAMED: Final = 64  # in a certificate: nodes may come later
 
 
@@ -208,7 +209,7 @@ def _launch(wish: Wish, reporter: Reporter) -> int:
 def _run(wish: Wish, reporter: Reporter, stack: contextlib.ExitStack) -> int:
     """`stack`: what is closed when the cluster has its data, or this ends."""
     known = None
-    template = Template.fork() if wish.fork else None  # before there are threads
+    template = Template.fork() if wish.fork or _is_large(wish) else None  # before there are threads
     try:
         lock = DirectoryLock.take(wish.directory)
         if lock is None:
@@ -279,6 +280,7 @@ def _run(wish: Wish, reporter: Reporter, stack: contextlib.ExitStack) -> int:
                 log_bytes_max=LOG_BYTES_MAX if wish.log_bytes_max is None else wish.log_bytes_max,
                 fill=None if source is None else bring,
                 template=template,
+                fork_later=wish.fork,
             ).run
         )
     except StartFailed as error:
@@ -297,6 +299,17 @@ def _run(wish: Wish, reporter: Reporter, stack: contextlib.ExitStack) -> int:
         return 1
     lock.release()
     return 0
+
+
+def _is_large(wish: Wish) -> bool:
+    """Whether so many nodes start that they are forked without --fork."""
+    try:
+        record = read_record(wish.directory)
+    except RecordError:  # reported when it is read under the lock
+        return False
+    shards = wish.shards or (record.shards if record else SHARDS)
+    replicas = (record.replicas if record else REPLICAS) if wish.replicas is None else wish.replicas
+    return shards * (1 + replicas) > FORK_ABOVE_NODES
 
 
 def _key_file(wish: Wish) -> str:

@@ -12,11 +12,12 @@ from __future__ import annotations
 import logging
 import random
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final
 
 import trio
 
+from gossip.alarm import Alarm
 from gossip.register import Change, NoMajority, Refused
 from gossip.service import Service
 from gossip.topology import SLOTS_REGISTER, ShardView, Topology, shard_register
@@ -27,7 +28,7 @@ from node.cluster.manual_moves import IMPORTING
 from node.cluster.member import ClusterMember
 from node.cluster.shard_change import holds_keys, join_shard, leave_shard, until_seen
 from node.cluster.shard_role import ShardRole
-from node.cluster.slot_changes import assignment, new_epoch, release
+from node.cluster.slot_changes import assignment, assignments, new_epoch, release
 from node.config import Config
 from node.engine.requests.engine import Engine
 from node.engine.requests.reply import OK, CommandError, Reply, Status
@@ -135,17 +136,10 @@ class ClusterNode(ClusterMember):
             self.shard_role.observe()
 
     async def _keep_time(self) -> None:
-        woken = trio.Event()
-
-        def wake() -> None:
-            woken.set()
-
-        self.shard_role.wake = wake
+        alarm = Alarm()
+        self.shard_role.wake = alarm.ring
         while True:
-            wait_ms = self.shard_role.tick(self.service.now_ms()) - self.service.now_ms()
-            with trio.move_on_after(max(1, wait_ms) / 1000):
-                await woken.wait()
-            woken = trio.Event()
+            await alarm.sleep(max(1, self.shard_role.tick(self.service.now_ms()) - self.service.now_ms()))
 
     @property
     def lease_moved(self) -> trio.Event:
@@ -196,6 +190,28 @@ class ClusterNode(ClusterMember):
             await self._until(lambda topology: all(topology.slot_owner(slot) == shard_id for slot in slots))
             await self._until_leased()
             return OK
+
+    async def add_shard(self) -> Reply:
+        """CLUSTER ADDSHARD: founds a shard without slots, unless we lead one; replies with its id."""
+        async with self._lock:
+            return (await self._shard_to_lead()).encode()
+
+    async def assign_slots(self, slots_by_primary: Mapping[str, Sequence[int]]) -> Reply:
+        """CLUSTER ASSIGNSLOTS: free slots go to the shards of these members, in one decision.
+
+        Raises:
+            CommandError: one of them leads no shard, as far as we learn within two seconds.
+        """
+        await self._until(lambda topology: all(map(topology.shard_led_by, slots_by_primary)))
+        slots_by_shard = {}
+        for member_id, slots in slots_by_primary.items():
+            shard = self.topology.shard_led_by(member_id)
+            if shard is None:
+                raise CommandError(f"ERR not applied: {member_id} leads no shard. Send it CLUSTER ADDSHARD")
+            slots_by_shard[shard.id] = slots
+        await self._change_slots(assignments(slots_by_shard))
+        self.shard_role.observe()
+        return OK
 
     async def _until_leased(self) -> None:
         """A shard that was just founded has its first lease to get."""

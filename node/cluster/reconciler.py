@@ -11,16 +11,18 @@ from __future__ import annotations
 
 import logging
 import random
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from gossip.pacing import pause_ms
 from gossip.register import NoMajority, Refused
 from gossip.shape import SHAPE_REGISTER, Shape, Wish, settling
 from gossip.slots import slot_ranges
-from gossip.topology import Topology, shard_register
-from node.cluster.reshaping import due, nodes_in, some
+from gossip.topology import SLOTS_REGISTER, Topology, shard_register
+from node.cluster.reshaping import Step, due, nodes_in, some
+from node.cluster.shares import Move
 from node.cluster.slot_changes import nomination
 from node.cluster.slot_import import SERVED
 from node.engine.requests.reply import CommandError
@@ -35,6 +37,8 @@ ABSENT_MS: Final = 5_000  # and so long while somebody is missing: who restarts 
 TRY_AGAIN_MS: Final = 500
 REFUSED_MS: Final = 5_000
 LOOK_MS: Final = 10
+MOVES_AT_ONCE: Final = 4
+PLAN_PAUSES: Final = 5  # between two plans of a node that has nothing to do (gossip/pacing.py)
 TOGETHER: Final = 1_024  # slots of one move: what a failure puts back
 
 
@@ -52,6 +56,17 @@ class Line:
     slots: tuple[int, ...] = ()
 
 
+def moves_in_turn(step: Step) -> Sequence[Move]:
+    """The moves that may run now. Each holds writes while it waits for its turn at the slot map, so of many
+    only a few run at a time, to different targets."""
+    if len({move.source for move in step.moves}) <= MOVES_AT_ONCE:
+        return step.moves
+    first_to: dict[str, Move] = {}
+    for move in step.moves:
+        first_to.setdefault(move.target, move)
+    return list(first_to.values())[:MOVES_AT_ONCE]
+
+
 def line_of(me: str, topology: Topology, wish: Wish) -> Line | None:
     """Our line of the next step, None when there is nothing for us to do."""
     step = due(topology, wish)
@@ -64,7 +79,7 @@ def line_of(me: str, topology: Topology, wish: Wish) -> Line | None:
     if step.done != wish.settled and (step.done or step.moves):
         speaker = min((node for node in nodes_in(topology) if node.slots), key=lambda node: node.number)
         return Line("settle" if step.done else "unsettle") if speaker.id == me else None
-    for move in step.moves:
+    for move in moves_in_turn(step):
         if move.source == me:
             return Line("give", move.target, move.slots[:TOGETHER])
     return None
@@ -80,7 +95,8 @@ class Reconciler:
 
     def __init__(self, node: ShardRole, join: Callable[[str], Awaitable[None]], rng: random.Random) -> None:
         self._node, self._join, self._rng = node, join, rng
-        self._version = 0
+        self._version = self._slots_version = 0
+        self._plan_due_ms = 0
         self._line: Line | None = None
         self._since_ms = 0
         self._rests_until_ms = 0
@@ -94,7 +110,11 @@ class Reconciler:
         if wish is None or self._busy or node.replication.ending or node.election.loading:
             return None
         if topology.version != self._version:
-            self._version = topology.version
+            our_turn_may_come = node.election.leads and topology.slots_version != self._slots_version
+            if now_ms < self._plan_due_ms and self._line is None and not our_turn_may_come:
+                return self._plan_due_ms
+            self._plan_due_ms = now_ms + PLAN_PAUSES * pause_ms(len(topology.members))
+            self._version, self._slots_version = topology.version, topology.slots_version
             line = self._line_of(topology, wish)
             if line != self._line:
                 self._line, self._since_ms = line, now_ms
@@ -172,3 +192,7 @@ class Reconciler:
                 node.migrations.cancel(name)
         if export.state != "success":
             await node.background_jobs.pause(TRY_AGAIN_MS)
+        elif (wish := node.topology.wish) is not None:  # gossip is slow while many slots move
+            node.service.tell(
+                SLOTS_REGISTER, dict.fromkeys(move.source for move in moves_in_turn(due(node.topology, wish)))
+            )

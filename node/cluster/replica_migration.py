@@ -26,6 +26,8 @@ def destination(topology: Topology, member_id: str, barrier: int) -> str:
     me = topology.members.get(member_id)
     if me is None or topology.shard_led_by(member_id) is not None or me.shard_id not in topology.shards:
         return ""
+    if len(_working(topology, me.shard_id)) <= barrier:
+        return ""
     replicas = {shard_id: _working(topology, shard_id) for shard_id in topology.shards}
     orphans = sorted(
         shard_id
@@ -60,9 +62,13 @@ class ReplicaMigration:
 
     _wanted: str = ""
     _since_ms: int = 0
+    _looked_at: tuple[int, int] | None = None  # version of the topology, barrier
 
     def look(self, topology: Topology, member_id: str, barrier: int, now_ms: int) -> str:
         """The primary to move to now, or ''; the same destination must have stood for a while."""
+        if self._looked_at == (topology.version, barrier) and not self._wanted:
+            return ""
+        self._looked_at = (topology.version, barrier)
         wanted = destination(topology, member_id, barrier)
         if wanted != self._wanted:
             self._wanted, self._since_ms = wanted, now_ms

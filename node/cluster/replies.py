@@ -93,7 +93,7 @@ def nodes_text(
     lines = []
     for member in shown_members(topology, me) if shown is None else shown:
         shard = topology.shards.get(shard_id_of(topology, member.id))
-        master = leads(topology, member)
+        master = member.kind != "router" and (shard is None or shard.primary == member.id)
         flags = ["myself"] if member.id == me else []
         flags.append("master" if master else "slave")
         if member.kind == "router":

@@ -14,10 +14,11 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
+from functools import cache, lru_cache
 from itertools import chain
 
 from gossip.shape import Shape, Wish
-from gossip.topology import ShardView, Topology
+from gossip.topology import SLOT_COUNT, ShardView, Topology
 from node.cluster.shares import Move, plan_moves
 
 
@@ -94,7 +95,7 @@ def nodes_in(topology: Topology, spare: Collection[str] = ()) -> list[Node]:
                 member.id,
                 number,
                 follows,
-                tuple(chain.from_iterable(range(first, last + 1) for first, last in ranges)),
+                _slots_in(ranges),
                 member.zone,
                 behind=bool(follows) and shard is not None and member.id not in shard.in_sync,
                 spare=member.id in spare,
@@ -102,6 +103,17 @@ def nodes_in(topology: Topology, spare: Collection[str] = ()) -> list[Node]:
             )
         )
     return nodes
+
+
+@lru_cache(maxsize=128)  # every change of the topology asks for those of all shards
+def _slots_in(ranges: tuple[tuple[int, int], ...]) -> tuple[int, ...]:
+    return tuple(chain.from_iterable(_all_slots()[first : last + 1] for first, last in ranges))
+
+
+@cache
+def _all_slots() -> tuple[int, ...]:
+    """Cached tuples share these numbers."""
+    return tuple(range(SLOT_COUNT))
 
 
 def _leader_of(topology: Topology, shard: ShardView) -> str:
@@ -139,7 +151,8 @@ def primaries_of(nodes: Sequence[Node], shape: Shape) -> list[Node]:
     leaders = [node for node in leaders if node.slots or not node.spare]
     leaders.sort(key=lambda node: (not node.slots, min(staying[node.id])))
     chosen = leaders[: shape.shards]
-    others = [node for node in free if node not in leaders and not node.spare]
+    leading = {node.id for node in leaders}
+    others = [node for node in free if node.id not in leading and not node.spare]
     while others and len(chosen) < shape.shards:
         zones = Counter(node.zone for node in chosen)
         best = min(others, key=lambda node: (zones[node.zone], node.number))
@@ -228,8 +241,12 @@ def _followers(
         busy: primaries that still have slots to give away: they and their replicas are not free yet.
     """
     kept: dict[str, list[Node]] = {}
+    staying: dict[str, list[Node]] = {}
+    for node in nodes:
+        if not node.spare:
+            staying.setdefault(node.primary_id, []).append(node)
     for primary in primaries:
-        mine = [node for node in nodes if node.primary_id == primary.id and not node.spare]
+        mine = staying.get(primary.id, [])
         kept[primary.id] = sorted(mine, key=lambda node: (node.zone == primary.zone != "", node.number))[
             :replicas
         ]

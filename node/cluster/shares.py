@@ -55,7 +55,9 @@ def _plan_counts(owned: Mapping[str, Sequence[int]], wanted: Sequence[str]) -> l
     """The same for slots that count alike, without a look at each: members do this while clients wait."""
     counts = {owner: len(slots) for owner, slots in owned.items()}
     share, rest = divmod(sum(counts.values()), len(wanted))
-    order = sorted(wanted, key=lambda each: -counts.get(each, 0))  # the largest get those that are left over
+    # The largest get those that are left over. One that has it already keeps it, or it would have to move
+    # a single slot when the plan is made again after its move.
+    order = sorted(wanted, key=lambda each: (counts.get(each, 0) != share + 1, -counts.get(each, 0)))
     targets = {each: share + (place < rest) for place, each in enumerate(order)}
     takers = [(each, targets[each] - counts.get(each, 0)) for each in wanted]
     takers = [(each, lacks) for each, lacks in takers if lacks > 0]

@@ -24,13 +24,19 @@ def _edited(edit: Callable[[list[str]], None]) -> Change:
 
 def assignment(slots: Iterable[int], shard_id: str) -> Change:
     """Free slots become the shard's."""
-    wanted = tuple(slots)
+    return assignments({shard_id: slots})
+
+
+def assignments(slots_by_shard: Mapping[str, Iterable[int]]) -> Change:
+    """Free slots become these shards', all or none."""
+    wanted = {shard_id: tuple(slots) for shard_id, slots in slots_by_shard.items()}
 
     def edit(owners: list[str]) -> None:
-        for slot in wanted:
-            if owners[slot] not in ("", shard_id):
-                raise Refused(f"Slot {slot} is already busy")
-            owners[slot] = shard_id
+        for shard_id, slots in wanted.items():
+            for slot in slots:
+                if owners[slot] not in ("", shard_id):
+                    raise Refused(f"Slot {slot} is already busy")
+                owners[slot] = shard_id
 
     return _edited(edit)
 

@@ -14,6 +14,7 @@ import ipaddress
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
+from itertools import chain
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -490,6 +491,24 @@ def add_slots(session: Session, args: list[bytes], *, read: Callable[[list[bytes
     return node.background_jobs.start(session, partial(node.add_slots, wanted))
 
 
+def add_shard(session: Session, _args: list[bytes]) -> Reply:
+    node = _node(session, "ADDSHARD")
+    return node.background_jobs.start(session, node.add_shard)
+
+
+def assign_slots(session: Session, args: list[bytes]) -> Reply:
+    """CLUSTER ASSIGNSLOTS id first last [id first last ...]: a whole slot map in one decision."""
+    node = _node(session, "ASSIGNSLOTS")
+    if len(args) % 3 != 2:
+        raise CommandError("ERR wrong number of arguments for 'cluster|assignslots' command")
+    bounds = [args[at + 1 : at + 3] for at in range(2, len(args), 3)]
+    _once(_ranges([*args[:2], *chain.from_iterable(bounds)]))
+    wanted: dict[str, list[int]] = {}
+    for word, pair in zip(args[2::3], bounds, strict=True):
+        wanted.setdefault(_other(node, word).id, []).extend(_ranges([*args[:2], *pair]))
+    return node.background_jobs.start(session, partial(node.assign_slots, wanted))
+
+
 def del_slots(session: Session, args: list[bytes], *, read: Callable[[list[bytes]], list[int]]) -> Reply:
     node = _node(session, shown(args[1]).upper())
     wanted = read(args)
@@ -604,6 +623,16 @@ _SUBCOMMANDS = (
         summary="Gives free ranges of slots to this node.",
     ),
     _cluster(
+        "cluster|addshard", 2, _ADMIN, handler=add_shard, since="9.0.0",
+        summary="Makes this node the primary of a new shard without slots.",
+    ),
+    _cluster(
+        "cluster|assignslots", -5, _ADMIN, handler=assign_slots, since="9.0.0",
+        arguments="range=(node-id:string start-slot:integer end-slot:integer)...",
+        complexity="O(N) in the number of slots",
+        summary="Gives free ranges of slots to several primaries, all or none.",
+    ),
+    _cluster(
         "cluster|bumpepoch", 2, _ADMIN, handler=bumpepoch, tips=_ANY_ORDER,
         summary="Raises the epoch of this node's shard.",
     ),
@@ -628,7 +657,7 @@ _SUBCOMMANDS = (
         summary="Makes ranges of slots of this node free.",
     ),
     _cluster(
-        "cluster|failover", -2, _ADMIN, handler=failover,
+        "cluster|failover", -2, _ADMIN + " loading", handler=failover,
         arguments="[options=(FORCE | TAKEOVER)]",
         summary="Makes this replica the primary of its shard.",
     ),

@@ -6,6 +6,7 @@ skipped and missing ones are named.
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import NamedTuple
 
 from gossip.slots import SLOT_COUNT
@@ -122,25 +123,27 @@ def parse_nodes(reply: Reply, asked: Address) -> tuple[NodeLine, ...]:
         words = text.split()
         if len(words) < 8:
             raise BadView(f"{asked} answers CLUSTER NODES with a line of {len(words)} fields: {text!r}")
-        flags = frozenset(words[2].split(","))
-        if "noaddr" in flags:
-            continue
-        place = words[1].partition(",")[0].partition("@")[0]  # host:port[@busport[,hostname[,key=value]*]]
-        if place.startswith(":"):
-            place = asked.host + place  # a node that has not been told its own address yet
-        if place.endswith(":0"):
-            continue
-        lines.append(
-            NodeLine(
-                id=words[0],
-                address=parse_address(place),
-                flags=flags,
-                primary_id="" if words[3] == "-" else words[3],
-                link=words[7],
-                slots=tuple(_span(word) for word in words[8:] if not word.startswith("[")),  # that one moves
-            )
-        )
+        words[4] = words[5] = ""  # the times of pings: all members tell the rest of a line alike
+        if line := _node_line(asked.host if words[1].startswith(":") else "", *words):
+            lines.append(line)
     return tuple(lines)
+
+
+@lru_cache(maxsize=4096)
+def _node_line(missing_host: str, *words: str) -> NodeLine | None:
+    """`missing_host`: for a node that has not been told its own address yet."""
+    flags = frozenset(words[2].split(","))
+    place = words[1].partition(",")[0].partition("@")[0]  # host:port[@busport[,hostname[,key=value]*]]
+    if "noaddr" in flags or place.endswith(":0"):
+        return None
+    return NodeLine(
+        id=words[0],
+        address=parse_address(missing_host + place),
+        flags=flags,
+        primary_id="" if words[3] == "-" else words[3],
+        link=words[7],
+        slots=tuple(_span(word) for word in words[8:] if not word.startswith("[")),  # that one moves
+    )
 
 
 def _span(word: str) -> tuple[int, int]:

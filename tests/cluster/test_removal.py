@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from tests.cluster.local import LocalCluster
+from tests.cluster.local import LocalCluster, raw
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -41,8 +41,16 @@ def test_what_del_node_and_forget_remove_stays_away(own_cluster: LocalCluster) -
     for port in rest:
         wait_until(lambda port=port: listed(cluster, port) == kept)
     for port in (first, second):
-        wait_until(lambda port=port: listed(cluster, port) == {ids[port]})
+        wait_until(lambda port=port: cluster.node(port).cluster("INFO")["cluster_known_nodes"] == "1")
         wait_until(lambda port=port: cluster.node(port).dbsize() == 0)
+    # Until it is reset, as del-node does, it sends clients to the cluster.
+    assert raw(second, "GET key:7")[0].startswith("-MOVED ")
+    assert len(cluster.node(second).cluster("SLOTS")) == cluster.shards
+    assert listed(cluster, second) >= kept
+    assert raw(second, "CLUSTER RESET") == ["+OK"]
+    for port in (first, second):
+        assert listed(cluster, port) == {ids[port]}
+        assert raw(port, "GET key:7")[0].startswith("-CLUSTERDOWN ")
     checked = subprocess.run(
         ["redis-cli", "--cluster", "check", f"127.0.0.1:{entry}"],
         capture_output=True, text=True, timeout=60, check=False,

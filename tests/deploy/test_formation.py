@@ -29,6 +29,7 @@ class ModelCluster:
     def __init__(self) -> None:
         self.answering: set[int] = set()
         self.acquainted = False
+        self.founders: set[int] = set()
         self.slots: dict[int, tuple[int, int]] = {}
         self.primary_of: dict[int, int] = {}
         self.link_up = False
@@ -82,9 +83,13 @@ class ModelCluster:
 
     def carry_out(self, command: Command) -> None:
         match command.words:
-            case ("CLUSTER", "ADDSLOTSRANGE", first, last):
-                assert command.port not in self.slots, "slots were handed out twice"
-                self.slots[command.port] = (int(first), int(last))
+            case ("CLUSTER", "ADDSHARD"):
+                self.founders.add(command.port)
+            case ("CLUSTER", "ASSIGNSLOTS", *words):
+                for owner, first, last in zip(words[::3], words[1::3], words[2::3], strict=True):
+                    assert int(owner, 16) in self.founders
+                    assert int(owner, 16) not in self.slots, "slots were handed out twice"
+                    self.slots[int(owner, 16)] = (int(first), int(last))
             case ("CLUSTER", "REPLICATE", primary_id):
                 primary = int(primary_id, 16)
                 assert primary in self.slots, "a node was told to follow one without slots"
@@ -113,8 +118,11 @@ def test_a_first_start_goes_step_by_step_to_ready() -> None:
 
     step = formation.next(cluster.views(), 20)
     assert step.commands == (
-        Command(7000, ("CLUSTER", "ADDSLOTSRANGE", "0", "8191")),
-        Command(7001, ("CLUSTER", "ADDSLOTSRANGE", "8192", "16383")),
+        Command(7000, ("CLUSTER", "ADDSHARD")),
+        Command(7001, ("CLUSTER", "ADDSHARD")),
+        Command(
+            7000, ("CLUSTER", "ASSIGNSLOTS", member_id(7000), "0", "8191", member_id(7001), "8192", "16383")
+        ),
     )
     for command in step.commands:
         cluster.carry_out(command)
@@ -141,7 +149,7 @@ def test_a_command_without_effect_is_sent_again_but_not_at_once() -> None:
     cluster.answering = {*PORTS, 6379}
     cluster.acquainted = True
     sent = formation.next(cluster.views(), 1_000).commands
-    assert len(sent) == 2
+    assert len(sent) == 3
     assert formation.next(cluster.views(), 1_000 + RESEND_MS - 1).commands == ()
     assert formation.next(cluster.views(), 1_000 + RESEND_MS).commands == sent
 
@@ -151,7 +159,10 @@ def test_only_what_is_missing_is_handed_out_after_a_launcher_that_died_half_way(
     del cluster.slots[7001]
     del cluster.primary_of[7003]
     step = Formation(PLAN, assign=True).next(cluster.views(), 0)
-    assert [command.port for command in step.commands] == [7001]
+    assert step.commands == (
+        Command(7001, ("CLUSTER", "ADDSHARD")),
+        Command(7000, ("CLUSTER", "ASSIGNSLOTS", member_id(7001), "8192", "16383")),
+    )
 
 
 def test_a_member_that_lost_its_state_becomes_a_replica_where_one_is_missing() -> None:

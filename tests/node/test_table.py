@@ -25,6 +25,7 @@ ONLY_OURS = {
         "cluster|failover-log",
         *("cluster|migrateslots", "cluster|getslotmigrations", "cluster|cancelslotmigrations"),
         *("cluster|syncslots", "cluster|slot-stats", "cluster|shape"),
+        *("cluster|addshard", "cluster|assignslots"),
         "cluster|myshardid",
         *("grapevine", "memcached"),
         "waitaof",
@@ -42,6 +43,7 @@ LONGER = {"zrank", "zrevrank"}
 NEWER_WORDS = {"NOVALUES", "MAXAGE"}
 # Redis 7.2 answers these while it loads; 7.0 did not yet.
 NEWER_FLAGS = {"cluster|shards": "loading", "cluster|slots": "loading"}
+NEWER_FLAGS["cluster|failover"] = "loading"  # ours: TAKEOVER ends a restarted primary's wait
 # Redis 7.2 lets scripts call these, which answer at once there; 7.0 does not.
 IN_SCRIPTS = {"blpop", "brpop", "blmove", "brpoplpush", "bzpopmin", "bzpopmax", "wait"}
 

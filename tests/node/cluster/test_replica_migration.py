@@ -10,6 +10,8 @@ from gossip.topology import MemberView, ShardView, Topology
 from gossip.votes import VoterSet
 from node.cluster.replica_migration import WAIT_MS, ReplicaMigration, destination
 
+VERSIONS = itertools.count(1)
+
 
 def topology(shards: dict[str, list[str]], *, dead: str = "", slots: str = "xyz") -> Topology:
     """Shards by name: their members by single letters, the primary first. `slots`: shards that own some."""
@@ -23,7 +25,7 @@ def topology(shards: dict[str, list[str]], *, dead: str = "", slots: str = "xyz"
     owners = [shard for shard in sorted(shards) if shard in slots]
     size = 16384 // max(1, len(owners))
     return Topology.build(
-        version=1,
+        version=next(VERSIONS),
         cluster_id="k",
         members=members,
         shards={shard: ShardView(shard, letters[0], (letters[0],), 1) for shard, letters in shards.items()},

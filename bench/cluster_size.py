@@ -1,0 +1,147 @@
+"""What a cluster of real processes on this machine costs, by its size.
+
+    python -m bench.cluster_size --shards 3,12,20
+
+For each size: `grapevine up` with one replica a shard, a time at rest, `grapevine status`, a killed primary
+and `grapevine scale` by one shard. Each figure is printed as soon as it is known.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import signal
+import statistics
+import subprocess
+import tempfile
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from itertools import count
+from pathlib import Path
+from typing import Any, Final
+
+import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
+
+from deploy.processes import send_signal
+from deploy.record import read_record
+from deploy.spawn import grapevine_argv
+from gossip.slots import SLOT_COUNT, slot_of
+from router.client.ports import free_ports
+
+SETTLE_S: Final = 5  # the news of a start or a failover is still being passed on
+FAILOVER_LIMIT_S: Final = 15
+
+
+def timed(*words: object, limit_s: float) -> float:
+    """Seconds that `grapevine WORDS` takes. Exits with its output when it fails."""
+    began_s = time.monotonic()
+    argv = grapevine_argv([str(word) for word in words])
+    done = subprocess.run(argv, capture_output=True, text=True, timeout=limit_s, check=False)
+    if done.returncode:
+        raise SystemExit(f"grapevine {words[0]} failed: {done.stdout[-1000:]}{done.stderr[-1000:]}")
+    return time.monotonic() - began_s
+
+
+@contextmanager
+def killed_afterwards(directory: Path) -> Iterator[None]:
+    """Ends the launcher and the processes of the cluster in `directory`, however busy they are."""
+    try:
+        yield
+    finally:
+        if record := read_record(directory):
+            for key in (record.launcher, *(each.key for each in record.started)):
+                if key is not None:
+                    send_signal(key, signal.SIGKILL)
+
+
+def connect(port: int) -> redis.Redis:
+    return redis.Redis("127.0.0.1", port, socket_timeout=10, retry=Retry(NoBackoff(), 0))
+
+
+def info(port: int, section: str, name: str) -> int:
+    with connect(port) as client:
+        fields: Any = client.info(section)
+    return int(fields[name])
+
+
+def processor_s(pid: int) -> float:
+    """Of all its threads. The number is what clock_getcpuclockid(3) returns on Linux."""
+    return time.clock_gettime(~pid << 3 | 2)
+
+
+def memory_mb(pid: int, field: str) -> float:
+    words = Path(f"/proc/{pid}/smaps_rollup").read_text().split()
+    return int(words[words.index(f"{field}:") + 1]) / 1024
+
+
+def at_rest(ports: Sequence[int], rest_s: float) -> Iterator[tuple[str, list[float]]]:
+    """Figures with one value for each node."""
+    pids = [info(port, "server", "process_id") for port in ports]
+
+    def sent() -> list[tuple[int, float]]:
+        return [(info(port, "cluster", "grapevine_gossip_bytes_sent"), time.monotonic()) for port in ports]
+
+    time.sleep(SETTLE_S)
+    sent_before = sent()
+    time.sleep(1)  # a node that has answered a command keeps a faster beat for a moment
+    before_s = {pid: processor_s(pid) for pid in pids}
+    time.sleep(rest_s)
+    yield "% of a core", [100 * (processor_s(pid) - before_s[pid]) / rest_s for pid in pids]
+    pairs = zip(sent_before, sent(), strict=True)
+    yield "bytes/s in datagrams", [(new[0] - old[0]) / (new[1] - old[1]) for old, new in pairs]
+    yield "MB resident", [memory_mb(pid, "Rss") for pid in pids]
+    yield "MB proportional", [memory_mb(pid, "Pss") for pid in pids]
+
+
+def failover_s(ports: Sequence[int], shards: int) -> float:
+    """From SIGKILL of the first primary until its replica acknowledges a write."""
+    key = next(key for number in count() if slot_of(key := b"%d" % number) < SLOT_COUNT // shards)
+    with connect(ports[0]) as primary, connect(ports[shards]) as replica:
+        primary.set(key, 0)
+        os.kill(info(ports[0], "server", "process_id"), signal.SIGKILL)
+        began_s = time.monotonic()
+        while time.monotonic() - began_s < FAILOVER_LIMIT_S:
+            with suppress(redis.ResponseError):  # MOVED, until it leads
+                replica.set(key, 1)
+                return time.monotonic() - began_s
+            time.sleep(0.005)
+    raise SystemExit(f"no failover within {FAILOVER_LIMIT_S} s")
+
+
+def measure(shards: int, directory: Path, rest_s: float, limit_s: float) -> Iterator[str]:
+    """One line for each figure."""
+    router, *free = free_ports(2 * shards + 3)
+    ports = free[:-2]
+    where = ("--dir", directory, "--port", ports[0], "--router-port", router)
+    yield f"ready in {timed('up', '--detach', '--shards', shards, *where, limit_s=limit_s):.1f} s"
+    if not rest_s:
+        return
+    for name, values in at_rest(ports, rest_s):
+        yield f"at rest, {name}: median {statistics.median(values):.2f}, most {max(values):.2f}"
+    yield f"status in {timed('status', '--port', ports[0], limit_s=limit_s):.2f} s"
+    yield f"a killed primary is replaced in {failover_s(ports, shards):.2f} s"
+    time.sleep(SETTLE_S)
+    yield f"one more in {timed('scale', '--dir', directory, '--shards', shards + 1, limit_s=limit_s):.1f} s"
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--shards", default="3,12,20", help="sizes, separated by commas")
+    parser.add_argument("--rest-s", type=float, default=20, help="time at rest; 0 measures only the start")
+    parser.add_argument("--limit-s", type=float, default=120, help="for each command")
+    parser.add_argument("--dir", type=Path, help="a new directory that keeps the clusters' logs")
+    options = parser.parse_args()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # the cluster is ended then, too
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as temporary:
+        for number, shards in enumerate(map(int, options.shards.split(","))):
+            directory = Path(options.dir or temporary) / str(number)
+            with killed_afterwards(directory):
+                for line in measure(shards, directory, options.rest_s, options.limit_s):
+                    print(f"{shards} shards: {line}", flush=True)
+
+
+if __name__ == "__main__":
+    main()
