@@ -381,7 +381,7 @@ class LeaseHolder:
             self._attempts = 0
             shortest_ms = min(self._lease_ms, self._valid_until_ms + self._margin_ms - self._asked_ms)
             due_ms = self._asked_ms + renewal_ms(max(1, shortest_ms))
-            self._due_ms = on_beat(due_ms, self._beat_ms, late_ms=self._lease_ms // 50)
+            self._due_ms = max(now_ms, on_beat(due_ms, self._beat_ms, late_ms=self._lease_ms // 50))
 
     def majority_granted_ms(self) -> int:
         """Latest send time of which a majority granted that request or a later one; 0 before."""

@@ -222,6 +222,7 @@ class Election:
 
     `stored` is the epoch and offset of what we have from our disk, and `stored_shard` whose data that is.
     While it is `loading` we give an office to whoever has more, and take none. `keyless`: we hold no key.
+    `slotless`: the shard that we are to lead owns no slots, so it has nothing to lose.
 
     `missing_copy_timeout_ms` is the parameter of that name; 0: no limit.
 
@@ -241,6 +242,7 @@ class Election:
     stored_shard: str = ""
     loading: bool = False
     keyless: bool = False
+    slotless: bool = False
     missing_copy_timeout_ms: int = 0
     heard_ms: int = UNKNOWN
     wake_ms: int | None = None
@@ -666,14 +668,15 @@ class Election:
         copies = {member.id: _stored(member) for member in there}
         unheard = [other for other in others if other not in copies or not members[other].epoch_seen]
         set_has_data = max((self.stored, *copies.values())) != NOTHING_STORED
-        if not (self.shard.synced and set_has_data):  # else its disks have all that was acknowledged
+        on_disks = self.shard.synced and set_has_data  # all that was acknowledged
+        if not on_disks and not self.slotless:
             outside = self._copies_outside()
             copies |= {other: copy for other, copy in outside.items() if copy is not None}
             unheard += [other for other, copy in outside.items() if copy is None]
         best = max(copies, key=lambda other: (copies[other], other), default="")
         heir_id = best if best and copies[best] > self.stored else ""
         has_keys = bool(heir_id) or (self.has_data and not self.keyless)
-        usable = has_keys and (set_has_data or not self.shard.quorum)
+        usable = self.slotless or (has_keys and (set_has_data or not self.shard.quorum))
         awaited = self._awaited(unheard, event.now_ms, usable=usable)
         self.why_not = f"no current data, and {', '.join(awaited)} may have it" if late and awaited else ""
         settled = not awaited if late else not unheard and (self.has_data or not others)
@@ -772,7 +775,7 @@ class Election:
     def _may_lack(self, record: FailoverRecord) -> str:
         """Which acknowledged writes the data that we take office with may lack; '' for a current copy."""
         if not self.has_data and not self._led_epoch:
-            return "all earlier writes: this node had no copy of the shard"
+            return "" if self.slotless else "all earlier writes: this node had no copy of the shard"
         behind = f"writes behind offset {self.offset}, acknowledged ones too"
         if self.data_epoch == 0:
             return "" if self._stored_is_whole else f"{behind}: no current copy was left in memory"

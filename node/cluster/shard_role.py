@@ -314,6 +314,8 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self.election.offset = self.replication.offset
         self.election.heard_ms = self.replication.heard_ms
         if self.election.data_epoch == 0:
+            led = self.topology.shard_led_by(self.id)
+            self.election.slotless = led is not None and not self.topology.ranges_of(led.id)
             self.election.keyless = not holds_keys(self)
             self.election.missing_copy_timeout_ms = self._config.integer("missing-copy-timeout-ms")
         if not self.replication.complete:
@@ -708,7 +710,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         if not self.election.leads or self.handing_over or self.has_lease:
             return
         self._leaseless_since_ms = self._leaseless_since_ms or self._served_until_ms or now_ms
-        patience_ms = LEASELESS_LEASES * self.service.config.lease_ms + self.service.lease_grace_ms()
+        patience_ms = max(LEASELESS_LEASES * self.service.config.lease_ms, self.service.lease_grace_ms())
         if now_ms - self._leaseless_since_ms >= patience_ms and not self.replication.feeder.no_lease:
             self.replication.feeder.send_away("this primary has no lease: no majority of the voters hears it")
 
