@@ -40,9 +40,13 @@ cdef struct Store:
     Values values  # large strings
 
 
+# GCC takes a function that only prefetches for one without effect, and drops its calls. The empty asm is an effect.
 cdef extern from *:
+    """
+    #define kept_prefetch(at) do { __builtin_prefetch(at); __asm__ volatile(""); } while (0)
+    """
     int __builtin_ctzll(unsigned long long word) nogil
-    void __builtin_prefetch(const void *at) nogil
+    void __builtin_prefetch "kept_prefetch"(const void *at) nogil
 
 
 cdef inline Entry *word_entry(uint64_t word) noexcept nogil:
