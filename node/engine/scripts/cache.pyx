@@ -10,8 +10,9 @@ from libc.string cimport memcmp
 from node.engine.memory.span cimport Span, span_bytes, span_of
 from node.engine.scripts.heads cimport SCRIPT_PLAIN, read_script_head
 from node.engine.scripts.job cimport job_of
-from node.engine.scripts.lua cimport LUA_REGISTRYINDEX, LuaApi, lua_load, lua_State
+from node.engine.scripts.lua cimport LUA_ERRMEM, LUA_REGISTRYINDEX, LuaApi, lua_load, lua_State
 from node.engine.scripts.lua_run cimport AT_COMPILE, BOTTOM
+from node.engine.scripts.lua_sandbox cimport machine_must_tidy, machine_note_garbage, machine_tidy
 
 from node.engine.requests.reply import CommandError
 
@@ -131,10 +132,14 @@ cdef class ScriptCache:
         if code.startswith(b"\x1b"):  # compiled code: so it is a text with a mistake
             code = b" " + code
             code_span = span_of(PyBytes_AS_STRING(code), PyBytes_GET_SIZE(code))
+        while machine_must_tidy(self.machine):
+            machine_tidy(self.machine)
         lua.pushvalue(L, AT_COMPILE)
         lua.pushlightuserdata(L, &code_span)
         lua.pushlightuserdata(L, &source_span)
         status = lua.pcall(L, 2, 0, 0)
+        if status == LUA_ERRMEM:
+            machine_note_garbage(self.machine)
         if status != 0:
             text = lua.tolstring(L, -1, &len_bytes)
             said = text[:len_bytes] if text != NULL else b"?"
@@ -168,4 +173,4 @@ cdef class ScriptCache:
             return
         for script in list(self.by_name.values()):
             self.forget(script)
-        self.machine.littered = True
+        machine_note_garbage(self.machine)

@@ -10,7 +10,7 @@ from node.engine.memory.span cimport Span
 from node.engine.scripts.job cimport Job, job_of
 from node.engine.scripts.lua cimport LUA_REGISTRYINDEX, LuaApi, lua_load, lua_State, lua_upvalue
 from node.engine.scripts.lua_replies cimport FIELDS, ReplyWriter, field_names, lua_write_reply
-from node.engine.scripts.lua_sandbox cimport Machine, machine_look, machine_note_place, machine_of, machine_tidy
+from node.engine.scripts.lua_sandbox cimport Machine, machine_look, machine_must_tidy, machine_note_place, machine_of, machine_tidy
 
 cdef enum:
     # Behind the words of replies, among the upvalues of _run.
@@ -46,7 +46,7 @@ cdef int _run(lua_State *L) noexcept:
     cdef Machine *machine = machine_of(L)
     cdef Job *job = <Job *> machine.owner
     cdef ReplyWriter writer
-    while machine.littered and machine.used_bytes > machine.limit_bytes // 4 and machine_tidy(machine):
+    while machine_must_tidy(machine) and machine_tidy(machine):
         machine_look(machine, L, machine.ticks() if machine.ticks != NULL else 0)
     if job.with_arguments:
         lua.pushvalue(L, lua_upvalue(UP_ALL))  # what the script before it was given is nothing to a function

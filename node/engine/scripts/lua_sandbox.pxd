@@ -30,7 +30,11 @@ cdef struct Machine:
     size_t used_bytes
     size_t limit_bytes
     size_t churned_bytes  # taken since the time was looked at
-    bint littered  # a script has left much behind
+    int cycles_due  # of the collector, until all that earlier scripts left behind is freed
+    bint cycle_watched  # a finalizer will count the end of the cycle
+    bint collecting  # within machine_tidy, which gets the little memory that it needs
+    bint running  # a script or a library's code runs: the memory limit ends it
+    bint over_limit  # that is why it is killed
     bint killed  # nothing runs on: each line raises, and so does whatever needs memory
     uint64_t random  # 48 bits
     Text text  # what a library of ours is writing
@@ -51,6 +55,10 @@ cdef int machine_look(Machine *machine, lua_State *L, uint64_t now) noexcept
 cdef int machine_break(Machine *machine, lua_State *L) noexcept  # Python has raised: does not return
 cdef int machine_note_place(Machine *machine, lua_State *L) noexcept  # where the running function raises
 
+# There is much garbage: machine_tidy is to collect it.
+cdef void machine_note_garbage(Machine *machine) noexcept
+# Whether so much garbage waits that it must be collected before anything goes on.
+cdef bint machine_must_tidy(const Machine *machine) noexcept
 # Collects some of what scripts have left behind; True: there may be more.
 cdef bint machine_tidy(Machine *machine) noexcept
 

@@ -8,7 +8,11 @@ see: libraries are userdata in front of the real tables, and so are the global v
         looks into      all: functions, KEYS, ARGV, a guard for each library
         looks into      an error: there is no such variable
 
-Memory is counted, and refused beyond a limit: that is an error in the script. Time is watched by a hook that Lua calls
+Memory is counted, and a script that passes the limit is ended. Its garbage is collected in steps between the clients' turns.
+Lua 5.1 cannot collect within an allocation, so until then allocations may pass the limit: small scripts run at once, and one
+that passes it by more than a sixteenth collects at its next instruction.
+
+Time is watched by a hook that Lua calls
 every HOOK_EVERY instructions, and sooner when they move much memory. One that is to end a script raises an error again
 at each line, and no memory is given any more: neither `pcall` in a loop nor new coroutines keep it alive.
 """
@@ -20,7 +24,7 @@ from libc.stdlib cimport free, realloc
 from libc.string cimport memcpy, strlen, strncpy
 
 from node.engine.scripts.lua cimport (
-    LUA_GCSTEP,
+    LUA_GCRESTART,
     LUA_GLOBALSINDEX,
     LUA_MASKCOUNT,
     LUA_MASKLINE,
@@ -39,7 +43,7 @@ from node.engine.scripts.lua cimport (
 cdef enum:
     HOOK_EVERY = 1000  # instructions: some 5 us
     CHURNED_MAX = 4194304  # bytes: one instruction may copy millions, so the time is looked at after so many, too
-    TIDY_STEP = 256  # KiB of garbage
+    TIDY_STEPS = 4  # of the collector in one slice; each frees some 200 objects
 
 cdef uint64_t RANDOM_MULTIPLIER = 0x5DEECE66D
 cdef uint64_t RANDOM_MASK = (<uint64_t> 1 << 48) - 1
@@ -176,6 +180,31 @@ return setmetatable({}, {__index = all, __newindex = refuse, __metatable = false
 
 # ------------------------------------------------------------------------------------------------ memory
 
+cdef inline size_t _tolerated_bytes(const Machine *machine) noexcept:
+    return machine.limit_bytes + machine.limit_bytes // 16
+
+
+cdef void _end_over_limit(Machine *machine) noexcept:
+    machine.over_limit = True
+    machine.killed = True
+    lua.sethook(machine.L, _hook, LUA_MASKCOUNT, 1)
+
+
+cdef bint _may_exceed(Machine *machine, size_t more_bytes) noexcept:
+    cdef size_t wanted_bytes = machine.used_bytes + more_bytes
+    if machine.collecting:  # it replaces its table of strings with a smaller one
+        return True
+    if machine.killed:
+        return False
+    if machine.cycles_due > 0 and more_bytes < machine.limit_bytes and wanted_bytes // 2 <= _tolerated_bytes(machine):
+        if wanted_bytes > _tolerated_bytes(machine):
+            machine.churned_bytes += CHURNED_MAX  # calls the hook
+        return True
+    if machine.running:
+        _end_over_limit(machine)
+    return False
+
+
 cdef void *_allocate(void *owner, void *block, size_t old_bytes, size_t new_bytes) noexcept:
     cdef Machine *machine = <Machine *> owner
     cdef void *moved
@@ -184,7 +213,8 @@ cdef void *_allocate(void *owner, void *block, size_t old_bytes, size_t new_byte
         machine.used_bytes -= old_bytes
         return NULL
     if new_bytes > old_bytes and (machine.killed or machine.used_bytes + (new_bytes - old_bytes) > machine.limit_bytes):
-        return NULL
+        if not _may_exceed(machine, new_bytes - old_bytes):
+            return NULL
     moved = realloc(block, new_bytes)
     if moved == NULL:
         return block if new_bytes <= old_bytes else NULL  # Lua takes it for granted that less is always there
@@ -208,6 +238,10 @@ cdef void _hook(lua_State *L, lua_Debug *_where) noexcept:
     if machine.churned_bytes > CHURNED_MAX:
         machine.churned_bytes = 0
         machine_watch(machine)
+    while machine_must_tidy(machine):
+        machine_look(machine, L, machine.ticks() if machine.ticks != NULL else 0)
+        if not _collect(machine, L) and machine.used_bytes > machine.limit_bytes:
+            _end_over_limit(machine)
     machine_look(machine, L, machine.ticks() if machine.ticks != NULL else 0)
 
 
@@ -521,10 +555,52 @@ cdef int machine_watch(Machine *machine) noexcept:
     return 0
 
 
+# ----------------------------------------------------------------------------------------------- garbage
+
+cdef void machine_note_garbage(Machine *machine) noexcept:
+    machine.cycles_due = 2  # the cycle under way may have marked it as alive
+
+
+cdef bint machine_must_tidy(const Machine *machine) noexcept:
+    return machine.cycles_due > 0 and machine.used_bytes > _tolerated_bytes(machine)
+
+
+cdef int _cycle_ended(lua_State *L) noexcept:
+    cdef Machine *machine = machine_of(L)
+    machine.cycle_watched = False
+    machine.cycles_due = max(machine.cycles_due - 1, 0)
+    return 0
+
+
+cdef int _collect_steps(lua_State *L) noexcept:
+    """Not LUA_GCSTEP: it first works off the collector's debt, which after a large allocation is a whole cycle."""
+    cdef Machine *machine = machine_of(L)
+    cdef int _step
+    if not machine.cycle_watched:  # garbage whose finalizer runs at the end of a cycle
+        lua.newuserdata(L, 0)
+        lua.createtable(L, 0, 1)
+        lua.pushcclosure(L, _cycle_ended, 0)
+        lua.setfield(L, -2, b"__gc")
+        lua.setmetatable(L, -2)
+        machine.cycle_watched = True
+    for _step in range(TIDY_STEPS):
+        lua.settop(L, 0)
+        lua.gc(L, LUA_GCRESTART, 0)  # makes one step due, which pushing a string then does
+        lua.pushlstring(L, b"", 0)
+    return 0
+
+
+cdef bint _collect(Machine *machine, lua_State *L) noexcept:
+    machine.collecting = True
+    if lua.cpcall(L, _collect_steps, NULL) != 0:  # no memory or stack for it: the end of the next script asks again
+        lua.settop(L, -2)
+        machine.cycles_due = 0
+    machine.collecting = False
+    return machine.cycles_due > 0
+
+
 cdef bint machine_tidy(Machine *machine) noexcept:
-    if machine.littered and lua.gc(machine.L, LUA_GCSTEP, TIDY_STEP):
-        machine.littered = False
-    return machine.littered
+    return machine.cycles_due > 0 and _collect(machine, machine.L)
 
 
 cdef int machine_close(Machine *machine) noexcept:

@@ -45,6 +45,7 @@ from node.engine.scripts.lua_run cimport AT_ERR, AT_HANDLER, AT_RUN, BOTTOM, REP
 from node.engine.scripts.lua_sandbox cimport (
     Machine,
     machine_close,
+    machine_note_garbage,
     machine_open,
     machine_seed,
     machine_tidy,
@@ -57,6 +58,7 @@ cdef enum:
     LITTER_BYTES = 16777216  # memory in use after a script beyond which idle time is spent on collecting
 
 MEMORY_LIMIT_BYTES = 256 << 20
+cdef bytes OUT_OF_MEMORY = b"ERR not enough memory for the script: it may use %d bytes"
 SLICE_US = 5_000
 BUSY_AFTER_MS = 5_000
 cdef int LOAD_MS = 500  # a library has so long to register its functions: nobody else lives meanwhile
@@ -67,6 +69,23 @@ lua_load(&lua)
 
 cdef int _breathe(Machine *machine) except -1:
     return (<Scripts> (<Job *> machine.owner).scripts).breathe()
+
+
+cdef inline int _call_limited(Scripts scripts) except -1:
+    """Calls the function on top of the stack; returns Lua's status."""
+    cdef Machine *machine = &scripts.machine
+    cdef int status
+    machine.running = True
+    status = lua.pcall(machine.L, 0, 0, AT_HANDLER)
+    machine.running = False
+    if machine.used_bytes > min(<size_t> LITTER_BYTES, machine.limit_bytes // 4):
+        machine_note_garbage(machine)
+    if machine.over_limit:
+        machine.over_limit = False
+        if not machine.broke:
+            scripts.verdict = OUT_OF_MEMORY % machine.limit_bytes
+        return LUA_ERRMEM  # even if the script caught the error
+    return status
 
 
 cdef class Scripts:
@@ -125,7 +144,7 @@ cdef class Scripts:
                 )
         self.job.registered = <void *> <PyObject *> found
         lua.rawgeti(L, LUA_REGISTRYINDEX, code.reference)
-        status = lua.pcall(L, 0, 0, AT_HANDLER)
+        status = _call_limited(self)
         self.job.registered = NULL
         self.machine.line = 0
         if self.machine.broke:
@@ -235,11 +254,9 @@ cdef class Scripts:
             self.machine.ticks = engine.tick_source
             self.machine.slice_end = engine.ticks_mark + <uint64_t> (self.slice_us * engine.ticks_per_us)
         lua.pushvalue(L, AT_RUN)
-        status = lua.pcall(L, 0, 0, AT_HANDLER)
+        status = _call_limited(self)
         job.runs = False
         self.running = None
-        if self.machine.used_bytes > min(<size_t> LITTER_BYTES, self.machine.limit_bytes // 4):
-            self.machine.littered = True
         if self.machine.broke or job.outcome == -1:
             self.machine.broke = False
             self.machine.line = 0
@@ -389,7 +406,7 @@ cdef class Scripts:
             text = lua.tolstring(L, -1, &len_bytes)
             return text[:len_bytes]
         if status == LUA_ERRMEM:
-            return b"ERR not enough memory for the script: it may use %d bytes" % self.machine.limit_bytes
+            return OUT_OF_MEMORY % self.machine.limit_bytes
         if lua.type(L, -1) == LUA_TNIL:
             return b"ERR nil"
         if lua.type(L, -1) == LUA_TBOOLEAN:
