@@ -132,9 +132,13 @@ class _Move:
             sent = {key: state for key in keys if (state := self._state(key)) is not None}
             if not sent:
                 return Status(b"NOKEY")
-            commands = [self._restore(key, state, replace=self._order.replace) for key, state in sent.items()]
+            commands = b"".join(
+                piece
+                for key, state in sent.items()
+                for piece in self._restore(key, state, replace=order.replace)
+            )
             for _ in range(1 + order.timeout_ms // _AGAIN_MS):
-                answers = await self._ask(b"".join(commands), len(commands))
+                answers = await self._ask(commands, len(sent))
                 if not all(answer.startswith(_UNKNOWN_THERE) for answer in answers):
                     break
                 await self._jobs.pause(_AGAIN_MS)
@@ -160,16 +164,15 @@ class _Move:
         return OK
 
     def _state(self, key: bytes) -> tuple[bytes, int] | None:
-        """What is in it, and when it expires (Unix ms; below 0: never). None: it is gone."""
+        """The reply of DUMP, and when it expires (Unix ms; below 0: never). None: it is gone."""
         dumped = self._do(b"DUMP", key)
         if not dumped.startswith(b"$") or dumped.startswith(b"$-1"):
             return None
-        payload = dumped[dumped.index(b"\r\n") + 2 : -2]
-        return payload, self._engine.keyspace.expiry_ms(self._client.database, key)
+        return dumped, self._engine.keyspace.expiry_ms(self._client.database, key)
 
-    def _restore(self, key: bytes, state: tuple[bytes, int], *, replace: bool) -> bytes:
-        """The command that makes it there."""
-        payload, expires_ms = state
+    def _restore(self, key: bytes, state: tuple[bytes, int], *, replace: bool) -> list[bytes]:
+        """The command that makes it there, in pieces: each copy of a large payload takes milliseconds."""
+        dumped, expires_ms = state
         ttl_ms = max(1, expires_ms - self._engine.now_ms) if expires_ms >= 0 else 0
         name = b"RESTORE-ASKING" if self._engine.cluster else b"RESTORE"
         options = [b"REPLACE"] if replace else []
@@ -179,7 +182,8 @@ class _Move:
         label = label_of(self._engine.keyspace, self._client.database, key)
         if label is not None:
             options += [b"LABEL", label]
-        return command_bytes(name, key, b"%d" % ttl_ms, payload, *options)
+        words = [b"$%d\r\n%b\r\n" % (len(word), word) for word in (name, key, b"%d" % ttl_ms, *options)]
+        return [b"*%d\r\n" % (len(words) + 1), *words[:3], dumped, *words[3:]]
 
     def _greeting(self) -> tuple[bytes, int]:
         """What comes before the keys, and how many answers it has."""
@@ -253,7 +257,7 @@ class _Move:
         state = self._state(key)
         if state is None:
             return ""  # it is gone here; the copy there is older, and nobody has asked for it yet
-        command = self._restore(key, state, replace=True)
+        command = b"".join(self._restore(key, state, replace=True))
         order = self._order
         try:
             said = self._jobs.ask_at_once(order.host, order.port, greeting + command, greeted + 1, _WAIT_MS)

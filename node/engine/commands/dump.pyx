@@ -24,6 +24,7 @@ from node.engine.data.contents cimport Contents, Element, contents_next, content
 from node.engine.memory.crc64 cimport crc64_update
 from node.engine.memory.entry cimport TYPE_STRING, Entry, entry_type
 from node.engine.commands.hashes_expiry cimport begin_effects, effect_field_expiry, end_effects
+from node.engine.commands.stream_ids cimport close_array
 from node.engine.commands.tags cimport write_label
 from node.engine.structures.recency cimport heat_set_frequency, heat_set_idle
 from node.engine.structures.tags cimport Label, label_read
@@ -72,15 +73,12 @@ cdef class _Payload(ValueReader):
 cdef int _dump(Session s) except -1:
     cdef Key key = s.key_at(1)
     cdef Entry *entry = s.keyspace.look(s.database, &key) if s.no_touch else s.keyspace.read(s.database, &key)
-    cdef Buf out
+    cdef Py_ssize_t mark = s.out.used_bytes
     if entry == NULL:
         return s.reply_null()
-    memset(&out, 0, sizeof(Buf))
-    try:
-        write_payload(&out, entry, FIELDS_REDIS)
-        return s.reply_bulk(span_of(out.data, out.used_bytes))
-    finally:
-        buf_free(&out)
+    write_payload(&s.out, entry, FIELDS_REDIS)  # in place: the fresh pages of a second buffer cost as much as encoding
+    close_array(s, mark, s.out.used_bytes - mark, c'$')
+    return buf_append(&s.out, b"\r\n", 2)
 
 
 cdef int write_payload(Buf *out, const Entry *entry, int form) except -1:

@@ -1,17 +1,18 @@
 """SORT: the elements of a list, set or sorted set in the order of themselves or of other keys.
 
 The one command that looks at keys whose names come from data. In cluster mode those may be on another node, so BY and GET
-are refused there, as Redis does, unless a hash tag keeps them in the slot of the key that is sorted. Elements become Python
-objects here: SORT is too rare, and too slow by its nature, for a sort of our own.
+are refused there, as Redis does, unless a hash tag keeps them in the slot of the key that is sorted.
 
 Source: https://redis.io/docs/latest/commands/sort/
 """
 
+cimport cython
 from libc cimport errno
-from libc.stdint cimport int64_t, uint8_t
+from libc.stdint cimport int64_t, uint8_t, uint32_t
+from libc.string cimport memcpy
 
 from node.engine.data.builder cimport Builder
-from node.engine.data.contents cimport Contents, Element, contents_next, contents_open
+from node.engine.data.contents cimport Contents, Element, contents_count, contents_next, contents_open
 from node.engine.memory.entry cimport (
     TYPE_HASH,
     TYPE_LIST,
@@ -27,7 +28,10 @@ from node.engine.data.keyspace cimport EXPIRY_NONE, Key
 from node.engine.requests.registry cimport Registry
 from node.engine.requests.session cimport Session
 from node.engine.memory.hashing cimport slot_of_span
-from node.engine.memory.span cimport Span, span_bytes, span_is, span_of
+from node.engine.memory.span cimport Span, span_bytes, span_is, span_of, span_to_int64
+from node.engine.memory.buf cimport Buf, buf_append, buf_free, buf_reserve
+from node.engine.memory.table cimport __builtin_prefetch
+from node.engine.structures.sorting cimport Sortable, key_of_double, sort_items
 
 cdef extern from "stdlib.h" nogil:
     double strtod(const char *text, char **end)
@@ -144,32 +148,108 @@ cdef bytes _look_up(Session s, bytes pattern, bytes element):
     return span_bytes(entry_string(entry, scratch))
 
 
-# As strtod reads it. None: it is no number.
-cdef object _number(bytes text):
+# As strtod reads it; a zero byte must follow the text. 0: it is no number.
+cdef bint _number(Span text, double *value) noexcept:
     cdef char *end
-    cdef double value
+    cdef int64_t whole
+    if span_to_int64(text, &whole):
+        value[0] = <double> whole
+        return True
     errno.errno = 0
-    value = strtod(<const char *> text, &end)
-    if end[0] != 0 or errno.errno == errno.ERANGE or value != value:
-        return None
-    return value
+    value[0] = strtod(<const char *> text.at, &end)
+    return end[0] == 0 and errno.errno != errno.ERANGE and value[0] == value[0]
 
 
-cdef list _elements(Entry *entry, bint by_score, bint descending):
-    cdef Contents contents
-    cdef Element element
-    cdef list found = []
-    if entry == NULL:
-        return found
-    contents_open(&contents, entry)
-    if by_score:  # BY nosort on a sorted set: in its own order
+# A text in _Rows.texts: its length, its bytes, a zero byte.
+cdef Span _text_at(const void *at) noexcept nogil:
+    cdef uint32_t len_bytes
+    memcpy(&len_bytes, at, 4)
+    return span_of(<const uint8_t *> at + 4, len_bytes)
+
+
+cdef Span _second_text_at(const void *at) noexcept nogil:
+    cdef Span first = _text_at(at)
+    return _text_at(first.at + first.len_bytes + 1)
+
+
+@cython.final
+cdef class _Rows:
+    """Copies of the elements, and their order."""
+
+    cdef Buf texts  # each element; with BY and ALPHA its weight follows it
+    cdef Buf order  # Sortables
+    cdef Py_ssize_t count
+
+    def __dealloc__(self):
+        buf_free(&self.texts)
+        buf_free(&self.order)
+
+    # Returns the copy, which is valid until the next call.
+    cdef Span _keep(self, Span text) except *:
+        cdef uint32_t len_bytes = <uint32_t> text.len_bytes
+        buf_append(&self.texts, &len_bytes, 4)
+        buf_append(&self.texts, text.at, text.len_bytes)
+        buf_append(&self.texts, b"\0", 1)
+        return span_of(self.texts.data + self.texts.used_bytes - 1 - text.len_bytes, text.len_bytes)
+
+    # 0: a weight is no number.
+    cdef bint read(self, Session s, _Sorting asked, Entry *entry) except -1:
+        cdef Contents contents
+        cdef Element element
+        cdef Sortable row
+        cdef Span text
+        cdef bytes weight
+        cdef double number
+        buf_reserve(&self.order, contents_count(entry) * <Py_ssize_t> sizeof(Sortable))
+        contents_open(&contents, entry)
+        element.score = 0
         while contents_next(&contents, &element):
-            found.append((element.score, span_bytes(element.name)))
-        found.sort(reverse=descending)
-        return [name for _, name in found]
-    while contents_next(&contents, &element):
-        found.append(span_bytes(element.name))
-    return found
+            row.item = <void *> self.texts.used_bytes  # an offset, as long as the buffer may move
+            text = self._keep(element.name)
+            number = 0
+            if asked.unsorted:
+                number = element.score
+            elif asked.by is not None:
+                weight = _look_up(s, asked.by, span_bytes(text))
+                if asked.alphabetic:
+                    number = weight is not None
+                    self._keep(_span(weight or b""))
+                elif weight is not None and not _number(_span(weight), &number):
+                    return False
+            elif not asked.alphabetic and not _number(text, &number):
+                return False
+            row.key = key_of_double(number)
+            buf_append(&self.order, &row, sizeof(Sortable))
+            self.count += 1
+        return True
+
+    cdef int arrange(self, _Sorting asked, int type) except -1:
+        cdef Sortable *rows = <Sortable *> self.order.data
+        cdef Py_ssize_t index
+        for index in range(self.count):
+            rows[index].item = self.texts.data + <size_t> rows[index].item
+        if asked.descending and not (asked.unsorted and type == TYPE_SET):
+            self._reverse()  # before sorting and after it, so that equals keep their order
+        if asked.unsorted and type != TYPE_ZSET:
+            return 0
+        if asked.alphabetic and asked.by is not None and not asked.unsorted:
+            sort_items(rows, self.count, _second_text_at)
+        else:
+            sort_items(rows, self.count, _text_at)
+        if asked.descending:
+            self._reverse()
+        return 0
+
+    cdef void _reverse(self) noexcept:
+        cdef Sortable *rows = <Sortable *> self.order.data
+        cdef Py_ssize_t index
+        for index in range(self.count // 2):
+            rows[index], rows[self.count - 1 - index] = rows[self.count - 1 - index], rows[index]
+
+    cdef Span element(self, Py_ssize_t index) noexcept:
+        cdef Sortable *rows = <Sortable *> self.order.data
+        __builtin_prefetch(rows[min(index + 8, self.count - 1)].item)
+        return _text_at(rows[index].item)
 
 
 def _reply_outcome(Session s, list rows):
@@ -216,8 +296,8 @@ cdef int _sort_generic(Session s, bint may_store) except -1:
     cdef _Sorting asked = _parse(s, may_store)
     cdef Key key
     cdef Entry *entry
-    cdef bint by_score
-    cdef int64_t start, end, total
+    cdef _Rows rows = _Rows()
+    cdef int64_t start, end, total, index
     if asked is None:
         return 0
     key = s.key_at(1)
@@ -229,27 +309,19 @@ cdef int _sort_generic(Session s, bint may_store) except -1:
         asked.unsorted = False
         asked.alphabetic = True
         asked.by = None
-    by_score = asked.unsorted and entry != NULL and entry_type(entry) == TYPE_ZSET
-    elements = _elements(entry, by_score, asked.descending)
-    if asked.unsorted and asked.descending and entry != NULL and entry_type(entry) == TYPE_LIST:
-        elements.reverse()
-    if not asked.unsorted:
-        weighed = []
-        for element in elements:
-            weight = element if asked.by is None else _look_up(s, asked.by, element)
-            if asked.alphabetic:
-                weighed.append((weight is not None, weight or b"") if asked.by is not None else (weight,))
-                continue
-            number = 0.0 if weight is None else _number(weight)
-            if number is None:
-                return s.reply_error("ERR One or more scores can't be converted into double")
-            weighed.append((number, element))
-        order = sorted(range(len(elements)), key=weighed.__getitem__, reverse=asked.descending)
-        elements = [elements[index] for index in order]
-    total = len(elements)
+    if entry != NULL:
+        if not rows.read(s, asked, entry):
+            return s.reply_error("ERR One or more scores can't be converted into double")
+        rows.arrange(asked, entry_type(entry))
+    total = rows.count
     start = min(max(asked.limit_start, <int64_t> 0), total)
     end = total if asked.limit_count < 0 else min(start + min(asked.limit_count, total), total)
-    elements = elements[start:end]
+    if not asked.gets and asked.store_index == 0:
+        s.reply_array(end - start)
+        for index in range(start, end):
+            s.reply_bulk(rows.element(index))
+        return 0
+    elements = [span_bytes(rows.element(index)) for index in range(start, end)]
     if asked.gets:
         elements = [_look_up(s, pattern, element) for element in elements for pattern in asked.gets]
     if asked.store_index > 0:

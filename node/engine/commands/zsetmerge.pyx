@@ -23,7 +23,15 @@ from node.engine.memory.entry cimport (
     entry_type,
 )
 from node.engine.data.keyspace cimport EXPIRY_NONE, Key
-from node.engine.structures.members cimport Members, members_count, members_find, members_put, members_remove
+from node.engine.structures.members cimport (
+    Members,
+    members_count,
+    members_find,
+    members_prefetch,
+    members_put,
+    members_remove,
+    members_reserve,
+)
 from node.engine.structures.object cimport Object
 from node.engine.requests.registry cimport Registry
 from node.engine.memory.run cimport Item, item_of, run_find
@@ -199,11 +207,14 @@ cdef int _unite(Session s, const Merge *merge, Zset *result) except -1:
     cdef Entry *there
     cdef double score
     cdef int index
+    members_reserve(&s.keyspace.store, &result.members, merge.source[merge.source_count - 1].count)  # the largest
     for index in range(merge.source_count):
         if merge.source[index].entry == NULL:
             continue
         _open(&contents, &merge.source[index], &element)
         while contents_next(&contents, &element):
+            if contents.found_at == 1:  # the first member of a bucket
+                members_prefetch(&s.keyspace.store, &result.members, contents.found, contents.found_count)
             score = _weighed(&merge.source[index], element.score)
             there = members_find(&s.keyspace.store, &result.members, element.name)
             if there == NULL:
@@ -278,8 +289,9 @@ cdef int _subtract(Session s, const Merge *merge, Zset *result) except -1:
 
 # --- commands --------------------------------------------------------------------------------------------
 
-# The result becomes the value of the key in argv[1].
-cdef int _store(Session s, Zset *result) except -1:
+# The result becomes the value of the key in argv[1]. A large one is taken over as it is: made[0] becomes NULL.
+cdef int _store(Session s, Zset **made) except -1:
+    cdef Zset *result = made[0]
     cdef Key target = s.key_at(1)
     cdef int64_t count = members_count(&result.members)
     cdef Builder builder
@@ -289,6 +301,11 @@ cdef int _store(Session s, Zset *result) except -1:
         if s.keyspace.remove(s.database, &target):
             s.changed(1)
         return s.reply_int64(0)
+    if count > s.keyspace.limits.zset_run_members:
+        made[0] = NULL
+        s.keyspace.put_object(s.database, &target, <Object *> result, EXPIRY_NONE)
+        s.changed(count)
+        return s.reply_int64(count)
     zset.large = result
     zset.count = count
     zset.run = span_of(NULL, 0)
@@ -334,7 +351,7 @@ cdef int _merge(Session s, int kind, bint storing) except -1:
             _subtract(s, &merge, result)
         zset_index(&s.keyspace.store, result)
         if storing:
-            return _store(s, result)
+            return _store(s, &result)
         return _answer(s, result, merge.with_scores)
     finally:
         free(merge.source)

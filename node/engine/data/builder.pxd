@@ -16,6 +16,7 @@ cdef class Builder:
     cdef Buf run  # while it is small
     cdef bint sorted  # a set of integers, so far in ascending order
     cdef Object *object  # owned; once it is large
+    cdef double highest_score  # of a sorted set, so far
     cdef ListMaking items  # of a list, in either form
 
     cdef int begin(self, int type) except -1

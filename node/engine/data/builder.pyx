@@ -44,6 +44,7 @@ from node.engine.structures.zset cimport (
     pair_place,
     pair_write,
     zset_add,
+    zset_append,
     zset_find,
     zset_from_run,
 )
@@ -201,10 +202,14 @@ cdef class Builder:
                 self.run.used_bytes = 0
         elif zset_find(&self.keyspace.store, <Zset *> self.object, member) != NULL:
             return False
-        if self.object != NULL:
-            zset_add(&self.keyspace.store, <Zset *> self.object, member, score)
-        else:
+        if self.object == NULL:
             self._insert_pair(member, score)
+        elif self.count > 0 and score > self.highest_score:
+            zset_append(&self.keyspace.store, <Zset *> self.object, member, score)
+        else:
+            zset_add(&self.keyspace.store, <Zset *> self.object, member, score)
+        if self.count == 0 or score > self.highest_score:
+            self.highest_score = score
         self.count += 1
         return True
 

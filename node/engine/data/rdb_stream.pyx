@@ -35,7 +35,7 @@ from node.engine.structures.groups cimport (
 from node.engine.structures.ordered cimport OrderedCursor, ordered_next
 from node.engine.structures.packed cimport PACKED_LISTPACK, Packed, packed_next, packed_open
 from node.engine.data.rdb_write cimport write_length, write_text
-from node.engine.memory.run cimport RUN_INTEGER, Item, item_bytes, item_of_int64, item_text, item_write, run_next
+from node.engine.memory.run cimport RUN_INTEGER, Item, item_bytes, item_of_int64, item_text, item_write, run_next, run_skip
 from node.engine.structures.stream cimport (
     StreamNode,
     StreamWalk,
@@ -81,14 +81,33 @@ cdef int _element(Buf *pack, const Item *item) except -1:
     return 0
 
 
-cdef int _number(Buf *pack, int64_t value) except -1:
-    cdef Item item = item_of_int64(value)
+cdef inline int _number(Buf *pack, int64_t value) except -1:
+    cdef Item item
+    cdef uint8_t small[2]
+    if 0 <= value <= 127:  # nearly all flags, counts and differences of ids
+        small[0] = <uint8_t> value
+        small[1] = 1
+        return buf_append(pack, small, 2)
+    item = item_of_int64(value)
     return _element(pack, &item)
+
+
+# An element of a run has the bytes of a listpack's, without the length behind. Returns where the next one begins.
+cdef inline const uint8_t *_copy_element(Buf *pack, const uint8_t *at, const uint8_t *end) except NULL:
+    cdef Item item
+    cdef const uint8_t *after = run_skip(at)
+    cdef uint8_t len_bytes = <uint8_t> (after - at)
+    if after - at <= 127:
+        buf_append(pack, at, after - at)
+        buf_append(pack, &len_bytes, 1)
+    else:
+        run_next(at, end, &item)
+        _element(pack, &item)
+    return after
 
 
 cdef int _node(Buf *pack, const StreamNode *node, uint32_t live) except -1:
     cdef StreamWalk walk
-    cdef Item item
     cdef const uint8_t *at
     cdef uint32_t _left, elements
     cdef uint32_t count = 0
@@ -104,8 +123,7 @@ cdef int _node(Buf *pack, const StreamNode *node, uint32_t live) except -1:
     elements = 4 + walk.field_count
     at = walk.fields
     for _left in range(walk.field_count):
-        at = run_next(at, walk.end, &item)
-        _element(pack, &item)
+        at = _copy_element(pack, at, walk.end)
     _number(pack, 0)
     while True:
         met = stream_walk_any(&walk)
@@ -122,8 +140,7 @@ cdef int _node(Buf *pack, const StreamNode *node, uint32_t live) except -1:
             _number(pack, count)
             count *= 2
         for _left in range(count):
-            at = run_next(at, walk.entry.end, &item)
-            _element(pack, &item)
+            at = _copy_element(pack, at, walk.entry.end)
         _number(pack, count + (3 if walk.entry.fields != NULL else 4))
         elements += count + (4 if walk.entry.fields != NULL else 5)
     buf_append(pack, b"\xff", 1)
@@ -233,8 +250,12 @@ cdef StreamId read_raw_id(const void *at) noexcept nogil:
     return id
 
 
-cdef bint _read_number(Packed *packed, int64_t *value) noexcept nogil:
+cdef inline bint _read_number(Packed *packed, int64_t *value) noexcept nogil:
     cdef Item item
+    if packed.end - packed.at >= 2 and packed.at[0] <= 127 and packed.at[1] == 1:  # as _number writes small ones
+        value[0] = packed.at[0]
+        packed.at += 2
+        return True
     if packed_next(packed, &item) != 1 or item.kind != RUN_INTEGER:
         return False
     value[0] = item.integer

@@ -22,7 +22,7 @@ from libc.stdint cimport int8_t, int16_t, int32_t
 from libc.string cimport memcpy
 
 from node.engine.memory.buf cimport buf_append, buf_free, buf_reserve
-from node.engine.memory.entry cimport TYPE_HASH, TYPE_LIST, TYPE_SET, TYPE_STREAM, TYPE_STRING, TYPE_ZSET
+from node.engine.memory.entry cimport TYPE_HASH, TYPE_LIST, TYPE_SET, TYPE_STREAM, TYPE_ZSET
 from node.engine.structures.groups cimport (
     NOT_KNOWN,
     group_consumer,
@@ -79,7 +79,6 @@ cdef Py_ssize_t KEPT_BUFFER_BYTES = 1 << 20  # a larger one is given back after 
 
 # type in the file: (our type, the piece it begins with)
 cdef dict BEGINNINGS = {
-    KIND_STRING: (TYPE_STRING, PIECE_STRING),
     KIND_LIST: (TYPE_LIST, PIECE_COUNT),
     KIND_SET: (TYPE_SET, PIECE_COUNT),
     KIND_HASH: (TYPE_HASH, PIECE_COUNT),
@@ -155,6 +154,10 @@ cdef class ValueReader:
 
     cdef int begin_value(self, int kind) except -1:
         cdef int type
+        if kind == KIND_STRING:  # most keys: spare them the dictionary
+            self._kind = kind
+            self._piece = PIECE_STRING
+            return 0
         if self._valkey and kind >= KIND_PREVIEW_HASH:
             kind = KIND_VALKEY_HASH if kind == KIND_PREVIEW_HASH else kind | 0x100
         if kind not in BEGINNINGS:
@@ -166,9 +169,7 @@ cdef class ValueReader:
         self._kind = kind
         self._field_expiry_ms = -1
         self._earliest_ms = 1  # moments of the previews count from the beginning
-        if type != TYPE_STRING:
-            self._builder.begin(type)
-        return 0
+        return self._builder.begin(type)
 
     cdef bint value_piece(self) except -1:
         cdef Span value

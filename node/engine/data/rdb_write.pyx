@@ -39,6 +39,9 @@ from node.engine.structures.members cimport Members
 from node.engine.data.rdb_stream cimport write_stream
 from node.engine.memory.span cimport int64_to_bytes, span_of, span_to_int64
 from node.engine.structures.stream cimport Stream
+from node.engine.data.lists cimport ListWalk, list_walk_from, list_walk_next
+from node.engine.memory.run cimport RUN_INTEGER, Item
+from node.engine.structures.zset cimport Sorted, Walk, sorted_open, walk_begin, walk_next
 
 cdef enum:
     KIND_STRING = 0
@@ -94,8 +97,12 @@ cdef int _written(Buf *out, Span text, int form) except -1:
     return _plain(out, text)
 
 
-cdef int _plain(Buf *out, Span text) except -1:
-    write_length(out, <uint64_t> text.len_bytes)
+cdef inline int _plain(Buf *out, Span text) except -1:
+    cdef uint8_t short_length = <uint8_t> text.len_bytes
+    if text.len_bytes < 1 << 6:
+        buf_append(out, &short_length, 1)
+    else:
+        write_length(out, <uint64_t> text.len_bytes)
     return buf_append(out, text.at, text.len_bytes)
 
 
@@ -191,6 +198,30 @@ cdef int write_member(Buf *out, int type, const Entry *member, int64_t earliest_
     return 0
 
 
+cdef int _write_list(Buf *out, const Entry *entry, int form) except -1:
+    cdef ListWalk walk
+    cdef Item item
+    list_walk_from(entry, 0, &walk)
+    while list_walk_next(&walk, &item):
+        if item.kind == RUN_INTEGER:
+            write_int64(out, item.integer)
+        else:
+            _written(out, item.text, form)
+    return 0
+
+
+# In order: the reader then appends to its index instead of searching it.
+cdef int _write_sorted_set(Buf *out, const Entry *entry, int form) except -1:
+    cdef Sorted zset
+    cdef Walk walk
+    sorted_open(&zset, entry)
+    walk_begin(&walk, &zset, 0, False)
+    while walk_next(&walk):
+        write_text(out, walk.member, form)
+        buf_append(out, &walk.score, 8)
+    return 0
+
+
 cdef int write_value(Buf *out, const Entry *entry, int form) except -1:
     cdef Contents contents
     cdef Element element
@@ -205,6 +236,10 @@ cdef int write_value(Buf *out, const Entry *entry, int form) except -1:
         return write_stream(out, <const Stream *> entry_object(entry))
     earliest_ms = _earliest_ms(entry)
     write_large_head(out, contents_count(entry), earliest_ms, form)
+    if type == TYPE_LIST:
+        return _write_list(out, entry, form)
+    if type == TYPE_ZSET:
+        return _write_sorted_set(out, entry, form)
     contents_open(&contents, entry)
     while contents_next(&contents, &element):
         if earliest_ms != -1 and form & FIELDS_FORM == FIELDS_REDIS:
@@ -214,6 +249,4 @@ cdef int write_value(Buf *out, const Entry *entry, int form) except -1:
             write_text(out, element.value, form)
             if earliest_ms != -1 and form & FIELDS_FORM == FIELDS_VALKEY:
                 buf_append(out, &element.expiry_ms, 8)
-        elif type == TYPE_ZSET:
-            buf_append(out, &element.score, 8)
     return 0

@@ -68,7 +68,7 @@ from node.engine.structures.stream_delivery cimport (
     stream_delivery_new,
 )
 from node.engine.data.stream_pieces cimport write_stream_piece
-from node.engine.memory.table cimport GATHER_MAX, table_gather, word_entry
+from node.engine.memory.table cimport GATHER_MAX, __builtin_prefetch, table_gather, word_entry
 
 from node.engine.data.rdb_values import SnapshotError
 
@@ -485,6 +485,9 @@ cdef class Snapshot(EntryObserver):
                 found = table_gather(&database.table[self.at_slot], self.at_position, words, GATHER_MAX, &following)
                 if found > GATHER_MAX:
                     raise RuntimeError(f"slot {self.at_slot}: {found} entries share one bucket")
+                for index in range(found):  # the cache misses of one bucket overlap
+                    __builtin_prefetch(word_entry(words[index]))
+                    __builtin_prefetch(<uint8_t *> word_entry(words[index]) + 64)
                 for index in range(found):
                     entry = word_entry(words[index])
                     if entry.epoch < self.epoch:

@@ -448,7 +448,13 @@ cdef int ordered_insert(Heap *heap, Ordered *index, order_fn order, const void *
 
 cdef int ordered_append(Heap *heap, Ordered *index, uint64_t word) except -1:
     cdef OrderedCursor path
-    _descend_to(index, index.count, False, &path)
+    cdef OrderedNode *node = index.root
+    path.depth = -1
+    while node != NULL:  # along the right edge
+        path.depth += 1
+        path.node[path.depth] = node
+        path.at[path.depth] = node.count if node.level == 0 else node.count - 1
+        node = NULL if node.level == 0 else (<OrderedBranch *> node).child[node.count - 1]
     return _insert_at(heap, index, &path, word)
 
 

@@ -19,7 +19,7 @@ by rank.
 """
 
 from libc.stdint cimport INT64_MAX, UINT64_MAX, int64_t, uint8_t, uint32_t, uint64_t
-from libc.stdlib cimport free, malloc, qsort
+from libc.stdlib cimport free, malloc
 from libc.string cimport memcmp
 
 from node.engine.memory.alloc cimport heap_give
@@ -49,6 +49,7 @@ from node.engine.structures.members cimport (
     members_walk,
 )
 from node.engine.structures.ordered cimport (
+    OrderedLeaf,
     ordered_append,
     ordered_at,
     ordered_cut,
@@ -75,11 +76,13 @@ from node.engine.memory.run cimport (
     run_next,
     run_skip,
 )
+from node.engine.structures.sorting cimport Sortable, key_of_double, sort_items
 from node.engine.memory.span cimport span_of
 from node.engine.memory.table cimport GATHER_MAX, __builtin_prefetch
 
 cdef enum:
     CUT_WORDS = 64
+    PREFETCH_AHEAD = 8
 
 
 # A place in the order of a sorted set.
@@ -117,14 +120,8 @@ cdef int _order_texts(const void *probe, uint64_t word) noexcept nogil:
     return _compare_texts(own.text, entry_key(<const Entry *> word))
 
 
-cdef int _compare_entries(const void *left, const void *right) noexcept nogil:
-    cdef const Entry *first = (<const Entry **> left)[0]
-    cdef const Entry *second = (<const Entry **> right)[0]
-    cdef double own = member_score(first)
-    cdef double other = member_score(second)
-    if own != other:
-        return -1 if own < other else 1
-    return _compare_texts(entry_key(first), entry_key(second))
+cdef Span _member_of(const void *entry) noexcept nogil:
+    return entry_key(<const Entry *> entry)
 
 
 cdef inline double _item_score(const Item *item) noexcept nogil:
@@ -254,23 +251,25 @@ cdef bint zset_index(Store *store, Zset *zset) except -1:
     cdef uint64_t before_bytes = zset.order.used_bytes
     cdef uint64_t cursor = 0
     cdef uint32_t count, index
-    cdef Entry **entries
+    cdef Sortable *entries
     if total == 0:
         return True
-    entries = <Entry **> malloc(<size_t> total * sizeof(Entry *))
+    entries = <Sortable *> malloc(<size_t> total * sizeof(Sortable))
     if entries == NULL:
         raise MemoryError(f"no memory to sort {total} members")
     try:
         while at < total:
             count = members_walk(&zset.members, &cursor, found)
             for index in range(count):
-                entries[at] = found[index]
+                entries[at].item = found[index]
                 at += 1
             if cursor == 0:
                 break
-        qsort(entries, <size_t> at, sizeof(Entry *), _compare_entries)
         for total in range(at):
-            ordered_append(store.heap, &zset.order, <uint64_t> entries[total])
+            entries[total].key = key_of_double(member_score(<Entry *> entries[total].item))
+        sort_items(entries, at, _member_of)
+        for total in range(at):
+            ordered_append(store.heap, &zset.order, <uint64_t> entries[total].item)
     finally:
         _record(zset, before_bytes)
         free(entries)
@@ -603,6 +602,14 @@ cdef void _fill_window(Walk *walk) noexcept nogil:
         at = run_skip(run_skip(at))
 
 
+# Members lie all over the memory, and their cache misses can overlap.
+cdef inline void _prefetch_leaf(const OrderedCursor *cursor, bint back) noexcept nogil:
+    cdef OrderedLeaf *leaf = <OrderedLeaf *> cursor.node[cursor.depth]
+    cdef int ahead = cursor.at[cursor.depth] + (-1 if back else 1) * <int> PREFETCH_AHEAD
+    if 0 <= ahead < leaf.head.count:
+        __builtin_prefetch(<void *> leaf.word[ahead])
+
+
 cdef bint walk_next(Walk *walk) noexcept nogil:
     cdef Entry *entry
     if walk.rank < 0:
@@ -612,6 +619,7 @@ cdef bint walk_next(Walk *walk) noexcept nogil:
             walk.rank = -1
             return False
         walk.begun = True
+        _prefetch_leaf(&walk.cursor, walk.back)
         entry = <Entry *> ordered_word(&walk.cursor)
         walk.member = entry_key(entry)
         walk.score = member_score(entry)
