@@ -30,7 +30,7 @@ from node.engine.data.field_expiry import expire_fields
 from node.engine.data.labels import look_at_labels
 from node.engine.requests.engine import Engine
 from node.engine.scripts.scripts import scripts_in
-from node.throttle import Throttle
+from node.throttle import OPEN_STEP_US, Throttle
 
 STEP_US: Final = 200
 SHARE: Final = 0.25
@@ -106,9 +106,11 @@ class Housekeeping:
         began_us = self._work_us()
         # By the clock: what was kept waiting by others keeps clients waiting, too, and to read a thread's
         # processor time is a system call, a tenth of a slice.
-        end_us = self._clock_us() + STEP_US
+        end_us = self._clock_us() + (OPEN_STEP_US if self._pace.is_open else STEP_US)
         works = self._works
         self._cycle_us.clear()
+        keyspace, counts = self._engine.keyspace, self._engine.event_counts
+        expired, expired_fields = keyspace.expired, keyspace.expired_fields
         for _ in range(SLICES_MAX):
             works = [work for work in works if work()]  # what has no more is not asked again in this step
             self.more = self._free() or bool(
@@ -116,6 +118,10 @@ class Housekeeping:
             )  # the last, and always: the others leave it something to free
             if not self.more or self._clock_us() >= end_us:
                 break
+        counts["expire_cycle_us"] += self._cycle_us.get("expire-cycle", 0)
+        counts["expired_keys_active"] += keyspace.expired - expired
+        counts["expired_subkeys_active"] += keyspace.expired_fields - expired_fields
+        counts["expired_time_cap_reached_count"] += self._expire in works
         for event, cycle_us in self._cycle_us.items():
             self._hear(event, cycle_us)
         took_us = self._work_us() - began_us

@@ -11,7 +11,11 @@ busy, steps get a share of the time and no more:
               what a step took
     a step    may begin while there is credit
 
-With nobody busy there is nothing to wait for, and steps follow each other. And work can be pressing: while
+Clients are busy when they send more than QUIET_COMMANDS in a ms; one that asks again as soon as it has its
+answer does. Below that (monitoring, a light load) the node would idle through the rests, so steps follow each
+other, and take OPEN_STEP_US at least: a round through the event loop costs as much as a short step.
+
+Work can be pressing: while
 clients write faster than a sync can afford, what they write fills the ring that the replica will continue
 from; were it to overflow, all would have been in vain. So share and step grow with the pressure (how full
 the ring will be at the end): if that is half or more the share is all of the time, and steps are eight times
@@ -30,7 +34,10 @@ from dataclasses import dataclass
 from typing import Final
 
 LONGEST: Final = 8  # steps, in a hurry
-BUSY_MS: Final = 10  # so long after a command its client is expected to come again
+BUSY_MS: Final = 10  # so long after they were busy, clients are expected to come again
+QUIET_COMMANDS: Final = 1.5  # per ms
+BURST_COMMANDS: Final = 4  # beyond that rate, before clients count as busy
+OPEN_STEP_US: Final = 300
 
 
 @dataclass(slots=True)
@@ -49,7 +56,8 @@ class Throttle:
     seen_ms: int
     commands: int
     _credit_us: float = 0.0
-    _busy_ms: int = 0  # when a command was seen last
+    _busy_ms: int = 0  # when clients were busy last
+    _excess: float = 0.0  # commands beyond the quiet rate: a leaky bucket
     _hurry: float = 0.0  # 0 to 1
 
     def __post_init__(self) -> None:
@@ -57,9 +65,14 @@ class Throttle:
         self._credit_us = self.step_us
 
     @property
+    def is_open(self) -> bool:
+        """Whether clients leave the node idle, as of the last `rest_ms`."""
+        return self.seen_ms - self._busy_ms >= BUSY_MS
+
+    @property
     def limit_us(self) -> float:
         """When a slice ends after so much processor time, it was the last of its step."""
-        return self.step_us * (1 + (LONGEST - 1) * self._hurry)
+        return max(self.step_us * (1 + (LONGEST - 1) * self._hurry), OPEN_STEP_US * self.is_open)
 
     def rest_ms(self, now_ms: int, commands: int, pressure: float) -> int:
         """In how many ms to ask again; 0: a step may begin now.
@@ -70,13 +83,15 @@ class Throttle:
         """
         self._hurry = min(1.0, 2 * pressure)
         share = self.share + (1 - self.share) * self._hurry
-        if commands != self.commands:
-            self.commands = commands
+        arrived, self.commands = commands - self.commands, commands
+        self._excess = max(0.0, self._excess + arrived - (now_ms - self.seen_ms) * QUIET_COMMANDS)
+        if self._excess > BURST_COMMANDS:
+            self._excess = BURST_COMMANDS
             self._busy_ms = now_ms
         earned_us = (now_ms - self.seen_ms) * 1_000 * share
         self.seen_ms = now_ms
         self._credit_us = min(max(2.0 * self.step_us, 1_000 * share), self._credit_us + earned_us)
-        if self._credit_us > 0 or now_ms - self._busy_ms >= BUSY_MS:
+        if self._credit_us > 0 or self.is_open:
             return 0
         return max(1, math.ceil(-self._credit_us / (1_000 * share)))
 

@@ -200,10 +200,11 @@ def test_what_expires_late_in_a_step_is_still_to_be_freed(big: bytes) -> None:
 
 
 def steps_in(beside: Beside, first_ms: int, run_ms: int) -> int:
-    """How many steps come about in so long, while a client asks something every ms."""
+    """How many steps come about in so long, while clients send ten commands every ms."""
     done = 0
     for now_ms in range(first_ms, first_ms + run_ms):
-        beside.ask(b"PING")
+        for _ in range(10):
+            beside.ask(b"PING")
         if beside.housekeeping.rest_ms(now_ms) == 0:
             beside.housekeeping.step()
             done += 1

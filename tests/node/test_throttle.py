@@ -13,7 +13,7 @@ def drive(pace: Throttle, run_ms: int, slice_us: float, *, busy: bool, pressure:
     """Steps for so long, clients asking all the time or never; returns how long each took."""
     now_us, taken_us, commands = 0.0, [], 0
     while now_us < run_ms * 1_000:
-        commands += busy
+        commands = int(now_us / 100) * busy
         rest_ms = pace.rest_ms(int(now_us) // 1_000, commands, pressure)
         if rest_ms > 0:
             now_us = (now_us // 1_000 + rest_ms) * 1_000
@@ -57,12 +57,26 @@ def test_alone_it_never_rests() -> None:
     assert sum(taken_us) + 100 * len(taken_us) >= 2_000_000 - BUSY_MS * 1_000
 
 
+@pytest.mark.parametrize(("pause_us", "opens"), [(1_000, True), (20_000, True), (0, False), (200, False)])
+def test_it_opens_unless_a_client_waits_for_every_step(pause_us: int, opens: bool) -> None:
+    """One client pauses after each answer. It begins while the throttle is open."""
+    pace, now_us, next_us, commands, worked_us = Throttle(100, 0.2, 0, 0), 0, 20_000, 0, 0
+    while now_us < 1_000_000:
+        if pace.rest_ms(now_us // 1_000, commands, 0.0) == 0:
+            pace.spent(step_us := int(pace.limit_us))
+            now_us, worked_us = now_us + step_us, worked_us + step_us
+        if now_us >= next_us:
+            commands, next_us = commands + 1, now_us + pause_us
+        now_us += 50
+    assert worked_us > 800_000 if opens else worked_us < 250_000
+
+
 def test_who_was_idle_for_a_moment_is_not_forgotten() -> None:
     pace = Throttle(125, 0.2, 0, 0)
     pace.spent(10_000)  # one large value
-    assert pace.rest_ms(1, 1, 0.0) > 0
-    assert pace.rest_ms(BUSY_MS, 1, 0.0) > 0  # a command was seen at 1
-    assert pace.rest_ms(1 + BUSY_MS, 1, 0.0) == 0
+    assert pace.rest_ms(1, 10, 0.0) > 0
+    assert pace.rest_ms(BUSY_MS, 10, 0.0) > 0  # commands were seen at 1
+    assert pace.rest_ms(1 + BUSY_MS, 10, 0.0) == 0
 
 
 @pytest.mark.slow
@@ -81,7 +95,7 @@ def test_credit_is_never_saved_up(steps: list[tuple[int, int, int]]) -> None:
         pace.spent(took_us)
     now_ms += 10_000
     taken = 0
-    while pace.rest_ms(now_ms, commands + 1 + taken, 0.0) == 0:
+    while pace.rest_ms(now_ms, commands + 100_000 + taken, 0.0) == 0:
         pace.spent(125)
         taken += 1
     assert taken <= 2
