@@ -23,10 +23,6 @@ if TYPE_CHECKING:
     from node.engine.requests.session import Session
 
 SAMPLES_KEPT: Final = 160  # of an event; Redis's number, so graphs drawn from them look alike
-_REDACTED: Final = b"(redacted)"
-_SECRET_PARAMETERS: Final = frozenset(
-    {b"requirepass", b"masterauth", b"masteruser", b"tls-key-file-pass", b"tls-client-key-file-pass"}
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -155,7 +151,7 @@ class SlowCommands:
         self.latency.add("fast-command" if "fast" in flags else "command", unix_s, duration_us // 1000)
         if "skip_slowlog" not in flags:
             address = session.address.encode("utf-8", "surrogateescape")
-            self.slow_log.add(unix_s, duration_us, redacted(words), address, session.name)
+            self.slow_log.add(unix_s, duration_us, command.spec.redacted(words), address, session.name)
 
     def hear_cycle(self, event: str, duration_us: int) -> None:
         """Work beside the commands ended that held all clients up for so long.
@@ -165,24 +161,6 @@ class SlowCommands:
                 between two looks at the clients since the last beat, whatever it was spent on.
         """
         self.latency.add(event, self._clock_us() // 1_000_000, duration_us // 1000)
-
-
-def redacted(words: Sequence[bytes]) -> list[bytes]:
-    """A command without the passwords in it: of AUTH, HELLO's AUTH, ACL SETUSER and CONFIG SET."""
-    name = words[0].lower()
-    if name == b"auth":
-        return [words[0], *[_REDACTED] * (len(words) - 1)]
-    if name == b"hello":
-        for at, word in enumerate(words):
-            if at >= 2 and word.lower() == b"auth":
-                secret = len(words[at + 1 : at + 3])
-                return [*words[: at + 1], *[_REDACTED] * secret, *words[at + 3 :]]
-    if name == b"acl" and len(words) > 2 and words[1].lower() == b"setuser":
-        return [*words[:2], *[_REDACTED] * (len(words) - 2)]
-    if name == b"config" and len(words) > 3 and words[1].lower() == b"set":
-        secrets = {at + 1 for at in range(2, len(words) - 1, 2) if words[at].lower() in _SECRET_PARAMETERS}
-        return [_REDACTED if at in secrets else word for at, word in enumerate(words)]
-    return list(words)
 
 
 # ------------------------------------------------------------------------------------- latencies of commands

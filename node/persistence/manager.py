@@ -90,6 +90,7 @@ class _Told:
     took_s: int = -1
     good: bool = True
     saves: int = 0
+    failures: int = 0  # in a row
     loaded_keys: int = 0
     loaded_expired: int = 0
 
@@ -211,6 +212,7 @@ class Persistence:
         running_s = -1 if save is None else (self._clock_ms() - save.began_ms) // 1000
         yield "rdb_current_bgsave_time_sec", running_s
         yield "rdb_saves", told.saves
+        yield "rdb_saves_consecutive_failures", told.failures
         yield "rdb_last_cow_size", 0
         yield "rdb_last_load_keys_expired", told.loaded_expired
         yield "rdb_last_load_keys_loaded", told.loaded_keys
@@ -491,6 +493,7 @@ class Persistence:
         finally:
             self._save = None
         told.good = not trouble
+        told.failures = told.failures + 1 if trouble else 0
         if trouble:
             log.error("%s. The old file, if there is one, is as it was", trouble)
         else:

@@ -9,9 +9,10 @@ import pytest
 from node.engine.requests.reply import Verbatim
 from node.engine.sockets.pump import Pump
 from node.info import render
-from node.slow_log import SAMPLES_KEPT, LatencyMonitor, Series, SlowLog, histogram_us, percentile_us, redacted
+from node.slow_log import SAMPLES_KEPT, LatencyMonitor, Series, SlowLog, histogram_us, percentile_us
+from tests.node.test_secret_arguments import row_of
 from tests.oracle import Ours, Wire, decoded
-from tests.protocol import parse_reply, request
+from tests.protocol import parse_reply, request, split_replies
 
 
 class Clocked:
@@ -33,13 +34,10 @@ class Clocked:
 
     def pipeline(self, commands: list[tuple[bytes, ...]]) -> list[object]:
         self._client.send(b"".join(map(request, commands)))
-        self.ours.pump.run(1_000_000, 0)
-        data = self._client.recv(1 << 20)
         replies: list[object] = []
-        at = 0
-        while at < len(data):
-            reply, at = parse_reply(data, at)
-            replies.append(reply)
+        while len(replies) < len(commands):  # a slow command ends the connection's turn
+            self.ours.pump.run(1_000_000, 0)
+            replies += [parse_reply(raw)[0] for raw in split_replies(self._client.recv(1 << 20))]
         assert len(replies) == len(commands)
         return replies
 
@@ -134,7 +132,8 @@ def test_cycles_are_events_of_their_own(ours: Ours) -> None:
     ],
 )
 def test_passwords_stay_out_of_the_slow_log(words: str, kept: str) -> None:
-    assert redacted(words.encode().split()) == kept.encode().split()
+    sent = words.encode().split()
+    assert row_of(sent).redacted(sent) == kept.encode().split()
 
 
 # -------------------------------------------------------------------------------------------- through a pump

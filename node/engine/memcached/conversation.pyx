@@ -422,6 +422,8 @@ cdef class MemcachedSession(Session):
                 self.rewind(mark)
             if self.parser.arrived.used_bytes > 0:
                 parser_drop_arrived(&self.parser, &self.keyspace.store.values)
+            if self.engine.ticks_mark >= self.slice_end_ticks:
+                command_budget[0] = 0
         if self.engine.waiters.due:
             self.engine.serve_waiters()
         return count

@@ -1,0 +1,61 @@
+"""No password shows in the slow log, MONITOR, the node's log or the console's command box."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+from console.typed import redacted_line
+from node.commands import all_commands
+from node.commands.table import CommandSpec
+from node.redis_conf import BY_ANY_NAME
+from tests.node.persistence.parts import Lasting
+
+ROWS = {row.name: row for spec in all_commands() for row in (spec, *spec.subcommands)}
+MIGRATE = "MIGRATE 127.0.0.1 0 missing 0 10"
+LINES = (
+    "AUTH s3cret", "AUTH me s3cret", "HELLO 2 AUTH me s3cret", "HELLO 2 SETNAME auth AUTH me s3cret",
+    f"{MIGRATE} AUTH s3cret", f"{MIGRATE} COPY auth2 me s3cret", f"{MIGRATE} WRONG AUTH s3cret",
+    f"{MIGRATE} AUTH {'s3cret' * 50}", "ACL SETUSER other on >s3cret", "ACL DRYRUN default AUTH s3cret",
+    f"COMMAND GETKEYS {MIGRATE} AUTH s3cret", f"COMMAND GETKEYSANDFLAGS {MIGRATE} AUTH s3cret",
+    *(f"CONFIG SET timeout 0 {name} s3cret" for name, parameter in BY_ANY_NAME.items() if parameter.secret),
+)  # fmt: skip
+COMMANDS = [line.encode().split() for line in LINES]
+
+
+def row_of(words: list[bytes]) -> CommandSpec:
+    spec = ROWS[words[0].decode().lower()]
+    return spec.subcommand(words[1]) or spec
+
+
+def test_every_command_that_takes_a_password_says_where_and_is_tried() -> None:
+    marked = {name for name, row in ROWS.items() if row.secrets is not None}
+    assert {name for name, row in ROWS.items() if re.search("password|secret|rule", row.arguments)} <= marked
+    assert marked == {row_of(words).name for words in COMMANDS}
+
+
+def test_the_console_echoes_no_password() -> None:
+    for words in COMMANDS:
+        line = redacted_line(words, row_of(words))
+        assert "(redacted)" in line
+        assert "s3cret" not in line
+    assert redacted_line([b"GET", b"auth"], ROWS["get"]) == ""
+
+
+@pytest.mark.slow
+def test_a_node_shows_no_password(tmp_path: Path) -> None:
+    settings = ("slowlog-log-slower-than=0", "slowlog-max-len=1000", "loglevel=debug")
+    with Lasting(tmp_path, *settings).start() as node, node.wire() as client, node.wire() as monitor:
+        monitor.call(b"MONITOR")
+        for words in COMMANDS:
+            client.pipeline([words, [b"MULTI"], words, [b"EXEC"]])
+        client.call(b"ECHO", b"the end")
+        monitored = b""
+        while b"the end" not in monitored:
+            monitored += monitor.receive()
+        for shown in (monitored, client.call(b"SLOWLOG", b"GET", b"-1")):
+            assert b"MIGRATE" in shown
+            assert b"s3cret" not in shown
+        assert "s3cret" not in node.log
