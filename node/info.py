@@ -16,7 +16,14 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from node.engine.data.survey import average_ttl_ms, pending_objects, spared_bytes
+from node.engine.data.survey import (
+    average_ttl_ms,
+    expiring_hashes,
+    lazyfreed_objects,
+    pending_objects,
+    spared_bytes,
+    stale_share,
+)
 from node.engine.requests.pubsub import BY_WORD
 from node.engine.scripts.scripts import scripts_in
 from node.slow_log import percentile_us
@@ -42,6 +49,7 @@ class _Sample:
     received_bytes: int
     sent_bytes: int
     sent_to_replicas_bytes: int
+    received_from_primary_bytes: int
     turns: int
     turns_us: int
 
@@ -54,6 +62,7 @@ class Rates:
     received_bytes: float = 0.0
     sent_bytes: float = 0.0
     sent_to_replicas_bytes: float = 0.0
+    received_from_primary_bytes: float = 0.0
     turns: float = 0.0
     turn_us: float = 0.0  # of one turn
 
@@ -63,6 +72,7 @@ class Meter:
 
     Attributes:
         started_s: Unix time of the start.
+        peak_s: Unix time of the sample with the most memory.
         startup_bytes: resident when the process had started, without its data: interpreter, code, libraries.
         exceeded_ms: how long memory has been above maxmemory, without the present time.
     """
@@ -72,7 +82,7 @@ class Meter:
         self._samples: list[_Sample] = []
         self._starting = _SAMPLES
         self._exceeded_since_ms: int | None = None
-        self.started_s = engine.now_ms // 1000
+        self.started_s = self.peak_s = engine.now_ms // 1000
         self.startup_bytes = self.peak_bytes = self.exceeded_ms = 0
         self.turns = self.turns_us = self.longest_turn_us = self.longest_step_us = 0
         self.sleeps = self.looks = self.finds = self.looked_us = 0
@@ -85,12 +95,14 @@ class Meter:
             now_ms: monotonic; samples of the same millisecond replace each other.
         """
         counters = self._engine.statistics()
+        sync_bytes = self._engine.event_counts["sync_input_bytes"]
         taken = _Sample(
             now_ms,
             counters["commands"],
-            counters["net_input_bytes"],
+            counters["net_input_bytes"] + sync_bytes,
             counters["net_output_bytes"] + counters["net_repl_output_bytes"],
             counters["net_repl_output_bytes"],
+            counters["net_repl_input_bytes"] + sync_bytes,
             self.turns,
             self.turns_us,
         )
@@ -100,7 +112,8 @@ class Meter:
             self._samples.pop()
         self._samples = [*self._samples[-_SAMPLES:], taken]
         heap = self._engine.keyspace.memory()
-        self.peak_bytes = max(self.peak_bytes, heap["used_bytes"])
+        if heap["used_bytes"] > self.peak_bytes:
+            self.peak_bytes, self.peak_s = heap["used_bytes"], self._engine.now_ms // 1000
         if self._starting:  # what a process needs is there after its first moments
             self._starting -= 1
             self.startup_bytes = max(self.startup_bytes, resident_bytes() - heap["held_bytes"])
@@ -138,6 +151,7 @@ class Meter:
     def reset_statistics(self) -> None:
         """CONFIG RESETSTAT: counts from zero. The peak stays, as with Redis."""
         self._samples.clear()
+        scripts_in(self._engine).cache.evicted = 0
         self.exceeded_ms = 0
         self.turns = self.turns_us = self.longest_turn_us = self.longest_step_us = 0
         self.sleeps = self.looks = self.finds = self.looked_us = 0
@@ -156,6 +170,7 @@ class Meter:
             (last.received_bytes - first.received_bytes) / seconds,
             (last.sent_bytes - first.sent_bytes) / seconds,
             (last.sent_to_replicas_bytes - first.sent_to_replicas_bytes) / seconds,
+            (last.received_from_primary_bytes - first.received_from_primary_bytes) / seconds,
             turns / seconds,
             (last.turns_us - first.turns_us) / turns if turns else 0.0,
         )
@@ -234,8 +249,10 @@ def render(node: ProcessContext, wanted: Sequence[str] = ()) -> str:
     parts = []
     for name, (title, fields) in _SECTIONS.items():
         if name in names:
-            lines = [f"# {title}", *(f"{field}:{_shown(value)}" for field, value in fields(node))]
-            parts.append("".join(f"{line}\r\n" for line in lines))
+            lines = [
+                f"{field}:{int(value) if type(value) is bool else value}\r\n" for field, value in fields(node)
+            ]
+            parts.append(f"# {title}\r\n{''.join(lines)}")
     return "\r\n".join(parts)
 
 
@@ -272,11 +289,20 @@ def _server(node: ProcessContext) -> Fields:
     yield "uptime_in_days", up_s // 86400
     yield "hz", node.config.integer("hz")
     yield "configured_hz", node.config.integer("hz")
+    yield "lru_clock", now_us // 1_000_000 % (1 << 24)  # as Redis defines it
     yield "executable", sys.executable
     yield "io_threads_active", 0
     yield "config_file", "" if node.config.file is None else node.config.file.resolve()
+    yield from _listeners(node)
     yield "zone", node.config.text("zone")
     yield from node.info_sections.get("server", tuple)()
+
+
+def _listeners(node: ProcessContext) -> Fields:
+    binds = "".join(f",bind={address}" for address in node.config.text("bind").split())
+    for number, kind, parameter in ((0, "tcp", "port"), (2, "tls", "tls-port")):  # Redis's numbers
+        if port := node.config.integer(parameter):
+            yield f"listener{number}", f"name={kind}{binds},port={port}"
 
 
 def _clients(node: ProcessContext) -> Fields:
@@ -310,6 +336,7 @@ def _memory(node: ProcessContext) -> Fields:
     ):
         yield name, size
         yield f"{name}_human", human(size)
+    yield "used_memory_peak_time", node.meter.peak_s
     yield "used_memory_peak_perc", f"{100 * ratio(memory.used, memory.peak):.2f}%"
     yield "used_memory_overhead", memory.overhead
     yield "used_memory_startup", memory.startup
@@ -344,6 +371,7 @@ def _memory(node: ProcessContext) -> Fields:
     yield "mem_allocator", "grapevine"
     yield "active_defrag_running", 0
     yield "lazyfree_pending_objects", pending_objects(node.engine.keyspace)
+    yield "lazyfreed_objects", lazyfreed_objects(node.engine.keyspace)
 
 
 def _persistence(node: ProcessContext) -> Fields:
@@ -358,14 +386,17 @@ def _stats(node: ProcessContext) -> Fields:
     counters = node.engine.statistics()
     keyspace = node.engine.keyspace
     rates = node.meter.rates()
+    events = node.engine.event_counts
     yield "total_connections_received", counters["connections"]
     yield "total_commands_processed", counters["commands"]
     yield "instantaneous_ops_per_sec", round(rates.commands)
-    yield "total_net_input_bytes", counters["net_input_bytes"]
+    yield "total_net_input_bytes", counters["net_input_bytes"] + events["sync_input_bytes"]
     yield "total_net_output_bytes", counters["net_output_bytes"] + counters["net_repl_output_bytes"]
+    yield "total_net_repl_input_bytes", counters["net_repl_input_bytes"] + events["sync_input_bytes"]
     yield "total_net_repl_output_bytes", counters["net_repl_output_bytes"]
     yield "instantaneous_input_kbps", f"{rates.received_bytes / 1024:.2f}"
     yield "instantaneous_output_kbps", f"{rates.sent_bytes / 1024:.2f}"
+    yield "instantaneous_input_repl_kbps", f"{rates.received_from_primary_bytes / 1024:.2f}"
     yield "instantaneous_output_repl_kbps", f"{rates.sent_to_replicas_bytes / 1024:.2f}"
     yield "rejected_connections", counters["rejected_connections"]
     section = node.info_sections.get("syncs")
@@ -373,8 +404,13 @@ def _stats(node: ProcessContext) -> Fields:
         yield from section()
     yield "expired_keys", keyspace.expired
     yield "expired_subkeys", keyspace.expired_fields
+    yield "expired_stale_perc", f"{100 * stale_share(keyspace):.2f}"
+    yield "expire_cycle_cpu_milliseconds", events["expire_cycle_us"] // 1000
+    for name in ("expired_keys_active", "expired_subkeys_active", "expired_time_cap_reached_count"):
+        yield name, events[name]
     yield "evicted_keys", keyspace.evicted
     yield "evicted_clients", 0
+    yield "evicted_scripts", scripts_in(node.engine).cache.evicted
     yield "total_eviction_exceeded_time", node.meter.exceeded_ms + node.meter.exceeding_ms()
     yield "current_eviction_exceeded_time", node.meter.exceeding_ms()
     yield "keyspace_hits", keyspace.hits
@@ -390,10 +426,18 @@ def _stats(node: ProcessContext) -> Fields:
     yield "tracking_total_prefixes", tracking.prefix_count
     yield "unexpected_error_replies", counters["unexpected_errors"]
     yield "total_error_replies", counters["errors"]
+    yield "total_reads_processed", counters["socket_reads"]
+    yield "total_writes_processed", counters["socket_writes"]
+    yield "acl_access_denied_auth", events["acl_access_denied_auth"]
+    yield "acl_access_denied_cmd", events["acl_access_denied_command"]
+    yield "acl_access_denied_key", events["acl_access_denied_key"]
+    yield "acl_access_denied_channel", events["acl_access_denied_channel"]
+    yield "dump_payload_sanitizations", _calls(node, "restore", "restore-asking")  # every payload is checked
     yield "client_query_buffer_limit_disconnections", counters["query_limit_disconnections"]
     yield "client_output_buffer_limit_disconnections", counters["output_limit_disconnections"]
     yield "eventloop_cycles", node.meter.turns
     yield "eventloop_duration_sum", node.meter.turns_us
+    yield "eventloop_duration_cmd_sum", _commands_us(node)
     yield "instantaneous_eventloop_cycles_per_sec", round(rates.turns)
     yield "instantaneous_eventloop_duration_usec", round(rates.turn_us)
     yield "grapevine_longest_turn_usec", node.meter.longest_turn_us
@@ -404,6 +448,19 @@ def _stats(node: ProcessContext) -> Fields:
     yield "grapevine_looked_usec", node.meter.looked_us
 
 
+def _calls(node: ProcessContext, *names: str) -> int:
+    return sum(row.calls for row in map(node.engine.registry.get, names) if row is not None)
+
+
+def _commands_us(node: ProcessContext) -> int:
+    """Time in commands. EXEC and scripts are left out: the commands that they run count themselves."""
+    ticks = sum(
+        row.ticks for row in _each_command(node) if row.ticks and not row.name.startswith(_RUN_OTHERS)
+    )
+    return int(ticks / node.engine.ticks_per_us) if ticks else 0
+
+
+_RUN_OTHERS: Final = ("exec", "eval", "fcall")
 # No process is forked, nothing is moved.
 _NEVER_HAPPENED: Final = (
     "latest_fork_usec",
@@ -461,7 +518,8 @@ def _modules(_node: ProcessContext) -> Fields:
 def _each_command(node: ProcessContext) -> Iterator[Command]:
     for command in node.engine.registry.commands():
         yield command
-        yield from (command.children or {}).values()
+        if command.children:
+            yield from command.children.values()
 
 
 def _commandstats(node: ProcessContext) -> Fields:
@@ -509,7 +567,13 @@ def _keyspace(node: ProcessContext) -> Fields:
         size = keyspace.size(number)
         if size:
             average_ms = average_ttl_ms(keyspace, number)
-            yield f"db{number}", f"keys={size},expires={keyspace.expiring(number)},avg_ttl={average_ms}"
+            yield (
+                f"db{number}",
+                (
+                    f"keys={size},expires={keyspace.expiring(number)},avg_ttl={average_ms}"
+                    f",subexpiry={expiring_hashes(keyspace, number)}"
+                ),
+            )
 
 
 _SECTIONS: Final[dict[str, tuple[str, Callable[[ProcessContext], Iterable[tuple[str, object]]]]]] = {
@@ -534,9 +598,3 @@ def resident_bytes() -> int:
     """Resident memory of this process."""
     with open("/proc/self/statm", "rb") as stream:
         return int(stream.read().split()[1]) * _PAGE_BYTES
-
-
-def _shown(value: object) -> str:
-    if isinstance(value, bool):
-        return "1" if value else "0"
-    return str(value)

@@ -49,8 +49,8 @@ def test_figures_are_true(ours: Ours) -> None:
     ours.call(b"SELECT", b"3")
     ours.pipeline([[b"SET", b"k", b"v"], [b"INCR", b"k"], [b"NOSUCH"]])
     found = fields(render(ours, ["everything"]))
-    assert re.fullmatch("keys=2,expires=1,avg_ttl=(99[0-9]{3}|100000)", found["db0"])
-    assert found["db3"] == "keys=1,expires=0,avg_ttl=0"
+    assert re.fullmatch("keys=2,expires=1,avg_ttl=(99[0-9]{3}|100000),subexpiry=0", found["db0"])
+    assert found["db3"] == "keys=1,expires=0,avg_ttl=0,subexpiry=0"
     assert "db1" not in found
     assert int(found["used_memory"]) > 1000
     assert int(found["used_memory_rss"]) > int(found["used_memory"])
@@ -109,13 +109,15 @@ def test_bytes_for_people(size: int, text: str) -> None:
     assert human(size) == text
 
 
-# Fields of Redis 7.0 that nobody measures here, or that only redis-server has.
+# Fields of Redis 7.0 to 8.6 about parts that only redis-server has: its build, the TCP links of its cluster
+# bus, its allocator, buffers and threads.
 NOT_OURS = {
-    *("redis_git_sha1", "redis_git_dirty", "redis_build_id", "gcc_version", "atomicvar_api", "lru_clock"),
-    *("cluster_connections", "mem_cluster_links", "lazyfreed_objects", "dump_payload_sanitizations"),
-    *("expired_stale_perc", "expired_time_cap_reached_count", "expire_cycle_cpu_milliseconds"),
-    *("total_net_repl_input_bytes", "instantaneous_input_repl_kbps"),
-    *("total_reads_processed", "total_writes_processed", "reply_buffer_shrinks", "reply_buffer_expands"),
+    *("redis_git_sha1", "redis_git_dirty", "redis_build_id", "gcc_version", "atomicvar_api"),
+    *("cluster_connections", "mem_cluster_links", "reply_buffer_shrinks", "reply_buffer_expands"),
+    *("allocator_muzzy", "mem_overhead_db_hashtable_rehashing", "mem_replica_full_sync_buffer"),
+    *("mem_cluster_slot_migration_output_buffer", "mem_cluster_slot_migration_input_buffer"),
+    *("mem_cluster_slot_migration_input_buffer_peak", "module", "acl_access_denied_tls_cert"),
+    *("io_thread_0", "io_threaded_total_prefetch_batches", "io_threaded_total_prefetch_entries"),
 }
 
 
@@ -126,7 +128,7 @@ def test_monitoring_finds_what_redis_has(node_server: NodeServer, theirs: Wire) 
         found, its = (_everything(wire) for wire in (mine, theirs))
     statistics = ("cmdstat_", "errorstat_", "latency_percentiles_", "db")
     missing = {name for name in its.keys() - found.keys() if not name.startswith(statistics)}
-    assert missing == NOT_OURS
+    assert missing == NOT_OURS & its.keys()
     for name in its.keys() & found.keys():
         assert _is_number(found[name]) == _is_number(its[name]), name
 
