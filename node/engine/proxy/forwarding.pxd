@@ -4,6 +4,7 @@ from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
 from node.engine.memory.buf cimport Buf
 from node.engine.memory.span cimport Span
 from node.engine.proxy.backends cimport Asker, Backend, Pool
+from node.engine.proxy.window cimport Window
 from node.engine.requests.registry cimport Command
 from node.engine.sockets.pump cimport Pump
 
@@ -64,6 +65,7 @@ cdef class Client(Asker):
     cdef Buf early  # replies that wait for earlier ones
     cdef Py_ssize_t early_bytes  # of them, what is still needed
     cdef readonly int in_flight
+    cdef Window window
     cdef int64_t reply_guess  # how large its next replies may be, by the last ones
     cdef readonly int again  # requests that have to be sent again; nothing else is taken until they are answered
     cdef readonly int64_t again_ms  # since when some have to; 0: none

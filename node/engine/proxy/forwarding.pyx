@@ -14,7 +14,7 @@ A request that a node would not serve (its slot has moved, there was a failover)
 client's order and is sent again. Until then nothing else is taken from this client: two writes to one key could change
 places otherwise. For the same reason a client's requests over old routes are answered before the first goes over new ones.
 
-Nothing grows without end. A client has at most REQUESTS_MAX requests on their way, fewer where replies are large (it may not
+Nothing grows without end. A client has a window of requests on their way (window.pxd), fewer where replies are large (it may not
 read them); who wants more waits with what it says next, and of that no more is read than HEARD_BYTES.
 """
 
@@ -29,6 +29,7 @@ from node.engine.memory.hashing cimport slot_of_span
 from node.engine.memory.span cimport Span, span_bytes, span_of, span_to_int64
 from node.engine.proxy.backends cimport Asker, Backend, Pool
 from node.engine.proxy.hot cimport Hot
+from node.engine.proxy.window cimport WINDOW_FIRST, window_answered, window_sent
 from node.engine.requests.authorization cimport forbids
 from node.engine.requests.leases cimport with_lease
 from node.engine.requests.registry cimport (
@@ -61,7 +62,6 @@ from node.engine.sockets.pump cimport Pump
 from node.engine.requests.reply import NO_REPLY
 
 cdef enum:
-    REQUESTS_MAX = 1024  # of one client; a command that is split may go beyond
     REPLIES_BYTES_MAX = 16 * 1024 * 1024  # of one client's on their way to it, as far as can be guessed
     REPLY_BYTES = 128 * 1024  # the guess about a client of whom nothing is known: it is asked for few at first
     HEARD_BYTES = 64 * 1024  # a client that waits is not read beyond
@@ -123,6 +123,7 @@ cdef class Client(Asker):
         self.pump = pump
         self.pool = pool
         self.home = -1
+        self.window.size = WINDOW_FIRST
         self.reply_guess = REPLY_BYTES
 
     # -------------------------------------------------------------------------------------------- requests
@@ -257,8 +258,9 @@ cdef class Client(Asker):
 
     cdef int _may_ask(self) except -1:
         """Whether it may have one more request on its way: TAKEN or WAITS."""
-        if self.next - self.first >= REQUESTS_MAX or <int64_t> (self.next - self.first) * self.reply_guess > REPLIES_BYTES_MAX:
-            return self._wait_for_replies((self.next - self.first) // 2)
+        cdef int64_t unanswered = <int64_t> (self.next - self.first)
+        if unanswered >= self.window.size or unanswered * self.reply_guess > REPLIES_BYTES_MAX:
+            return self._wait_for_replies(<uint64_t> unanswered // 2)
         if self.routes != self.pool.version:
             if self.first != self.next:
                 return self._wait_for_replies(0)
@@ -432,6 +434,7 @@ cdef class Client(Asker):
             words.len_bytes = 0
         backend.put(self, number, False, words)
         request.state = SENT
+        window_sent(&self.window, number, <int> (number - self.first), self.engine.monotonic_ms)
         self.in_flight += 1
         return 0
 
@@ -616,6 +619,7 @@ cdef class Client(Asker):
             return 0  # it has gone
         request = &self.requests[number & (self.room - 1)]
         self.in_flight -= 1
+        window_answered(&self.window, number, self.engine.monotonic_ms)
         self.reply_guess = max(reply.len_bytes, self.reply_guess - (self.reply_guess >> 3))
         if (reply.at[0] == 45 and _is_refusal(reply)) or (self.again and self._overtook(number)):
             if request.helped:

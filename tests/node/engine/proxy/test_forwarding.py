@@ -389,6 +389,32 @@ def test_answers_about_a_hot_key_keep_their_place(nodes: Nodes) -> None:
     assert client.feed(b"") == bulk(b"cold") + bulk(b"hot") + bulk(None)
 
 
+@pytest.mark.parametrize(
+    ("round_trip_ms", "request_ms", "sizes"),
+    [(0, 0.001, range(1024, 1025)), (20, 0.001, range(1024, 1025)), (0, 0.1, range(8, 50))],
+    ids=["quick commands", "a distant node", "slow commands"],
+)
+def test_a_pipeline_puts_only_a_few_ms_of_work_before_other_clients(
+    nodes: Nodes, round_trip_ms: int, request_ms: float, sizes: range
+) -> None:
+    client, [key, *_] = nodes.client(), keys_of_all()
+    backend = nodes.pool.backend(slot_of(key))
+    assert backend is not None
+    now_ms, bursts = 1_000.0, []
+    nodes.engine.set_clock_ms(1_000, 1_000)
+    client.feed(encode_command("GET", key) * 20_000)
+    for _ in range(15):
+        bursts.append(backend.owed)
+        backend.take_output()
+        now_ms += round_trip_ms
+        for _ in range(bursts[-1]):
+            now_ms += request_ms
+            nodes.engine.set_clock_ms(int(now_ms), int(now_ms))
+            backend.feed(bulk(None))
+        client.feed(b"")
+    assert all(size in sizes for size in bursts[-5:]), bursts
+
+
 def helped(nodes: Nodes, key: bytes) -> tuple[Backend, int]:
     """A replica of the node that has this key; and that node."""
     owner = slot_of(key) * OWNERS // 16_384
@@ -438,6 +464,7 @@ def test_after_a_write_only_the_primary_answers_until_replicas_must_have_it(node
     nodes.engine.set_clock_ms(1_049, 1_049)
     other.feed(encode_command("GET", key) * 100)
     assert asked_of(nodes, replica, bulk(None)) == 0
+    nodes.tell_all()
     nodes.engine.set_clock_ms(3_000, 3_000)
     other.feed(encode_command("GET", key) * 100)
     assert asked_of(nodes, replica, bulk(b"mine")) > 0

@@ -1,0 +1,48 @@
+# How many requests of one client may be on their way: about 2 ms of a node's work.
+#
+# Clients share the connection to a node, and the node answers in order, so everybody waits behind one client's pipeline. As
+# TCP Vegas does, the window follows the delay that the client causes itself. The base is the latency of a request that had
+# none of its own client before it: it includes the network, replicas, the disk and other clients, none of which a smaller
+# window would shorten. The delay is that of the request which fills the window.
+from libc.stdint cimport int64_t, uint64_t
+
+cdef enum:
+    WINDOW_MIN = 8
+    WINDOW_FIRST = 128  # ordinary pipelines need one round trip
+    WINDOW_MAX = 1024  # a command that is split may go beyond
+    OWN_DELAY_MS = 2
+
+cdef struct Stopwatch:
+    bint running
+    uint64_t number  # of the request
+    int64_t sent_ms
+
+cdef struct Window:
+    int size
+    int64_t base_ms
+    Stopwatch first
+    Stopwatch last
+
+
+# `ahead`: how many requests of this client were on their way already.
+cdef inline void window_sent(Window *window, uint64_t number, int ahead, int64_t now_ms) noexcept:
+    if ahead == 0:
+        window.first = Stopwatch(True, number, now_ms)
+        window.last.running = False  # it was lost with its connection, if it still runs
+    elif ahead + 1 >= window.size and not window.last.running:
+        window.last = Stopwatch(True, number, now_ms)
+
+
+cdef inline void window_answered(Window *window, uint64_t number, int64_t now_ms) noexcept:
+    cdef int64_t took_ms
+    if window.first.running and number == window.first.number:
+        window.first.running = False
+        window.base_ms = now_ms - window.first.sent_ms
+    elif window.last.running and number == window.last.number:
+        window.last.running = False
+        took_ms = now_ms - window.last.sent_ms
+        window.base_ms = min(window.base_ms, took_ms)
+        if took_ms > 2 * window.base_ms + OWN_DELAY_MS:  # twice: it may just have missed a write to disk
+            window.size = max(window.size // 2, WINDOW_MIN)
+        else:
+            window.size = min(window.size + window.size // 2, WINDOW_MAX)
