@@ -25,9 +25,7 @@ cdef dict PLAIN = {
     "sadd": ("s", b"sadd"), "srem": ("s", b"srem"), "spop": ("s", b"spop"), "sinterstore": ("s", b"sinterstore"),
     "sunionstore": ("s", b"sunionstore"), "sdiffstore": ("s", b"sdiffstore"),
     "hset": ("h", b"hset"), "hmset": ("h", b"hset"), "hsetnx": ("h", b"hset"), "hincrby": ("h", b"hincrby"),
-    "hincrbyfloat": ("h", b"hincrbyfloat"), "hdel": ("h", b"hdel"), "hexpire": ("h", b"hexpire"),
-    "hpexpire": ("h", b"hexpire"), "hexpireat": ("h", b"hexpire"), "hpexpireat": ("h", b"hexpire"),
-    "hpersist": ("h", b"hpersist"), "hsetex": ("h", b"hset"), "hgetex": ("h", b"hexpire"), "hgetdel": ("h", b"hdel"),
+    "hincrbyfloat": ("h", b"hincrbyfloat"), "hdel": ("h", b"hdel"), "hsetex": ("h", b"hset"),
     "zadd": ("z", b"zadd"), "zincrby": ("z", b"zincr"), "zrem": ("z", b"zrem"), "zpopmin": ("z", b"zpopmin"),
     "zpopmax": ("z", b"zpopmax"), "bzpopmin": ("z", b"zpopmin"), "bzpopmax": ("z", b"zpopmax"),
     "zremrangebyrank": ("z", b"zremrangebyrank"), "zremrangebyscore": ("z", b"zremrangebyscore"),
@@ -53,6 +51,8 @@ cdef frozenset WITHOUT_REST = frozenset(
         "pexpireat", "restore", "restore-asking",
     )
 )
+# These report their events themselves: a time in the past is `hdel`, not `hexpire`.
+cdef frozenset SELF_REPORTING = frozenset(("hexpire", "hpexpire", "hexpireat", "hpexpireat", "hpersist", "hgetex", "hgetdel"))
 cdef frozenset EXPIRY_WORDS = frozenset((b"EX", b"PX", b"EXAT", b"PXAT"))
 cdef dict POPS = {b"LEFT": b"lpop", b"RIGHT": b"rpop", b"MIN": b"zpopmin", b"MAX": b"zpopmax"}
 cdef dict PUSHES = {b"LEFT": b"lpush", b"RIGHT": b"rpush"}
@@ -77,7 +77,7 @@ def as_told(str name, list keys, dict removed):
     return keys[::-1] if name in MOVES else keys
 
 
-def events_of(str name, list words, list keys, dict made, dict removed):
+def events_of(str name, list words, list keys, dict made, dict removed, list besides):
     """What a command has done, as (class, event, key, database) in Redis's order.
 
     Args:
@@ -86,15 +86,18 @@ def events_of(str name, list words, list keys, dict made, dict removed):
         keys: what `as_told` says.
         made: (database, key) that were not there before.
         removed: those that it has deleted.
+        besides: (event, key) that the command reported itself, because they depend on the data.
     """
+    where = {key: database for database, key, _changed in keys}
     if name not in ASIDE:
         keys = [each for each in keys if each[2]]
-    if not keys:
+    if not keys and not besides:
         return []
     if name == "move":  # the key there is told of before the one here
         return [("g", b"move_from", words[1], keys[1][0]), ("g", b"move_to", words[1], keys[0][0])]
-    where = {key: database for database, key, _changed in keys}
     named = _named(name, words, [key for _database, key, _changed in keys], {key for _database, key in removed})
+    at = len(named) - 1 if named and named[len(named) - 1][1] == b"del" else len(named)
+    named[at:at] = [("h" if event.startswith(b"h") else "t", event, key) for event, key in besides]
     events = [(kind, event, key, where[key]) for kind, event, key in named]
     if name in REPLACES:
         database, key, _changed = keys[len(keys) - 1]
@@ -125,6 +128,8 @@ def _named(str name, list words, list keys, set removed):
         count_at = 2 if name.startswith("b") else 1
         where = words[count_at + 1 + int(words[count_at])].upper()
         events = [("z" if "z" in name else "l", POPS[where], key) for key in keys]
+    elif name in SELF_REPORTING:
+        events = []
     elif name in PLAIN:
         events = []
         kind, event = PLAIN[name]
@@ -144,6 +149,6 @@ def _named(str name, list words, list keys, set removed):
 
 def known_names():
     """Commands that have a name for what they do."""
-    return frozenset(PLAIN) | MOVES | {
+    return frozenset(PLAIN) | MOVES | SELF_REPORTING | {
         "del", "unlink", "getdel", "rename", "renamenx", "getex", "smove", "lmpop", "blmpop", "zmpop", "bzmpop", "move",
     }

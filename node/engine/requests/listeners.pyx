@@ -166,11 +166,7 @@ cdef class Listeners(HotKeys):
         cdef Session monitor
         cdef Command command = session.command
         cdef bytes line
-        words = session.arguments()
-        if command.name == "auth":
-            words[1:] = [b"(redacted)"] * (len(words) - 1)
-        elif command.name == "hello" and len(words) > 4 and words[2].lower() == b"auth":
-            words[3:5] = [b"(redacted)", b"(redacted)"]
+        words = command.spec.redacted(session.arguments())
         context = self.engine.context
         now_us = self.engine.keyspace.now_ms * 1000 if context is None else context.clock_us()
         source = session.address.encode() if session.id >= 0 else b"lua"
@@ -224,10 +220,8 @@ cdef class Listeners(HotKeys):
             self.due = True
         if not self._classes or self.pubsub.subscription_count == 0:
             return 0
-        for kind, event, key, database in events_of(command.name, session.arguments(), keys, made, removed):
+        for kind, event, key, database in events_of(command.name, session.arguments(), keys, made, removed, besides):
             self._notify(kind, event, key, database)
-        for event, key in besides:
-            self._notify("t", event, key, session.database)
         return 0
 
     cdef int key_gone(self, int database, bytes key, int why) except -1:
