@@ -49,7 +49,7 @@ def nutcracker_kind(redis_port: int) -> Kind | None:
 
 
 @contextmanager
-def carrying(directory: Path) -> Iterator[list[Server]]:
+def carrying(directory: Path, *options: str) -> Iterator[list[Server]]:
     """A cluster with one shard: its node, its router in mode proxy, and the same router's endpoint.
 
     Raises:
@@ -57,7 +57,7 @@ def carrying(directory: Path) -> Iterator[list[Server]]:
     """
     node, router, _, endpoint = free_ports(4)
     words = ["--port", str(node), "--router-port", str(router), "--dir", str(directory)]
-    words += ["--shards", "1", "--replicas", "0", "--router-mode", "proxy"]
+    words += ["--shards", "1", "--replicas", "0", "--router-mode", "proxy", *options]
     try:
         grapevine(["up", "--detach", *words, "--set", f"router-primary-port={endpoint}"])
         record = read_record(directory)
