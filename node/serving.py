@@ -30,6 +30,7 @@ from node.parameters import COLLECTION_LIMITS
 
 if TYPE_CHECKING:
     from node.context import ProcessContext
+    from node.engine.requests.registry import Command
     from node.http import Page
 
 log = logging.getLogger("grapevine.node")
@@ -229,9 +230,47 @@ def follow_config(
     )
     limit_collections(engine, config)
     config.on_change(
+        "close-on-replica-write",
+        lambda _: setattr(engine, "close_on_replica_write", config.flag("close-on-replica-write")),
+    )
+    config.on_change(
         "cluster-allow-reads-when-down",
         lambda _: setattr(engine, "reads_when_down", config.flag("cluster-allow-reads-when-down")),
     )
+
+
+def follow_renames(config: Config, engine: Engine) -> None:
+    """Applies `rename-commands` to a node whose command table is complete, now and at each change.
+
+    Raises:
+        StartError: the value names an unknown command, or a new name that is taken.
+    """
+
+    def rename(_value: object) -> None:
+        words = config.text("rename-commands").lower().split()
+        renamed: dict[bytes, Command | None] = {}
+        for old, new in zip(words[::2], words[1::2], strict=True):
+            command = engine.registry.get(old)
+            if command is None or "|" in old:
+                raise ValueError(f"there is no command '{old}' to rename")
+            if old.encode() in renamed:
+                raise ValueError(f"'{old}' is renamed twice")
+            if engine.registry.get(new) is not None or new.encode() in renamed:
+                raise ValueError(f"the name '{new}' is taken: choose another one for '{old}'")
+            renamed[old.encode()] = None
+            if new != "blocked":
+                renamed[new.encode()] = command
+        engine.renamed = renamed or None
+
+    def exempt(_value: object) -> None:
+        name = config.text("masteruser")
+        engine.members_user = None if name in ("", "default") else name.encode()  # `default` is every client
+
+    config.on_change("masteruser", exempt)
+    try:
+        config.on_change("rename-commands", rename)
+    except ValueError as reason:
+        raise StartError(f"rename-commands: {reason}") from None
 
 
 def limit_collections(engine: Engine, config: Config) -> None:

@@ -36,11 +36,12 @@ SCENES = {
         b: EXEC
         b: RPUSH k 2
         a<""",
-    "the key that was written first": """
+    # In the other order Redis 7.0 and 7.2 differ: test_blocked_commands.py.
+    "one of two keys that a transaction wrote": """
         a> BLPOP x y z 0
         b: MULTI
-        b: RPUSH z 3
         b: RPUSH x 1
+        b: RPUSH z 3
         b: EXEC
         a<
         b: LRANGE x 0 -1

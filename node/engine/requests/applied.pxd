@@ -11,7 +11,6 @@ cdef class Applied:
     cdef readonly str failure  # why the stream can't go on: a full copy must mend it; empty: it can
     cdef list transaction  # commands of a transaction whose EXEC has not come yet; None outside
     cdef Buf transaction_raw  # owned; its bytes
-    cdef set _told
     cdef bint promptly  # our primary wants to hear of every batch (REPLCONF GETACK ALWAYS)
     cdef uint64_t acknowledged  # what it heard last
     cdef int64_t synced  # so far our log on disk has it; -1: there is none that could

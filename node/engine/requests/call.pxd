@@ -77,6 +77,9 @@ cdef class Call(HeldReplies):
     cdef int call_words(self, Command command, list words) except -1
     cdef int call_again(self, Command command) except -1  # `call` for one that has waited
     cdef int _with_words(self, Command command, list words) except -1
+    # While engine.renamed: the Command (borrowed; NULL: none) that the client means by argv[0], which becomes its real name.
+    cdef void *find_renamed(self) except? NULL
+    cdef int close_if_readonly(self, bytes error) except -1
     cdef int route_modes(self) noexcept
     cdef int hold_reply(self, Py_ssize_t mark, uint64_t offset) except -1
     cdef int broke(self, object error) except -1

@@ -290,6 +290,27 @@ cdef class Call(HeldReplies):
             self.argc = 0
             buf_free(&spans)
 
+    cdef void *find_renamed(self) except? NULL:
+        cdef Engine engine = self.engine
+        cdef bytes name = span_bytes(self.argv[0]).lower()
+        cdef Command meant
+        if name in engine.renamed and not self.apply_stream:
+            meant = engine.renamed[name]
+            if meant is not None:
+                self.argv[0] = span_of(PyBytes_AS_STRING(meant.word), PyBytes_GET_SIZE(meant.word))
+            elif self.user.name != engine.members_user:
+                return NULL
+        return engine.registry.find(self.argv[0])
+
+    cdef int close_if_readonly(self, bytes error) except -1:
+        if self.engine.close_on_replica_write and error.startswith(b"READONLY ") and not self.apply_stream:
+            self.closing = True
+        return 0
+
+    cdef int reply_error_bytes(self, bytes text) except -1:
+        self.close_if_readonly(text)  # a script's
+        return HeldReplies.reply_error_bytes(self, text)
+
     cdef int route_modes(self) noexcept:
         return (ROUTE_ASKING if self.asking else 0) | (ROUTE_READONLY if self.readonly_mode else 0)
 

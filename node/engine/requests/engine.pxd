@@ -96,6 +96,9 @@ cdef class Engine:
 
     cdef readonly Evictor evictor
     cdef public bint read_only  # a stand-alone replica: writes get READONLY
+    cdef public bint close_on_replica_write  # READONLY is a connection's last reply
+    cdef public dict renamed  # lower-case name -> the Command that clients get for it, or None; None: nothing is renamed
+    cdef public bytes members_user  # the real names stay valid for this user; None: for nobody
     cdef public bint loading
     cdef public bint stale  # a replica that has nothing of its primary's data
     cdef public object write_refusal  # bytes: writes are refused with this text (NOREPLICAS, MISCONF), or None

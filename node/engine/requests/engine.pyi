@@ -30,6 +30,9 @@ class Engine:
     write_refusal: bytes | None
     on_python_error: Callable[[BaseException], None] | None
     errors_by_code: dict[bytes, int]
+    close_on_replica_write: bool
+    renamed: dict[bytes, Command | None] | None
+    members_user: bytes | None
     event_counts: Counter[str]
     watched: dict[tuple[int, bytes], list[Any]]
     waiters: Waiters

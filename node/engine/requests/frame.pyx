@@ -150,7 +150,9 @@ cdef class Frame:
     cdef Command _find(self):
         """The command in argv; where there is none the reply says so."""
         cdef Session session = self.session
-        cdef void *found = session.engine.registry.find(session.argv[0])
+        cdef void *found = (
+            session.engine.registry.find(session.argv[0]) if session.engine.renamed is None else session.find_renamed()
+        )
         cdef Command command = None if found == NULL else <Command> <PyObject *> found
         cdef int argc = session.argc
         if command is not None and command.children is not None and argc > 1:

@@ -95,7 +95,8 @@ cdef class Command:
         self.number = _NUMBERS.setdefault(self.name, len(_NUMBERS))
         self.channels = _CHANNELS.get(self.name, CHANNELS_NONE)
         self._place_keys()
-        self.brief = self.compiled != NULL and (self.flags & FLAG_FAST or self.name == "set")
+        # PUBLISH is called fast, but costs as much as there are subscribers.
+        self.brief = self.compiled != NULL and (self.flags & (FLAG_FAST | FLAG_PUBSUB) == FLAG_FAST or self.name == "set")
         self.children = None
         if spec.subcommands:
             self.children = {}

@@ -72,7 +72,7 @@ cdef extern from *:
 cdef Py_ssize_t KEPT_INPUT_BYTES = 0 if GRAPEVINE_PLAIN_MALLOC else 64 * 1024
 
 cdef enum:
-    BATCH_COMMANDS = 16  # parsed, and their keys' cache lines asked for, before the first of them runs
+    BATCH_COMMANDS = 32  # parsed, and their keys' cache lines asked for, before the first of them runs
     BATCH_ARGUMENTS = 256
     RUNS_SCRIPT = FLAG_MAY_REPLICATE | FLAG_MOVABLEKEYS  # EVAL, EVALSHA and FCALL have both
     ARGUMENT_BYTES_MIN = 4096  # of a large argument, before it gets a block of its own
@@ -329,7 +329,7 @@ cdef class Session(Blocking):
     cdef int _process(
         self, const uint8_t *data, Py_ssize_t len_bytes, Py_ssize_t *consumed_bytes, int command_budget
     ) except -1:
-        """Batch by batch: parse up to 16 commands, ask for the lines their keys live in, run them.
+        """Batch by batch: parse up to 32 commands, ask for the lines their keys live in, run them.
 
         A lookup waits for three lines of memory, one behind the other: table, bucket, entry. Asked for
         ahead, the waits of a batch overlap.
@@ -390,8 +390,9 @@ cdef class Session(Blocking):
                 if 0 < first_key < item.argc and (<Command> <PyObject *> item.command).children is None:
                     item.key = self.keyspace.locate(parser.argv[item.argv_base + first_key])
                     item.key_index = first_key
+                    self.keyspace.prefetch_step(self.database, &item.key, 0)  # it arrives while the next key is hashed
             if count > 1:
-                for step in range(3):
+                for step in range(1, 3):
                     for index in range(count):
                         if batch[index].key_index > 0:
                             self.keyspace.prefetch_step(self.database, &batch[index].key, step)
@@ -452,6 +453,8 @@ cdef class Session(Blocking):
             command_budget[0] -= 1
             self.first_key = item.key
             self.first_key_index = item.key_index
+            if self.engine.renamed is not None and self.address:  # the node's own sessions have no address
+                item.command = self.find_renamed()
             command = None if item.command == NULL else <Command> <PyObject *> item.command
             if self.key_prefix is not None and command is not None:
                 self.argv = self.key_prefix.put(command, self.argv, self.argc)
@@ -523,6 +526,10 @@ cdef class Session(Blocking):
                 refusal = forbids(self, command, self.transaction is not None)
                 if refusal is not None:
                     return self._reject(command, refusal)
+        if flags & RUNS_SCRIPT == RUNS_SCRIPT and engine.registry.scripts is not None:
+            # Elsewhere the script's own checks suffice, and it is not looked up twice.
+            if self.readonly_mode or self.transaction is not None or engine.pause_mode != PAUSE_NONE:
+                flags = engine.registry.scripts.command_flags(self, command)
         if self.transaction is not None and command.name == "exec":
             flags = self.transaction.exec_flags(flags)
             refusal = route_transaction(self, self.transaction, self.route_modes()) if engine.cluster else None
@@ -622,6 +629,7 @@ cdef class Session(Blocking):
 
     cdef int _reject(self, Command command, bytes text) except -1:
         """A known command that may not run here and now. An EXEC that may not run ends the transaction."""
+        self.close_if_readonly(text)
         command.rejected += 1
         if command.name == "exec":
             self.transaction = None
