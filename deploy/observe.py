@@ -181,6 +181,12 @@ def read_view(address: Address, replies: Sequence[Reply]) -> NodeView:
         raise BadView(
             f"{address} speaks as Redis Sentinel does: name the port of a node, or the router's own"
         )
+    if (
+        isinstance(replies[1], ErrorReply)
+        and info.get("grapevine_election_state") == "returning"
+        and (why := info.get("grapevine_why_not_electable"))
+    ):
+        raise BadView(f"{address} waits: {why}; CLUSTER FAILOVER TAKEOVER gives that data up")
     if isinstance(replies[1], ErrorReply) and info.get("cluster_enabled", "0") == "0":
         return parse_view(address, info, None, (), ())
     lines = parse_nodes(replies[2], address)

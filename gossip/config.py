@@ -35,9 +35,9 @@ class GossipConfig:
         tolerated_pause_ms: a process that stands still for this long must not be declared dead by silence.
         awareness_max: upper end of the local health score; our own timeouts stretch up to score + 1 fold.
         stall_ms: a timer that fires later than this means that we stood still, so that silence heard
-            meanwhile proves nothing about others.
+            meanwhile proves nothing about others. Four fifths of probe_timeout_ms if that is more.
         gossip_interval_ms: pause between two rounds of pure news while there is news to pass on; no news, no
-            packets.
+            packets. A quarter of probe_interval_ms if that is more.
         gossip_fanout: members that get each round of news. More is faster and costs that many packets a
             round.
         retransmit_factor: lambda. Each piece of news leaves this member at most
@@ -71,7 +71,8 @@ class GossipConfig:
         connections_max: TCP connections accepted at a time.
         voters_wanted: where automatic growth of the voter set ends; odd, at most 7. 5 survive two failures;
             with more, each decision and each lease renewal costs more packets.
-        maintenance_interval_ms: how often the voter set and stray register values are looked after.
+        maintenance_interval_ms: how often the voter set and stray register values are looked after; at most
+            once in probe_interval_ms.
         save_interval_ms: least time between two writes of the state file for news that can be relearned.
             Promises and votes are always written before they are answered.
     """

@@ -277,6 +277,8 @@ class Detector:
         """Take the other half of a state exchange, told by `teller`."""
         self._now_ms = max(self._now_ms, now_ms)
         for record in records:
+            if self._knows(record):  # nearly all of them
+                continue
             alive = Alive(record.member, record.incarnation, record.meta)
             if record.member == self.me:
                 told: MemberClaim = alive
@@ -297,6 +299,17 @@ class Detector:
                 listed.offset = record.offset
                 self._note_vitals(listed)
             listed.serial = max(listed.serial, record.serial)
+
+    def _knows(self, record: Record) -> bool:
+        listed = self.members.get(record.member)
+        return (
+            listed is not None
+            and record.status == "alive"
+            and record.meta is listed.meta
+            and record.incarnation <= listed.incarnation
+            and record.offset <= listed.offset
+            and record.serial <= listed.serial
+        )
 
     def leave(self, now_ms: int) -> None:
         """Say farewell: to the voters and some others at once, to the rest
@@ -384,7 +397,7 @@ class Detector:
         there must be heard before it is missed.
         """
         late_ms = now_ms - self.next_due_ms()
-        if late_ms > self.config.stall_ms:
+        if late_ms > max(self.config.stall_ms, self.config.probe_timeout_ms * 4 // 5):
             self._stood_still(late_ms)
         self._now_ms = max(self._now_ms, now_ms)
         for silent in self._probes.tick(now_ms):
@@ -400,9 +413,7 @@ class Detector:
             else:
                 self.refusals.settled(member)
         if self._probe_due_ms <= now_ms:
-            self._probe_due_ms = self._on_beat(
-                now_ms + self.awareness.stretch_ms(self.config.probe_interval_ms)
-            )
+            self._probe_due_ms = self._on_beat(now_ms + self._probe_pause_ms())
             self._probes.next_in_turn(now_ms)
         if self._reconnect_due_ms <= now_ms:
             self._reconnect_due_ms = self._on_beat(now_ms + self.config.reconnect_interval_ms)
@@ -411,6 +422,17 @@ class Detector:
             self._exchange(now_ms)
         if len(self.news) and self._gossip_due_ms <= now_ms:
             self._gossip()
+
+    def _probe_pause_ms(self) -> int:
+        """Longer while we are slow. But only answers tell a replica that the voters are there, and it stops
+        serving after three leases without that."""
+        interval_ms = self.config.probe_interval_ms
+        stretched_ms = self.awareness.stretch_ms(interval_ms)
+        if not self.majority_ms:
+            return stretched_ms
+        return max(
+            interval_ms, min(stretched_ms, self.majority_ms + 3 * self.config.lease_ms // 2 - self._now_ms)
+        )
 
     def _exchange(self, now_ms: int) -> None:
         self._exchange_due_ms = self._on_beat(now_ms + self.exchange_pause_ms())

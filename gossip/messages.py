@@ -133,7 +133,7 @@ MemberClaim: TypeAlias = Alive | Suspect | Dead | Left
 Claim: TypeAlias = Alive | Suspect | Dead | Left | RegisterNews
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(unsafe_hash=True, slots=True)  # never changed, but a frozen one takes four times as long to make
 class Record:
     """One row of a state exchange: what the sender believes of a member.
 
@@ -271,8 +271,8 @@ class Exchange:
 
 @dataclass(frozen=True, slots=True)
 class Fetch:
-    """Send me your decided registers of these names, or all when empty (TCP; answered with Exchange
-    chunks).
+    """Send me your decided registers, and your members too unless `names` holds '*' (TCP; answered with
+    Exchange chunks). Older versions always send both.
     """
 
     names: tuple[str, ...]
@@ -313,7 +313,7 @@ Message: TypeAlias = (
 )  # fmt: skip
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(unsafe_hash=True, slots=True)  # never changed, but a frozen one takes four times as long to make
 class Vitals:
     """What every message tells about its sender, beside its id.
 
@@ -346,7 +346,7 @@ class Vitals:
 NOTHING_STORED: Final = (0, -1)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(unsafe_hash=True, slots=True)  # never changed, but a frozen one takes four times as long to make
 class Envelope:
     """A message with its sender and its news. `cluster` is filled in by the codec on decoding."""
 
@@ -651,8 +651,9 @@ class Codec:
         if vitals.stored_offset >= 0:
             header = (*header, vitals.stored_epoch, vitals.stored_offset)
         body = tuple([field.to_wire(getattr(message, name)) for field, name in zip(wire, names, strict=True)])
-        news = b"".join([encode_news(claim) for claim in envelope.news])
-        data = b"".join((b"\x93", _pack(header), _pack(body), _array_header(len(envelope.news)), news))
+        data = _pack((header, body, ()))
+        if envelope.news:  # in place of the empty array, which is the last byte
+            data = b"".join((data[:-1], _array_header(len(envelope.news)), *map(encode_news, envelope.news)))
         if self._seal is None:
             return data
         kind = MEETING if number in _HEARD_ACROSS_CLUSTERS else FRAME if frame else DATAGRAM
@@ -697,8 +698,8 @@ class Codec:
         message = message_type(*[field.from_wire(item) for field, item in zip(wire, items, strict=False)])
         return Envelope(
             sender=_id(header[3]),
-            vitals=Vitals(*[_integer(item) for item in header[4:13]]),
+            vitals=Vitals(*map(_integer, header[4:13])),
             message=message,
-            news=tuple([_claim(item) for item in _array(news, 0)]),
+            news=tuple(map(_claim, _array(news, 0))),
             cluster=cluster,
         )

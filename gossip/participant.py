@@ -735,7 +735,7 @@ class Participant:
         return False
 
     def _plan_maintenance(self, now_ms: int) -> None:
-        due_ms = now_ms + self.config.maintenance_interval_ms
+        due_ms = now_ms + max(self.config.maintenance_interval_ms, self.config.probe_interval_ms)
         self._maintenance_due_ms = on_beat(due_ms, self.config.beat_ms, TIMER_SLACK_MS)
 
     def _maintain(self, now_ms: int) -> None:

@@ -107,6 +107,7 @@ class Voting:
         self.repair = Repair(config.lease_ms, Random(rng.getrandbits(64)))
         self.pre_vote: PreVote | None = None
         self._lease_told_ms = 0
+        self._parsed: dict[str, tuple[Value, ShardView]] = {}  # every renewal of a lease looks at its shard
         self._actions: list[Action] = []
         self.messages_dropped = 0
         """Register messages given up because the disk was far behind; losing one is allowed."""
@@ -300,7 +301,12 @@ class Voting:
         accepted = None if ledger is None else ledger.accepted
         if newest is None or (accepted is not None and accepted.version > newest.version):
             newest = accepted
-        return ShardView.from_data(shard_id, None if newest is None else newest.data)
+        if newest is None:
+            return ShardView(shard_id)
+        parsed = self._parsed.get(shard_id)
+        if parsed is None or parsed[0] is not newest:
+            parsed = self._parsed[shard_id] = (newest, ShardView.from_data(shard_id, newest.data))
+        return parsed[1]
 
     def answer(self, request: LeaseRequest, sender: str, incarnation: int, now_ms: int) -> LeaseGrant:
         """Our voter's answer to a primary, which asked in that incarnation of its."""
