@@ -161,9 +161,13 @@ def replconf(session: Session, args: list[bytes]) -> Reply:
                     replica.capabilities |= {shown(value).lower()}
             case b"version":
                 manager.feeder.note_version(session, shown(value))
-            case b"rdb-only" | b"rdb-filter-only":
-                if value not in (b"0", b""):
-                    raise CommandError(f"ERR REPLCONF {shown(option)}: this node sends whole data sets only")
+            case b"rdb-only":
+                wrong = "ERR value is out of range, value must between 0 and 1"
+                manager.feeder.greet(session).rdb_only = integer(value, low=0, high=1, range_error=wrong) == 1
+            case b"rdb-filter-only":
+                if value.lower() not in (b"functions", b""):
+                    raise CommandError(f"ERR Unsupported rdb-filter-only option: {shown(value)}")
+                manager.feeder.greet(session).functions_only = bool(value)
             case _:
                 raise CommandError(f"ERR Unrecognized REPLCONF option: {shown(option)}")
     return OK
