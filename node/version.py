@@ -2,7 +2,7 @@
 
 from typing import Final
 
-GRAPEVINE_VERSION: Final = "0.4.0"  # a test keeps it equal to pyproject.toml's
+GRAPEVINE_VERSION: Final = "0.5.0"  # a test keeps it equal to pyproject.toml's
 # Clients choose commands by this number: we have the protocol and the command set of that version.
 # From 7.4 on redis-py trusts a server to tell it when its copies of keys are out of date.
 REDIS_VERSION: Final = "7.4.0"
