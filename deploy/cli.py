@@ -187,7 +187,7 @@ def build_parser() -> Parser:
     )  # fmt: skip
     scale.add_argument(
         "--ending", type=_node_ports, default=(), metavar="NODE,...",
-        help="with --nodes: these end, as node-11212 (default: the newest)",
+        help="these replicas or memcached nodes end, as node-11212 (default: the newest)",
     )  # fmt: skip
     scale.add_argument(
         "--replicas", type=int, metavar="N", help="replicas of each shard (default: as many as now)"
@@ -543,7 +543,12 @@ def _command(options: argparse.Namespace) -> int:
         return _closing(
             Screen(),
             lambda screen: scale(
-                directory, options.shards, options.replicas, screen, dry_run=options.dry_run
+                directory,
+                options.shards,
+                options.replicas,
+                screen,
+                dry_run=options.dry_run,
+                ending=options.ending,
             ),
         )
     from deploy.status import failovers, status

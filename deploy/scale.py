@@ -53,10 +53,24 @@ PATIENCE_S: Final = (
 LAUNCHER_S: Final = 45.0  # to end nodes, which flush what they have
 
 
-def scale(directory: Path, shards: int | None, replicas: int | None, screen: Screen, *, dry_run: bool) -> int:
-    """Returns 0 when the cluster has that shape. `shards`, `replicas`: None: as many as now."""
+def scale(
+    directory: Path,
+    shards: int | None,
+    replicas: int | None,
+    screen: Screen,
+    *,
+    dry_run: bool,
+    ending: Sequence[int] = (),
+) -> int:
+    """Returns 0 when the cluster has that shape.
+
+    Args:
+        shards, replicas: None: as many as now.
+        ending: ports of replicas that go first, where they still exist.
+    """
     return trio.run(
-        until_interrupted, partial(scale_until, directory, shards, replicas, screen, dry_run=dry_run)
+        until_interrupted,
+        partial(scale_until, directory, shards, replicas, screen, dry_run=dry_run, ending=ending),
     )
 
 
@@ -68,6 +82,7 @@ async def scale_until(
     stop: trio.Event,
     *,
     dry_run: bool,
+    ending: Sequence[int] = (),
 ) -> int:
     """The same, until `stop` is set."""
     try:
@@ -78,7 +93,7 @@ async def scale_until(
         enter_own(directory, record.settings)
         with scaling_alone(directory):
             if await _foretell(record.plan(directory), record, shape, screen) and not dry_run:
-                await _Scaling(directory, shape, screen).run(stop)
+                await _Scaling(directory, shape, screen).run(stop, ending)
                 screen.note(f"the cluster has {shape}")
     except Interrupted:
         screen.note(
@@ -212,7 +227,13 @@ class _Scaling:
     def _plan(self) -> ClusterPlan:
         return self._record().plan(self._directory)
 
-    async def run(self, stop: trio.Event) -> None:
+    async def run(self, stop: trio.Event, ending: Sequence[int] = ()) -> None:
+        plan = self._plan()
+        if going := [port for port in ending if port in plan.node_ports]:
+            # Before the members learn the shape: they would choose by themselves.
+            await self._retire(going, plan, await self._look(plan))
+            if self._refusal:
+                raise Failed(f"--ending: only replicas can be removed{self._refusal}")
         await self._want(str(self._shape.shards), str(self._shape.replicas))
         try:
             await self._change(stop)
