@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+import re
+from dataclasses import dataclass, replace
 from importlib.resources import files
 from typing import Final
 
@@ -61,7 +62,7 @@ class Catalogue:
             if each.version.split(".")[: len(wanted)] == wanted or (
                 wanted[-1] == "x" and each.family[-3:] == "6.x"
             ):
-                return each
+                return replace(each, full=version) if re.fullmatch(r"\d+\.\d+\.\d+", version) else each
         versions = ", ".join(each.version for each in offered)
         raise bad_value(f"EngineVersion is {version!r}: of {engine} there are {versions}")
 

@@ -8,8 +8,10 @@ import logging
 import os
 import secrets
 import signal
+import socket
 import sys
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from ipaddress import IPv4Network, ip_address
 from pathlib import Path
 from typing import Final
@@ -18,19 +20,22 @@ import trio
 
 from deploy.record import DirectoryLock, RecordError
 from manage.asking import Refused
+from manage.backup import SAMPLES_FILE, back_up, restore
 from manage.console import ManagedConsole
 from manage.groups import PROCESS_USER
 from manage.hands import Hands
 from manage.manager import Manager
+from manage.message_signatures import CERTIFICATE_PATH
 from manage.platform import Platform
 from manage.samples import Samples
 from manage.settings import NETWORK, PLACE_ADDRESSES, Settings
 from manage.state import State, StateError, load
 from manage.this_machine import ThisMachine
 from manage.wire.gate import Gate
-from manage.wire.http import serve
+from manage.wire.http import Request, Response, serve
 from manage.wire.model import Service
 from manage.wire.pages import with_pages
+from node.argument_parser import Parser
 from node.key_file import load_keyring
 from router.client.login import Login, log_in_as
 
@@ -43,7 +48,7 @@ class Wrong(Exception):
 
 
 def build_parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(
+    parser = Parser(
         prog="grapevine manage",
         description="Answers the API of Amazon ElastiCache, with real clusters on this machine: aws"
         " elasticache"
@@ -81,6 +86,15 @@ def build_parser() -> argparse.ArgumentParser:
         "--strict-capacity", action="store_true",
         help="refuse nodes whose memory, when full, this machine does not have",
     )  # fmt: skip
+    parser.add_argument(
+        "--url", metavar="URL", help="where SNS subscribers reach the API, for the links in their messages"
+    )
+    once = parser.add_mutually_exclusive_group()
+    once.add_argument(
+        "--backup", type=Path, metavar="DIR",
+        help="copy state, keys, metrics and snapshots of --dir to a new directory, and end",
+    )  # fmt: skip
+    once.add_argument("--restore", type=Path, metavar="DIR", help="fill --dir from such a backup, and end")
     pods = parser.add_argument_group("clusters as pods")
     pods.add_argument(
         "--kubernetes", action="store_true",
@@ -208,20 +222,34 @@ async def run(options: argparse.Namespace, state: State, settings: Settings) -> 
     settings, platform = await find_platform(options, settings)
     keep_to_platform(state, settings)
     listeners = await trio.open_tcp_listeners(options.port, host=options.host)
-    samples = Samples(settings.directory / "samples.db")
+    port = listeners[0].socket.getsockname()[1]
+    host = socket.getfqdn() if options.host in ("0.0.0.0", "::") else options.host
+    host = f"[{host}]" if ":" in host else host
+    settings = replace(settings, url=(options.url or f"http://{host}:{port}").rstrip("/"))
+    samples = Samples(settings.directory / SAMPLES_FILE)
     hands = Hands(settings, platform)
     manager = Manager(state, settings, hands, samples)
     console = ManagedConsole(manager, hands, settings.access_keys)
     gate = Gate([Service(name) for name in SERVICES], manager.perform, settings.access_keys, settings.region)
+
+    async def api(request: Request) -> Response:
+        if request.target != CERTIFICATE_PATH:
+            return await gate.answer(request)
+        try:
+            return Response(
+                200, "text/plain", await trio.to_thread.run_sync(manager.courier.signer.certificate)
+            )
+        except OSError as error:
+            return Response(507, "text/plain", f"{error.strerror}\n".encode())
+
     with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
         async with trio.open_nursery() as nursery:
             await nursery.start(platform.run)
             await nursery.start(manager.run)
             await nursery.start(console.run)
             signed = settings.access_keys is not None
-            answer = with_pages(console.pages(), gate.answer, signed=signed)
+            answer = with_pages(console.pages(), api, signed=signed)
             nursery.start_soon(serve, answer, listeners)
-            port = listeners[0].socket.getsockname()[1]
             log.info(
                 "ready (pid %d): aws elasticache --endpoint-url http://%s:%d ...; in a browser"
                 " http://%s:%d/console",
@@ -247,6 +275,10 @@ def main(argv: Sequence[str]) -> int:
     logging.getLogger("httpx").setLevel(logging.WARNING)  # it tells of each request
     directory: Path = options.directory.absolute()
     try:
+        if options.backup:
+            state = back_up(directory, options.backup.absolute())
+            print(f"{options.backup} has {len(state.groups)} groups and {len(state.snapshots)} snapshots")
+            return 0
         secrets_of = read_credentials(options.credentials)
         if secrets_of is None and not _is_loopback(options.host):
             raise Wrong(f"--host {options.host}: others can reach it, so name access keys with --credentials")
@@ -257,14 +289,17 @@ def main(argv: Sequence[str]) -> int:
             directory, read_secret(directory), options.region, options.network, options.cache_port,
             options.strict_capacity, read_keys(options.encryption_key_file), secrets_of,
         )  # fmt: skip
-        log_in_as(Login(PROCESS_USER, settings.secret))
-        trio.run(run, options, load(directory), settings)
+        if options.restore:
+            print(*restore(options.restore, settings), f"start grapevine manage --dir {directory}", sep="\n")
+        else:
+            log_in_as(Login(PROCESS_USER, settings.secret))
+            trio.run(run, options, load(directory), settings)
     except (Wrong, StateError, RecordError) as error:
         sys.stderr.write(f"grapevine manage: {error}\n")
         return 1
     except OSError as error:
         what = error.filename or f"--host {options.host} --port {options.port}"
-        sys.stderr.write(f"grapevine manage: {what}: {error.strerror}\n")
+        sys.stderr.write(f"grapevine manage: {what}: {error.strerror or error}\n")
         return 1
     lock.release()
     return 0

@@ -29,9 +29,11 @@ from manage.groups import members_of, plan_of
 from manage.hands import Hands
 from manage.managed_cluster import Api, ManagedCluster
 from manage.manager import Manager
+from manage.operations.costs import costs_by_group
 from manage.operations.request import Request
 from manage.operations.shown import UNSEEN, replication_group
 from manage.state import Group
+from manage.wire.faults import Fault
 from manage.wire.model import Values
 from node.http import Page
 from router.client.login import Login
@@ -119,7 +121,10 @@ class ManagedConsole:
             "jobs": self._jobs.shown(),
         }
         if not said.get("cluster"):
-            return told
+            try:
+                return told | {"costs": costs_by_group(Request(core, {}, time.time()))}
+            except Fault as fault:
+                return told | {"costs": {"error": fault.message}}
         try:
             return await self._of_cluster("state", visitor, said) | told
         except Refused as error:

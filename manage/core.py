@@ -15,12 +15,12 @@ from typing import Final
 
 from deploy.plan import ClusterPlan
 from manage.groups import (
+    Member,
     changes,
     clusters_of,
     is_open,
     members_of,
     numbered,
-    place_of,
     plan_of,
     primaries_of,
     renumbered,
@@ -91,6 +91,13 @@ class Core:
             restore = () if group.formed else tuple(group.restore)
             known = group.told if seen.running and group.told is not None else wanted
             return Start(plan, known, restore, group.tls)  # who runs already is told what is new afterwards
+        if any(
+            node.role == "primary" and node.slots
+            for host, node in seen.nodes.items()
+            if host in group.departing
+        ):
+            heirs = [host for host, node in seen.nodes.items() if host not in group.departing]
+            return Promote(Address(heirs[0], group.port)) if heirs else None  # a failover came in between
         if group.target is not None:  # while nodes come and go the group is not whole
             return Scale(plan, *group.target, group.told or wanted, tuple(group.leaving))
         if group.tls_target is not None and group.formed:
@@ -210,7 +217,7 @@ class Core:
             self.note(group, now_s, text, event)
             return
         members = members_of(group, plan_of(group, self.settings))
-        group.numbers = {each.address.host: (each.shard + 1, place_of(each)) for each in members}
+        group.numbers = {each.address.host: (each.shard + 1, each.place) for each in members}
         event = "ReplicationGroupScalingComplete"
         if scaled.shards == group.shards:
             change = "Increase" if scaled.replicas > group.replicas else "Decrease"
@@ -220,10 +227,23 @@ class Core:
         group.target = None
         self.seen.pop(group.id, None)  # who is whose replica now is looked at again
         self._forget_primaries(group)
+        self._name_replicas(group, members)
         text = (
             f"Replication group {group.id} has {group.shards} node groups with {group.replicas} replicas now"
         )
         self.note(group, now_s, text, event)
+
+    def _name_replicas(self, group: Group, before: list[Member]) -> None:
+        """After scaling: a new node gets the name that waits for it, and nothing stays of those that went."""
+        hosts = {each.address.host for each in members_of(group, plan_of(group, self.settings))}
+        for member in before:
+            if member.address.host not in hosts:
+                group.names.pop(member.address.host, None)
+                self.state.tags.pop(f"cluster:{member.id}", None)
+        for host in sorted(hosts - {each.address.host for each in before})[: len(group.joining)]:
+            group.names[host] = group.joining.pop(0)
+        group.departing = [host for host in group.departing if host in hosts]
+        group.leaving = []
 
     def copied(self, name: str, outcome: Outcome, now_s: float) -> None:
         """A copy of a snapshot was made, or cannot be."""
@@ -314,7 +334,14 @@ class Core:
     # --- what it is called ---------------------------------------------------------------------------
 
     def settle(self, group: Group) -> None:
-        """Works out the group's status anew."""
+        """Works out the group's status anew, and begins the next change of replicas that waits."""
+        if group.target is None and group.joining:
+            group.target = group.shards, group.replicas + 1
+        elif group.target is None and group.departing:
+            plan = plan_of(group, self.settings)
+            going = [node for node in plan.nodes() if plan.address_of(node.port).host == group.departing[0]]
+            group.leaving = [plan.index_of(node) + 1 for node in going]
+            group.target = group.shards, group.replicas - 1
         group.status = self._status(group)
 
     def _status(self, group: Group) -> Status:
@@ -328,7 +355,7 @@ class Core:
             return "snapshotting"
         seen = self.seen.get(group.id)
         if seen is None:
-            return group.status
+            return group.status if group.target is None else "modifying"
         settled = (
             seen.whole
             and group.target is None

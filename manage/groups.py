@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import hashlib
+import itertools
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
 from deploy.plan import MEMCACHED, ClusterPlan, Endpoints
+from manage.aws_parameters import OVERHEAD, for_nodes
 from manage.catalogue import CATALOGUE
 from manage.kubernetes.plan import PodPlan, name_of
-from manage.parameters import CLUSTER, RESERVED
+from manage.parameters import AWS_DEFAULTS, CLUSTER, RESERVED, checked
 from manage.seen import Seen
 from manage.settings import Settings
 from manage.state import Group, State, Told, User
@@ -27,6 +29,10 @@ DEFAULT: Final = "default"
 DEFAULT_USER: Final = User(
     DEFAULT, DEFAULT, "redis", "on ~* &* +@all", nopass=True
 )  # there without being made
+DURABILITY: Final = {
+    "async": {"appendonly": "yes"},
+    "sync": {"appendonly": "yes", "write-durability": "fsync"},
+}
 _REFUSED: Final = " ".join(f"-{name}" for name in CATALOGUE.refused_commands)
 
 
@@ -49,6 +55,7 @@ class Member:
     asked: Address
     zone: str
     several: bool = False  # nodes of its cache cluster
+    place: int = 1  # in its node group
 
     @property
     def measured_as(self) -> str:
@@ -89,7 +96,7 @@ def plan_of(group: Group, settings: Settings) -> ClusterPlan:
 
 
 def members_of(group: Group, plan: ClusterPlan) -> list[Member]:
-    """In the order of their names."""
+    """By node group, and by their place in it."""
     found = []
     for node in plan.nodes():
         address = plan.client_address_of(node.port)
@@ -101,11 +108,15 @@ def members_of(group: Group, plan: ClusterPlan) -> list[Member]:
             name = f"{group.id}-{shard:04d}-{copy:03d}"
         else:
             name = f"{group.id}-{copy:03d}"
+        if address.host in group.names:
+            name = group.names[address.host]
+        elif name in group.names.values():  # the user gave it to another node
+            name += "b"
         several = group.engine == MEMCACHED
         number = plan.index_of(node) + 1 if several else 1
         asked, zone = plan.address_of(node.port), plan.zone_of(node)
-        found.append(Member(name, number, shard - 1, address, asked, zone, several))
-    return sorted(found, key=lambda each: (each.id, each.number))
+        found.append(Member(name, number, shard - 1, address, asked, zone, several, copy))
+    return sorted(found, key=lambda each: (each.number, each.shard, each.place))
 
 
 def primaries_of(members: Sequence[Member], seen: Seen, shard: int) -> list[str]:
@@ -132,7 +143,7 @@ def numbered(members: Sequence[Member], seen: Seen) -> dict[str, tuple[int, int]
 
 def renumbered(members: Sequence[Member], seen: Seen) -> dict[str, tuple[int, int]]:
     """Node groups and places after scaling, by address: who is still together keeps its names."""
-    before = {member.address.host: (member.shard + 1, place_of(member)) for member in members}
+    before = {member.address.host: (member.shard + 1, member.place) for member in members}
     together: dict[int, list[str]] = {}
     for host in sorted(
         seen.nodes, key=lambda host: (seen.nodes[host].role != "primary", before.get(host, (0, 0)))
@@ -152,9 +163,18 @@ def renumbered(members: Sequence[Member], seen: Seen) -> dict[str, tuple[int, in
     return found
 
 
-def place_of(member: Member) -> int:
-    """In its node group, by its name."""
-    return int(member.id.rpartition("-")[2]) if "-" in member.id else 1
+def joining_members(group: Group, settings: Settings) -> list[Member]:
+    """The replicas that are being added, at the addresses that they will get."""
+    if not group.joining:
+        return []
+    plan = plan_of(group, settings)
+    first = plan.node_ports[0] - plan.index_of(next(plan.nodes()))
+    free = (port for port in itertools.count(first) if port not in plan.node_ports)
+    ports = list(itertools.islice(free, len(group.joining)))
+    names = {plan.address_of(port).host: name for port, name in zip(ports, group.joining, strict=True)}
+    grown = replace(group, ports=sorted([*plan.node_ports, *ports]), names=names)
+    members = {each.id: each for each in members_of(grown, plan_of(grown, settings))}
+    return [members[name] for name in group.joining]
 
 
 def clusters_of(group: Group, plan: ClusterPlan) -> dict[str, list[Member]]:
@@ -176,10 +196,14 @@ def password_hash(password: str) -> str:
 def wanted_of(state: State, group: Group) -> Told:
     """Parameters and users that the processes of a group should have."""
     own = state.parameter_groups.get(group.parameter_group)
-    values = dict(own.values) if own is not None else {}
-    reserved = int(values.pop(RESERVED, "0"))
-    values.pop(CLUSTER, None)
-    memory_bytes = CATALOGUE.memory_bytes(group.node_type) * (100 - reserved) // 100
+    said = {} if own is None else dict(checked(*each, own.family) for each in own.values.items())
+    said.pop(CLUSTER, None)
+    memory_bytes = CATALOGUE.memory_bytes(group.node_type) * (100 - int(said.get(RESERVED, "0"))) // 100
+    memory_bytes = max(1, memory_bytes - (int(said.get(OVERHEAD, "0")) << 20))  # 0 would be no limit
+    values = dict(AWS_DEFAULTS) if group.aws_defaults and group.engine != MEMCACHED else {}
+    values |= for_nodes(said) | DURABILITY.get(group.durability, {})
+    if group.token_optional:
+        values["accept-unneeded-auth"] = "yes"
     if group.serverless:  # its router passes requests on
         values |= {"router-mode": "proxy", "router-reader-port": str(group.port + READER_OFFSET)}
     users = _members_of_user_groups(state, group)
@@ -200,7 +224,7 @@ def _rules(group: Group, users: Sequence[User]) -> dict[str, str]:
             for user in users
         }
         return {DEFAULT: "off", **found}
-    passwords = _passwords(group.tokens, nopass=not group.tokens)
+    passwords = _passwords(group.tokens, nopass=not group.tokens or group.token_optional)
     return {DEFAULT: f"on {passwords} ~* &* +@all {_REFUSED}"}
 
 

@@ -184,7 +184,9 @@ def _troubles(plan: ClusterPlan, rows: Sequence[Row], views: Mapping[Address, No
     online = sum(view.replicas_online for view in heard)
     replicas = sum(view.role == "replica" for view in heard)
     if online < replicas or replicas < plan.shards * plan.replicas:
-        troubles.append(f"{online} of {plan.shards * plan.replicas} replicas are in sync")
+        troubles.append(
+            f"{min(online, replicas)} of {max(replicas, plan.shards * plan.replicas)} replicas are in sync"
+        )
     troubles += [f"{view.address} refuses writes" for view in heard if view.owned and view.writes_refused]
     return troubles
 

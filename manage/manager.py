@@ -23,7 +23,7 @@ from manage.core import Core
 from manage.groups import plan_of
 from manage.hands import Hands
 from manage.maintenance import maintain
-from manage.operations import OPERATIONS
+from manage.operations import perform
 from manage.operations.request import Request
 from manage.samples import PERIOD_S, Samples
 from manage.scaling import Scaler
@@ -57,7 +57,9 @@ class Manager:
         self.core = Core(state, settings, hands.platform, samples)
         self._meter = Meter(settings, hands)
         self._scaler = Scaler()
-        self._courier = Courier(settings.directory / "topics", f"arn:aws:sns:{settings.region}:{ACCOUNT}:")
+        self.courier = Courier(
+            settings.directory / "topics", f"arn:aws:sns:{settings.region}:{ACCOUNT}:", settings.url
+        )
         self._settings = settings
         self._hands = hands
         self._snapshots = Snapshots(settings)
@@ -94,16 +96,13 @@ class Manager:
         Raises:
             Fault: it was refused, and nothing has changed.
         """
-        handler = OPERATIONS.get((service, operation))
-        if handler is None:
-            raise Fault("InvalidAction", f"{operation} of {service} is not offered here")
-        return await self._change(lambda: handler(Request(self.core, arguments, time.time())))
+        return await self._change(lambda: perform(self.core, service, operation, arguments, time.time()))
 
     def rehearse(self, service: str, operation: str, arguments: Values) -> None:
         """Raises the Fault with which a request would be refused now. Nothing changes."""
         core = Core(decode(encode(self.core.state)), self._settings, self._hands.platform, self.core.samples)
         core.seen = dict(self.core.seen)
-        OPERATIONS[service, operation](Request(core, arguments, time.time()))
+        perform(core, service, operation, arguments, time.time())
 
     async def _change(self, act: Callable[[], T]) -> T:
         """Lets `act` change the state, and keeps what came of it: all or nothing."""
@@ -133,7 +132,6 @@ class Manager:
 
     async def _tend(self, group_id: str) -> None:
         while group_id in self.core.state.groups:
-            changed = self._changed
             await self._look(group_id)
             group = self.core.state.groups[group_id]
             step = self.core.next_step(group)
@@ -141,8 +139,10 @@ class Manager:
                 pause_s = LOOK_S
                 if group.status in ("available", "create-failed"):
                     pause_s = LOOK_SETTLED_S + LOOK_PER_GROUP_S * len(self.core.state.groups)
-                with trio.move_on_after(pause_s):
-                    await changed.wait()
+                status = group.status
+                with trio.move_on_after(pause_s):  # a change of another group is no reason to look
+                    while self._is_unchanged(group_id, status):
+                        await self._changed.wait()
                 continue
             outcome = await self._hands.perform(step)
             if outcome.error:
@@ -151,6 +151,10 @@ class Manager:
             if outcome.error:
                 await trio.sleep(RETRY_S)
         self._tended.discard(group_id)
+
+    def _is_unchanged(self, group_id: str, status: str) -> bool:
+        group = self.core.state.groups.get(group_id)
+        return group is not None and group.status == status
 
     async def _look(self, group_id: str) -> None:
         plan = plan_of(self.core.state.groups[group_id], self._settings)
@@ -231,7 +235,7 @@ class Manager:
             for message in list(self.core.state.messages):
                 topic = self.core.state.topics.get(message.topic)
                 try:
-                    if await trio.to_thread.run_sync(self._courier.deliver, message, topic):
+                    if await trio.to_thread.run_sync(self.courier.deliver, message, topic):
                         await self._change(partial(self._delivered, message.id))
                 except (OSError, Fault) as error:
                     log.warning("topic %s: %s", message.topic, error)

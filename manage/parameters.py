@@ -1,14 +1,17 @@
 """Parameters as ElastiCache shows them, generated from those of a node.
 
-default.redis7               as the product has them
+default.redis7               as a node has them, but with the eviction policy of AWS
 default.redis7.cluster.on    the same with cluster-enabled yes, which makes a group a cluster
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from typing import Any, Final
 
+from deploy.plan import MEMCACHED
+from manage.aws_parameters import MEMCACHED_PARAMETERS, OUTPUT_LIMIT_PARAMETERS
 from manage.catalogue import CATALOGUE
 from manage.state import ParameterGroup
 from manage.wire.faults import Fault, bad_value
@@ -17,6 +20,7 @@ from node.redis_conf import BY_ANY_NAME, EVERY_PARAMETER
 
 CLUSTER: Final = "cluster-enabled"
 RESERVED: Final = "reserved-memory-percent"
+AWS_DEFAULTS: Final = {"maxmemory-policy": "volatile-lru"}
 # Where and who a process is: the manager's business, or the same for every group.
 _OWN: Final = frozenset(
     {
@@ -31,6 +35,8 @@ _OWN: Final = frozenset(
             "masterauth",
         ),
         *(
+            "replicaof",
+            "accept-unneeded-auth",
             "replication-group",
             "protected-mode",
             "http-port",
@@ -87,11 +93,24 @@ OFFERED: Final[Mapping[str, Parameter]] = {
         (
             _ENABLED,
             _RESERVED,
-            *(each for each in EVERY_PARAMETER if not _is_own(each.name)),
+            *OUTPUT_LIMIT_PARAMETERS,
+            *(
+                replace(each, default=AWS_DEFAULTS.get(each.name, each.default))
+                for each in EVERY_PARAMETER
+                if not _is_own(each.name)
+            ),
         ),
         key=lambda each: each.name,
     )
 }
+
+
+_OF_MEMCACHED: Final = {each.name: each for each in MEMCACHED_PARAMETERS}
+
+
+def offered(family: str) -> Mapping[str, Parameter]:
+    """What the parameter groups of a family list."""
+    return _OF_MEMCACHED if family.startswith(MEMCACHED) else OFFERED
 
 
 def default_groups() -> Iterator[ParameterGroup]:
@@ -111,27 +130,27 @@ def families() -> list[str]:
     return list(dict.fromkeys(each.family for each in CATALOGUE.engines))
 
 
-def find(name: str) -> Parameter:
-    """A parameter that may stand in a group, by any of its names.
+def find(name: str, family: str) -> Parameter:
+    """A parameter that may stand in a group, by any of its names. memcached takes a node's names too.
 
     Raises:
         Fault: there is none, or it is not to be changed.
     """
     known = BY_ANY_NAME.get(name)
-    parameter = OFFERED.get(known.name if known else name)
+    parameter = offered(family).get(name) or OFFERED.get(known.name if known else name)
     if parameter is None:
         why = "the manager sets it for each node" if known else "there is no such parameter"
         raise bad_value(f"{name}: {why}")
     return parameter
 
 
-def checked(name: str, value: str) -> tuple[str, str]:
+def checked(name: str, value: str, family: str) -> tuple[str, str]:
     """Name and value as a node shows them.
 
     Raises:
         Fault: it cannot have this value.
     """
-    parameter = find(name)
+    parameter = find(name, family)
     try:
         return parameter.name, parameter.kind.show(parameter.kind.parse(value, parameter.default))
     except BadValue as reason:

@@ -62,6 +62,7 @@ class Settings:
     key_file: Path | None = None
     access_keys: Mapping[str, str] | None = field(default=None, repr=False)
     kubernetes: Kubernetes | None = None
+    url: str = ""  # where subscribers reach the API
 
     @property
     def places(self) -> int:

@@ -6,7 +6,7 @@ how it is doing is not in here: that is looked at.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final, Literal, TypeAlias
 
@@ -67,12 +67,17 @@ class Group:
         ports, first_shards: as the launcher's record has them, once the group was scaled.
         usage_limits: of a serverless cache, as they were asked for.
         target: shards and replicas that it is being scaled to.
-        leaving: numbers of the memcached nodes that go.
+        leaving: numbers of the nodes that go, from 1 in the order of their addresses.
         numbers: the node group (from 1) and the place in it (from 1) of each node, by address, once it was
             scaled: names stay when slots and replicas move.
         outdated: addresses of nodes that run with older parameters of the kind that is read at the start.
         launcher_version: the Grapevine whose launcher looks after the processes; '' of one that did not say.
         updating: processes of another version start again now, not only in the maintenance window.
+        echoed: fields of requests that are only answered back (operations/fields.py).
+        aws_defaults: its parameters begin with AWS's defaults; groups from before 0.5 keep those of a node.
+        token_optional: its first token came by ROTATE, so clients need none until SET.
+        names: of cache clusters that were named by the user, by address.
+        joining: names of replicas that are to be added. departing: addresses of those to be removed.
         status: as last worked out; a manager that has just started knows no better.
     """
 
@@ -123,6 +128,13 @@ class Group:
     launcher_version: str = ""
     updating: bool = False
     status: Status = "creating"
+    echoed: dict[str, Any] = field(default_factory=dict)
+    aws_defaults: bool = False
+    durability: str = ""
+    token_optional: bool = False
+    names: dict[str, str] = field(default_factory=dict)
+    joining: list[str] = field(default_factory=list)
+    departing: list[str] = field(default_factory=list)
 
     @property
     def is_replication_group(self) -> bool:
@@ -171,6 +183,8 @@ class Snapshot:
     shard_bytes: list[int] = field(default_factory=list)
     shard_slots: list[str] = field(default_factory=list)
     copy_of: str = ""
+    member: str = ""  # the cache cluster of a replication group that the request named
+    kms_key: str = ""
     failure: str = ""
 
 
@@ -227,12 +241,15 @@ class Subscription:
     id: str
     protocol: str
     endpoint: str
+    token: str = ""  # that confirms it
+    attributes: dict[str, str] = field(default_factory=dict)
 
 
 @dataclass(slots=True)
 class Topic:
     name: str
     subscriptions: list[Subscription] = field(default_factory=list)
+    attributes: dict[str, str] = field(default_factory=dict)
 
 
 @dataclass(slots=True)
@@ -244,6 +261,8 @@ class Message:
     subject: str
     text: str
     at_s: float
+    confirms: str = ""  # the id of the one subscription that it asks for a confirmation
+    attributes: dict[str, dict[str, str]] = field(default_factory=dict)
 
 
 @dataclass(slots=True)
@@ -264,6 +283,7 @@ class ScalableTarget:
     policies: dict[str, dict[str, Any]] = field(default_factory=dict)
     stays_large: bool = False
     stays_small: bool = False
+    echoed: dict[str, Any] = field(default_factory=dict)
 
 
 @dataclass(slots=True)
@@ -324,7 +344,14 @@ def decode(text: bytes) -> State:
     number = msgspec.json.decode(text, type=_Head).format
     if number > FORMAT:
         raise ValueError(f"it is of format {number}, from a newer Grapevine")
-    return msgspec.json.decode(text, type=State)
+    state = msgspec.json.decode(text, type=State)
+    for name in [name for name in state.subnet_groups if name != name.lower()]:  # from before 0.5
+        state.subnet_groups.setdefault(
+            name.lower(), replace(state.subnet_groups.pop(name), name=name.lower())
+        )
+    for group in state.groups.values():
+        group.subnet_group = group.subnet_group.lower()
+    return state
 
 
 class _Head(msgspec.Struct):

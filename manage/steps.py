@@ -87,7 +87,7 @@ class Erase:
 
 @dataclass(frozen=True, slots=True)
 class Scale:
-    """Change the number of shards and replicas. `leaving`: which nodes of memcached go, by number."""
+    """Change the number of shards and replicas. `leaving`: which nodes go, by number."""
 
     plan: ClusterPlan
     shards: int

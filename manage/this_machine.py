@@ -45,6 +45,8 @@ class ThisMachine:
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
+        # Hundreds of groups that start at once would all run out of time.
+        self._starting = trio.CapacityLimiter(2 * len(os.sched_getaffinity(0)))
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         task_status.started()
@@ -117,7 +119,8 @@ class ThisMachine:
             words.append("--tls")
         if step.restore:
             words += ["--restore", *step.restore]
-        run = await _outlive(words)
+        async with self._starting:
+            run = await _outlive(words)
         if run.returncode == 0:
             return Outcome()
         text = run.stderr.decode("utf-8", "replace").strip().removeprefix("grapevine: ")
@@ -160,10 +163,10 @@ class ThisMachine:
         words = ["scale", "--dir", str(step.plan.directory)]
         if step.plan.engine == MEMCACHED:
             words += ["--nodes", str(step.shards)]
-            names = [node.name for node in step.plan.nodes() if step.plan.index_of(node) + 1 in step.leaving]
-            words += ["--ending", ",".join(names)] if names else []
         else:
             words += ["--shards", str(step.shards), "--replicas", str(step.replicas)]
+        names = [node.name for node in step.plan.nodes() if step.plan.index_of(node) + 1 in step.leaving]
+        words += ["--ending", ",".join(names)] if names else []
         run = await _outlive(words)
         record = read_record(step.plan.directory)
         if run.returncode or record is None:

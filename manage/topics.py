@@ -18,9 +18,10 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Final
-from urllib.parse import urlsplit
+from urllib.parse import urlencode, urlsplit
 
-from manage.state import Message, State, Topic
+from manage.message_signatures import CERTIFICATE_PATH, Signer
+from manage.state import Message, State, Subscription, Topic
 
 log = logging.getLogger("grapevine.manage")
 
@@ -48,7 +49,7 @@ def publish(state: State, now_s: float, arn: str, subject: str, message: str | M
     text = message if isinstance(message, str) else json.dumps(message)
     made = Message(str(uuid.uuid4()), name, subject, text, now_s)
     state.messages.append(made)
-    del state.messages[: len(state.messages) - WAITING_MAX]
+    del state.messages[:-WAITING_MAX]
     return made.id
 
 
@@ -86,9 +87,12 @@ class Courier:
 
     Args:
         directory: where each topic has a file.
+        url: where subscribers reach the manager.
     """
 
-    def __init__(self, directory: Path, arn_of: str) -> None:
+    def __init__(self, directory: Path, arn_of: str, url: str) -> None:
+        self.signer = Signer(directory / "signing.pem")
+        self._url = url
         self._directory = directory
         self._arn_of = arn_of  # of a topic, without its name
         self._tries: dict[tuple[str, str], int] = {}
@@ -102,35 +106,59 @@ class Courier:
         if topic is None:  # deleted meanwhile
             return True
         notice = self._notice(message)
-        if (message.id, "") not in self._tries:
+        if not message.confirms and (message.id, "") not in self._tries:
             self._directory.mkdir(exist_ok=True)
             with (self._directory / f"{topic.name}.jsonl").open("a") as file:
                 file.write(json.dumps(notice) + "\n")
             self._tries[message.id, ""] = TRIES
-        done = all([self._post(message, each.endpoint, notice) for each in topic.subscriptions])  # noqa: C419  each is asked
+        receivers = [each for each in topic.subscriptions if message.confirms in ("", each.id)]
+        done = all([self._post(message, topic, each) for each in receivers])  # noqa: C419  each is asked
         if done:
             self._tries = {key: count for key, count in self._tries.items() if key[0] != message.id}
         return done
 
-    def _notice(self, message: Message) -> dict[str, str]:
+    def _notice(self, message: Message) -> dict[str, Any]:
+        sent = datetime.fromtimestamp(message.at_s, UTC).strftime("%Y-%m-%dT%H:%M:%S.%f")[:-3] + "Z"
         return {
-            "Type": "Notification",
+            "Type": "SubscriptionConfirmation" if message.confirms else "Notification",
             "MessageId": message.id,
             "TopicArn": self._arn_of + message.topic,
             "Subject": message.subject,
             "Message": message.text,
-            "Timestamp": datetime.fromtimestamp(message.at_s, UTC).strftime("%Y-%m-%dT%H:%M:%S.%f")[:-3]
-            + "Z",
+            "Timestamp": sent,
+            **({"MessageAttributes": message.attributes} if message.attributes else {}),
         }
 
-    def _post(self, message: Message, url: str, notice: Mapping[str, str]) -> bool:
+    def _signed(self, message: Message, topic: Topic, subscription: Subscription) -> dict[str, Any]:
+        notice = self._notice(message)
+        if not message.subject:  # libraries disagree on whether an empty one is signed
+            del notice["Subject"]
+        if message.confirms:
+            link = {
+                "Action": "ConfirmSubscription",
+                "TopicArn": notice["TopicArn"],
+                "Token": subscription.token,
+            }
+            notice |= {
+                "Token": subscription.token,
+                "SubscribeURL": f"{self._url}/subscription?{urlencode(link)}",
+            }
+        else:
+            link = {"Action": "Unsubscribe", "SubscriptionArn": f"{notice['TopicArn']}:{subscription.id}"}
+            notice["UnsubscribeURL"] = f"{self._url}/subscription?{urlencode(link)}"
+        notice["SignatureVersion"] = topic.attributes.get("SignatureVersion", "1")
+        notice["SigningCertURL"] = self._url + CERTIFICATE_PATH
+        return notice | {"Signature": self.signer.signature(notice)}
+
+    def _post(self, message: Message, topic: Topic, subscription: Subscription) -> bool:
         """Whether no further try is due."""
+        url = subscription.endpoint
         tried = self._tries.get((message.id, url), 0)
         if tried >= TRIES:
             return True
         self._tries[message.id, url] = tried + 1
         try:
-            status = _send(url, notice)
+            status = _send(subscription, self._signed(message, topic, subscription))
         except (OSError, http.client.HTTPException, BadEndpoint) as error:
             log.warning("topic %s: %s does not take a message: %s", message.topic, url, error)
             return tried + 1 >= TRIES
@@ -141,10 +169,10 @@ class Courier:
         return True
 
 
-def _send(url: str, notice: Mapping[str, str]) -> int:
+def _send(subscription: Subscription, notice: Mapping[str, Any]) -> int:
     """The status of the answer. Redirections are not followed, and the address that was checked is the one
     used."""
-    host, port, path = check_endpoint(url)
+    host, port, path = check_endpoint(subscription.endpoint)
     address = str(socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0][4][0])
     if not may_reach(address):
         raise BadEndpoint(f"{address} is neither this machine nor in a private network")
@@ -157,7 +185,12 @@ def _send(url: str, notice: Mapping[str, str]) -> int:
             "x-amz-sns-message-id": notice["MessageId"],
             "x-amz-sns-topic-arn": notice["TopicArn"],
         }
-        connection.request("POST", path, json.dumps(notice).encode(), headers)
+        body = json.dumps(notice)
+        if notice["Type"] == "Notification":
+            headers["x-amz-sns-subscription-arn"] = f"{notice['TopicArn']}:{subscription.id}"
+            if subscription.attributes.get("RawMessageDelivery") == "true":
+                headers["x-amz-sns-rawdelivery"], body = "true", notice["Message"]
+        connection.request("POST", path, body.encode(), headers)
         return connection.getresponse().status
     finally:
         connection.close()

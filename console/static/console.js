@@ -155,7 +155,15 @@ function map({ members, slots, shape, single }) {
 
 const levels = { available: "good", "create-failed": "bad" };
 
-function clusters({ clusters: told }) {
+function costs({ currency, groups, error }) {
+  if (error) return make("p", { class: "warn" }, error);
+  const columns = { hourly: "per hour", node: "nodes", backup: "snapshots", traffic: "traffic", total: "this month" };
+  const rows = groups.map((each) => [each.id, ...Object.keys(columns).map((key) => (each[key] || 0).toFixed(3))]);
+  return make("div", { id: "costs" }, make("h2", {}, `Costs in ${currency}`),
+    table(["cluster", ...Object.values(columns).map((name) => `#${name}`)], rows, "Nothing has run this month."));
+}
+
+function clusters({ clusters: told, costs: bill }) {
   const cards = told.map((each) => make("div", { class: "card" },
     make("h3", {}, make("a", { href: `?cluster=${encodeURIComponent(each.id)}` }, each.id), " ", make("span", { class: levels[each.status] || "warn" }, each.status),
       make("button", { class: "small", "data-key": `delete ${each.id}`, onclick: () => act({ name: "delete", cluster: each.id }) }, "delete")),
@@ -164,7 +172,7 @@ function clusters({ clusters: told }) {
     each.endpoints.map(({ name, address }) => make("p", { class: "endpoint" }, make("span", { class: "dim" }, name), make("code", {}, address),
       make("button", { class: "small", "data-key": `copy ${address}`, onclick: (event) => copy(address, event.target) }, "copy")))));
   return [make("h2", {}, "Clusters ", make("button", { class: "small", "data-key": "create", onclick: create }, "create")),
-    cards.length ? make("div", { class: "cards" }, cards) : make("p", { class: "dim" }, "There are none.")];
+    cards.length ? make("div", { class: "cards" }, cards) : make("p", { class: "dim" }, "There are none."), bill ? costs(bill) : ""];
 }
 
 async function create() {
@@ -357,7 +365,7 @@ function show(told) {
   $("main").hidden = false;
   document.title = `${!told.level || told.level === "good" ? "" : "(!) "}${chosen || "Grapevine"}`;
   $("clusters").hidden = !told.clusters;
-  if (told.clusters) draw($("clusters"), { clusters: told.clusters }, clusters);
+  if (told.clusters) draw($("clusters"), { clusters: told.clusters, costs: told.costs }, clusters);
   draw($("who"), told.user, (user) => user ? make("button", { class: "small", onclick: async () => { await ask("logout", {}); location.reload(); } }, `${user}: log out`) : null);
   draw($("running"), told.jobs.filter((job) => job.state === "running"), (jobs) => jobs.map((job) => make("p", { class: "card" }, job.text)));
   for (const job of told.jobs) if (job.state !== "running" && awaited.delete(job.id)) {

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
+from manage.core import Core
 from manage.operations import (
     autoscaling,
     cache_clusters,
@@ -26,7 +27,10 @@ from manage.operations import (
     updates,
     users,
 )
-from manage.operations.request import Handler
+from manage.operations.fields import Arguments, check_all_read, check_offered
+from manage.operations.request import Handler, Request
+from manage.wire.faults import Fault
+from manage.wire.model import Values
 
 _MODULES: Final = {
     "elasticache": (
@@ -46,3 +50,20 @@ OPERATIONS: Final[Mapping[tuple[str, str], Handler]] = {
     for name, handler in module.HANDLERS.items()
 }
 """By service, as botocore calls it, and operation."""
+
+
+def perform(core: Core, service: str, operation: str, values: Values, now_s: float) -> Values | None:
+    """Carries out a request that fits the model.
+
+    Raises:
+        Fault: it is refused. The state may have changed, and the caller takes that back.
+    """
+    handler = OPERATIONS.get((service, operation))
+    if handler is None:
+        raise Fault("InvalidAction", f"{operation} of {service} is not offered here")
+    if operation not in never.HANDLERS:  # those have a reason of their own
+        check_offered(operation, values)
+    arguments = Arguments(values)
+    result = handler(Request(core, arguments, now_s))
+    check_all_read(operation, arguments)
+    return result

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import hashlib
 from typing import Final
 
 from deploy.plan import REPLICAS_MAX, SHARDS_MAX
-from manage.operations.request import Handlers, Request, moment
+from manage.operations.request import Handlers, Request, moment, tag_handlers
 from manage.scaling import METRICS, NODE_GROUPS, REPLICAS, RESOURCE, target_key
 from manage.settings import ACCOUNT
 from manage.state import ScalableTarget
@@ -14,6 +15,7 @@ from manage.wire.model import Values
 
 MOST: Final = {NODE_GROUPS: SHARDS_MAX, REPLICAS: REPLICAS_MAX}
 SERVICE: Final = "application-autoscaling"
+_SCHEDULED: Final = "ScheduledScalingSuspended"
 _SUSPENDED: Final = ("DynamicScalingInSuspended", "DynamicScalingOutSuspended")
 
 
@@ -25,6 +27,22 @@ def _arn(request: Request, kind: str, name: str) -> str:
     return f"arn:aws:{SERVICE}:{request.core.settings.region}:{ACCOUNT}:{kind}/{name}"
 
 
+def _id_of(target: ScalableTarget) -> str:
+    """The end of its ARN: the model allows letters and digits there."""
+    return hashlib.sha256(target_key(target.resource, target.dimension).encode()).hexdigest()[:36]
+
+
+def _tagged(request: Request) -> str:
+    found = request.text("ResourceARN").rpartition("/")[2]
+    if found not in map(_id_of, request.state.scalable_targets.values()):
+        raise Fault("ResourceNotFoundException", f"there is no target {request.text('ResourceARN')}", 404)
+    return found
+
+
+def _is_ours(request: Request) -> bool:
+    return request.text("ServiceNamespace") == "elasticache"
+
+
 def _target(request: Request) -> ScalableTarget:
     """The one that a request names.
 
@@ -32,7 +50,7 @@ def _target(request: Request) -> ScalableTarget:
         Fault: there is none.
     """
     key = target_key(request.text("ResourceId"), request.text("ScalableDimension"))
-    if key not in request.state.scalable_targets:
+    if not _is_ours(request) or key not in request.state.scalable_targets:
         raise Fault(
             "ObjectNotFoundException", f"there is no scalable target {key}: see RegisterScalableTarget"
         )
@@ -42,7 +60,7 @@ def _target(request: Request) -> ScalableTarget:
 def register(request: Request) -> Values:
     """Makes a target, or changes what is named of it."""
     resource, dimension = request.text("ResourceId"), request.text("ScalableDimension")
-    if request.text("ServiceNamespace") != "elasticache" or dimension not in MOST:
+    if not _is_ours(request) or dimension not in MOST:
         raise _invalid(f"ScalableDimension: choose {NODE_GROUPS} or {REPLICAS} of elasticache")
     group = request.state.groups.get(resource.removeprefix(RESOURCE))
     if not resource.startswith(RESOURCE) or group is None or not group.is_replication_group:
@@ -64,7 +82,12 @@ def register(request: Request) -> Values:
     target.stays_large = suspended.get(_SUSPENDED[0], target.stays_large)
     target.stays_small = suspended.get(_SUSPENDED[1], target.stays_small)
     request.state.scalable_targets[target_key(resource, dimension)] = target
-    return {"ScalableTargetARN": _arn(request, "scalable-target", f"{resource}/{dimension}")}
+    if known is None:
+        request.state.tags.pop(f"scalable-target:{_id_of(target)}", None)  # of an earlier one
+    request.tag("scalable-target", _id_of(target))
+    target.echoed |= {"RoleARN": request.text("RoleARN")} if request.text("RoleARN") else {}
+    target.echoed[_SCHEDULED] = suspended.get(_SCHEDULED, target.echoed.get(_SCHEDULED, False))
+    return {"ScalableTargetARN": _arn(request, "scalable-target", _id_of(target))}
 
 
 def deregister(request: Request) -> Values:
@@ -80,7 +103,8 @@ def _chosen(request: Request) -> list[ScalableTarget]:
     return [
         each
         for each in request.state.scalable_targets.values()
-        if each.resource.startswith(RESOURCE)
+        if _is_ours(request)
+        and each.resource.startswith(RESOURCE)
         and (not resources or each.resource in resources)
         and request.text("ScalableDimension", each.dimension) == each.dimension
     ]
@@ -100,10 +124,11 @@ def describe_targets(request: Request) -> Values:
         | {
             "MinCapacity": each.least,
             "MaxCapacity": each.most,
-            "RoleARN": f"arn:aws:iam::{ACCOUNT}:role/local",
+            "RoleARN": each.echoed.get("RoleARN", f"arn:aws:iam::{ACCOUNT}:role/local"),
             "CreationTime": moment(each.created_s),
-            "SuspendedState": dict(zip(_SUSPENDED, (each.stays_large, each.stays_small), strict=True)),
-            "ScalableTargetARN": _arn(request, "scalable-target", f"{each.resource}/{each.dimension}"),
+            "SuspendedState": dict(zip(_SUSPENDED, (each.stays_large, each.stays_small), strict=True))
+            | {_SCHEDULED: each.echoed.get(_SCHEDULED, False)},
+            "ScalableTargetARN": _arn(request, "scalable-target", _id_of(each)),
         }
         for each in _chosen(request)
     ]
@@ -114,7 +139,7 @@ def put_policy(request: Request) -> Values:
     """Target tracking: the figure of a node group, or of a replica, is kept near a value."""
     target = _target(request)
     wanted = request.arguments.get("TargetTrackingScalingPolicyConfiguration")
-    if wanted is None:
+    if wanted is None or request.text("PolicyType", "TargetTrackingScaling") != "TargetTrackingScaling":
         raise _invalid("PolicyType: choose TargetTrackingScaling, with its configuration")
     metric = (wanted.get("PredefinedMetricSpecification") or {}).get("PredefinedMetricType", "")
     if metric not in METRICS:
@@ -177,7 +202,8 @@ def describe_activities(request: Request) -> Values:
             "StatusCode": "Successful" if each.end_s else "InProgress",
         }
         for each in reversed(request.state.scaling_activities)
-        if each.resource.startswith(RESOURCE)
+        if _is_ours(request)
+        and each.resource.startswith(RESOURCE)
         and request.text("ResourceId", each.resource) == each.resource
         and request.text("ScalableDimension", each.dimension) == each.dimension
     ]
@@ -185,6 +211,7 @@ def describe_activities(request: Request) -> Values:
 
 
 HANDLERS: Final[Handlers] = {
+    **tag_handlers("scalable-target", _tagged, as_map=True),
     "RegisterScalableTarget": register,
     "DeregisterScalableTarget": deregister,
     "DescribeScalableTargets": describe_targets,

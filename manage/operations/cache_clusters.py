@@ -6,10 +6,11 @@ from collections.abc import Iterator
 from typing import Final
 
 from deploy.plan import MEMCACHED
-from manage.groups import Member, clusters_of, members_of, plan_of
-from manage.operations.creation import MEMCACHED_NODES_MAX, cache_cluster, refuse_token_and_tls
-from manage.operations.replication_groups import change, end
-from manage.operations.request import Handlers, Request, new_id
+from manage.groups import Member, clusters_of, joining_members, members_of, plan_of
+from manage.operations.creation import MEMCACHED_NODES_MAX, cache_cluster
+from manage.operations.replicas import add_replica, remove_replica
+from manage.operations.replication_groups import change, change_token, end, find_group, want_snapshot
+from manage.operations.request import Handlers, Request, new_id, read_tags
 from manage.operations.shown import cache_cluster as shown
 from manage.state import Group, Restart
 from manage.wire.faults import Fault, bad_combination, bad_value
@@ -24,15 +25,17 @@ def _all(request: Request) -> Iterator[tuple[Group, list[Member]]]:
             continue
         for members in clusters_of(group, plan_of(group, request.core.settings)).values():
             yield group, members
+        for member in joining_members(group, request.core.settings):
+            yield group, [member]
 
 
-def find_cluster(request: Request) -> tuple[Group, list[Member]]:
-    """The cache cluster that a request names, and its nodes.
+def find_cluster(request: Request, cluster_id: str = "") -> tuple[Group, list[Member]]:
+    """The cache cluster of this id, or the one that the request names, and its nodes.
 
     Raises:
         Fault: there is none.
     """
-    cluster_id = request.text("CacheClusterId").lower()
+    cluster_id = cluster_id or request.name("CacheClusterId")
     for group, members in _all(request):
         if members[0].id == cluster_id:
             return group, members
@@ -59,10 +62,10 @@ def create(request: Request) -> Values:
     if cluster_id in request.state.groups or any(each[0].id == cluster_id for _, each in _all(request)):
         raise Fault("CacheClusterAlreadyExistsFault", f"Cache cluster {cluster_id} already exists.")
     if request.text("ReplicationGroupId"):
-        raise Fault(
-            "InvalidReplicationGroupStateFault",
-            "a replication group gets more replicas with IncreaseReplicaCount",
-        )
+        group = find_group(request)
+        member = add_replica(request, group, cluster_id)
+        request.state.tags[f"cluster:{cluster_id}"] = read_tags(request.list("Tags"))
+        return {"CacheCluster": shown(request, group, [member], with_nodes=False)}
     group = cache_cluster(request, cluster_id)
     request.state.groups[cluster_id] = group
     request.tag("cluster", cluster_id)
@@ -85,7 +88,7 @@ def describe(request: Request) -> Values:
 
 def modify(request: Request) -> Values:
     group = _single(request)
-    refuse_token_and_tls(request)
+    change_token(request, group)
     _resize(request, group)
     change(request, group)
     request.core.settle(group)
@@ -95,7 +98,7 @@ def modify(request: Request) -> Values:
 def _resize(request: Request, group: Group) -> None:
     """Another number of memcached nodes. Each takes its part of the cache with it when it goes."""
     count, leaving = request.number("NumCacheNodes", group.shards), request.list("CacheNodeIdsToRemove")
-    if count == group.shards:
+    if count == group.shards and not leaving:
         return
     if group.engine != MEMCACHED:
         raise bad_value(f"NumCacheNodes: a cache cluster of {group.engine} has one node")
@@ -115,6 +118,12 @@ def _resize(request: Request, group: Group) -> None:
 
 
 def delete(request: Request) -> Values:
+    group, members = find_cluster(request)
+    if not group.alone:
+        remove_replica(request, group, members[0].id)
+        if name := request.text("FinalSnapshotIdentifier"):
+            want_snapshot(request, group, name).member = members[0].id
+        return {"CacheCluster": shown(request, group, members, with_nodes=False)}
     group = _single(request)
     end(request, group, request.text("FinalSnapshotIdentifier"))
     return {"CacheCluster": _show(request, group)}

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from manage.alarms import COMPARISONS, by_period, statistic
 from manage.figures import NAMESPACE, unit_of
-from manage.operations.request import Handlers, Request, moment
+from manage.operations.request import Handlers, Request, moment, tag_handlers
 from manage.samples import PERIOD_S
 from manage.state import Alarm, AlarmEvent
 from manage.topics import publish
@@ -21,6 +21,7 @@ _KEPT: Final = (
     "AlarmDescription", "ActionsEnabled", "OKActions", "AlarmActions", "InsufficientDataActions",
     "MetricName", "Namespace", "Statistic", "ExtendedStatistic", "Dimensions", "Period", "Unit",
     "EvaluationPeriods",     "DatapointsToAlarm", "Threshold", "ComparisonOperator", "TreatMissingData",
+    "EvaluateLowSampleCountPercentile",
 )  # fmt: skip
 
 
@@ -124,8 +125,6 @@ def list_metrics(request: Request) -> Values:
 
 def put_alarm(request: Request) -> None:
     name = request.text("AlarmName")
-    if request.list("Metrics") or request.text("ThresholdMetricId"):
-        raise bad_value("Metrics: an alarm has one MetricName here")
     wanted: Values = {key: request.arguments[key] for key in _KEPT if key in request.arguments}
     missing = {"MetricName", "Namespace", "Period", "Threshold", "ComparisonOperator"} - wanted.keys()
     if missing:
@@ -145,13 +144,14 @@ def put_alarm(request: Request) -> None:
     if before is not None:
         alarm.state, alarm.reason, alarm.changed_s = before.state, before.reason, before.changed_s
     request.state.alarms[name] = alarm
+    request.tag("alarm", name)
     _note(request, name, "ConfigurationUpdate", f'Alarm "{name}" {"updated" if before else "created"}')
 
 
 def _note(request: Request, alarm: str, kind: Any, summary: str) -> None:
     events = request.state.alarm_events
     events.append(AlarmEvent(request.now_s, alarm, kind, summary))
-    del events[: len(events) - HISTORY_MAX]
+    del events[:-HISTORY_MAX]
 
 
 def _shown(request: Request, alarm: Alarm) -> Values:
@@ -167,6 +167,17 @@ def _shown(request: Request, alarm: Alarm) -> Values:
     }
 
 
+def _wants_metric_alarms(request: Request) -> bool:
+    return "MetricAlarm" in (request.list("AlarmTypes") or ["MetricAlarm"])
+
+
+def _tagged(request: Request) -> str:
+    name = request.text("ResourceARN").partition(":alarm:")[2]
+    if name not in request.state.alarms:
+        raise Fault("ResourceNotFoundException", f"there is no alarm {request.text('ResourceARN')}", 404)
+    return name
+
+
 def describe_alarms(request: Request) -> Values:
     names, prefix, state = (
         request.list("AlarmNames"),
@@ -177,7 +188,8 @@ def describe_alarms(request: Request) -> Values:
     found = [
         alarm
         for alarm in request.state.alarms.values()
-        if (not names or alarm.name in names)
+        if _wants_metric_alarms(request)
+        and (not names or alarm.name in names)
         and alarm.name.startswith(prefix)
         and state in ("", alarm.state)
         and (not action or any(each.startswith(action) for each in alarm.wanted.get("AlarmActions", ())))
@@ -188,7 +200,15 @@ def describe_alarms(request: Request) -> Values:
 def describe_for_metric(request: Request) -> Values:
     wanted = {
         key: request.arguments[key]
-        for key in ("MetricName", "Namespace", "Dimensions", "Period")
+        for key in (
+            "MetricName",
+            "Namespace",
+            "Dimensions",
+            "Period",
+            "Statistic",
+            "ExtendedStatistic",
+            "Unit",
+        )
         if key in request.arguments
     }
     found = [
@@ -210,6 +230,7 @@ def delete_alarms(request: Request) -> None:
         _named(request, name)
     for name in request.list("AlarmNames"):
         request.state.alarms.pop(name, None)
+        request.state.tags.pop(f"alarm:{name}", None)
 
 
 def set_state(request: Request) -> None:
@@ -266,7 +287,8 @@ def describe_history(request: Request) -> Values:
             "HistorySummary": each.summary,
         }
         for each in request.state.alarm_events
-        if name in ("", each.alarm)
+        if _wants_metric_alarms(request)
+        and name in ("", each.alarm)
         and kind in ("", each.kind)
         and (start is None or each.at_s >= start.timestamp())
         and (end is None or each.at_s <= end.timestamp())
@@ -277,6 +299,7 @@ def describe_history(request: Request) -> Values:
 
 
 HANDLERS: Final[Handlers] = {
+    **tag_handlers("alarm", _tagged),
     "GetMetricStatistics": get_statistics,
     "GetMetricData": get_data,
     "ListMetrics": list_metrics,

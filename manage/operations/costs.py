@@ -7,9 +7,10 @@ types with a price of their own, `backup_gib_month`, `traffic_gib` between zones
 from __future__ import annotations
 
 import calendar
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from datetime import date, timedelta
+from datetime import UTC, date, datetime, timedelta
 from pathlib import Path
 from typing import Any, Final
 
@@ -108,18 +109,39 @@ def get_cost_and_usage(request: Request) -> Values:
     return {"ResultsByTime": results, "GroupDefinitions": list(groups), "DimensionValueAttributes": []}
 
 
+def costs_by_group(request: Request) -> Values:
+    """For the console: what each group has cost this month, deleted ones too, the dearest first.
+
+    Raises:
+        Fault: the file of prices cannot be used.
+    """
+    prices = read_prices(request.core.settings.directory)
+    rows: dict[str, Counter[str]] = defaultdict(Counter)
+    month = datetime.fromtimestamp(request.now_s, UTC).strftime("%Y-%m")
+    for _day, kind, what, owner, amount in request.core.samples.used(f"{month}-01", f"{month}-32"):
+        rows[owner].update(dict.fromkeys((kind, "total"), amount * prices.of(kind, what)))
+    for group in request.state.groups.values():
+        nodes = group.shards * (1 + group.replicas)
+        rows[group.id].update({"hourly": nodes * prices.of("node", group.node_type)})
+    dearest = sorted(rows, key=lambda name: (-rows[name]["total"], name))
+    return {"currency": prices.currency, "groups": [{"id": name, **rows[name]} for name in dearest]}
+
+
 def _today(request: Request) -> str:
     return date.fromtimestamp(request.now_s).isoformat()
 
 
 def _lines(request: Request, prices: Prices, start: date, end: date) -> Iterator[Used]:
-    for day, kind, what, _owner, amount in request.core.samples.used(start.isoformat(), end.isoformat()):
+    for day, kind, what, owner, amount in request.core.samples.used(start.isoformat(), end.isoformat()):
         yield Used(
-            date.fromisoformat(day), _dimensions(kind, what, request), amount * prices.of(kind, what), amount
+            date.fromisoformat(day),
+            _dimensions(kind, what, request, owner),
+            amount * prices.of(kind, what),
+            amount,
         )
 
 
-def _dimensions(kind: str, what: str, request: Request) -> dict[str, str]:
+def _dimensions(kind: str, what: str, request: Request, owner: str = "") -> dict[str, str]:
     usage = {"node": f"NodeUsage:{what}", "backup": "BackupUsage", "traffic": "DataTransfer-Regional-Bytes"}[
         kind
     ]
@@ -128,6 +150,7 @@ def _dimensions(kind: str, what: str, request: Request) -> dict[str, str]:
         "USAGE_TYPE": usage,
         "INSTANCE_TYPE": what or "NoInstanceType",
         "REGION": request.core.settings.region,
+        "RESOURCE_ID": owner,
         "LINKED_ACCOUNT": ACCOUNT,
     }
 
@@ -163,6 +186,8 @@ def _passes(wanted: Mapping[str, Any] | None, line: Used) -> bool:
     dimension = wanted.get("Dimensions")
     if dimension is None or dimension.get("Key") not in line.dimensions:
         raise _invalid(f"Filter: choose Dimensions with a Key of {', '.join(line.dimensions)}")
+    if set(dimension.get("MatchOptions", ())) - {"EQUALS", "CASE_SENSITIVE"}:
+        raise _invalid("Filter: MatchOptions can be EQUALS and CASE_SENSITIVE")
     return line.dimensions[dimension["Key"]] in dimension.get("Values", ())
 
 

@@ -7,9 +7,10 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from deploy.plan import MEMCACHED, REPLICAS_MAX, SHARDS_MAX, PlanError
+from deploy.plan import MEMCACHED, REPLICAS_MAX, SHARDS_MAX
 from manage.catalogue import CATALOGUE, GIB, EngineVersion
 from manage.groups import members_of, password_hash, plan_of
+from manage.operations.replicas import check_replica_count
 from manage.operations.request import Request
 from manage.parameters import CLUSTER, default_groups, missing
 from manage.settings import PLACE_ADDRESSES
@@ -21,10 +22,14 @@ from router.client.ports import BUS_OFFSET
 PORTS: Final = range(1024, 65_536 - BUS_OFFSET)
 MEMCACHED_PORT: Final = 11211
 MEMCACHED_NODES_MAX: Final = 60
-ZONES: Final = "abcdef"
+ZONES: Final = "abc"
 PROCESS_BYTES: Final = 45 << 20  # an empty node
 MAINTENANCE: Final = "sun:05:00-sun:06:00"
 SNAPSHOTS: Final = "03:00-04:00"
+ECHOED: Final = (
+    *("KmsKeyId", "NetworkType", "IpDiscovery", "SubnetIds", "ConnectionType", "DataTieringEnabled"),
+    *("AutomaticFailoverEnabled", "SnapshottingClusterId", "CacheSecurityGroupNames"),
+)
 _TIME: Final = r"(?:[01]\d|2[0-3]):[0-5]\d"
 _DAILY: Final = re.compile(f"{_TIME}-{_TIME}")
 _WEEKLY: Final = re.compile(
@@ -39,12 +44,6 @@ def replication_group(request: Request, group_id: str) -> Group:
     Raises:
         Fault: there can be none like it; the text says what to change.
     """
-    if request.text("PrimaryClusterId") or request.text("GlobalReplicationGroupId"):
-        raise bad_combination(
-            "PrimaryClusterId and GlobalReplicationGroupId: a group begins with nodes of its own here."
-            " Bring data"
-            " along with SnapshotName"
-        )
     source = _source(request)
     version = _version(request, source)
     if version.engine == MEMCACHED:
@@ -58,24 +57,22 @@ def replication_group(request: Request, group_id: str) -> Group:
             f"{shards} node groups need a parameter group with {CLUSTER} yes, such as"
             f" default.{version.family}.cluster.on"
         )
-    if request.flag("AutomaticFailoverEnabled") and not replicas:
+    check_cluster_mode(request, cluster_mode, f"it follows {CLUSTER} of the parameter group {parameters}")
+    if request.flag("AutomaticFailoverEnabled") and not replicas and not cluster_mode:
         raise bad_combination(
             "AutomaticFailoverEnabled needs a replica: NumCacheClusters of at least 2, or"
             " ReplicasPerNodeGroup"
         )
-    if request.flag("MultiAZEnabled") and not replicas:
-        raise bad_combination("MultiAZEnabled needs a replica in another zone")
     group = _common(request, group_id, version, parameters, source)
     group.description = request.text("ReplicationGroupDescription")
     group.shards, group.replicas, group.cluster_mode = shards, replicas, cluster_mode
-    group.multi_az = request.flag("MultiAZEnabled")
-    group.zones = _zones(request, replicas, several=group.multi_az)
-    group.tls = request.flag("TransitEncryptionEnabled")
+    group.zones = _zones(request)
+    set_multi_az(request, group)
+    group.durability = request.text("Durability")
+    check_replica_count(group, replicas)
     if group.tls and request.text("TransitEncryptionMode") == "preferred":
         check_mode_changes(request)
         group.tls, group.tls_target = False, "preferred"
-    group.tokens = _tokens(request)
-    group.tokens_s = request.now_s if group.tokens else 0.0
     group.user_groups = [user_group(request, name) for name in request.list("UserGroupIds")]
     if group.tokens and group.user_groups:
         raise bad_combination("AuthToken and UserGroupIds: who comes in is decided by one of them")
@@ -89,7 +86,6 @@ def cache_cluster(request: Request, cluster_id: str) -> Group:
     Raises:
         Fault: there can be none like it; the text says what to change.
     """
-    refuse_token_and_tls(request)
     source = _source(request)
     version = _version(request, source)
     count = request.number("NumCacheNodes", 1)
@@ -105,20 +101,42 @@ def cache_cluster(request: Request, cluster_id: str) -> Group:
     group = _common(request, cluster_id, version, parameters, source)
     group.alone = True
     group.shards = count
-    zone = request.text("PreferredAvailabilityZone") or f"{request.core.settings.region}a"
-    group.zones = list(dict.fromkeys(request.list("PreferredAvailabilityZones"))) or [zone]
+    usual = _zones(request)[: None if request.text("AZMode") == "cross-az" else 1]
+    named = [*request.list("PreferredAvailabilityZones"), request.text("PreferredAvailabilityZone")]
+    group.zones = [zone for zone in dict.fromkeys(named) if zone] or usual
+    set_multi_az(request, group)
+    if group.engine == MEMCACHED and (group.restore or (group.tls and request.core.settings.kubernetes)):
+        raise bad_combination("memcached has no snapshots, and as pods no TransitEncryptionEnabled")
     settle_place(request, group)
     return group
 
 
-def refuse_token_and_tls(request: Request) -> None:
-    """Raises a Fault if a request for a cache cluster asks for protection that it would not get."""
-    for name in ("AuthToken", "TransitEncryptionEnabled"):
-        if request.arguments.get(name):
-            raise bad_combination(
-                f"{name} is for replication groups of redis or valkey: use CreateReplicationGroup, which also"
-                " makes single nodes"
-            )
+def check_cluster_mode(request: Request, cluster_mode: bool, advice: str) -> None:
+    """Raises a Fault if the request asks for another one."""
+    present = "enabled" if cluster_mode else "disabled"
+    if request.text("ClusterMode", present) != present:
+        raise bad_combination(f"ClusterMode is {present}: {advice}")
+
+
+def set_multi_az(request: Request, group: Group) -> None:
+    """Raises a Fault if the nodes are not spread as MultiAZEnabled or AZMode say."""
+    group.multi_az = request.flag("MultiAZEnabled", default=group.multi_az)
+    spread = len(group.zones) > 1
+    if request.flag("MultiAZEnabled") and not (group.replicas and spread):
+        raise bad_combination("MultiAZEnabled needs a replica in another zone, and a group's zones are fixed")
+    if request.text("AZMode") == ("single-az" if spread else "cross-az"):
+        raise bad_combination(f"AZMode does not fit the zones, which are fixed: {', '.join(group.zones)}")
+
+
+def remember_fields(request: Request, group: Group) -> None:
+    """Keeps what tools compare with their own state although it changes nothing here."""
+    group.echoed |= {name: request.arguments[name] for name in ECHOED if name in request.arguments}
+    for each in request.list("LogDeliveryConfigurations"):
+        logs = group.echoed.setdefault("LogDeliveryConfigurations", {})
+        if each.get("Enabled", True):
+            logs[each.get("LogType", "")] = {name: each[name] for name in each if name != "Enabled"}
+        else:
+            logs.pop(each.get("LogType", ""), None)
 
 
 def check_mode_changes(request: Request) -> None:
@@ -168,7 +186,7 @@ def _common(
     check_retention(days)
     check_topic(request.text("NotificationTopicArn"))
     name_networks(request)
-    return Group(
+    group = Group(
         id=group_id,
         description="",
         created_s=request.now_s,
@@ -181,7 +199,7 @@ def _common(
         engine=version.engine,
         engine_version=request.text("EngineVersion") or version.version,
         parameter_group=parameters,
-        subnet_group=request.text("CacheSubnetGroupName"),
+        subnet_group=request.name("CacheSubnetGroupName"),
         security_groups=list(request.list("SecurityGroupIds")),
         maintenance_window=maintenance,
         snapshot_window=snapshots,
@@ -189,17 +207,30 @@ def _common(
         minor_upgrades=request.flag("AutoMinorVersionUpgrade", default=True),
         topic=request.text("NotificationTopicArn"),
         restore=_restore(request, source),
-        encrypts=request.flag("AtRestEncryptionEnabled") or (source is not None and source.group.encrypts),
+        encrypts=request.flag("AtRestEncryptionEnabled", default=bool(request.text("KmsKeyId")))
+        or (source is not None and source.group.encrypts),
+        tls=request.flag("TransitEncryptionEnabled"),
+        aws_defaults=True,
     )
+    if request.text("KmsKeyId") and not group.encrypts:
+        raise bad_combination("KmsKeyId is for groups with AtRestEncryptionEnabled")
+    if token := request.text("AuthToken"):
+        check_token(token, group)
+        if not group.tls:
+            raise bad_combination("AuthToken is for groups with TransitEncryptionEnabled")
+        group.tokens, group.tokens_s = [password_hash(token)], request.now_s
+    check_snapshots(group)
+    remember_fields(request, group)
+    return group
 
 
 def name_networks(request: Request) -> None:
     """Subnet and security groups that are named are there from now on."""
     state = request.state
-    subnets = request.text("CacheSubnetGroupName")
+    subnets = request.name("CacheSubnetGroupName")
     if subnets and subnets not in state.subnet_groups:
         state.subnet_groups[subnets] = SubnetGroup(subnets, "made when it was first named", ["subnet-local"])
-    for name in request.list("CacheSecurityGroupNames"):
+    for name in map(str.lower, request.list("CacheSecurityGroupNames")):
         state.security_groups.setdefault(name, SecurityGroup(name, "made when it was first named"))
 
 
@@ -222,23 +253,21 @@ def check_retention(days: int) -> None:
         raise bad_value(f"SnapshotRetentionLimit is {days}: choose 0 to 35 days")
 
 
-def check_token(token: str) -> None:
+def check_snapshots(group: Group) -> None:
+    if group.engine == MEMCACHED and group.snapshot_days:
+        raise bad_combination("SnapshotRetentionLimit: there are no snapshots of memcached")
+
+
+def check_token(token: str, group: Group) -> None:
+    if group.engine == MEMCACHED:
+        raise bad_combination("AuthToken is for redis and valkey")
     if not _TOKEN.fullmatch(token) or set(token) & set('/"@%'):
         raise bad_value('AuthToken: 16 to 128 printable characters, none of them / " @ %')
 
 
-def _tokens(request: Request) -> list[str]:
-    token = request.text("AuthToken")
-    if not token:
-        return []
-    check_token(token)
-    if not request.flag("TransitEncryptionEnabled"):
-        raise bad_combination("AuthToken is for groups with TransitEncryptionEnabled")
-    return [password_hash(token)]
-
-
 def user_group(request: Request, name: str) -> str:
     """Raises a Fault unless it is there."""
+    name = name.lower()
     if name not in request.state.user_groups:
         raise Fault("UserGroupNotFoundFault", f"User group {name} not found.")
     return name
@@ -246,7 +275,7 @@ def user_group(request: Request, name: str) -> str:
 
 def _version(request: Request, source: Snapshot | None) -> EngineVersion:
     known = source.group if source is not None else None
-    engine = request.text("Engine") or (known.engine if known else "redis")
+    engine = request.name("Engine") or (known.engine if known else "redis")
     version = request.text("EngineVersion") or (
         known.engine_version if known and known.engine == engine else ""
     )
@@ -255,7 +284,7 @@ def _version(request: Request, source: Snapshot | None) -> EngineVersion:
 
 def _parameter_group(request: Request, version: EngineVersion) -> str:
     """The one that was named, or the default one for what is asked for."""
-    name = request.text("CacheParameterGroupName")
+    name = request.name("CacheParameterGroupName")
     if not name:
         sharded = request.number("NumNodeGroups", 1) > 1 or len(request.list("NodeGroupConfiguration")) > 1
         sharded = sharded or request.text("ClusterMode") == "enabled"
@@ -306,21 +335,18 @@ def _check_slots(configured: Sequence[Any], shards: int) -> None:
         raise bad_value(f"NodeGroupConfiguration: the slots of {shards} node groups are {', '.join(even)}")
 
 
-def _zones(request: Request, replicas: int, *, several: bool) -> list[str]:
+def _zones(request: Request) -> list[str]:
     wanted = list(dict.fromkeys(request.list("PreferredCacheClusterAZs")))
     for each in request.list("NodeGroupConfiguration")[:1]:
         zones = [each.get("PrimaryAvailabilityZone", ""), *each.get("ReplicaAvailabilityZones", ())]
         wanted = wanted or [zone for zone in dict.fromkeys(zones) if zone]
     if wanted:
         return wanted
-    return [
-        f"{request.core.settings.region}{letter}"
-        for letter in ZONES[: min(3, 1 + replicas) if several else 1]
-    ]
+    return [f"{request.core.settings.region}{letter}" for letter in ZONES]
 
 
 def _source(request: Request) -> Snapshot | None:
-    name = request.text("SnapshotName")
+    name = request.text("SnapshotName") or request.text("ServerlessCacheSnapshotName")
     if not name:
         return None
     found = request.state.snapshots.get(name)
@@ -396,7 +422,3 @@ def _check_promises(request: Request, group: Group, needed: int) -> None:
     if core.settings.strict_capacity:
         raise Fault("InsufficientCacheClusterCapacityFault", f"{text}: choose a smaller CacheNodeType")
     core.note(group, request.now_s, f"Warning: {text}")
-
-
-def plan_error(error: PlanError) -> Fault:
-    return bad_value(str(error))

@@ -86,7 +86,7 @@ def _security(request: Request, group: SecurityGroup) -> Values:
 
 
 def _find_security(request: Request) -> SecurityGroup:
-    name = request.text("CacheSecurityGroupName")
+    name = request.name("CacheSecurityGroupName")
     if name not in request.state.security_groups:
         raise Fault("CacheSecurityGroupNotFoundFault", f"CacheSecurityGroup {name} not found.")
     return request.state.security_groups[name]

@@ -10,13 +10,13 @@ from manage.operations.creation import find_parameter_group
 from manage.operations.request import Handlers, Request, new_id
 from manage.parameters import (
     CLUSTER,
-    OFFERED,
     checked,
     default_groups,
     describe,
     families,
     find,
     memory_by_type,
+    offered,
 )
 from manage.state import ParameterGroup
 from manage.wire.faults import Fault, bad_combination, bad_value
@@ -34,7 +34,7 @@ def _shown(request: Request, group: ParameterGroup) -> Values:
 
 
 def create(request: Request) -> Values:
-    name = new_id(request.text("CacheParameterGroupName"), "CacheParameterGroupName", 255)
+    name = new_id(request.name("CacheParameterGroupName"), "CacheParameterGroupName", 255)
     if name in request.state.parameter_groups:
         raise Fault("CacheParameterGroupAlreadyExistsFault", f"CacheParameterGroup {name} already exists.")
     family = request.text("CacheParameterGroupFamily")
@@ -47,7 +47,7 @@ def create(request: Request) -> Values:
 
 
 def describe_groups(request: Request) -> Values:
-    if name := request.text("CacheParameterGroupName"):
+    if name := request.name("CacheParameterGroupName"):
         found: Iterable[ParameterGroup] = [find_parameter_group(request.state, name)]
     else:
         found = [*default_groups(), *request.state.parameter_groups.values()]
@@ -56,7 +56,7 @@ def describe_groups(request: Request) -> Values:
 
 def _own(request: Request) -> ParameterGroup:
     """One that can be changed."""
-    group = find_parameter_group(request.state, request.text("CacheParameterGroupName"))
+    group = find_parameter_group(request.state, request.name("CacheParameterGroupName"))
     if group.name not in request.state.parameter_groups:
         raise Fault(
             "InvalidCacheParameterGroupStateFault",
@@ -71,26 +71,32 @@ def _users(request: Request, group: ParameterGroup) -> list[str]:
 
 def modify(request: Request) -> Values:
     group = _own(request)
-    pairs = [
-        checked(each.get("ParameterName", ""), each.get("ParameterValue", ""))
-        for each in request.list("ParameterNameValues")
-    ]
-    if not pairs:
+    if not request.list("ParameterNameValues"):
         raise bad_value("ParameterNameValues is empty: say what to change")
-    wanted = group.values | dict(pairs)
+    wanted = group.values
+    for each in request.list("ParameterNameValues"):
+        name, value = each.get("ParameterName", ""), each.get("ParameterValue", "")
+        known, normal = checked(name, value, group.family)
+        # Kept as it was written: Terraform compares the text.
+        wanted = _without(wanted, group.family, [known]) | {name: normal if known == CLUSTER else value}
     _keep_mode(request, group, wanted)
     group.values = wanted
     return _settled(request, group)
 
 
+def _without(values: dict[str, str], family: str, names: list[str]) -> dict[str, str]:
+    """Leaves these parameters out, by whichever of their names they were set."""
+    return {name: value for name, value in values.items() if find(name, family).name not in names}
+
+
 def reset(request: Request) -> Values:
     group = _own(request)
-    names = [find(each.get("ParameterName", "")).name for each in request.list("ParameterNameValues")]
+    names = [
+        find(each.get("ParameterName", ""), group.family).name for each in request.list("ParameterNameValues")
+    ]
     if not names and not request.flag("ResetAllParameters"):
         raise bad_combination("name ParameterNameValues, or say ResetAllParameters")
-    wanted = {} if request.flag("ResetAllParameters") else dict(group.values)
-    for name in names:
-        wanted.pop(name, None)
+    wanted = {} if request.flag("ResetAllParameters") else _without(group.values, group.family, names)
     _keep_mode(request, group, wanted)
     group.values = wanted
     return _settled(request, group)
@@ -119,9 +125,13 @@ def delete(request: Request) -> None:
 
 
 def describe_parameters(request: Request) -> Values:
-    group = find_parameter_group(request.state, request.text("CacheParameterGroupName"))
+    group = find_parameter_group(request.state, request.name("CacheParameterGroupName"))
     source = request.text("Source")
-    shown = [describe(each, group.values.get(name)) for name, each in OFFERED.items()]
+    rows = {name: describe(each, None) for name, each in offered(group.family).items()}
+    for name, value in group.values.items():
+        parameter = find(name, group.family)
+        rows[parameter.name] = describe(parameter, value) | {"ParameterName": name}
+    shown = list(rows.values())
     if source and source not in ("user", "system", "engine-default"):
         raise bad_value(f"Source is {source!r}: choose user, system or engine-default")
     if source:
@@ -139,7 +149,7 @@ def describe_defaults(request: Request) -> Values:
     return {
         "EngineDefaults": {
             "CacheParameterGroupFamily": family,
-            "Parameters": [describe(each, None) for each in OFFERED.values()],
+            "Parameters": [describe(each, None) for each in offered(family).values()],
             "CacheNodeTypeSpecificParameters": [memory_by_type()],
         }
     }

@@ -8,15 +8,21 @@ from deploy.plan import MEMCACHED, REPLICAS_MAX, SHARDS_MAX
 from manage.catalogue import CATALOGUE
 from manage.groups import members_of, node_group_id, password_hash, plan_of, primary_of
 from manage.operations.creation import (
+    check_cluster_mode,
     check_mode_changes,
     check_retention,
+    check_snapshots,
     check_token,
     check_topic,
     check_windows,
     find_parameter_group,
     name_networks,
+    remember_fields,
     replication_group,
+    set_multi_az,
+    user_group,
 )
+from manage.operations.replicas import check_replica_count, remove_replica
 from manage.operations.request import Handlers, Request, new_id
 from manage.operations.shown import replication_group as shown
 from manage.parameters import CLUSTER
@@ -77,12 +83,13 @@ def modify(request: Request) -> Values:
     change(request, group)
     if "ReplicationGroupDescription" in request.arguments:
         group.description = request.text("ReplicationGroupDescription")
-    if request.flag("AutomaticFailoverEnabled") and not group.replicas:
+    if request.flag("AutomaticFailoverEnabled") and not group.replicas and not group.cluster_mode:
         raise bad_combination("AutomaticFailoverEnabled needs a replica: see IncreaseReplicaCount")
-    if "MultiAZEnabled" in request.arguments:
-        group.multi_az = request.flag("MultiAZEnabled") and len(group.zones) > 1
+    check_cluster_mode(request, group.cluster_mode, "to change it, create another group from a snapshot")
+    group.durability = request.text("Durability", group.durability)
+    check_replica_count(group, group.replicas)
     _change_users(request, group)
-    _change_token(request, group)
+    change_token(request, group)
     _change_encryption(request, group)
     if request.text("PrimaryClusterId"):
         _promote(request, group, request.text("PrimaryClusterId"))
@@ -128,21 +135,35 @@ def change(request: Request, group: Group) -> None:
     group.snapshot_days = request.number("SnapshotRetentionLimit", group.snapshot_days)
     check_retention(group.snapshot_days)
     group.minor_upgrades = request.flag("AutoMinorVersionUpgrade", default=group.minor_upgrades)
-    if request.text("NotificationTopicArn"):
+    if "NotificationTopicArn" in request.arguments:
         check_topic(request.text("NotificationTopicArn"))
         group.topic = request.text("NotificationTopicArn")
     if request.text("NotificationTopicStatus") == "inactive":
         group.topic = ""
     name_networks(request)
-    if request.list("SecurityGroupIds"):
+    remember_fields(request, group)
+    set_multi_az(request, group)
+    if request.number("SnapshotRetentionLimit", 0):
+        check_snapshots(group)
+    if "SecurityGroupIds" in request.arguments:
         group.security_groups = list(request.list("SecurityGroupIds"))
     if request.text("CacheNodeType"):
         CATALOGUE.check_node_type(request.text("CacheNodeType"))
         group.node_type = request.text("CacheNodeType")
-    version = CATALOGUE.find_version(
-        request.text("Engine", group.engine), request.text("EngineVersion", group.engine_version)
-    )
-    name = request.text("CacheParameterGroupName", group.parameter_group)
+    change_engine(request, group, request.text("EngineVersion"))
+
+
+def change_engine(request: Request, group: Group, wanted: str) -> None:
+    """Engine, its `wanted` version and the parameter group. A default parameter group follows the others."""
+    engine = request.name("Engine", group.engine)
+    if (engine == MEMCACHED) != (group.engine == MEMCACHED):
+        raise bad_combination(f"Engine: {group.engine} cannot become {engine}; create another cluster")
+    wanted = wanted or (group.engine_version if engine == group.engine else "")
+    version = CATALOGUE.find_version(engine, wanted)
+    name = group.parameter_group
+    if name.startswith("default."):
+        name = f"default.{version.family}" + ".cluster.on" * group.cluster_mode
+    name = request.name("CacheParameterGroupName", name)
     parameters = find_parameter_group(request.state, name)
     if parameters.family != version.family:
         raise bad_combination(
@@ -153,14 +174,12 @@ def change(request: Request, group: Group) -> None:
         raise bad_combination(f"{name}: {CLUSTER} cannot change for a group that is there")
     group.parameter_group = name
     group.engine = version.engine
-    group.engine_version = request.text("EngineVersion", group.engine_version)
+    group.engine_version = wanted or version.version
 
 
 def _change_users(request: Request, group: Group) -> None:
-    added, removed = request.list("UserGroupIdsToAdd"), set(request.list("UserGroupIdsToRemove"))
-    for name in added:
-        if name not in request.state.user_groups:
-            raise Fault("UserGroupNotFoundFault", f"User group {name} not found.")
+    added = [user_group(request, name) for name in request.list("UserGroupIdsToAdd")]
+    removed = set(map(str.lower, request.list("UserGroupIdsToRemove")))
     if request.flag("RemoveUserGroups"):
         removed |= set(group.user_groups)
     if added and group.tokens and request.text("AuthTokenUpdateStrategy") != "DELETE":
@@ -168,21 +187,23 @@ def _change_users(request: Request, group: Group) -> None:
     group.user_groups = [each for each in dict.fromkeys([*group.user_groups, *added]) if each not in removed]
 
 
-def _change_token(request: Request, group: Group) -> None:
+def change_token(request: Request, group: Group) -> None:
     """ROTATE: the new one and the last are right. SET: only the new one. DELETE: none is asked for."""
     token, strategy = request.text("AuthToken"), request.text("AuthTokenUpdateStrategy", "ROTATE")
     if strategy == "DELETE":
         if token:
             raise bad_combination("AuthTokenUpdateStrategy DELETE takes no AuthToken: use SET or ROTATE")
-        group.tokens, group.tokens_s = [], 0.0
+        group.tokens, group.tokens_s, group.token_optional = [], 0.0, False
         return
     if not token:
         return
-    check_token(token)
+    check_token(token, group)
     if group.user_groups:
         raise bad_combination("users of UserGroupIds have passwords of their own")
     new = password_hash(token)
     before = [each for each in group.tokens if each != new]
+    # Having no password is the state before the first token, and lasts as long as an old token would.
+    group.token_optional = strategy != "SET" and not before and (not group.tokens or group.token_optional)
     group.tokens = [new] if strategy == "SET" else [*before, new][-TOKENS_MAX:]
     group.tokens_s = request.now_s
 
@@ -202,8 +223,6 @@ def delete(request: Request) -> Values:
             "InvalidReplicationGroupStateFault",
             f"Replication group {group.id} is {group.status}: wait until it is available",
         )
-    if request.flag("RetainPrimaryCluster"):
-        raise bad_combination("RetainPrimaryCluster: take a snapshot, and create a cache cluster from it")
     end(request, group, request.text("FinalSnapshotIdentifier"))
     return {"ReplicationGroup": shown(request, group)}
 
@@ -228,8 +247,18 @@ def want_snapshot(request: Request, group: Group, name: str) -> Snapshot:
             "InvalidReplicationGroupStateFault", f"{group.id} never had data: delete it without a snapshot"
         )
     snapshot = new_snapshot(name, group, request.now_s)
+    snapshot.kms_key = snapshot_key(request, group)
     request.state.snapshots[name] = snapshot
     return snapshot
+
+
+def snapshot_key(request: Request, group: Group) -> str:
+    """The KmsKeyId of a new snapshot of this group. Raises a Fault if it would not be encrypted."""
+    if request.text("KmsKeyId") and not group.encrypts:
+        raise bad_combination(
+            f"KmsKeyId: a snapshot is encrypted only if its cache is, and {group.id} is not"
+        )
+    return request.text("KmsKeyId", group.echoed.get("KmsKeyId", ""))
 
 
 def test_failover(request: Request) -> Values:
@@ -277,6 +306,7 @@ def _scale(request: Request, group: Group, shards: int, replicas: int) -> Values
         raise bad_value(f"choose 0 to {REPLICAS_MAX} replicas, and 1 to {SHARDS_MAX} node groups")
     if 2 * shards * (1 + replicas) >= PLACE_ADDRESSES:  # the old and the new nodes, for a while
         raise Fault("NodeQuotaForClusterExceededFault", f"{shards * (1 + replicas)} nodes are too many here")
+    check_replica_count(group, replicas)
     group.target = shards, replicas
     request.core.settle(group)
     return {"ReplicationGroup": shown(request, group)}
@@ -286,7 +316,16 @@ def change_replicas(request: Request, *, more: bool) -> Values:
     """IncreaseReplicaCount and DecreaseReplicaCount."""
     group = available_group(request)
     if request.list("ReplicasToRemove"):
-        raise bad_value("ReplicasToRemove: say NewReplicaCount; the newest replicas go first")
+        if not request.flag("ApplyImmediately"):
+            raise bad_value("ApplyImmediately must be true: scaling begins at once")
+        for cluster_id in request.list("ReplicasToRemove"):
+            remove_replica(request, group, cluster_id.lower())
+        return {"ReplicationGroup": shown(request, group)}
+    named = {each["NodeGroupId"] for each in request.list("ReplicaConfiguration")}
+    if named and named != set(map(node_group_id, range(group.shards))):
+        raise bad_value(
+            "ReplicaConfiguration: name every node group; each has the same number of replicas here"
+        )
     counts = {each["NewReplicaCount"] for each in request.list("ReplicaConfiguration")}
     if "NewReplicaCount" in request.arguments:
         counts.add(request.number("NewReplicaCount", 0))

@@ -32,6 +32,10 @@ class Request:
     def text(self, name: str, default: str = "") -> str:
         return str(self.arguments.get(name, default))
 
+    def name(self, field: str, default: str = "") -> str:
+        """The name of a resource: AWS keeps them in small letters."""
+        return self.text(field, default).lower()
+
     def number(self, name: str, default: int) -> int:
         return int(self.arguments.get(name, default))
 
@@ -46,10 +50,11 @@ class Request:
         return f"arn:aws:{service}:{self.core.settings.region}:{ACCOUNT}:{kind}:{name}"
 
     def tag(self, kind: str, name: str) -> None:
-        """Gives a new thing the tags of the request."""
-        tags = read_tags(self.list("Tags"))
+        """Gives a thing the tags of the request."""
+        tags = self.list("Tags")
         if tags:
-            self.state.tags[f"{kind}:{name}"] = tags
+            key = f"{kind}:{name}"
+            self.state.tags[key] = self.state.tags.get(key, {}) | read_tags(tags)
 
 
 Handler: TypeAlias = Callable[[Request], Values | None]
@@ -76,6 +81,8 @@ def read_tags(tags: Sequence[Any]) -> dict[str, str]:
     Raises:
         Fault: one has no key, or a key comes twice.
     """
+    if isinstance(tags, dict):  # as Application Auto Scaling writes them
+        return dict(tags)
     found: dict[str, str] = {}
     for tag in tags:
         key = tag.get("Key", "")
@@ -102,3 +109,26 @@ def not_offered(why: str) -> Handler:
 def nothing(key: str) -> Handler:
     """A list of things that can never be made here, so there are none."""
     return lambda _request: {key: []}
+
+
+def tag_handlers(kind: str, find: Callable[[Request], str], *, as_map: bool = False) -> Handlers:
+    """The three operations on tags that the services beside ElastiCache share.
+
+    Args:
+        find: the name of the resource that a request means; raises a Fault if there is none.
+    """
+
+    def untag(request: Request) -> None:
+        tags = request.state.tags.get(f"{kind}:{find(request)}", {})
+        for key in request.list("TagKeys"):
+            tags.pop(key, None)
+
+    def list_tags(request: Request) -> Values:
+        tags = request.state.tags.get(f"{kind}:{find(request)}", {})
+        return {"Tags": tags if as_map else [{"Key": key, "Value": value} for key, value in tags.items()]}
+
+    return {
+        "TagResource": lambda request: request.tag(kind, find(request)),
+        "UntagResource": untag,
+        "ListTagsForResource": list_tags,
+    }

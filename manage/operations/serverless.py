@@ -11,10 +11,16 @@ from typing import Any, Final
 
 from manage.catalogue import CATALOGUE
 from manage.groups import READER_OFFSET, plan_of
-from manage.operations.creation import check_retention, check_windows, replication_group, user_group
-from manage.operations.replication_groups import end, want_snapshot
+from manage.operations.creation import (
+    check_retention,
+    check_windows,
+    remember_fields,
+    replication_group,
+    user_group,
+)
+from manage.operations.replication_groups import change_engine, end, want_snapshot
 from manage.operations.request import Handlers, Request, moment, new_id, not_offered
-from manage.operations.shown import endpoint
+from manage.operations.shown import encryption, endpoint
 from manage.operations.snapshots import copy_snapshot, remove_snapshot
 from manage.scaling import NODE_GROUPS, SERVERLESS, target_key
 from manage.state import Group, ScalableTarget, Snapshot
@@ -43,16 +49,18 @@ def _shown(request: Request, group: Group) -> Values:
         "Engine": group.engine,
         "MajorEngineVersion": version.full.partition(".")[0],
         "FullEngineVersion": version.full,
-        "CacheUsageLimits": group.usage_limits,
+        "CacheUsageLimits": group.usage_limits or None,
         "SecurityGroupIds": group.security_groups,
         "Endpoint": endpoint(plan.router_address(plan.router_port)),
         "ReaderEndpoint": endpoint(plan.router_address(plan.router_port + READER_OFFSET)),
         "ARN": request.arn("serverlesscache", group.id),
         "UserGroupId": next(iter(group.user_groups), None),
-        "SubnetIds": [],
+        "SubnetIds": group.echoed.get("SubnetIds", []),
+        "ConnectionType": group.echoed.get("ConnectionType"),
+        **encryption(group),
         "SnapshotRetentionLimit": group.snapshot_days,
         "DailySnapshotTime": group.snapshot_window.partition("-")[0],
-        "NetworkType": "ipv4",
+        "NetworkType": group.echoed.get("NetworkType", "ipv4"),
     }
 
 
@@ -80,16 +88,29 @@ def _window(time: str) -> str:
     return window
 
 
+def _version_of(request: Request, engine: str) -> str:
+    """The newest version with the MajorEngineVersion of the request; '' if it names none."""
+    major = request.text("MajorEngineVersion")
+    newest = {
+        each.version.partition(".")[0]: each.version for each in CATALOGUE.engines if each.engine == engine
+    }
+    if major and newest and major not in newest:
+        raise bad_value(f"MajorEngineVersion is {major!r}: of {engine} there are {', '.join(newest)}")
+    return newest.get(major, "")
+
+
 def create(request: Request) -> Values:
     name = new_id(request.text("ServerlessCacheName"), "ServerlessCacheName", LONGEST)
     if name in request.state.groups:
         raise Fault("ServerlessCacheAlreadyExistsFault", f"Serverless cache {name} already exists.")
     engine = request.text("Engine").lower()
-    version = CATALOGUE.find_version(engine, "")
+    version = CATALOGUE.find_version(engine, _version_of(request, engine))
     wanted: dict[str, Any] = {
         "ReplicationGroupDescription": request.text("Description"),
         "CacheNodeType": NODE_TYPE,
         "Engine": engine,
+        "EngineVersion": version.version,
+        "KmsKeyId": request.text("KmsKeyId"),
         "CacheParameterGroupName": f"default.{version.family}.cluster.on",
         "NumNodeGroups": 1,
         "ReplicasPerNodeGroup": 1,
@@ -103,10 +124,14 @@ def create(request: Request) -> Values:
         wanted["UserGroupIds"] = [request.text("UserGroupId")]
     if request.text("DailySnapshotTime"):
         wanted["SnapshotWindow"] = _window(request.text("DailySnapshotTime"))
-    if arns := request.list("SnapshotArnsToRestore"):
+    arns = request.list("SnapshotArnsToRestore")
+    if len(arns) > 1 or any(each.startswith("arn:aws:s3:") for each in arns):
+        wanted["SnapshotArns"] = arns
+    elif arns:
         wanted["SnapshotName"] = arns[0].rpartition(":")[2]
     group = replication_group(replace(request, arguments=wanted), name)
     group.serverless = True
+    remember_fields(request, group)
     request.state.groups[name] = group
     request.tag("serverlesscache", name)
     _limit(request, group)
@@ -148,6 +173,7 @@ def describe(request: Request) -> Values:
 
 def modify(request: Request) -> Values:
     group = _available(request)
+    change_engine(request, group, _version_of(request, request.name("Engine", group.engine)))
     group.description = request.text("Description", group.description)
     group.snapshot_days = request.number("SnapshotRetentionLimit", group.snapshot_days)
     check_retention(group.snapshot_days)
@@ -180,6 +206,7 @@ def _shown_snapshot(request: Request, snapshot: Snapshot) -> Values:
     return {
         "ServerlessCacheSnapshotName": snapshot.name,
         "ARN": request.arn("serverlesssnapshot", snapshot.name),
+        "KmsKeyId": snapshot.kms_key or None,
         "SnapshotType": snapshot.source,
         "Status": snapshot.status,
         "CreateTime": moment(snapshot.taken_s or snapshot.asked_s),

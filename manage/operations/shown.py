@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from deploy.plan import MEMCACHED
 from manage.catalogue import CATALOGUE
 from manage.core import Core
-from manage.groups import Member, members_of, node_group_id, plan_of, primary_of
+from manage.groups import DURABILITY, Member, members_of, node_group_id, plan_of, primary_of
 from manage.operations.request import Request, moment
 from manage.seen import Seen
 from manage.state import Group
@@ -33,8 +33,11 @@ def replication_group(request: Request, group: Group) -> Values:
             _node_group(group, shard, [each for each in members if each.shard == shard], seen, core)
             for shard in range(group.shards)
         ],
-        # Every replica may take over, whatever was asked for; without one nobody can.
-        "AutomaticFailover": "enabled" if group.replicas else "disabled",
+        "AutomaticFailover": _switch(group.echoed.get("AutomaticFailoverEnabled", group.replicas)),
+        "SnapshottingClusterId": group.echoed.get("SnapshottingClusterId"),
+        "Durability": group.durability or None,
+        "EffectiveDurability": group.durability if group.durability in DURABILITY else "disabled",
+        **encryption(group),
         "MultiAZ": "enabled" if group.multi_az else "disabled",
         "SnapshotRetentionLimit": group.snapshot_days,
         "SnapshotWindow": group.snapshot_window,
@@ -48,17 +51,46 @@ def replication_group(request: Request, group: Group) -> Values:
         "AtRestEncryptionEnabled": group.encrypts,
         "ARN": request.arn("replicationgroup", group.id),
         "UserGroupIds": group.user_groups,
-        "LogDeliveryConfigurations": [],
+        "LogDeliveryConfigurations": _log_delivery(group),
         "ReplicationGroupCreateTime": moment(group.created_s),
-        "DataTiering": "disabled",
+        "DataTiering": _switch(group.echoed.get("DataTieringEnabled")),
         "AutoMinorVersionUpgrade": group.minor_upgrades,
-        "NetworkType": "ipv4",
-        "IpDiscovery": "ipv4",
+        **_network(group),
         "Engine": group.engine,
     }
     if group.cluster_mode:
         shown["ConfigurationEndpoint"] = endpoint(plan.router_address(plan.router_port))
     return shown
+
+
+def _switch(value: object) -> str:
+    return "enabled" if value else "disabled"
+
+
+def _network(group: Group) -> Values:
+    return {name: group.echoed.get(name, "ipv4") for name in ("NetworkType", "IpDiscovery")}
+
+
+def _log_delivery(group: Group) -> list[Values]:
+    return [
+        each | {"Status": "active"} for each in group.echoed.get("LogDeliveryConfigurations", {}).values()
+    ]
+
+
+def encryption(group: Group) -> Values:
+    """Of its files."""
+    key = group.echoed.get("KmsKeyId") or None
+    kind = "sse-kms" if key else "sse-elasticache" if group.encrypts else "none"
+    return {"KmsKeyId": key, "StorageEncryptionType": kind}
+
+
+def _cluster_status(group: Group, member: Member) -> str:
+    """The waiters of cache clusters end at `restore-failed`, and know no `create-failed`."""
+    if member.id in group.joining:
+        return "creating"
+    if member.address.host in group.departing:
+        return "deleting"
+    return "restore-failed" if group.status == "create-failed" and group.restore else group.status
 
 
 def _pending(group: Group) -> Values:
@@ -122,13 +154,16 @@ def cache_cluster(request: Request, group: Group, members: Sequence[Member], *, 
         "CacheNodeType": group.node_type,
         "Engine": group.engine,
         "EngineVersion": CATALOGUE.find_version(group.engine, group.engine_version).full,
-        "CacheClusterStatus": "rebooting cluster nodes" if is_restarted else group.status,
+        "CacheClusterStatus": "rebooting cluster nodes" if is_restarted else _cluster_status(group, first),
         "NumCacheNodes": len(members),
         "PreferredAvailabilityZone": zones.pop() if len(zones) == 1 else "Multiple",
         "CacheClusterCreateTime": moment(group.created_s),
         "PreferredMaintenanceWindow": group.maintenance_window,
         "PendingModifiedValues": _pending(group),
-        "CacheSecurityGroups": [],
+        "CacheSecurityGroups": [
+            {"CacheSecurityGroupName": each, "Status": "active"}
+            for each in group.echoed.get("CacheSecurityGroupNames", ())
+        ],
         "CacheParameterGroup": {
             "CacheParameterGroupName": group.parameter_group,
             "ParameterApplyStatus": "pending-reboot" if outdated else "in-sync",
@@ -146,10 +181,9 @@ def cache_cluster(request: Request, group: Group, members: Sequence[Member], *, 
         "TransitEncryptionMode": "required" if group.tls else "preferred" if group.offers_tls else None,
         "AtRestEncryptionEnabled": group.encrypts,
         "ARN": request.arn("cluster", first.id),
-        "ReplicationGroupLogDeliveryEnabled": False,
-        "LogDeliveryConfigurations": [],
-        "NetworkType": "ipv4",
-        "IpDiscovery": "ipv4",
+        "ReplicationGroupLogDeliveryEnabled": not group.alone and bool(_log_delivery(group)),
+        "LogDeliveryConfigurations": _log_delivery(group) if group.alone else [],
+        **_network(group),
     }
     if group.topic:
         shown["NotificationConfiguration"] = {"TopicArn": group.topic, "TopicStatus": "active"}

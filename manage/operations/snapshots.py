@@ -8,7 +8,7 @@ from typing import Final
 from manage.catalogue import CATALOGUE, GIB
 from manage.groups import members_of, node_group_id, plan_of
 from manage.operations.cache_clusters import find_cluster
-from manage.operations.replication_groups import find_group, want_snapshot
+from manage.operations.replication_groups import find_group, snapshot_key, want_snapshot
 from manage.operations.request import Handlers, Request, moment, new_id
 from manage.snapshots import new_folder
 from manage.state import Group, Snapshot
@@ -50,6 +50,8 @@ def _shown(request: Request, snapshot: Snapshot) -> Values:
         "AutomaticFailover": "enabled" if group.replicas else "disabled",
         "NodeSnapshots": [_node(request, snapshot, shard) for shard in range(len(snapshot.shard_bytes))],
         "ARN": request.arn("snapshot", snapshot.name),
+        "KmsKeyId": snapshot.kms_key or None,
+        "CacheClusterId": snapshot.member or None,
         "DataTiering": "disabled",
     }
     if group.alone:
@@ -90,6 +92,7 @@ def create(request: Request) -> Values:
             "InvalidReplicationGroupStateFault", f"{group.id} is {group.status}: wait until it is available"
         )
     snapshot = want_snapshot(request, group, request.text("SnapshotName"))
+    snapshot.member = request.name("CacheClusterId")
     request.tag("snapshot", snapshot.name)
     request.core.settle(group)
     return {"Snapshot": _shown(request, snapshot)}
@@ -97,11 +100,6 @@ def create(request: Request) -> Values:
 
 def copy(request: Request) -> Values:
     source = find_snapshot(request, request.text("SourceSnapshotName"))
-    if request.text("TargetBucket"):
-        raise bad_value(
-            "TargetBucket: the files of a snapshot lie in the manager's directory, snapshots/NAME, ready to"
-            " be copied"
-        )
     made = copy_snapshot(request, source, request.text("TargetSnapshotName"))
     request.tag("snapshot", made.name)
     return {"Snapshot": _shown(request, made)}
@@ -118,6 +116,7 @@ def copy_snapshot(request: Request, source: Snapshot, name: str) -> Snapshot:
     made = replace(
         source, name=name, folder=folder, source="manual", status="creating", copy_of=source.folder
     )
+    made.kms_key = snapshot_key(request, source.group)
     request.state.snapshots[name] = made
     return made
 
@@ -130,7 +129,11 @@ def describe(request: Request) -> Values:
     if group_id := request.text("ReplicationGroupId"):
         found = [each for each in found if each.group.id == group_id.lower() and not each.group.alone]
     if cluster_id := request.text("CacheClusterId"):
-        found = [each for each in found if each.group.id == cluster_id.lower() and each.group.alone]
+        found = [
+            each
+            for each in found
+            if cluster_id.lower() == (each.group.id if each.group.alone else each.member)
+        ]
     if source := request.text("SnapshotSource"):
         wanted = {"system": "automated", "user": "manual"}.get(source)
         if wanted is None:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from datetime import timedelta
 from typing import Final
 
 from manage.groups import members_of, plan_of
+from manage.operations.cache_clusters import find_cluster
 from manage.operations.request import Handlers, Request, moment, read_tags
 from manage.wire.faults import Fault, bad_combination, bad_value
 from manage.wire.model import Values
@@ -38,14 +40,7 @@ def _resource(request: Request) -> str:
         raise Fault("InvalidARNFault", f"{arn} is no ARN of ElastiCache")
     kind, name = parts[5:]
     if kind == "cluster":
-        state = request.state
-        members = [
-            each.id
-            for group in state.groups.values()
-            for each in members_of(group, plan_of(group, request.core.settings))
-        ]
-        if name not in members:
-            raise Fault("CacheClusterNotFoundFault", f"CacheCluster {name} not found.")
+        find_cluster(request, name or "?")
     elif kind not in _KINDS:
         raise Fault("InvalidARNFault", f"{arn}: there are no tags for {kind}")
     elif name not in getattr(request.state, _KINDS[kind][0]):
@@ -57,28 +52,44 @@ def _shown(tags: dict[str, str]) -> Values:
     return {"TagList": [{"Key": key, "Value": value} for key, value in tags.items()]}
 
 
+def _tags_of(request: Request, resource: str) -> dict[str, str]:
+    """A node has the tags of its replication group until it gets its own."""
+    kind, _, name = resource.partition(":")
+    if kind == "cluster" and resource not in request.state.tags:
+        resource = f"replicationgroup:{find_cluster(request, name)[0].id}"
+    return request.state.tags.get(resource, {})
+
+
+def _change_tags(request: Request, resource: str, added: dict[str, str], removed: Sequence[str]) -> Values:
+    kind, _, name = resource.partition(":")
+    nodes = []
+    if kind == "replicationgroup":
+        group = request.state.groups[name]
+        members = members_of(group, plan_of(group, request.core.settings))
+        # A replica that the user has created is a resource of its own, and Terraform compares its tags.
+        nodes = [f"cluster:{each.id}" for each in members if each.address.host not in group.names]
+    for each in (resource, *(node for node in nodes if node in request.state.tags)):
+        tags = {key: value for key, value in _tags_of(request, each).items() if key not in removed} | added
+        if len(tags) > TAGS_MAX:
+            raise Fault("TagQuotaPerResourceExceeded", f"{len(tags)} tags: a resource has up to {TAGS_MAX}")
+        request.state.tags[each] = tags
+    return _shown(request.state.tags[resource])
+
+
 def add_tags(request: Request) -> Values:
-    resource = _resource(request)
-    tags = request.state.tags.get(resource, {}) | read_tags(request.list("Tags"))
-    if len(tags) > TAGS_MAX:
-        raise Fault("TagQuotaPerResourceExceeded", f"{len(tags)} tags: a resource has up to {TAGS_MAX}")
-    request.state.tags[resource] = tags
-    return _shown(tags)
+    return _change_tags(request, _resource(request), read_tags(request.list("Tags")), ())
 
 
 def remove_tags(request: Request) -> Values:
     resource = _resource(request)
-    tags = dict(request.state.tags.get(resource, {}))
     for key in request.list("TagKeys"):
-        if key not in tags:
+        if key not in _tags_of(request, resource):
             raise Fault("TagNotFoundFault", f"{resource} has no tag {key}")
-        del tags[key]
-    request.state.tags[resource] = tags
-    return _shown(tags)
+    return _change_tags(request, resource, {}, request.list("TagKeys"))
 
 
 def list_tags(request: Request) -> Values:
-    return _shown(request.state.tags.get(_resource(request), {}))
+    return _shown(_tags_of(request, _resource(request)))
 
 
 def describe_events(request: Request) -> Values:

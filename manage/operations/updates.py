@@ -51,10 +51,12 @@ def describe_actions(request: Request) -> Values:
     wanted = request.list("UpdateActionStatus")
     found = []
     for group in request.state.groups.values():
+        if request.name("Engine", group.engine) != group.engine:
+            continue
         status, count = _status(request, group)
         if (not ids or group.id in ids) and (not wanted or status in wanted) and group.formed:
             found.append(_ABOUT | _names(group) | {"UpdateActionStatus": status, "NodesUpdated": count})
-    return {"UpdateActions": found if request.text("ServiceUpdateName", UPDATE) == UPDATE else []}
+    return {"UpdateActions": found if describe_updates(request)["ServiceUpdates"] else []}
 
 
 def _switch(request: Request, *, updating: bool) -> Values:

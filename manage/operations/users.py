@@ -75,7 +75,7 @@ def _authenticate(request: Request, user: User) -> bool:
             raise bad_combination("AuthenticationMode iam: its users have tokens, and no passwords")
         user.passwords, user.nopass, user.iam = [], False, True
         return True
-    nopass = mode.get("Type") == "no-password-required" or request.flag("NoPasswordRequired")
+    nopass = request.flag("NoPasswordRequired") or mode.get("Type") == "no-password-required"
     if not passwords and not nopass:
         return False
     if passwords and nopass:
@@ -139,6 +139,7 @@ def modify_user(request: Request) -> Values:
     rules = request.text("AccessString", user.rules)
     if request.text("AppendAccessString"):
         rules = f"{rules} {request.text('AppendAccessString')}"
+    user.engine = request.name("Engine", user.engine)
     user.rules = _check_rules(rules)
     _authenticate(request, user)
     _settle(request)
@@ -170,7 +171,7 @@ def _settle(request: Request) -> None:
 
 
 def _shown_group(request: Request, group: UserGroup) -> Values:
-    used = [each.id for each in request.state.groups.values() if group.id in each.user_groups]
+    used = [each for each in request.state.groups.values() if group.id in each.user_groups]
     return {
         "UserGroupId": group.id,
         "Status": "active",
@@ -178,8 +179,8 @@ def _shown_group(request: Request, group: UserGroup) -> Values:
         "UserIds": group.users,
         "MinimumEngineVersion": "6.0",
         "PendingChanges": {},
-        "ReplicationGroups": used,
-        "ServerlessCaches": [],
+        "ReplicationGroups": [each.id for each in used if not each.serverless],
+        "ServerlessCaches": [each.id for each in used if each.serverless],
         "ARN": request.arn("usergroup", group.id),
     }
 
@@ -220,6 +221,7 @@ def describe_groups(request: Request) -> Values:
 
 def modify_group(request: Request) -> Values:
     group = _find_group(request)
+    group.engine = request.name("Engine", group.engine)
     removed = [each.lower() for each in request.list("UserIdsToRemove")]
     wanted = [each for each in group.users if each not in removed]
     wanted += [each.lower() for each in request.list("UserIdsToAdd")]

@@ -26,6 +26,9 @@ from manage.wire.signature import check_signature
 log = logging.getLogger("grapevine.manage")
 
 FIELDS_MAX: Final = 10_000
+# Links in SNS messages. Subscribers have no access key: the random token or id in the link is their proof.
+LINKS: Final = ("ConfirmSubscription", "Unsubscribe")
+SNS_VERSION: Final = "2010-03-31"
 
 Perform: TypeAlias = Callable[[str, str, Values], Awaitable[Values | None]]
 """Carries out an operation: service, operation, arguments. May raise a Fault."""
@@ -66,10 +69,11 @@ class Gate:
 
     async def _query(self, request: Request, request_id: str) -> Response:
         service = self._first
+        is_link = request.method == "GET"
         try:
             try:
                 fields = parse_qsl(
-                    request.body.decode("ascii"),
+                    request.target.partition("?")[2] if is_link else request.body.decode("ascii"),
                     keep_blank_values=True,
                     max_num_fields=FIELDS_MAX,
                     errors="strict",
@@ -77,6 +81,10 @@ class Gate:
             except ValueError:
                 raise Fault("MalformedQueryString", "the body is no form") from None
             form = dict(fields)
+            if is_link:
+                if form.get("Action") not in LINKS:
+                    raise Fault("InvalidAction", "the API takes POST requests; the console is at /console")
+                form["Version"] = SNS_VERSION
             version = form.get("Version", "")
             if version not in self._by_version:
                 raise Fault(
@@ -86,7 +94,8 @@ class Gate:
                 )
             service = self._by_version[version]
             operation = form.get("Action", "")
-            self._check_signature(request, service)
+            if not is_link:
+                self._check_signature(request, service)
             arguments = read_form(service.operation(operation).input_shape, form)
             result = await self._carry_out(service, operation, arguments)
             return _xml(200, write_result(service, operation, result, request_id))

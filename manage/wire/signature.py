@@ -89,6 +89,8 @@ def check_signature(
         data=body,
         headers={name: headers.get(name, "") for name in signed},
     )
+    # botocore would skip headers that it never signs itself; the Java SDK 1 signs User-Agent.
+    signer.headers_to_sign = lambda _request: request.headers
     request.context["timestamp"] = stamp
     wanted = signer.signature(signer.string_to_sign(request, signer.canonical_request(request)), request)
     if not hmac.compare_digest(wanted, signature):

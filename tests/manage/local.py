@@ -78,12 +78,12 @@ class LocalManager:
             self.process.wait(START_S)
             self.process = None
 
-    def client(self, service: str = "elasticache") -> Any:
+    def client(self, service: str = "elasticache", region: str = "local") -> Any:
         """boto3, unmodified."""
         return boto3.client(
             service,
             endpoint_url=self.url,
-            region_name="local",
+            region_name=region,
             aws_access_key_id=KEY,
             aws_secret_access_key=SECRET,
             config=Config(retries={"max_attempts": 1}, read_timeout=START_S),
@@ -91,10 +91,10 @@ class LocalManager:
 
 
 @contextmanager
-def running_manager(directory: Path) -> Iterator[LocalManager]:
+def running_manager(directory: Path, *options: str) -> Iterator[LocalManager]:
     """Its clusters end with the block."""
     manager = LocalManager(directory)
-    manager.start()
+    manager.start(*options)
     try:
         yield manager
     finally:

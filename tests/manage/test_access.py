@@ -124,11 +124,13 @@ def test_a_token_cannot_be_added_to_users(team):
     )
 
 
-@pytest.mark.parametrize("engine", ["redis", "memcached"])
-def test_a_cache_cluster_refuses_protection_that_it_would_not_have(prod, engine):
-    one = {"CacheClusterId": "one", "CacheNodeType": "cache.t4g.micro", "Engine": engine}
+def test_memcached_refuses_a_token_that_it_would_not_ask_for(prod):
+    one = {"CacheClusterId": "one", "CacheNodeType": "cache.t4g.micro", "Engine": "memcached"}
     assert refusal(prod.call, "CreateCacheCluster", **one, AuthToken=FIRST) == COMBINATION
-    assert refusal(prod.call, "CreateCacheCluster", **one, TransitEncryptionEnabled=True) == COMBINATION
+    assert (
+        refusal(prod.call, "CreateCacheCluster", **one, AuthToken=FIRST, TransitEncryptionEnabled=True)
+        == COMBINATION
+    )
     prod.call("CreateCacheCluster", **one, TransitEncryptionEnabled=False)
     prod.settle()
     assert refusal(prod.call, "ModifyCacheCluster", CacheClusterId="one", AuthToken=FIRST) == COMBINATION

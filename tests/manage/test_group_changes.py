@@ -54,7 +54,7 @@ class Prod(Driver):
         (PAIR, MODIFY, {"SnapshotRetentionLimit": 36}, "0 to 35"),
         (PAIR, MODIFY, {"NotificationTopicArn": "news"}, "NotificationTopicArn"),
         (PAIR, MODIFY, {"CacheNodeType": "cache.r6g.tiny"}, "there are"),
-        (PAIR, MODIFY, {"EngineVersion": "6.2"}, "is of family"),
+        (PAIR, MODIFY, {"EngineVersion": "6.2", "CacheParameterGroupName": "default.redis7"}, "is of family"),
         (PAIR, MODIFY, {"CacheParameterGroupName": "default.redis7.cluster.on"}, "cannot change"),
         (PAIR, MODIFY, {"TransitEncryptionEnabled": True}, "preferred first"),
         (SINGLE | PREFERRED, MODIFY, {"TransitEncryptionMode": "required"}, "its data is gone"),
@@ -74,7 +74,7 @@ class Prod(Driver):
         (PAIR, MORE, {}, "name one"),
         (PAIR, FEWER, {"NewReplicaCount": 2}, "there are 1"),
         (PAIR, FEWER, {"NewReplicaCount": -1}, "0 to 5"),
-        (PAIR, FEWER, {"ReplicasToRemove": ["prod-001"]}, "ReplicasToRemove"),
+        (PAIR, FEWER, {"ReplicasToRemove": ["prod-001"]}, "serving as primary"),
     ],
 )
 def test_a_change_that_cannot_be_made_safely_is_refused(shape, operation, arguments, text):

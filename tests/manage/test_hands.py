@@ -111,7 +111,7 @@ async def test_a_promotion_is_never_forced(nursery, plan):
         (0, {"replicas_online": 0}, ("1 of 2 replicas are in sync",)),
         (0, {"writes_refused": "OOM"}, ("127.0.0.1:1 refuses writes",)),
         (2, {"writes_refused": "READONLY"}, ()),
-        (3, {"role": "router"}, ("2 of 2 replicas are in sync",)),
+        (3, {"role": "router"}, ("1 of 2 replicas are in sync",)),
         (3, {"loading": True}, ("not as it should be: node-4 (loading)",)),
     ],
 )

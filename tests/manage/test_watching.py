@@ -139,17 +139,17 @@ def test_a_message_reaches_the_file_once_and_the_endpoint_in_the_end(
     (message,) = state.messages
     topic = state.topics["alerts"]
     topic.subscriptions.append(Subscription("1", "http", url))
-    courier = Courier(tmp_path / "topics", ARN)
+    courier = Courier(tmp_path / "topics", ARN, "")
     assert not courier.deliver(message, topic)
     assert courier.deliver(message, topic)
     (line,) = (tmp_path / "topics" / "alerts.jsonl").read_text().splitlines()
-    assert json.loads(line) == heard[0] == heard[1]
+    assert json.loads(line).items() < heard[0].items() == heard[1].items()
     assert heard[0]["TopicArn"] == ARN + "alerts"
 
 
 def test_an_endpoint_that_is_not_there_is_given_up(tmp_path: Path) -> None:
     topic = Topic("t", [Subscription("1", "http", "http://127.0.0.1:1/")])
-    courier = Courier(tmp_path, ARN)
+    courier = Courier(tmp_path, ARN, "")
     message = Message("id", "t", "", "", 0.0)
     assert [courier.deliver(message, topic) for _ in range(TRIES)] == [False, False, True]
 

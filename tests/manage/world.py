@@ -11,8 +11,7 @@ from deploy.plan import MEMCACHED, ClusterPlan
 from manage.core import Core
 from manage.groups import plan_of
 from manage.maintenance import maintain
-from manage.operations import OPERATIONS
-from manage.operations.request import Request
+from manage.operations import perform
 from manage.samples import Samples
 from manage.seen import Node, Seen
 from manage.settings import Settings
@@ -139,11 +138,15 @@ class World:
                     step.plan, shards=step.shards, replicas=step.replicas, ports=(), first_shards=0
                 )
                 ports = tuple(plan.node_ports)
-                if step.plan.engine == MEMCACHED:
+                if (
+                    step.plan.engine == MEMCACHED
+                    or step.leaving
+                    or (plan.plain and step.replicas > step.plan.replicas)
+                ):
                     first = step.plan.port
                     there = [port for port in step.plan.node_ports if port - first not in step.leaving]
                     free = (port for port in itertools.count(first + 1) if port not in there)
-                    ports = tuple(sorted([*there, *itertools.islice(free, step.shards - len(there))]))
+                    ports = tuple(sorted([*there, *itertools.islice(free, plan.node_count - len(there))]))
                 cluster = self.clusters[step.plan.directory.name]
                 cluster.plan = replace(plan, ports=ports)
                 hosts = hosts_of(cluster.plan)
@@ -216,9 +219,8 @@ class Driver:
     def call(self, operation: str, service: Service = ELASTICACHE, **arguments: Any) -> Any:
         """A request, checked against the model as one that came by HTTP."""
         service.check(operation, arguments)
-        handler = OPERATIONS[service.name, operation]
         try:
-            result = handler(Request(self.core, arguments, self.now_s))
+            result = perform(self.core, service.name, operation, arguments, self.now_s)
         except BaseException:
             self.core = self._born()
             raise

@@ -1,0 +1,111 @@
+"""The manager's own backup: a directory with its state, keys, metrics and snapshots, and no live data."""
+
+from __future__ import annotations
+
+import shutil
+import sqlite3
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import Final
+
+from manage.groups import members_of, plan_of
+from manage.settings import Settings
+from manage.snapshots import UNFINISHED
+from manage.state import Group, Snapshot, State, StateError, encode, load, save, state_file
+
+SAMPLES_FILE: Final = "samples.db"
+_KEPT: Final = ("secret", "encryption.key", "prices.json", "tls", "topics", "buckets")
+
+
+def back_up(directory: Path, target: Path) -> State:
+    """Copies a manager's directory, also while it runs. `target` appears when it is complete.
+
+    Raises:
+        StateError, OSError: there is nothing to copy, or no place for it.
+    """
+    if target.exists():
+        raise StateError(f"{target} exists already: name a new directory")
+    state = _load(directory)
+    beside = target.with_name(target.name + UNFINISHED)
+    shutil.rmtree(beside, ignore_errors=True)
+    beside.mkdir(mode=0o700, parents=True)
+    _copy(state, directory, beside)
+    save(beside, encode(state))
+    beside.rename(target)
+    return state
+
+
+def restore(source: Path, settings: Settings) -> list[str]:
+    """Fills a directory without a state from a backup; a line for each group. Hold the directory's lock.
+
+    Raises:
+        StateError, OSError: `source` is no backup, or the directory is in use.
+    """
+    if state_file(settings.directory).exists():
+        raise StateError(f"{state_file(settings.directory)} exists: move it away, or choose another --dir")
+    state = _load(source)
+    _copy(state, source, settings.directory)
+    lines = list(_plan_groups(state, settings))
+    save(settings.directory, encode(state))  # last: an interrupted restore can be repeated
+    return lines
+
+
+def _load(directory: Path) -> State:
+    if not state_file(directory).exists():
+        raise StateError(f"{state_file(directory)} is missing: this is no directory or backup of a manager")
+    state = load(directory)
+    state.snapshots = {name: each for name, each in state.snapshots.items() if each.status == "available"}
+    return state
+
+
+def _copy(state: State, source: Path, target: Path) -> None:
+    for snapshot in state.snapshots.values():
+        folder = Path("snapshots", snapshot.folder)
+        shutil.copytree(source / folder, target / folder, dirs_exist_ok=True)
+    for name in _KEPT:
+        if (source / name).is_dir():
+            shutil.copytree(source / name, target / name, dirs_exist_ok=True)
+        elif (source / name).exists():
+            shutil.copy2(source / name, target / name)
+    try:
+        with (
+            closing(sqlite3.connect(source / SAMPLES_FILE)) as old,
+            closing(sqlite3.connect(target / SAMPLES_FILE)) as new,
+        ):
+            old.backup(new)
+    except sqlite3.Error as error:
+        raise StateError(f"cannot copy {source / SAMPLES_FILE}: {error}") from None
+
+
+def _plan_groups(state: State, settings: Settings) -> Iterator[str]:
+    for group in state.groups.values():
+        if state.namespace or settings.group_directory(group.id).exists():
+            yield f"{group.id}: keeps the nodes and the data that it has"
+            continue
+        own = [
+            each
+            for each in state.snapshots.values()
+            if (each.group.id, each.group.created_s) == (group.id, group.created_s)
+        ]
+        newest = max(own, key=lambda each: each.taken_s, default=None)
+        _create_anew(group, newest, settings)
+        yield f"{group.id}: starts " + (
+            f"from snapshot {newest.name}" if newest else "empty, without a snapshot"
+        )
+
+
+def _create_anew(group: Group, snapshot: Snapshot | None, settings: Settings) -> None:
+    """Forgets what described its lost processes. Its endpoints and the names of its nodes stay."""
+    names = [each.id for each in members_of(group, plan_of(group, settings))]
+    group.formed, group.told, group.failure, group.status = False, None, "", "creating"
+    group.ports, group.first_shards, group.numbers, group.names, group.target = [], 0, {}, {}, None
+    group.restarts, group.promotions, group.outdated, group.leaving = [], [], [], []
+    group.joining, group.departing = [], []
+    if group.offers_tls:
+        group.offers_tls, group.tls_target = False, "preferred"
+    group.restore = [] if snapshot is None else [str(settings.snapshot_directory(snapshot.folder))]
+    members = members_of(group, plan_of(group, settings))
+    group.names = {
+        each.address.host: name for each, name in zip(members, names, strict=True) if each.id != name
+    }

@@ -1,0 +1,70 @@
+"""Single replicas of a group without cluster mode, which come and go as cache clusters."""
+
+from __future__ import annotations
+
+from deploy.plan import REPLICAS_MAX
+from manage.groups import Member, joining_members, members_of, plan_of
+from manage.operations.request import Request
+from manage.operations.shown import UNSEEN
+from manage.state import Group
+from manage.wire.faults import Fault, bad_combination, bad_value
+
+
+def _check_changeable(group: Group, fault: str) -> None:
+    """Such changes queue up: Terraform asks for all of them at once."""
+    if group.cluster_mode:
+        raise bad_combination(
+            f"{group.id} has cluster mode enabled: give all its node groups another NewReplicaCount"
+        )
+    if group.status != "available" and not (group.joining or group.departing):
+        raise Fault(fault, f"Replication group {group.id} is {group.status}: wait until it is available")
+
+
+def check_replica_count(group: Group, replicas: int) -> None:
+    """Raises a Fault if the group could take no writes with so many."""
+    if group.durability == "sync" and not replicas:
+        raise bad_combination("Durability sync needs a replica, which confirms each write")
+
+
+def add_replica(request: Request, group: Group, cluster_id: str) -> Member:
+    """CreateCacheCluster with a ReplicationGroupId. The replica is like the other nodes in everything."""
+    _check_changeable(group, "InvalidReplicationGroupStateFault")
+    if group.replicas + len(group.joining) >= REPLICAS_MAX:
+        raise Fault("NodeQuotaForClusterExceededFault", f"a group has up to {REPLICAS_MAX} replicas")
+    group.joining.append(cluster_id)
+    member = joining_members(group, request.core.settings)[-1]
+    inherited = {
+        "CacheNodeType": group.node_type, "Engine": group.engine, "EngineVersion": group.engine_version,
+        "CacheParameterGroupName": group.parameter_group, "CacheSubnetGroupName": group.subnet_group,
+        "Port": group.port, "NumCacheNodes": 1, "AutoMinorVersionUpgrade": group.minor_upgrades,
+        "TransitEncryptionEnabled": group.tls, "PreferredAvailabilityZone": member.zone,
+    }  # fmt: skip
+    for name, value in inherited.items():
+        if request.arguments.get(name, value) != value:
+            raise bad_combination(f"{name}: the next replica of {group.id} has {value}; leave it out")
+    request.core.settle(group)
+    return member
+
+
+def remove_replica(request: Request, group: Group, cluster_id: str) -> None:
+    """DeleteCacheCluster of a member, and ReplicasToRemove."""
+    _check_changeable(group, "InvalidCacheClusterStateFault")
+    members = members_of(group, plan_of(group, request.core.settings))
+    staying = {each.id: each.address.host for each in members if each.address.host not in group.departing}
+    if cluster_id not in staying:
+        raise Fault("InvalidCacheClusterStateFault", f"{cluster_id} is none of {', '.join(staying)}")
+    host = staying[cluster_id]
+    node = request.core.seen.get(group.id, UNSEEN).nodes.get(host)
+    if node is None and not (group.joining or group.departing):
+        raise Fault("InvalidCacheClusterStateFault", f"the role of {cluster_id} is not known yet: try again")
+    if len(staying) == 1 or (node is not None and node.role == "primary"):
+        raise Fault(
+            "InvalidCacheClusterStateFault",
+            f"{cluster_id} is serving as primary for the replication group {group.id}: promote another node,"
+            " or delete the group",
+        )
+    if request.core.settings.kubernetes is not None and host != max(staying.values()):
+        raise bad_value(f"{cluster_id}: pods go from the last one on, which is {max(staying.values())}")
+    check_replica_count(group, len(staying) - 2)
+    group.departing.append(host)
+    request.core.settle(group)

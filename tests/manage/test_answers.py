@@ -1,0 +1,201 @@
+"""What a request says comes back as it was said, and reaches the nodes in their own words."""
+
+from pathlib import Path
+
+import pytest
+
+from manage.groups import wanted_of
+from manage.operations.costs import costs_by_group
+from manage.operations.request import Request
+from manage.parameters import families, offered
+from manage.settings import Settings
+from manage.state import State, decode, encode
+from manage.topics import WAITING_MAX, publish
+from manage.wire.faults import Fault
+from node.config import Config
+from tests.manage.served import served
+from tests.manage.world import Driver, World
+
+TYPE = {"CacheNodeType": "cache.t4g.micro"}
+PROD = {"ReplicationGroupId": "prod"}
+GROUP = {**PROD, **TYPE, "ReplicationGroupDescription": "d", "NumCacheClusters": 2}
+
+
+@pytest.fixture
+def driver():
+    return Driver(World(), Settings(Path("/nowhere"), "secret"))
+
+
+def do(driver, operation, **fields):
+    driver.call(operation, **fields)
+    driver.settle()
+
+
+def group(driver):
+    return driver.call("DescribeReplicationGroups")["ReplicationGroups"][0]
+
+
+def tags(driver, cluster):
+    found = driver.call("ListTagsForResource", ResourceName=f"arn:aws:elasticache:local:0:cluster:{cluster}")
+    return {each["Key"] for each in found["TagList"]}
+
+
+def test_fields_that_terraform_compares_come_back(driver):
+    said = {"KmsKeyId": "key", "NetworkType": "dual_stack", "IpDiscovery": "ipv6", "Durability": "sync"}
+    log = {"LogType": "slow-log", "LogFormat": "json"}
+    do(
+        driver,
+        "CreateCacheSubnetGroup",
+        CacheSubnetGroupName="App",
+        CacheSubnetGroupDescription="",
+        SubnetIds=["a"],
+    )
+    more = {
+        "LogDeliveryConfigurations": [log],
+        "CacheSubnetGroupName": "APP",
+        "AutomaticFailoverEnabled": False,
+    }
+    do(driver, "CreateReplicationGroup", **GROUP, **said, **more)
+    assert (said | {"AtRestEncryptionEnabled": True, "AutomaticFailover": "disabled"}).items() < group(
+        driver
+    ).items()
+    assert group(driver)["LogDeliveryConfigurations"] == [log | {"Status": "active"}]
+    assert list(driver.core.state.subnet_groups) == ["app"]
+    assert driver.world.clusters["prod"].told.parameters["write-durability"] == "fsync"
+    do(
+        driver,
+        "ModifyReplicationGroup",
+        **PROD,
+        MultiAZEnabled=True,
+        LogDeliveryConfigurations=[log | {"Enabled": False}],
+    )
+    assert (group(driver)["MultiAZ"], group(driver)["LogDeliveryConfigurations"]) == ("enabled", [])
+    with pytest.raises(Fault, match="ClusterMode"):
+        driver.call("ModifyReplicationGroup", **PROD, ClusterMode="compatible")
+
+    said = {"SubnetIds": ["a"], "KmsKeyId": "key", "MajorEngineVersion": "6", "Engine": "redis"}
+    assert (
+        said.items()
+        < driver.call("CreateServerlessCache", ServerlessCacheName="s", **said)["ServerlessCache"].items()
+    )
+    said = {"Engine": "memcached", "EngineVersion": "1.6.12", "NumCacheNodes": 2, **TYPE}
+    made = driver.call("CreateCacheCluster", CacheClusterId="m", AZMode="cross-az", **said)["CacheCluster"]
+    assert (said | {"PreferredAvailabilityZone": "Multiple"}).items() < made.items()
+
+
+@pytest.mark.parametrize(
+    ("family", "name", "value", "at_the_node"),
+    [
+        ("redis7", "notify-keyspace-events", "Ex", "notify-keyspace-events xE"),
+        ("redis7", "hash-max-ziplist-entries", "9", "hash-max-listpack-entries 9"),
+        ("redis7", "timeout", "1", "maxmemory-policy volatile-lru"),
+        ("redis7", "client-output-buffer-limit-pubsub-soft-limit", "7", "pubsub 33554432 7 60"),
+        ("redis7", "rename-commands", "FLUSHALL wipe", "rename-commands flushall wipe"),
+        ("memcached1.6", "max_item_size", "2097152", "item-size-max 2097152"),
+        ("memcached1.6", "idle_timeout", "5", "timeout 5"),
+        ("memcached1.6", "error_on_memory_exhausted", "1", "maxmemory-policy noeviction"),
+        ("memcached1.6", "memcached_connections_overhead", "12", f"maxmemory {500 << 20}"),
+    ],
+)
+def test_a_parameter_keeps_its_spelling_and_has_its_effect(driver, family, name, value, at_the_node):
+    own, pair = {"CacheParameterGroupName": "Own"}, {"ParameterName": name, "ParameterValue": value}
+    do(driver, "CreateCacheParameterGroup", **own, CacheParameterGroupFamily=family, Description="")
+    do(driver, "CreateCacheCluster", CacheClusterId="one", Engine=family.rstrip("1.67"), **own, **TYPE)
+    before = driver.world.clusters["one"].told.parameters
+    do(driver, "ModifyCacheParameterGroup", **own, ParameterNameValues=[pair])
+    (shown,) = driver.call("DescribeCacheParameters", **own, Source="user")["Parameters"]
+    assert pair.items() < shown.items()
+    assert any(at_the_node in " ".join(each) for each in driver.world.clusters["one"].told.parameters.items())
+    do(driver, "ResetCacheParameterGroup", **own, ParameterNameValues=[pair])
+    assert driver.world.clusters["one"].told.parameters == before
+
+
+@pytest.mark.parametrize("family", families())
+def test_a_node_accepts_every_parameter_that_is_offered(driver, family):
+    do(
+        driver,
+        "CreateCacheParameterGroup",
+        CacheParameterGroupName="all",
+        CacheParameterGroupFamily=family,
+        Description="",
+    )
+    do(driver, "CreateCacheCluster", CacheClusterId="one", **TYPE)
+    state = driver.core.state
+    state.parameter_groups["all"].values = {
+        name: each.kind.show(each.default) for name, each in offered(family).items()
+    }
+    state.groups["one"].parameter_group = "all"
+    settings = wanted_of(state, state.groups["one"]).parameters
+    assert Config.load(None, [f"{name}={value}" for name, value in settings.items()]).given == settings.keys()
+
+
+def test_groups_of_an_older_manager_keep_their_eviction_policy_and_subnet_group(driver):
+    do(driver, "CreateReplicationGroup", **GROUP, CacheSubnetGroupName="app")
+    state = decode(
+        encode(driver.core.state).replace(b'"aws_defaults":true,', b"").replace(b'"app"', b'"App"')
+    )
+    assert "maxmemory-policy" not in wanted_of(state, state.groups["prod"]).parameters
+    assert [state.groups["prod"].subnet_group] == list(state.subnet_groups) == ["app"]
+
+
+def test_nodes_have_the_tags_and_the_snapshots_of_their_group(driver):
+    do(driver, "CreateReplicationGroup", **GROUP, Tags=[{"Key": "first"}])
+    for resource, key in (("cluster:prod-001", "own"), ("replicationgroup:prod", "later")):
+        do(
+            driver,
+            "AddTagsToResource",
+            ResourceName=f"arn:aws:elasticache:local:0:{resource}",
+            Tags=[{"Key": key}],
+        )
+    assert tags(driver, "prod-001") - {"own"} == tags(driver, "prod-002") == {"first", "later"}
+    do(driver, "CreateSnapshot", CacheClusterId="prod-002", SnapshotName="monday")
+    found = [
+        driver.call("DescribeSnapshots", CacheClusterId=f"prod-00{each}")["Snapshots"] for each in (1, 2)
+    ]
+    assert list(map(len, found)) == [0, 1]
+
+
+def test_replicas_that_are_asked_for_at_once_all_come_and_go(driver):
+    do(driver, "CreateReplicationGroup", **GROUP)
+    for name in "abc":
+        driver.call("CreateCacheCluster", CacheClusterId=name, **PROD)
+    driver.settle()
+    assert group(driver)["MemberClusters"] == ["prod-001", "prod-002", "a", "b", "c"]
+    driver.call("DecreaseReplicaCount", **PROD, ReplicasToRemove=["prod-002"], ApplyImmediately=True)
+    do(driver, "DeleteCacheCluster", CacheClusterId="b")
+    assert (group(driver)["MemberClusters"], group(driver)["Status"]) == (["prod-001", "a", "c"], "available")
+    with pytest.raises(Fault, match="CacheNodeType"):
+        driver.call("CreateCacheCluster", CacheClusterId="d", CacheNodeType="cache.t4g.small", **PROD)
+
+
+def test_the_services_beside_elasticache_keep_tags(driver):
+    do(driver, "CreateReplicationGroup", **GROUP)
+    with served(driver) as client:
+        sns, scaling, first = client("sns"), client("application-autoscaling"), [{"Key": "a", "Value": "1"}]
+        topic = {"ResourceArn": sns.create_topic(Name="t", Tags=first)["TopicArn"]}
+        assert sns.list_tags_for_resource(**topic)["Tags"] == first
+        made = scaling.register_scalable_target(
+            ServiceNamespace="elasticache", ResourceId="replication-group/prod", MinCapacity=1, MaxCapacity=2,
+            ScalableDimension="elasticache:replication-group:Replicas", Tags={"a": "1"},
+        )  # fmt: skip
+        target = {"ResourceARN": made["ScalableTargetARN"]}
+        scaling.tag_resource(**target, Tags={"b": "2"})
+        scaling.untag_resource(**target, TagKeys=["a"])
+        assert scaling.list_tags_for_resource(**target)["Tags"] == {"b": "2"}
+
+
+def test_no_message_is_dropped_below_the_limit():
+    state = State()
+    for number in range(WAITING_MAX + 1):
+        publish(state, 0.0, "arn:aws:sns:local:0:t", "", str(number))
+    assert (len(state.messages), state.messages[0].text) == (WAITING_MAX, "1")
+
+
+def test_costs_are_shown_by_group(driver):
+    do(driver, "CreateReplicationGroup", **GROUP)
+    driver.samples.use("1970-01-02", [("node", "cache.t4g.micro", "prod", 10), ("backup", "", "gone", 2)])
+    driver.samples.use("1969-12-31", [("backup", "", "prod", 99)])
+    assert costs_by_group(Request(driver.core, {}, driver.now_s))["groups"] == [
+        {"id": "gone", "backup": 0.17, "total": 0.17},
+        {"id": "prod", "node": 0.08, "total": 0.08, "hourly": 0.016},
+    ]
