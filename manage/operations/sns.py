@@ -30,6 +30,8 @@ NO_POLICY: Final = json.dumps({"Version": "2008-10-17", "Statement": []})
 
 def _set(kept: dict[str, str], wanted: Mapping[str, str], offered: Mapping[str, tuple[str, ...]]) -> None:
     for name, value in wanted.items():
+        if name.endswith("FeedbackSampleRate") and value == "0":  # Terraform says that it wants none
+            continue
         if name not in offered:
             raise _invalid(f"the attribute {name} is not offered: there are {', '.join(offered)}")
         if offered[name] and value not in offered[name]:
