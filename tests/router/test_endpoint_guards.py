@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from contextlib import AsyncExitStack
 
 import pytest
@@ -99,11 +100,14 @@ async def test_after_a_failover_writers_are_cut_off_and_wait_until_the_new_prima
     cluster, writer, reader = router.cluster, await router.connect("primary"), await router.connect("reader")
     assert (await writer(b"WHO"), await reader(b"WHO")) == (b"a", b"b")
     cluster.replies["c"] |= reply
+    began_s = trio.current_time()
     cluster.change(shards={"s": "cab"})
     await until(lambda: router.clients() == [0, 1, 0])
     with monkeypatch.context() as patch:
         patch.setattr(module, "HOLD_S", 0.05)
         assert "no primary serves" in await router.leads_to("primary")
+    asked = cluster.received.count(("c", "CLUSTER INFO"))
+    assert asked <= 1 + (trio.current_time() - began_s) * 1000 / module.ASK_AGAIN_MS
     cluster.replies["c"] = cluster.replies["a"]
     assert (await router.leads_to("primary"), await reader(b"WHO")) == ("c", b"b")
 
@@ -158,3 +162,25 @@ async def test_a_tls_client_goes_to_the_tls_port_and_an_unreachable_primary_is_c
     await client.stream.send_all(module.TLS_BEGINS + b"\x03")
     assert await client.line() == b"-ERR enough"
     assert (dialled, cluster.received[0]) == ([cluster.ports["x"]] * 2, ("a", "CLUSTER INFO"))
+
+
+async def test_a_failed_connect_to_the_old_primary_says_nothing_about_the_new_one(router):
+    watch = router.endpoints.watch
+    watch.doubt(module.office_of(router.cluster.topology.members["b"]))
+    assert watch.serves
+    watch.doubt(watch.office)
+    changed = watch.changed
+    watch.doubt(watch.office)
+    assert (watch.serves, changed.is_set()) == (False, False)
+
+
+async def test_relayed_connections_send_at_once_and_notice_dead_peers(router, monkeypatch):
+    def carry(*arguments):
+        for end in arguments[:2]:
+            options.append(end.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY))
+            options.append(end.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE))
+        real_carry(*arguments)
+
+    options, real_carry = [], router.endpoints.carrier.carry
+    monkeypatch.setattr(router.endpoints.carrier, "carry", carry)
+    assert (await router.leads_to("primary"), options) == ("a", [1] * 4)

@@ -32,7 +32,8 @@ def replica(members="abc", *settings, state="following", quorum=False, **view):
 
 
 def moves(node):
-    for now_ms in (1, 1 + WAIT_MS):
+    for now_ms in (WAIT_MS, 2 * WAIT_MS - 1, 2 * WAIT_MS):
+        assert not node.background_jobs.start_own.called
         ShardRole._consider_moving(node, now_ms)
     return node.background_jobs.start_own.called
 

@@ -48,6 +48,7 @@ async def test_keys_are_hidden_until_the_slot_is_decided(shards, autojump_clock)
     target.imports.on_close(session)
     assert [(each.state, each.source_id) for each in target.migrations.told] == [("success", "a")]
     assert target.imports.owned("move") == OK
+    target.wake.assert_not_called()
 
 
 @pytest.mark.parametrize("lagging", ["e", "f", "ef"])

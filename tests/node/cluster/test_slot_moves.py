@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from functools import partial
+from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
 import trio
 
+from gossip.register import Refused
 from gossip.topology import SLOTS_REGISTER
 from node.cluster import slot_export
 from node.cluster.background_jobs import ERRANDS_MAX
@@ -90,6 +92,7 @@ async def test_slots_stay_when_the_target_fails(shards, autojump_clock, step, an
     shards.source.call("SCRIPT LOAD return(1)")
     shards.at(step, Mock(side_effect=[answer]))
     await assert_stayed(shards, await move(shards), text)
+    assert shards.steps.index(step) + 1 == len(shards.steps) - (step == "PREPARE")
 
 
 async def test_slots_stay_when_the_target_cannot_be_used(shards, autojump_clock):
@@ -187,12 +190,13 @@ async def test_a_target_of_an_older_version_gets_the_slots_without_scripts(shard
 async def test_large_slots_go_in_pieces(shards, autojump_clock, monkeypatch):
     monkeypatch.setattr(slot_export, "PIECE_BYTES", 18)
     monkeypatch.setattr(slot_export, "NEAR_BYTES", 1)
-    shards.source.node.pipeline([[b"SET", b"{k}%d" % number, bytes(100)] for number in range(5_000)])
+    shards.source.node.pipeline([[b"RPUSH", b"{k}%d" % number, bytes(100)] for number in range(5_000)])
     for each in "123":
         shards.source.call(f"SCRIPT LOAD return({each})")
         shards.at("DATA", lambda: shards.source.call("APPEND k +"))
     await assert_moved(shards, await move(shards), "old+++")
     assert (shards.target.key_counts(), shards.steps.count("STATE")) == ((5_001, 0, 0), 2)
+    assert shards.target.engine.effects.offset < 5_000 * 250, "a piece was sent twice"
 
 
 async def test_a_move_waits_for_a_running_script(shards, autojump_clock, monkeypatch):
@@ -319,3 +323,36 @@ async def test_with_quorum_a_move_ends_when_the_sources_replicas_know_of_it(shar
     shards.lagging = set()
     await trio.sleep(1)
     await assert_moved(shards, export)
+
+
+async def test_a_move_gives_up_when_clients_write_faster_than_it_sends(shards, autojump_clock):
+    replication = shards.source.replication
+
+    def write():
+        replication.settings = SimpleNamespace(
+            window_bytes=10, backlog_bytes=replication.settings.backlog_bytes
+        )
+        shards.source.call("SET k old")
+
+    shards.at("DATA", write)
+    await assert_stayed(shards, await move(shards), "client-output-buffer-limit")
+
+
+async def test_a_move_that_waits_for_its_turn_frees_the_stream_and_can_be_cancelled(shards, autojump_clock):
+    shards.target.migrations.withheld = set
+    shards.change_shard("t", giving="theirs s 16383-16383")
+    export, source = await move(shards, 0.01), shards.source
+    source.call("SET j new")
+    await trio.sleep(0.01)
+    assert source.replication.feeder.kept_for == {export: source.engine.effects.offset}
+    export.cancel()
+    await trio.sleep(0.01)
+    await assert_stayed(shards, export, "cancelled", "cancelled")
+
+
+async def test_a_move_of_an_earlier_epoch_drops_nothing(shards):
+    earlier = shards.source.election.shard
+    shards.change_shard("s", epoch=2)
+    with pytest.raises(Refused):
+        await shards.source.migrations.conclude(earlier, [SLOT])
+    assert shards.source.key_counts() == (2, 0, 0)

@@ -1,0 +1,243 @@
+"""An election's decisions as tables: who stands when, who inherits a shard, and what is reported as lost."""
+
+from __future__ import annotations
+
+import random
+from dataclasses import replace
+
+import pytest
+
+from gossip.topology import ShardView
+from node.cluster.election import Election, ElectionPolicy, Follow, Lead, Propose
+from tests.node.cluster.test_election import (
+    DOWN,
+    POLICY,
+    SHARD,
+    UP,
+    P,
+    Q,
+    R,
+    X,
+    in_state,
+    member,
+    primary,
+    replica,
+    topology,
+)
+
+EMPTY, DEAD = {"offset": -1, "epoch_seen": 2}, {"status": "dead"}
+QUORUM, FSYNC, ALONE = {"quorum": True}, {"quorum": True, "synced": True}, {"in_sync": (P,)}
+WITHOUT_R = {"in_sync": (P, Q)}
+START_MS, LATE_MS, TURN_MS = 50_000, POLICY.return_wait_ms, POLICY.turn_ms
+
+
+def memory(offset):
+    return {"offset": offset, "epoch_seen": 2}
+
+
+def disk(offset, epoch=2):
+    return EMPTY | {"stored_epoch": epoch, "stored_offset": offset}
+
+
+def restarted(member_id, stored=None, shard_id="s", **fields):
+    election = Election(member_id, random.Random(1), POLICY, **fields)
+    if stored:
+        election.remember(shard_id, *stored)
+    return election
+
+
+def first_proposal(election, shard, *members):
+    """The primary that it proposes and after how many ms; None if it is still waiting after 10 s."""
+    now_ms, actions = START_MS, election.observe(topology(shard, *members), START_MS)
+    while not (actions and isinstance(actions[-1], Propose)):
+        if election.wake_ms is None or now_ms > START_MS + 10_000:
+            return None
+        now_ms = election.wake_ms
+        actions = election.tick(now_ms)
+    return ShardView.from_data("s", actions[-1].change(shard.to_data())).primary, now_ms - START_MS
+
+
+STORED = {"stored": (2, 50)}
+
+
+@pytest.mark.parametrize(
+    ("ours", "shard", "q", "r", "decision"),
+    [
+        ({}, {}, memory(0), EMPTY, (Q, 0)),
+        ({}, {}, memory(5), memory(6), (R, 0)),
+        ({}, {}, memory(5) | {"epoch_seen": 0}, EMPTY, (Q, LATE_MS)),
+        ({}, {}, disk(6), disk(5), (Q, LATE_MS)),
+        ({}, {}, EMPTY, EMPTY, (P, LATE_MS)),
+        ({}, {}, DEAD, EMPTY, None),
+        ({}, {}, DEAD, disk(5), (R, LATE_MS)),
+        ({"missing_copy_timeout_ms": 3_000}, {}, DEAD, EMPTY, (P, 3_000)),
+        ({"missing_copy_timeout_ms": 1}, {}, DEAD, EMPTY, (P, LATE_MS)),
+        ({"missing_copy_timeout_ms": 3_000}, QUORUM, DEAD, EMPTY, None),
+        ({"slotless": True}, {}, DEAD, EMPTY, (P, LATE_MS)),
+        ({"slotless": True}, ALONE, DEAD, DEAD, (P, 0)),
+        (STORED, {}, memory(50), disk(50), (P, 0)),
+        (STORED, {}, memory(51), EMPTY, (Q, 0)),
+        (STORED, {}, disk(99, epoch=1), disk(51), (R, 0)),
+        (STORED, {}, DEAD, EMPTY, (P, LATE_MS)),
+        (STORED, QUORUM, DEAD, EMPTY, None),
+        (STORED, QUORUM | WITHOUT_R, EMPTY, DEAD, (P, LATE_MS)),
+        (STORED, FSYNC, DEAD, EMPTY, (P, LATE_MS)),
+        (STORED, FSYNC | ALONE, DEAD, disk(99), (P, 0)),
+        (STORED | {"keyless": True}, {}, DEAD, EMPTY, None),
+        (STORED | {"loading": True}, {}, EMPTY, EMPTY, None),
+        (STORED | {"loading": True}, {}, disk(51), EMPTY, (Q, 0)),
+        (STORED | {"shard_id": "other"}, {}, memory(1), EMPTY, (Q, 0)),
+        ({"stored": (1, 50)}, {}, memory(1), EMPTY, (Q, 0)),
+        (STORED, WITHOUT_R, EMPTY, memory(51), (R, 0)),
+        ({}, ALONE, memory(0), {"status": "left"}, (Q, 0)),
+        ({}, ALONE, EMPTY, EMPTY | DEAD, None),
+        ({}, ALONE, EMPTY, EMPTY | {"epoch_seen": 1}, None),
+        ({}, QUORUM | ALONE, EMPTY, memory(0), None),
+        ({}, QUORUM | ALONE, disk(5), DEAD, None),
+        ({}, FSYNC | ALONE, disk(5), EMPTY, (Q, 0)),
+    ],
+)
+def test_a_restarted_primary_yields_to_the_best_copy_and_waits_for_a_missing_one(ours, shard, q, r, decision):
+    election = restarted(P, **ours)
+    assert (
+        first_proposal(election, replace(SHARD, epoch=2, **shard), member(P), member(Q, **q), member(R, **r))
+        == decision
+    )
+    assert ("may have it" in election.why_not) == (decision is None and not election.loading)
+    assert ("on its disk" in election.failover_records[0].reason) == election.has_data
+    assert election.failover_records[0].attempts == bool(decision)
+
+
+@pytest.mark.parametrize(
+    ("ours", "shard", "r", "wait_ms"),
+    [
+        (STORED, {}, disk(50), LATE_MS),
+        (STORED, {}, disk(51), LATE_MS + TURN_MS),
+        (STORED, WITHOUT_R, disk(51), LATE_MS),
+        (STORED, WITHOUT_R, memory(0), LATE_MS + TURN_MS),
+        (STORED, FSYNC | WITHOUT_R, memory(99), LATE_MS),
+        (STORED, FSYNC, memory(1), LATE_MS + TURN_MS),
+        (STORED, QUORUM, EMPTY, None),
+        (STORED, ALONE, EMPTY, None),
+        (STORED | {"loading": True}, {}, EMPTY, None),
+    ],
+)
+def test_a_replica_with_data_from_its_disk_stands_last(ours, shard, r, wait_ms):
+    members = member(P, **DEAD), member(Q), member(R, **r)
+    assert first_proposal(restarted(Q, **ours), replace(SHARD, epoch=2, **shard), *members) == (
+        wait_ms and (Q, wait_ms)
+    )
+
+
+def test_a_sync_replaces_what_came_from_the_disk():
+    started, synced = restarted(Q, **STORED), restarted(Q, **STORED)
+    started.sync_started()
+    synced.synced(2)
+    assert started.stored == synced.stored == restarted(Q).stored
+
+
+@pytest.mark.parametrize(
+    ("shard", "primary_offset", "elected", "missing"),
+    [
+        ({}, 0, False, ""),
+        ({}, -1, True, ""),
+        (QUORUM, -1, False, ""),
+        ({"heir": Q}, -1, False, ""),
+        ({}, -1, False, "the old primary had lost its data"),
+        (ALONE, 5, True, ""),
+        (ALONE, 5, False, "this copy was not in sync"),
+        (ALONE | QUORUM, 5, True, "this copy was not in sync"),
+    ],
+)
+def test_a_new_primary_reports_what_it_may_lack(shard, primary_offset, elected, missing):
+    election, members = replica(), (member(P, offset=primary_offset), member(Q))
+    election.observe(topology(replace(SHARD, **shard), *members), 0)
+    decided = replace(SHARD, primary=Q, epoch=2)
+    actions = election.won(decided, 0) if elected else election.observe(topology(decided, *members), 0)
+    (record,) = election.take_ended()
+    assert (actions, record.missing.partition(": ")[2]) == ([Lead("s", 2)], missing)
+    assert (election.deposed, election.take_ended()) == (P if elected else "", [])
+
+
+@pytest.mark.parametrize(
+    ("ours", "shard", "missing"),
+    [
+        ({}, {}, "this node had no copy of the shard"),
+        ({"slotless": True}, {}, ""),
+        (STORED, {}, "no current copy was left in memory"),
+        (STORED, FSYNC, ""),
+    ],
+)
+def test_a_restarted_primary_reports_what_it_may_lack(ours, shard, missing):
+    election = restarted(P, **ours)
+    first_proposal(election, replace(SHARD, epoch=2, **ALONE, **shard), member(P))
+    election.won(replace(SHARD, epoch=3), START_MS)
+    assert election.failover_records[-1].missing.partition(": ")[2] == missing
+    assert (election.deposed, election.stored) == ("", restarted(P).stored)
+
+
+def test_a_primary_acts_on_newer_decisions_only():
+    election = primary()
+    assert not election.failover_records
+    for change, actions, data_epoch in (
+        ({"epoch": 3}, [Lead("s", 3)], 3), ({"epoch": 3}, [], 3), ({"epoch": 2, "primary": Q}, [], 3),
+        ({"id": "t"}, [Lead("t", 1)], 1), ({"id": "t", "epoch": 2, "primary": Q}, [Follow("t", Q, 2)], 0),
+    ):  # fmt: skip
+        assert (election.won(replace(SHARD, **change), 0), election.data_epoch) == (actions, data_epoch)
+
+
+def test_a_deposed_primary_that_is_chosen_again_still_has_its_data():
+    election = primary()
+    election.offset = 70
+    election.won(replace(SHARD, primary=Q, epoch=2), 0)
+    assert first_proposal(
+        election, replace(SHARD, epoch=3, **WITHOUT_R), member(P), member(Q, **disk(60, 1))
+    ) == (P, 0)
+
+
+def test_turns_begin_when_the_voters_agree_and_shorten_when_a_rival_dies():
+    election = replica(R)
+    election.observe(DOWN, 0)
+    for verdict, now_ms, wake_ms in (("no", 50, 200), ("no", 60, 200), ("yes", 100, 300), ("yes", 150, 300)):
+        election.pre_voted(verdict, now_ms)
+        assert election.wake_ms == wake_ms
+    election.observe(topology(SHARD, member(P, **DEAD), member(Q, **DEAD), member(R)), 160)
+    assert (election.wake_ms, election.failover_records[-1].rank) == (160, 0)
+    election.pre_voted("no", 160)
+    assert election.tick(1_000) == []
+
+
+def test_a_candidate_keeps_its_proposal_and_a_new_epoch_resets_its_backoff():
+    election = in_state("waiting")
+    election.note_accusers([R], 5)
+    election.offset, election.heard_ms = 120, 0
+    election.tick(10)
+    record = election.failover_records[-1]
+    assert (election.observe(UP, 11), election.observe(DOWN, 12), election.state) == ([], [], "standing")
+    assert (record.offset, record.silent_ms, record.accusers) == (120, 10, {R: 5})
+    newer = replace(SHARD, primary=X, epoch=2, **QUORUM)
+    assert first_proposal(election, newer, member(X, **DEAD), member(Q)) == (Q, 0)
+    assert (record.outcome, election.failover_records[-1].accusers) == ("somebody else was decided", {})
+
+
+def test_false_alarms_take_one_place_in_the_log():
+    election = replica()
+    for seen in (DOWN, UP) * 3:
+        election.observe(seen, 0)
+    assert [each.outcome for each in election.take_ended()] == ["called off: the primary is there"]
+    election.observe(DOWN, 0)
+    election.observe(topology(replace(SHARD, primary=R, epoch=2), member(Q), member(R)), 0)
+    assert [each.outcome for each in election.failover_records][1:] == ["somebody else was decided"]
+
+
+def test_a_member_that_knows_nothing_yet_does_nothing():
+    election = restarted(X)
+    election.refresh(UP)
+    assert election.pre_voted("yes", 0) == election.observe(UP, 0) == []
+
+
+def test_impossible_timings_are_refused():
+    assert ElectionPolicy(0, 1, 1, 0).retry_cap_ms == 1
+    for name, value in (("retry_floor_ms", 0), ("retry_cap_ms", 1), ("turn_ms", -1), ("return_wait_ms", -1)):
+        with pytest.raises(ValueError, match=name):
+            ElectionPolicy(**{name: value})
