@@ -21,6 +21,7 @@ from typing import Final
 
 import trio
 
+from gossip.alarm import Alarm
 from node.cluster.background_jobs import pause
 from node.config import Config
 from node.engine.commands.slot_writer import SlotWriter
@@ -459,22 +460,12 @@ class ReplicationManager:
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Follows and serves until cancelled."""
-        woken = trio.Event()
-
-        def wake() -> None:
-            woken.set()
-
-        self.wake = wake
+        alarm = Alarm()
+        self.wake = alarm.ring
         task_status.started()
         try:
             while True:
-                woken = trio.Event()
-                wait_ms = self.tick(self._clock_ms()) - self._clock_ms()
-                if wait_ms <= 0:
-                    await trio.lowlevel.checkpoint()
-                    continue
-                with trio.move_on_after(wait_ms / 1000):
-                    await woken.wait()
+                await alarm.sleep(self.tick(self._clock_ms()) - self._clock_ms())
         finally:
             self.feeder.close()
 
