@@ -165,3 +165,30 @@ async def test_only_living_routers_are_listed_as_sentinels(port):
 
         port.cluster.change(free="x", x={"kind": "router", "status": status})
         await until(is_current)
+
+
+async def test_a_dead_primary_is_flagged_once_its_election_takes_too_long(port, mock_clock):
+    async def is_flagged(after_s, **change):
+        port.cluster.change(**change)
+        for seconds in (0, after_s):
+            mock_clock.jump(seconds)
+            port.watch.touch()
+            await trio.testing.wait_all_tasks_blocked()
+        return "down" in fields(await call(port.address, "SENTINEL MASTER m"))["flags"]
+
+    for _ in range(2):
+        assert not await is_flagged(100, a={})
+        assert not await is_flagged(0.1, a=DEAD)
+        assert await is_flagged(100)
+
+
+async def test_a_password_from_the_configuration_holds_from_the_start(port, nursery):
+    address = Address("127.0.0.1", free_port())
+    router = Ours(f"sentinel-port={address.port}", "requirepass=pw")
+    await nursery.start(
+        Sentinel(
+            port.cluster, router.config, port.watch, router.users, ClientPorts(router.config, router.pump)
+        ).run
+    )
+    assert code_of(await call(address, FAILOVER)) == "NOAUTH"
+    assert b"redis_mode:sentinel" in await call(address, "INFO sentinel")
