@@ -86,19 +86,19 @@ def events_of(str name, list words, list keys, dict made, dict removed, list bes
         keys: what `as_told` says.
         made: (database, key) that were not there before.
         removed: those that it has deleted.
-        besides: (event, key) that the command reported itself, because they depend on the data.
+        besides: (event, key, database) that the command reported itself, because they depend on the data.
     """
-    where = {key: database for database, key, _changed in keys}
     if name not in ASIDE:
         keys = [each for each in keys if each[2]]
     if not keys and not besides:
         return []
     if name == "move":  # the key there is told of before the one here
         return [("g", b"move_from", words[1], keys[1][0]), ("g", b"move_to", words[1], keys[0][0])]
+    where = {key: database for database, key, _changed in keys}
     named = _named(name, words, [key for _database, key, _changed in keys], {key for _database, key in removed})
-    at = len(named) - 1 if named and named[len(named) - 1][1] == b"del" else len(named)
-    named[at:at] = [("h" if event.startswith(b"h") else "t", event, key) for event, key in besides]
     events = [(kind, event, key, where[key]) for kind, event, key in named]
+    at = len(named) - 1 if named and named[len(named) - 1][1] == b"del" else len(named)
+    events[at:at] = [("h" if event.startswith(b"h") else "t", event, key, database) for event, key, database in besides]
     if name in REPLACES:
         database, key, _changed = keys[len(keys) - 1]
         if (database, key) not in made and (database, key) not in removed:

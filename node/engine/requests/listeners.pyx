@@ -189,7 +189,7 @@ cdef class Listeners(HotKeys):
         return 0
 
     cdef int did_besides(self, object call, const char *event, bytes key) except -1:
-        self._besides.append((<bytes> event, key))
+        self._besides.append((<bytes> event, key, (<Session> call).database))
         return 0
 
     cdef int wrote(self, object call) except -1:
