@@ -96,7 +96,7 @@ def _served(
     [
         ("BZPOPMIN a b 0", "ZADD b 2.5 x 3 y"),
         ("BZPOPMAX a b 0", "ZADD a 2 x 3 y"),
-        ("BZPOPMIN a b 0", "MULTI|ZADD b 1 x|ZADD a 1 y|EXEC"),
+        ("BZPOPMIN a b 0", "MULTI|ZADD a 1 y|ZADD b 1 x|EXEC"),
         ("BZPOPMIN a 0", "SADD s m|ZUNIONSTORE a 1 s"),
         ("BZPOPMIN a 0", "LPUSH a x|DEL a|ZADD b 7 m|RENAME b a"),
         ("BZMPOP 0 2 a b MIN COUNT 2", "ZADD b 2.5 x 3 y 4 z"),

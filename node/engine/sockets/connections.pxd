@@ -27,7 +27,9 @@ cdef class Connections:
     cdef bint _running  # a turn is under way: whoever wakes a session need not rouse the poller
     cdef set _newcomers  # sessions whose TLS handshake is not over
     cdef bint _reads_ahead  # by TLS; not where some clients are not to be read for a while
-    cdef object _ready  # deque of the sessions with something to execute
+    # Deques of the sessions that are `in_ready`. Two, so that a publisher does not wait behind all the subscribers it woke.
+    cdef object _ready  # woken by somebody else
+    cdef object _unfinished  # with the rest of a pipeline
     cdef list _unsent  # sessions with replies of this turn
     cdef list _feeds  # sessions of replicas
     cdef set _leaving  # sessions of clients that have said all they had to say and get the rest of their replies

@@ -81,6 +81,7 @@ cdef class Connections:
         self._protocols = {}
         self._newcomers = set()
         self._ready = deque()
+        self._unfinished = deque()
         self._unsent = []
         self._feeds = []
         self._leaving = set()

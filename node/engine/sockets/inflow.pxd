@@ -13,7 +13,7 @@ cdef class Inflow(Outflow):
     cdef list _over_limit  # sessions that passed client-query-buffer-limit in this turn
 
     cdef int _begin_slice(self, Session session) except -1
-    cdef int _run_ready(self, int64_t deadline_us) except -1
+    cdef int _run_ready(self, object queue) except -1
     cdef int _defer(self, Session session, uint32_t events) except -1
     cdef int _limit_input(self) except -1
     cdef int _starve(self, Session session, object error) except -1

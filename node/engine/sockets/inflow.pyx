@@ -67,13 +67,14 @@ cdef class Inflow(Outflow):
             session.slice_end_ticks = processor_ticks() + <uint64_t> (SLICE_US * self.engine.ticks_per_us)
         return self.census.note(session)
 
-    cdef int _run_ready(self, int64_t deadline_us) except -1:
+    cdef int _run_ready(self, object queue) except -1:
         """Runs sessions that have work which no socket announces, and returns how many. The rest keep their places."""
         cdef Session session
-        cdef int most = <int> min(len(self._ready), READY_PER_TURN)
+        cdef int64_t deadline_us = clock_us(CLOCK_BOOTTIME) + SLICE_US
+        cdef int most = <int> min(len(queue), READY_PER_TURN)
         cdef int count = 0
-        while count < most and self._ready:  # the turns within a long script take from the same queue
-            session = self._ready.popleft()
+        while count < most and queue:  # the turns within a long script take from the same queue
+            session = queue.popleft()
             session.in_ready = False
             count += 1
             if session.fd >= 0:

@@ -114,7 +114,7 @@ cdef class Outflow(Connections):
             self._take_back(session)
         if session.more and not session.in_ready and _unread_bytes(session) <= OUTPUT_PAUSE_BYTES:
             session.in_ready = True
-            self._ready.append(session)
+            self._unfinished.append(session)
         return 0
 
     cdef int _send_replies(self) except -1:
@@ -227,7 +227,7 @@ cdef class Outflow(Connections):
         if session.in_at < session.inbuf.used_bytes and not session.in_ready and session.more:
             if _unread_bytes(session) <= OUTPUT_PAUSE_BYTES:
                 session.in_ready = True
-                self._ready.append(session)
+                self._unfinished.append(session)
         return 0
 
     cdef int _compact(self, Session session) except -1:

@@ -52,7 +52,6 @@ from node.engine.sockets.ticks cimport CLOCK_BOOTTIME, CLOCK_MONOTONIC, CLOCK_RE
 cdef enum:
     EVENTS_PER_TURN = 128
     TURN_US = 1000  # for sockets with events
-    READY_US = 500  # before them, for sessions that go on without one
     NEWCOMERS_US = 500  # of a turn; those who are in wait for so much, and for the end of one handshake
     TICKS_MEASURED_US = 10000  # the clock's microseconds then tell the pace of ticks to 0.1 %
     TICKS_APART_MAX = 50000  # some 15 us: longer between two readings, and the process stood still
@@ -61,6 +60,11 @@ cdef enum:
 def boottime_ms():
     """CLOCK_BOOTTIME in ms: the monotonic clock of the pump, which counts suspend. Leases use it."""
     return clock_us(CLOCK_BOOTTIME) // 1000
+
+
+# Work that no socket will announce.
+cdef inline bint _has_work(Pump pump) except -1:
+    return len(pump._ready) > 0 or len(pump._unfinished) > 0 or len(pump._deferred) > 0
 
 
 cdef class Pump(Inflow):
@@ -188,11 +192,11 @@ cdef class Pump(Inflow):
         try:
             while True:
                 timeout_ms = 0
-                if not self._ready and not self._deferred and sleep_us > 0 and not engine.observer.due:
+                if not _has_work(self) and sleep_us > 0 and not engine.observer.due:
                     wait_us = begun_us + sleep_us - now_us
                     timeout_ms = <int> ((wait_us + 999) // 1000) if wait_us > 0 else 0
                 handled = self._turn(timeout_ms)
-                if handled == 0 and not self._ready and not self._deferred:
+                if handled == 0 and not _has_work(self):
                     return False
                 # What ran in Python may have set a deadline that the caller's sleep_us did not know.
                 if self._others_due or engine.python_calls != python_calls:
@@ -248,7 +252,7 @@ cdef class Pump(Inflow):
             if errno == EINTR:
                 return 0
             raise OSError(errno, "epoll_wait: " + os.strerror(errno))
-        if count == 0 and not self._ready and not self._deferred and not engine.observer.due:
+        if count == 0 and not _has_work(self) and not engine.observer.due:
             return 0
         now_us = clock_us(CLOCK_BOOTTIME)
         engine.keyspace.set_clock_ms(self._steady.now_ms(clock_us(CLOCK_REALTIME) // 1000, now_us // 1000))
@@ -269,8 +273,9 @@ cdef class Pump(Inflow):
         if 0 < engine.waiters.next_deadline_ms <= engine.monotonic_ms:
             engine.expire_waiters()
         self._turn_number += 1
-        if self._ready:
-            handled += self._run_ready(now_us + READY_US)
+        if self._ready or self._unfinished:
+            handled += self._run_ready(self._ready)
+            handled += self._run_ready(self._unfinished)
             deadline_us = clock_us(CLOCK_BOOTTIME) + TURN_US  # a pipeline of slow commands must not use up the others' time
         if self._deferred:
             handled += 1
