@@ -31,7 +31,7 @@ from deploy.spawn import grapevine_argv
 from gossip.slots import SLOT_COUNT, slot_of
 from router.client.ports import free_ports
 
-SETTLE_S: Final = 5  # the news of a start or a failover is still being passed on
+STEPS: Final = ("rest", "status", "kill", "scale")
 FAILOVER_LIMIT_S: Final = 15
 
 
@@ -77,6 +77,11 @@ def memory_mb(pid: int, field: str) -> float:
     return int(words[words.index(f"{field}:") + 1]) / 1024
 
 
+def settle(ports: Sequence[int]) -> None:
+    """Lets the news of a start or a failover die down."""
+    time.sleep(5 + len(ports) / 12)
+
+
 def at_rest(ports: Sequence[int], rest_s: float) -> Iterator[tuple[str, list[float]]]:
     """Figures with one value for each node."""
     pids = [info(port, "server", "process_id") for port in ports]
@@ -84,7 +89,7 @@ def at_rest(ports: Sequence[int], rest_s: float) -> Iterator[tuple[str, list[flo
     def sent() -> list[tuple[int, float]]:
         return [(info(port, "cluster", "grapevine_gossip_bytes_sent"), time.monotonic()) for port in ports]
 
-    time.sleep(SETTLE_S)
+    settle(ports)
     sent_before = sent()
     time.sleep(1)  # a node that has answered a command keeps a faster beat for a moment
     before_s = {pid: processor_s(pid) for pid in pids}
@@ -111,27 +116,32 @@ def failover_s(ports: Sequence[int], shards: int) -> float:
     raise SystemExit(f"no failover within {FAILOVER_LIMIT_S} s")
 
 
-def measure(shards: int, directory: Path, rest_s: float, limit_s: float) -> Iterator[str]:
+def measure(shards: int, directory: Path, options: argparse.Namespace) -> Iterator[str]:
     """One line for each figure."""
+    steps, limit_s = options.then, options.limit_s
     router, *free = free_ports(2 * shards + 3)
     ports = free[:-2]
     where = ("--dir", directory, "--port", ports[0], "--router-port", router)
     yield f"ready in {timed('up', '--detach', '--shards', shards, *where, limit_s=limit_s):.1f} s"
-    if not rest_s:
-        return
-    for name, values in at_rest(ports, rest_s):
+    for name, values in at_rest(ports, options.rest_s) if "rest" in steps else ():
         yield f"at rest, {name}: median {statistics.median(values):.2f}, most {max(values):.2f}"
-    yield f"status in {timed('status', '--port', ports[0], limit_s=limit_s):.2f} s"
-    yield f"a killed primary is replaced in {failover_s(ports, shards):.2f} s"
-    time.sleep(SETTLE_S)
+    if "status" in steps:
+        yield f"status in {timed('status', '--port', ports[0], limit_s=limit_s):.2f} s"
+    if "kill" in steps:
+        yield f"a killed primary is replaced in {failover_s(ports, shards):.2f} s"
+    if "scale" not in steps:
+        return
+    if "kill" in steps:
+        settle(ports)
     yield f"one more in {timed('scale', '--dir', directory, '--shards', shards + 1, limit_s=limit_s):.1f} s"
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--shards", default="3,12,20", help="sizes, separated by commas")
-    parser.add_argument("--rest-s", type=float, default=20, help="time at rest; 0 measures only the start")
-    parser.add_argument("--limit-s", type=float, default=120, help="for each command")
+    parser.add_argument("--rest-s", type=float, default=20, help="time at rest")
+    parser.add_argument("--then", nargs="*", choices=STEPS, default=STEPS, help="steps after the start (all)")
+    parser.add_argument("--limit-s", type=float, default=300, help="for each command")
     parser.add_argument("--dir", type=Path, help="a new directory that keeps the clusters' logs")
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # the cluster is ended then, too
@@ -139,7 +149,7 @@ def main() -> None:
         for number, shards in enumerate(map(int, options.shards.split(","))):
             directory = Path(options.dir or temporary) / str(number)
             with killed_afterwards(directory):
-                for line in measure(shards, directory, options.rest_s, options.limit_s):
+                for line in measure(shards, directory, options):
                     print(f"{shards} shards: {line}", flush=True)
 
 

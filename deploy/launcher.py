@@ -554,13 +554,18 @@ class Launcher:
         ports = {self.plan.address_of(child.plan.port): child.plan.port for child in self._children}
         addresses = list(ports)
         count = len(addresses)
+        slower = bool(crowded_settings(self.plan, usable_cores()))
         refusals: dict[str, str] = {}
         waiting_for = ""
         seen: dict[Address, NodeView | str] = {}
         limit_ms = (TAKE_OVER_MS if self._taken_over else FORM_MS) + count * FORM_PER_PROCESS_MS
         with trio.move_on_after(limit_ms / 1000) as limit:
             while True:
+                began_ms = _now_ms()
                 seen = await _look(addresses, seen)
+                rest_ms = (
+                    2 * (_now_ms() - began_ms) + pause_ms(count) if slower else count * LOOK_PER_PROCESS_MS
+                )
                 views = {ports[where]: view for where, view in seen.items() if isinstance(view, NodeView)}
                 step = formation.next(views, _now_ms())
                 if step.ready and self._fill is not None:
@@ -587,7 +592,8 @@ class Launcher:
                     async with trio.open_nursery() as nursery:
                         for command in step.commands[first : first + COMMANDS_AT_ONCE]:
                             nursery.start_soon(self._send, command.port, command.words, refusals)
-                await trio.sleep((LOOK_MS + max(count * LOOK_PER_PROCESS_MS, 2 * pause_ms(count))) / 1000)
+                    await trio.sleep(pause_ms(count) / 1000 if slower else 0)
+                await trio.sleep((LOOK_MS + rest_ms) / 1000)
         if self._taken_over:
             self.reporter.note(f"the cluster is looked after again, but is still waiting for {waiting_for}")
             self._ready = True

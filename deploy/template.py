@@ -92,7 +92,9 @@ class Template:
         sys.stderr.flush()
         if os.fork() == 0:
             ours.close()
-            _serve(theirs)
+            with contextlib.suppress(ConnectionError):  # the launcher was killed
+                _serve(theirs)
+            os._exit(0)
         theirs.close()
         return cls(ours)
 

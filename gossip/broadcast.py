@@ -49,6 +49,11 @@ class Broadcast(Generic[Item]):
     def only_routine(self) -> bool:
         return len(self._routine) == len(self._entries)
 
+    @property
+    def least_sent(self) -> int:
+        """How often the freshest piece has been transmitted."""
+        return min((entry.sent for entry in self._entries.values()), default=0)
+
     def add(self, subject: Hashable, item: Item, size_bytes: int, *, routine: bool = False) -> None:
         """Queue `item`, which replaces any older piece about `subject`."""
         self._order += 1

@@ -62,7 +62,7 @@ from gossip.messages import (
     encode_claim,
     encode_news,
 )
-from gossip.pacing import TokenBucket, pause_ms
+from gossip.pacing import SMALL_CLUSTER, TokenBucket, pause_ms
 from gossip.probes import Probes
 from gossip.refusal import Refusals
 from gossip.refutation import SELF_TABLE, Presence, SelfEffect, event_of
@@ -102,6 +102,8 @@ STRANGERS_MAX: Final = 256
 STRANGER_PAUSE_MS: Final = 1_000
 CONFIRMERS: Final = 8
 """About so many members probe a suspect out of turn, however large the cluster."""
+SILENCE_PROBES_MAX: Final = 4
+"""When more primaries fall silent at once they have probably turned to other voters, because we are slow."""
 FAREWELLS_MAX: Final = 32
 MAJORITY_HOPS_MAX: Final = 12
 """Enough for thousands of members, few enough that evidence that goes in circles soon ages."""
@@ -340,7 +342,8 @@ class Detector:
         """`member` should have spoken to us by now: probe it at once, directly and indirectly."""
         self._now_ms = max(self._now_ms, now_ms)
         listed = self.members.get(member)
-        if listed is not None and listed.status in PRESENT:
+        room = self._small or len(self._probes) < SILENCE_PROBES_MAX
+        if listed is not None and listed.status in PRESENT and room:
             self._probes.start(listed, self._now_ms, urgent=True)
 
     def report_broken(self, member: str, now_ms: int) -> None:
@@ -364,8 +367,17 @@ class Detector:
     def datagram_refused(self, address: Address, now_ms: int) -> None:
         """The network said that nobody listens at `address` (ICMP port unreachable)."""
         for member in self.members:
-            if member.meta.bus_address == address:
+            if member.meta.bus_address == address and (self._small or self._watches(member)):
                 self.report_broken(member.id, now_ms)
+
+    @property
+    def _small(self) -> bool:
+        return len(self.members) <= SMALL_CLUSTER
+
+    def _watches(self, member: Member) -> bool:
+        """Whether we decide about it or share its shard. In a large cluster the others leave it to those:
+        when a voter dies every primary notices, and all their reports would bury the remaining voters."""
+        return self.me in self.voters or member.meta.shard_id == self.meta.shard_id != ""
 
     def checked(self, member: str, incarnation: int, refused: bool, now_ms: int) -> None:
         """What a CheckPort found; `refused`: its process has ended. Nothing certain: do not call."""
@@ -401,6 +413,8 @@ class Detector:
             self._stood_still(late_ms)
         self._now_ms = max(self._now_ms, now_ms)
         for silent in self._probes.tick(now_ms):
+            if self._slow and self._may_be_busy(silent):
+                continue
             self._change(self.members.claim(Suspect(silent.id, silent.incarnation, self.me), now_ms))
         for change in self.members.tick(now_ms, self._kept):
             self._changed(change)
@@ -422,6 +436,13 @@ class Detector:
             self._exchange(now_ms)
         if len(self.news) and self._gossip_due_ms <= now_ms:
             self._gossip()
+
+    def _may_be_busy(self, silent: Member) -> bool:
+        """Voters have many times the work of others and starve first, and accusations add to the load. So
+        a voter accuses or is accused only after a lease without a word, and only by voters and its shard."""
+        if self._watches(silent) and self._now_ms - silent.heard_ms >= self.config.lease_ms:
+            return False
+        return silent.id in self.voters or self.me in self.voters
 
     def _probe_pause_ms(self) -> int:
         """Longer while we are slow. But only answers tell a replica that the voters are there, and it stops
@@ -447,8 +468,13 @@ class Detector:
         if present:
             self._out.append(ExchangeWith(self._rng.choice(present).meta.bus_address))
 
+    def _flood_pause_ms(self) -> int:
+        """Between two fetches or exchanges in a flood; longer when processors are scarce."""
+        stretch = 1 + min(2, self.awareness.score)
+        return stretch * FLOOD_PAUSES * pause_ms(len(self.members))
+
     def _plan_catch_up(self) -> None:
-        least_ms = max(CATCH_UP_PAUSE_MS_MIN, FLOOD_PAUSES * pause_ms(len(self.members)))
+        least_ms = max(CATCH_UP_PAUSE_MS_MIN, self._flood_pause_ms())
         due_ms = self._now_ms + self._rng.randint(least_ms, 2 * least_ms)
         self._exchange_due_ms = min(self._exchange_due_ms, due_ms)
 
@@ -532,8 +558,8 @@ class Detector:
             listed.behind = True  # its alive claim passed us by; the probe asks for it, see _accusation
             self._probes.start(listed, self._now_ms)
         if vitals.registers_sum > self.registers_sum and self._now_ms >= self._fetch_due_ms:
-            pauses = FLOOD_PAUSES if self._flooded else 1
-            self._fetch_due_ms = self._now_ms + FETCH_PAUSE_MS + pauses * pause_ms(len(self.members))
+            wait_ms = self._flood_pause_ms() if self._flooded else pause_ms(len(self.members))
+            self._fetch_due_ms = self._now_ms + FETCH_PAUSE_MS + wait_ms
             self._out.append(FetchFrom(listed.meta.bus_address, vitals.registers_sum))
 
     def _note_vitals(self, member: Member) -> None:
@@ -659,8 +685,7 @@ class Detector:
         listed = self.members.get(member)
         if listed is None:
             return
-        mate = listed.meta.shard_id != "" and listed.meta.shard_id == self.meta.shard_id
-        if mate or self.me in self.voters or self._rng.random() * (self.members.present + 1) < CONFIRMERS:
+        if self._watches(listed) or self._rng.random() * (self.members.present + 1) < CONFIRMERS:
             self._probes.start(listed, self._now_ms, urgent=True)
 
     def _spread(self, claim: MemberClaim, *, routine: bool = False) -> None:
@@ -679,7 +704,7 @@ class Detector:
         if self._gossip_due_ms < self._now_ms:  # left over from quiet times
             self._plan_gossip()
         # Where members are slow, doubts wait for the next round: the election needs the processors first.
-        at_once = not self._flooded if routine else self._gossip_interval_ms == self.config.gossip_interval_ms
+        at_once = not self._flooded if routine else not self._slow
         if at_once:
             soon_ms = max(self._now_ms, self._gossiped_ms + BURST_PAUSE_MS)
             self._gossip_due_ms = min(self._gossip_due_ms, soon_ms)
@@ -688,6 +713,11 @@ class Detector:
     def _flooded(self) -> bool:
         """Whether routine news comes so fast that it only rides on packets that leave anyway."""
         return self._catch_up_left > 0 or self._now_ms < self._flooded_until_ms
+
+    @property
+    def _slow(self) -> bool:
+        """Whether this is a large cluster with long timings, as on a crowded machine."""
+        return not self._small and self._gossip_interval_ms > self.config.gossip_interval_ms
 
     def _plan_gossip(self) -> None:
         interval_ms = self._gossip_interval_ms
@@ -699,9 +729,14 @@ class Detector:
         self._plan_gossip()
         if self._flooded and self.news.only_routine:
             return
+        fanout = self.config.gossip_fanout
+        if self._slow:  # half of the transmissions reach nearly everybody; the rest rides on probes
+            if 2 * self.news.least_sent >= self.config.retransmit_limit(self.members.present + 1):
+                return
+            fanout = min(fanout, 1 if self.awareness.score else 2)
         self._gossiped_ms = self._now_ms
         present = self.members.all_present()
-        for member in self._rng.sample(present, min(self.config.gossip_fanout, len(present))):
+        for member in self._rng.sample(present, min(fanout, len(present))):
             if not len(self.news):
                 return
             self._send(member.meta.bus_address, News(), member.id)

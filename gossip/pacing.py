@@ -6,6 +6,8 @@ events in a row, such as those of a failover, are handled at once; in a flood th
 
 from typing import Final
 
+from gossip.messages import Address
+
 SMALL_CLUSTER: Final = 12
 """Up to so many members nothing is put off."""
 PAUSE_MS_PER_MEMBER: Final = 6
@@ -15,6 +17,12 @@ PAUSE_MS_MAX: Final = 3_000
 def pause_ms(members: int) -> int:
     """Between two passes in a flood: 170 ms among 40 members, 1 s among 180."""
     return min(PAUSE_MS_MAX, max(0, members - SMALL_CLUSTER) * PAUSE_MS_PER_MEMBER)
+
+
+def without_repeats(backlog: list[tuple[bytes, Address]]) -> list[tuple[bytes, Address]]:
+    """The newest datagram of each sender and length. A voter that is behind gets every request again and
+    again, and would never catch up if it answered them all. A wrong guess is a lost datagram."""
+    return list({(source, len(data)): (data, source) for data, source in backlog}.values())
 
 
 class TokenBucket:

@@ -79,6 +79,10 @@ class Probes:
         self._ring: list[str] = []
         self._ring_at = 0
 
+    def __len__(self) -> int:
+        """Our own that are under way."""
+        return len(self._probes)
+
     # -- time -------------------------------------------------------------------------------------------
 
     def next_due_ms(self, due_ms: int) -> int:

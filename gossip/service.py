@@ -66,6 +66,7 @@ from gossip.messages import (
     Record,
     RegisterNews,
 )
+from gossip.pacing import SMALL_CLUSTER, without_repeats
 from gossip.participant import Action, Participant
 from gossip.register import Change, NoMajority, Refused, RegisterError
 from gossip.removal import voters_without, was_removed
@@ -91,6 +92,7 @@ __all__ = [
 BUS_PORT_OFFSET: Final = 10_000
 DATAGRAMS_PER_TURN: Final = 64  # about 4 ms of work
 TURNS_MAX: Final = 16  # then the timers have their turn though more is waiting
+BACKLOG_MIN: Final = 128  # datagrams
 LOG_PAUSE_MS: Final = 10_000
 NOT_ADMITTED: Final = "its address may not speak on this bus"
 CLOSE_TIMEOUT_MS: Final = 2_000
@@ -489,15 +491,16 @@ class Service(Membership):
 
     async def _drain(self, datagrams: DatagramSockets) -> None:
         """Hear what waits in the socket, in turns so that a flood does not keep clients waiting."""
-        for _ in range(TURNS_MAX):
-            count = 0
-            for data, source in datagrams.receive(self.config.datagram_bytes_max, DATAGRAMS_PER_TURN):
-                self._hear_datagram(data, source)
-                count += 1
-            if count < DATAGRAMS_PER_TURN:
-                return
-            self.carry_out()  # answers do not wait for the end of the flood
-            await trio.lowlevel.checkpoint()
+        waiting = list(datagrams.receive(self.config.datagram_bytes_max, DATAGRAMS_PER_TURN * TURNS_MAX))
+        if len(waiting) > BACKLOG_MIN and len(self.core.detector.members) > SMALL_CLUSTER:
+            newest = without_repeats(waiting)
+            self._dropped["backlog"] += len(waiting) - len(newest)
+            waiting = newest
+        for count, (data, source) in enumerate(waiting, 1):
+            self._hear_datagram(data, source)
+            if count % DATAGRAMS_PER_TURN == 0:
+                self.carry_out()  # answers do not wait for the end of the flood
+                await trio.lowlevel.checkpoint()
 
     async def _write(self) -> None:
         """Writes the state file whenever the core wants it written."""

@@ -5,9 +5,10 @@ import pytest
 from chaos.sim.formation import LIMIT_MS, Formation
 from chaos.sim.membership import Network
 from gossip.broadcast import ROUTINE_MAX, Broadcast
+from gossip.config import GossipConfig
 from gossip.contention import TURN_ROUNDS_MAX, Contention
 from gossip.members import Status
-from gossip.pacing import SMALL_CLUSTER, TokenBucket, pause_ms
+from gossip.pacing import SMALL_CLUSTER, TokenBucket, pause_ms, without_repeats
 
 VOTERS = ("a", "b", "c")
 
@@ -62,3 +63,21 @@ def test_passes_wait_only_after_a_burst_in_a_large_cluster() -> None:
         small.spend(SMALL_CLUSTER, 1_000)
         large.spend(180, 1_000)
     assert (small.due_ms, large.due_ms) == (1_000, 1_000 + pause_ms(180))
+
+
+def test_a_backlog_keeps_the_newest_request_of_everybody() -> None:
+    a, b = ("a", 1), ("b", 1)
+    backlog = [(b"lease 1", a), (b"lease 1", b), (b"ping", a), (b"lease 2", a)]
+    assert sorted(without_repeats(backlog)) == sorted(backlog[1:])
+
+
+@pytest.mark.parametrize("frozen", [0, 20], ids=["voter", "other"])
+def test_long_timings_still_find_a_frozen_member_and_spare_a_busy_one(frozen: int) -> None:
+    config = GossipConfig(probe_interval_ms=1_600, probe_timeout_ms=400, lease_ms=4_000)
+    network = Network(30, seed=1, config=config, voters=5)
+    network.introduce_everybody()
+    network.freeze(frozen, 2_000)
+    network.run(30_000)
+    assert network.deaths() == []
+    network.freeze(frozen, 100_000)
+    assert network.run(60_000, lambda: network.everybody_sees(frozen, Status.DEAD))

@@ -41,6 +41,7 @@ OWN_OPTIONS = {"set": 3, "getex": 1}
 LONGER = {"zrank", "zrevrank"}
 # Redis 7.4 gave these commands theirs.
 NEWER_WORDS = {"NOVALUES", "MAXAGE"}
+NEWER_WORDS.add("AUTHENTICATED")  # our own, of CLIENT KILL
 # Redis 7.2 answers these while it loads; 7.0 did not yet.
 NEWER_FLAGS = {"cluster|shards": "loading", "cluster|slots": "loading"}
 NEWER_FLAGS["cluster|failover"] = "loading"  # ours: TAKEOVER ends a restarted primary's wait
