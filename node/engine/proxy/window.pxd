@@ -37,12 +37,13 @@ cdef inline void window_answered(Window *window, uint64_t number, int64_t now_ms
     cdef int64_t took_ms
     if window.first.running and number == window.first.number:
         window.first.running = False
-        window.base_ms = now_ms - window.first.sent_ms
+        took_ms = now_ms - window.first.sent_ms
+        window.base_ms = took_ms if number == 0 else min(took_ms, window.base_ms + 1)  # one hiccup must not raise it
     elif window.last.running and number == window.last.number:
         window.last.running = False
         took_ms = now_ms - window.last.sent_ms
         window.base_ms = min(window.base_ms, took_ms)
-        if took_ms > 2 * window.base_ms + OWN_DELAY_MS:  # twice: it may just have missed a write to disk
+        if took_ms > window.base_ms + max(window.base_ms, OWN_DELAY_MS):  # it may just have missed a write to disk
             window.size = max(window.size // 2, WINDOW_MIN)
         else:
-            window.size = min(window.size + window.size // 2, WINDOW_MAX)
+            window.size = min(window.size + window.size // 4, WINDOW_MAX)
