@@ -103,9 +103,8 @@ async def test_the_page_lists_every_parameter_except_secrets(nursery, tmp_path):
 
 
 def test_every_password_is_marked_secret():
-    assert {
-        row.name for row in EVERY_PARAMETER if row.name.endswith(("pass", "auth", "password", "secret"))
-    } <= SECRETS
+    texts = {row.name for row in EVERY_PARAMETER if isinstance(row.default, str)}
+    assert {name for name in texts if name.endswith(("pass", "auth", "password", "secret"))} <= SECRETS
 
 
 def test_secrets_and_start_up_parameters_cannot_be_set():

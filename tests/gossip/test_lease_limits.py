@@ -154,3 +154,10 @@ def test_grace_follows_the_longest_recent_delay(holder, kind):
     assert [renew(holder) for _ in range(13)] == [longest_ms] * 12 + [0]
     assert renew(holder, **{kind: 100}) == 100 * GRACE_FACTOR
     assert holder.grace_ms(holder.next_due_ms() + 200) == 200 * GRACE_FACTOR
+
+
+def test_a_late_release_does_not_revive_requests_that_were_given_back():
+    voter = LeaseVoter(LEASE_MS, 0)
+    for sent_ms in (20, 10):
+        voter.release("s", "a", 2, (1, sent_ms), 30)
+    assert voter.ask("a", 2, SHARD, 30, LEASE_MS, (1, 20)) == 0

@@ -8,7 +8,8 @@ import pytest
 
 from node.acl.rules import RuleError, password_digest
 from node.acl.tokens import TokenKeys, signing_key, write_keys
-from node.acl.users import new_password
+from node.acl.users import Users, new_password
+from node.config import Config
 from tests.node.acl.test_tokens import SECRET, token
 from tests.node.acl.test_users import NOAUTH, OK, WRONG, say
 from tests.oracle import Ours
@@ -154,3 +155,17 @@ def test_one_bad_line_in_the_acl_file_changes_no_user(tmp_path):
 
 def test_a_generated_password_has_the_bits_that_were_asked_for():
     assert [len(new_password(bits)) for bits in (1, 4, 5, 9, 256)] == [1, 1, 2, 3, 64]
+
+
+def test_users_come_from_the_configuration_or_the_acl_file_and_never_from_both(ours, tmp_path):
+    def start(*settings):
+        ours.users = Users(ours.engine, ours.pump, Config.load(tmp_path / "conf", settings), ours.users.log)
+
+    (tmp_path / "conf").write_text("user default on >a\n")
+    start()
+    assert valid_passwords(ours) == "a"
+    with pytest.raises(RuleError, match="keep them in one"):
+        start(f"aclfile={tmp_path / 'conf'}")
+    (tmp_path / "conf").write_text("")
+    with pytest.raises(RuleError, match="does not exist"):
+        start(f"aclfile={tmp_path / 'none'}")
