@@ -15,6 +15,7 @@ from manage.aws_parameters import MEMCACHED_PARAMETERS, OUTPUT_LIMIT_PARAMETERS
 from manage.catalogue import CATALOGUE
 from manage.state import ParameterGroup
 from manage.wire.faults import Fault, bad_value
+from node.commands import all_commands
 from node.parameters import BadValue, Choice, Integer, Kind, Only, Parameter, YesNo
 from node.redis_conf import BY_ANY_NAME, EVERY_PARAMETER
 
@@ -152,9 +153,21 @@ def checked(name: str, value: str, family: str) -> tuple[str, str]:
     """
     parameter = find(name, family)
     try:
+        if parameter.name == "rename-commands":
+            _check_renames(value.lower().split())
         return parameter.name, parameter.kind.show(parameter.kind.parse(value, parameter.default))
     except BadValue as reason:
         raise bad_value(f"{name} cannot be {value!r}: {reason}") from None
+
+
+def _check_renames(words: list[str]) -> None:
+    """What only a running node would refuse: its group would stay `modifying` for good."""
+    commands = {each.name for each in all_commands()}
+    old, new = words[::2], [word for word in words[1::2] if word != "blocked"]
+    if unknown := set(old) - (commands - {"auth", "hello"}):  # the manager has to log in
+        raise BadValue(f"{min(unknown)} is no command that can be renamed")
+    if commands & set(new) or len({*old, *new}) != len(old) + len(new):
+        raise BadValue("name each command once, and give it a name that is free")
 
 
 def describe(parameter: Parameter, value: str | None) -> dict[str, Any]:

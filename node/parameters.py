@@ -370,7 +370,9 @@ PARAMETERS = (
     Parameter(
         "rename-commands", NamePairs(), "",
         doc="Pairs of a command and the name that clients must use for it: `flushall wipe keys blocked`. The"
-        " name `blocked` disables a command. Replication and the user of `masteruser` keep the real names.",
+        " name `blocked` disables a command. Replication and the user of `masteruser` keep the real names:"
+        " give members such a user before you rename what they send (PING, INFO, CLUSTER, PSYNC). ACL rules"
+        " use the real names too. Not with router-mode proxy.",
     ),
     # --- data ----------------------------------------------------------------------------------------
     Parameter(

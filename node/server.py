@@ -74,6 +74,7 @@ from node.serving import (
     StartError,
     addresses_to_bind,
     follow_config,
+    follow_renames,
     log_to_stderr,
     serve_pages,
     stop_on_signals,
@@ -194,6 +195,7 @@ class Node:
         except ValueError as error:
             raise StartError(f"write-durability: {error}") from error
         self.users = users_of(self)
+        follow_renames(config, self.engine)
         self.ports = ClientPorts(config, self.pump)
         self.memcached = MemcachedPort(self, self.ports)
 

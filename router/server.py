@@ -54,6 +54,7 @@ from node.serving import (
     StartError,
     addresses_to_bind,
     follow_config,
+    follow_renames,
     listening,
     log_to_stderr,
     serve_pages,
@@ -120,6 +121,11 @@ class Router:
         self._stop = trio.Event()
         follow_config(config, self.engine, self.pump, self.cluster.hosts)
         self.users = users_of(self)
+        try:
+            config.on_change("rename-commands", self._check_renames)
+        except ValueError as error:
+            raise StartError(str(error)) from None
+        follow_renames(config, self.engine)
         self.endpoints = Endpoints(self.cluster, config, self.pump, self.users)
         self.proxy = Proxy(self.engine, self.pump, config)
         self.users.on_login = self.proxy.on_login
@@ -144,6 +150,10 @@ class Router:
     def stop(self, *, now: bool = False) -> None:
         del now  # there is nothing to wait for in either case
         self._stop.set()
+
+    def _check_renames(self, pairs: object) -> None:
+        if pairs and self.config.text("router-mode") == "proxy":
+            raise ValueError("rename-commands does not work with router-mode proxy: use ACL rules instead")
 
     def _info_replication(self) -> Iterable[tuple[str, object]]:
         # Stand-alone clients look for a primary before they write; grapevine_kind tells what this is.

@@ -47,7 +47,18 @@ def endpoint_of(aws, cluster):
 
 def test_single_nodes_have_the_protection_that_was_asked_for(manager, aws):
     secure = {"CacheNodeType": TYPE, "TransitEncryptionEnabled": True}
-    aws.create_cache_cluster(CacheClusterId="one", Engine="redis", AuthToken=TOKEN, **secure)
+    own = {"CacheParameterGroupName": "own"}
+
+    def rename(pairs):
+        values = [{"ParameterName": "rename-commands", "ParameterValue": pairs}]
+        aws.modify_cache_parameter_group(**own, ParameterNameValues=values)
+
+    aws.create_cache_parameter_group(**own, CacheParameterGroupFamily="redis7", Description="d")
+    rename("echo say")
+    for wrong in ("nothing say", "echo get", "echo a keys a", "auth login"):
+        with pytest.raises(aws.exceptions.InvalidParameterValueException):
+            rename(wrong)
+    aws.create_cache_cluster(CacheClusterId="one", Engine="redis", AuthToken=TOKEN, **own, **secure)
     aws.create_cache_cluster(CacheClusterId="mem", Engine="memcached", **secure)
     one, mem, ca = endpoint_of(aws, "one"), endpoint_of(aws, "mem"), str(manager.directory / "tls" / "ca.crt")
     for lacking in ({"password": TOKEN}, {"ssl": True, "ssl_ca_certs": ca}):
@@ -55,6 +66,7 @@ def test_single_nodes_have_the_protection_that_was_asked_for(manager, aws):
             client.ping()
     with at(one, password=TOKEN, ssl=True, ssl_ca_certs=ca) as client:
         assert client.info()["maxmemory_policy"] == "volatile-lru"
+        assert client.execute_command("SAY", "x") == b"x"
     context = ssl.create_default_context(cafile=ca)
     with closing(Client((mem["Address"], mem["Port"]), tls_context=context, timeout=10)) as client:
         assert client.set("key", "value", noreply=False)

@@ -1,5 +1,6 @@
 # One of each resource. With changed = true, each differs in what can be modified in place.
 variable "url" { type = string }
+variable "port" { type = number }
 variable "changed" { type = bool }
 
 provider "aws" {
@@ -85,6 +86,7 @@ resource "aws_elasticache_user_group" "team" {
 
 resource "aws_elasticache_replication_group" "prod" {
   replication_group_id       = "prod"
+  port                       = var.port
   description                = "Production"
   node_type                  = var.changed ? "cache.t4g.small" : "cache.t4g.micro"
   engine_version             = var.changed ? "7.1" : "7.0"
@@ -113,6 +115,7 @@ resource "aws_elasticache_replication_group" "prod" {
 
 resource "aws_elasticache_replication_group" "grown" {
   replication_group_id = "grown"
+  port                 = var.port
   description          = "With replicas of their own"
   node_type            = "cache.t4g.micro"
 }
@@ -125,6 +128,7 @@ resource "aws_elasticache_cluster" "reader" {
 
 resource "aws_elasticache_replication_group" "sharded" {
   replication_group_id       = "sharded"
+  port                       = var.port
   description                = "Sharded"
   node_type                  = "cache.t4g.micro"
   cluster_mode               = "enabled"

@@ -34,12 +34,13 @@ def run(tmp_path: Path, manager):
         if shutil.which(words[0]) is None:
             pytest.skip(f"{words[0]} is not installed")
         done = subprocess.run(words, cwd=work, env=environment, capture_output=True, text=True, check=False)
-        assert done.returncode == 0, f"{line}\n{done.stdout[-6000:]}{done.stderr[-6000:]}"
+        assert done.returncode == 0, f"{line}\n{done.stdout[-30000:]}{done.stderr[-6000:]}"
         return done.stdout
 
     environment = os.environ | {
         "AWS_ACCESS_KEY_ID": KEY, "AWS_SECRET_ACCESS_KEY": SECRET, "AWS_DEFAULT_REGION": REGION,
         "AWS_ENDPOINT_URL": manager.url, "TF_VAR_url": manager.url, "CHECKPOINT_DISABLE": "1",
+        "TF_VAR_port": str(manager.cache_port),
     }  # fmt: skip
     return run
 
