@@ -241,3 +241,25 @@ def test_impossible_timings_are_refused():
     for name, value in (("retry_floor_ms", 0), ("retry_cap_ms", 1), ("turn_ms", -1), ("return_wait_ms", -1)):
         with pytest.raises(ValueError, match=name):
             ElectionPolicy(**{name: value})
+
+
+@pytest.mark.parametrize("state", ["waiting", "standing"])
+@pytest.mark.parametrize("status", ["alive", "dead"])
+def test_a_new_epoch_of_the_same_primary_ends_a_candidacy(state, status):
+    election = in_state(state)
+    seen = topology(replace(SHARD, epoch=2), member(P, status=status), member(Q))
+    assert (election.observe(seen, 20), election.state) == ([Follow("s", P, 2)], "following")
+    assert election.failover_records[-1].outcome == "somebody else was decided"
+
+
+def test_a_candidate_that_lost_a_vote_replicates_again():
+    assert in_state("standing").failed("no majority", 20) == [Follow("s", P, 1)]
+
+
+def test_a_restarted_primary_that_is_replaced_closes_its_record():
+    election = in_state("returning")
+    election.tick(LATE_MS)
+    assert election.why_not
+    election.won(replace(SHARD, primary=Q, epoch=2), LATE_MS)
+    (record,) = election.take_ended()
+    assert (record.rivals, election.why_not) == (((Q, 100, True), (R, 100, True)), "")
