@@ -152,7 +152,7 @@ def test_each_user_has_the_rights_that_the_nodes_give(cluster: LocalCluster, cli
         assert bob.get("b") == "1"
         for forbidden in (partial(bob.get, "a"), partial(bob.mget, "b", "a"), bob.dbsize):
             assert isinstance(said(forbidden), redis.exceptions.NoPermissionError)
-        client.acl_setuser("bob", enabled=True, keys=["{db1}:c*"], commands=["+multi", "+exec"])
+        client.acl_setuser("bob", enabled=True, keys=["{db1}:c*"], commands=["+select", "+multi", "+exec"])
         first = cluster.node(cluster.router_port, username="bob", password="secret", db=1)
         wait_until(lambda: said(first.set, "c", 1) is True, "all nodes know his new rights")
         with first.pipeline() as pipeline:

@@ -224,13 +224,13 @@ def test_who_has_no_node_waits_and_hears_in_the_end(nodes: Nodes) -> None:
 
 def test_a_client_has_only_so_many_requests_on_their_way(nodes: Nodes) -> None:
     client = nodes.client()
-    client.feed(encode_command("GET", "k") * 5_000)
+    client.feed(encode_command("GET", "k") * 10_000)
     out, most = b"", 0
     while client.in_flight:
         most = max(most, client.in_flight)
         nodes.tell_all()
         out += client.feed(b"")
-    assert out == b"$-1\r\n" * 5_000
+    assert out == b"$-1\r\n" * 10_000
     assert most == 1_024
 
 
