@@ -8,7 +8,7 @@ from libc.stdint cimport int64_t, uint64_t
 
 cdef enum:
     WINDOW_MIN = 8
-    WINDOW_FIRST = 128  # ordinary pipelines need one round trip
+    WINDOW_FIRST = 64  # nothing is known yet of what its commands cost
     WINDOW_MAX = 1024  # a command that is split may go beyond
     OWN_DELAY_MS = 2
 

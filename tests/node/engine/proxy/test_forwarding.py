@@ -403,7 +403,7 @@ def test_a_pipeline_puts_only_a_few_ms_of_work_before_other_clients(
     now_ms, bursts = 1_000.0, []
     nodes.engine.set_clock_ms(1_000, 1_000)
     client.feed(encode_command("GET", key) * 20_000)
-    for _ in range(15):
+    for _ in range(20):
         bursts.append(backend.owed)
         backend.take_output()
         now_ms += round_trip_ms
@@ -432,8 +432,18 @@ def asked_of(nodes: Nodes, replica: Backend, reply: bytes) -> int:
     return count
 
 
+def pipelining(nodes: Nodes) -> Client:
+    """A client whose window has grown beyond the pipelines of these tests."""
+    client = nodes.client()
+    client.feed(encode_command("GET", "k") * 1_000)
+    while client.in_flight:
+        nodes.tell_all()
+        client.feed(b"")
+    return client
+
+
 def test_replicas_and_their_primary_answer_for_a_hot_key_in_turn(nodes: Nodes) -> None:
-    client, [key, cold, *_] = nodes.client(), keys_of_all()
+    client, [key, cold, *_] = pipelining(nodes), keys_of_all()
     replica, _ = helped(nodes, key)
     nodes.data.update({key: b"v", cold: b"c"})
     nodes.engine.set_clock_ms(1_000, 1_000)
@@ -449,7 +459,7 @@ def test_replicas_and_their_primary_answer_for_a_hot_key_in_turn(nodes: Nodes) -
 
 
 def test_after_a_write_only_the_primary_answers_until_replicas_must_have_it(nodes: Nodes) -> None:
-    client, other, [key, *_] = nodes.client(), nodes.client(), keys_of_all()
+    client, other, [key, *_] = pipelining(nodes), pipelining(nodes), keys_of_all()
     replica, _ = helped(nodes, key)
     nodes.engine.set_clock_ms(1_000, 1_000)
     client.feed(encode_command("GET", key) * 100)
@@ -471,7 +481,7 @@ def test_after_a_write_only_the_primary_answers_until_replicas_must_have_it(node
 
 
 def test_a_replica_that_will_not_answer_is_left_alone_for_a_while(nodes: Nodes) -> None:
-    client, [key, *_] = nodes.client(), keys_of_all()
+    client, [key, *_] = pipelining(nodes), keys_of_all()
     replica, _ = helped(nodes, key)
     nodes.data[key] = b"v"
     nodes.engine.set_clock_ms(1_000, 1_000)
