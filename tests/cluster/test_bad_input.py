@@ -100,7 +100,8 @@ def test_a_voter_with_an_old_copy_of_its_state_file_stops(tmp_path: Path) -> Non
             founded(first, log, "k1")
             wait_until(
                 lambda: (
-                    re.search(r"voters are now \w+, \w+, \w+$", log.read_text(), re.MULTILINE) is not None
+                    re.search(r"voters are now [^,\n]+(, [^,\n]+){2}$", log.read_text(), re.MULTILINE)
+                    is not None
                 ),
                 "all three vote",
                 describe=log.read_text,

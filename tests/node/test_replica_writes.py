@@ -45,7 +45,7 @@ def refused(reply: bytes, *, has_keys: bool, cluster: bool) -> bool:
     return reply.startswith(b"-MOVED" if has_keys and cluster else b"-READONLY")
 
 
-@pytest.mark.parametrize("name", WRITES.keys() - SPREADS)
+@pytest.mark.parametrize("name", sorted(WRITES.keys() - SPREADS))
 def test_a_replica_refuses_writes(ours: Ours, name: str) -> None:
     spec, cluster = WRITES[name], ours.engine.cluster
     words = sample(spec)
@@ -68,7 +68,7 @@ def test_a_replica_refuses_writes(ours: Ours, name: str) -> None:
     assert state(ours) == before
 
 
-@pytest.mark.parametrize("name", WRITES.keys() - SPREADS)
+@pytest.mark.parametrize("name", sorted(WRITES.keys() - SPREADS))
 def test_what_was_queued_at_a_primary_is_not_run_by_a_replica(ours: Ours, name: str) -> None:
     cluster = ours.engine.cluster
     ours.engine.keyspace.follower = ours.engine.read_only = False
