@@ -64,6 +64,9 @@ def perform(core: Core, service: str, operation: str, values: Values, now_s: flo
     if operation not in never.HANDLERS:  # those have a reason of their own
         check_offered(operation, values)
     arguments = Arguments(values)
-    result = handler(Request(core, arguments, now_s))
+    request = Request(core, arguments, now_s)
+    result = handler(request)
+    if operation.startswith("Modify"):
+        updates.check_parameters_known(request)
     check_all_read(operation, arguments)
     return result

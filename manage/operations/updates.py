@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from manage.groups import wanted_of
 from manage.maintenance import outdated_processes
 from manage.operations.request import Handlers, Request
 from manage.operations.shown import UNSEEN
@@ -17,12 +18,29 @@ from manage.wire.model import Values
 from node.version import GRAPEVINE_VERSION
 
 UPDATE: Final = f"grapevine-{GRAPEVINE_VERSION}"
+NEW_PARAMETERS: Final = {  # that the version before does not have
+    *("accept-unneeded-auth", "close-on-replica-write", "rename-commands", "missing-copy-timeout-ms"),
+    *("cluster-databases", "hide-user-data-from-log"),
+    *("max-new-connections-per-cycle", "max-new-tls-connections-per-cycle"),
+}
 _ABOUT: Final = {
     "ServiceUpdateName": UPDATE,
     "ServiceUpdateSeverity": "medium",
     "ServiceUpdateStatus": "available",
     "ServiceUpdateType": "security-update",
 }
+
+
+def check_parameters_known(request: Request) -> None:
+    """Raises a Fault if a group is to get a parameter that its processes are too old to start with."""
+    for group in request.state.groups.values():
+        if group.told is None or not outdated_processes(request.core.seen.get(group.id, UNSEEN)):
+            continue
+        added = wanted_of(request.state, group).parameters.keys() - group.told.parameters.keys()
+        if unknown := NEW_PARAMETERS & added:
+            raise bad_combination(
+                f"the nodes of {group.id} need {UPDATE} for {min(unknown)}: see BatchApplyUpdateAction"
+            )
 
 
 def describe_updates(request: Request) -> Values:

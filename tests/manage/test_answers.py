@@ -138,6 +138,15 @@ def test_groups_of_an_older_manager_keep_their_eviction_policy_and_subnet_group(
     assert [state.groups["prod"].subnet_group] == list(state.subnet_groups) == ["app"]
 
 
+def test_old_nodes_get_no_parameter_that_they_could_not_start_with(driver):
+    do(driver, "CreateReplicationGroup", **GROUP)
+    cluster = driver.world.clusters["prod"]
+    cluster.versions = dict.fromkeys(cluster.pids, "0.4.0")
+    driver.settle()
+    with pytest.raises(Fault, match="BatchApplyUpdateAction"):
+        driver.call("ModifyReplicationGroup", **PROD, AuthToken="ExampleToken1234!")
+
+
 def test_nodes_have_the_tags_and_the_snapshots_of_their_group(driver):
     do(driver, "CreateReplicationGroup", **GROUP, Tags=[{"Key": "first"}])
     for resource, key in (("cluster:prod-001", "own"), ("replicationgroup:prod", "later")):
