@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from router.client.ports import free_ports
+from tests.certificates import Authority
 from tests.cluster.local import running_cluster
 
 HERE = Path(__file__).parent
@@ -58,6 +59,12 @@ def test_processes_tell_what_alarms_and_dashboard_ask_for(tmp_path: Path) -> Non
         with cluster.client() as client:
             client.set("key", "value")
             client.get("key")
+        authority = Authority(tmp_path, "ca")
+        certificate, key = authority.vouch("node")
+        cluster.node(cluster.router_port).config_set(
+            *("tls-cert-file", certificate, "tls-key-file", key, "tls-ca-cert-file", authority.file),
+            *("tls-client-cert-file", certificate, "tls-client-key-file", key, "tls-port", free_ports(1)[0]),
+        )
         told = ""
         for number in range(3):  # primary, replica, router
             with urllib.request.urlopen(f"http://127.0.0.1:{port + number}/metrics", timeout=10) as answer:

@@ -49,7 +49,8 @@ def test_slots_and_shards(hostname: str) -> None:
         (me,) = topology.members
         for preferred in PREFERRED:
             theirs.call(b"CONFIG", b"SET", b"cluster-preferred-endpoint-type", preferred.encode())
-            ours.cluster = SimpleNamespace(topology=topology, id=me, preferred_endpoint=preferred)  # type: ignore[assignment]
+            service = SimpleNamespace(client_topology=topology)
+            ours.cluster = SimpleNamespace(service=service, id=me, preferred_endpoint=preferred)  # type: ignore[assignment]
             for resp in (b"2", b"3"):
                 theirs.call(b"HELLO", resp)
                 ours.call(b"HELLO", resp)
