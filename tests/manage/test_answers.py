@@ -138,6 +138,29 @@ def test_groups_of_an_older_manager_keep_their_eviction_policy_and_subnet_group(
     assert [state.groups["prod"].subnet_group] == list(state.subnet_groups) == ["app"]
 
 
+@pytest.mark.parametrize(
+    ("operation", "fields", "reason"),
+    [
+        ("CreateSnapshot", {"SnapshotName": "s", "KmsKeyId": "key"}, "encrypted only if"),
+        ("DecreaseReplicaCount", {"NewReplicaCount": 0, "ApplyImmediately": True}, "sync needs a replica"),
+        ("DecreaseReplicaCount", {"ReplicasToRemove": ["prod-002"], "ApplyImmediately": True}, "sync needs"),
+        ("DecreaseReplicaCount", {"ReplicasToRemove": ["prod-002"], "ApplyImmediately": False}, "at once"),
+        (
+            "IncreaseReplicaCount",
+            {
+                "ReplicaConfiguration": [{"NodeGroupId": "0002", "NewReplicaCount": 2}],
+                "ApplyImmediately": True,
+            },
+            "every node group",
+        ),
+    ],
+)
+def test_a_change_that_would_break_a_promise_is_refused(driver, operation, fields, reason):
+    do(driver, "CreateReplicationGroup", **GROUP, Durability="sync")
+    with pytest.raises(Fault, match=reason):
+        driver.call(operation, **PROD, **fields)
+
+
 def test_old_nodes_get_no_parameter_that_they_could_not_start_with(driver):
     do(driver, "CreateReplicationGroup", **GROUP)
     cluster = driver.world.clusters["prod"]
