@@ -436,7 +436,7 @@ def _other_room(name: str, words: list[str]) -> int:
 def _manage(words: list[str]) -> int:
     from importlib.util import find_spec
 
-    missing = [each for each in ("botocore", "msgspec", "cbor2") if find_spec(each) is None]
+    missing = [each for each in ("botocore", "cbor2") if find_spec(each) is None]
     if missing:
         print(
             f"grapevine manage: needs {', '.join(missing)}: in a checkout `make manage` installs them, with a"

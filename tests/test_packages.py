@@ -1,13 +1,16 @@
 """What is packed is whole and no more: the archive of sources builds, and the wheel carries what runs."""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
 import sysconfig
 import tarfile
+import tomllib
 import venv
 import zipfile
+from importlib.metadata import packages_distributions
 from pathlib import Path
 
 import pytest
@@ -17,12 +20,48 @@ from redis.retry import Retry
 
 import grapevine
 from bench.servers import free_port
+from tests.import_graph import IMPORT
 
 ROOT = Path(__file__).resolve().parents[1]
 MADE = shutil.ignore_patterns(
     *(".git", ".venv", ".frameworks", ".cluster", ".*_cache", ".hypothesis", "__pycache__"),
     *("build", "dist", "*.egg-info", "*.so", "corpus", "results"),
 )
+# The extras that a file or folder may use besides the dependencies. The longest entry counts.
+EXTRAS = {
+    ".": (),
+    "manage": ("manage",),
+    "manage/kubernetes": ("manage", "kubernetes"),
+    "deploy/site.py": ("site",),
+    "bench/cluster_size.py": ("examples",),
+}
+
+
+def normalized(requirement: str) -> str:
+    return re.sub(r"[-_.]+", "-", re.match(r"[\w.-]+", requirement)[0]).lower()
+
+
+def test_an_installation_without_extras_has_every_package_that_a_node_imports() -> None:
+    """The tests run with all extras installed, so none of them would miss a package."""
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    providers = packages_distributions()
+    known = {*sys.stdlib_module_names, *grapevine.PACKAGES, "libc", "cpython", "posix", "cython"}
+    needed, undeclared = set(), []
+    for package in grapevine.PACKAGES:
+        for file in [*(ROOT / package).rglob("*.py"), *(ROOT / package).rglob("*.pyx")]:
+            path = file.relative_to(ROOT)
+            extras = EXTRAS[max((each for each in EXTRAS if path.is_relative_to(each)), key=len)]
+            wanted = [project["dependencies"], *(project["optional-dependencies"][each] for each in extras)]
+            declared = {normalized(each) for group in wanted for each in group}
+            names = {(one or other).partition(".")[0] for one, _, other in IMPORT.findall(file.read_text())}
+            needed |= names - known
+            undeclared += [
+                f"{path} imports {name}"
+                for name in names - known
+                if declared.isdisjoint(map(normalized, providers.get(name, [name])))
+            ]
+    assert {"trio", "msgspec", "botocore"} <= needed
+    assert undeclared == []
 
 
 def pack(kind: str, place: Path, to: Path, build: str = "none") -> Path:
