@@ -1,6 +1,6 @@
 """The actions that the gossip cores return to their I/O shell.
 
-The detector's come first; the participant passes most of them on and adds its own. Nothing here is done by
+The detector's come first; the member's core passes most of them on and adds its own. Nothing here is done by
 being made: the shell and the simulator carry actions out in the order in which they come.
 """
 
@@ -58,6 +58,13 @@ class MemberChanged:
 
 
 @dataclass(frozen=True, slots=True)
+class CopyChanged:
+    """A member gained or lost its copy of a shard's data: its offset changed its sign."""
+
+    member: str
+
+
+@dataclass(frozen=True, slots=True)
 class RegisterHeard:
     """A decided value came as news."""
 
@@ -82,7 +89,7 @@ class RolledBack:
     theirs: int
 
 
-# -- of the participant ----------------------------------------------------------------------------------
+# -- of the member's core -------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,7 +116,7 @@ class Persist:
 
 @dataclass(frozen=True, slots=True)
 class Announce:
-    """There is a new picture, in which more than offsets changed."""
+    """There is a new topology. Offsets cause one only if a member gains or loses its copy."""
 
     topology: Topology
 

@@ -25,6 +25,7 @@ from typing import Final, TypeAlias
 
 from gossip.actions import (
     CheckPort,
+    CopyChanged,
     ExchangeWith,
     FetchFrom,
     IncarnationRaised,
@@ -76,6 +77,7 @@ Action: TypeAlias = (
     | FetchFrom
     | MemberChanged
     | RegisterHeard
+    | CopyChanged
     | IncarnationRaised
     | RolledBack
 )
@@ -298,8 +300,7 @@ class Detector:
                 continue
             reported_no_data = listed.epoch_seen > 0 and listed.offset < 0
             if record.offset > listed.offset and not (reported_no_data and self._now_ms < self._settled_ms):
-                listed.offset = record.offset
-                self._note_vitals(listed)
+                self._note_vitals(listed, record.offset)
             listed.serial = max(listed.serial, record.serial)
 
     def _knows(self, record: MemberRecord) -> bool:
@@ -548,9 +549,9 @@ class Detector:
                 or listed.epoch_seen != vitals.epoch_seen
                 or (listed.stored_epoch, listed.stored_offset) != stored
             ):
-                listed.offset, listed.epoch_seen = vitals.offset, vitals.epoch_seen
+                listed.epoch_seen = vitals.epoch_seen
                 listed.stored_epoch, listed.stored_offset = stored
-                self._note_vitals(listed)
+                self._note_vitals(listed, vitals.offset)
             listed.registers_sum = vitals.registers_sum
         if self._catch_up_left and listed.status is MemberStatus.ALIVE:
             return  # the next exchange brings what the sender knows and we do not
@@ -562,7 +563,10 @@ class Detector:
             self._fetch_due_ms = self._now_ms + FETCH_PAUSE_MS + wait_ms
             self._out.append(FetchFrom(listed.meta.bus_address, vitals.registers_sum))
 
-    def _note_vitals(self, member: Member) -> None:
+    def _note_vitals(self, member: Member, offset: int) -> None:
+        if (offset < 0) != (member.offset < 0):
+            self._out.append(CopyChanged(member.id))
+        member.offset = offset
         self.vitals_revision += 1
         self.vitals_moved.add(member.id)
 

@@ -30,6 +30,7 @@ from gossip.actions import (
     Announce,
     CheckPort,
     Concluded,
+    CopyChanged,
     Deliver,
     Dropped,
     ExchangeWith,
@@ -182,7 +183,7 @@ class MemberCore:
     # -- what others read -------------------------------------------------------------------------------
 
     def fresh_topology(self) -> Topology:
-        """The newest picture with the newest offsets, which alone do not raise its version.
+        """The newest topology with the newest offsets.
 
         Cost: nothing, unless an offset moved since the last call (then a copy of the member table).
         """
@@ -523,6 +524,8 @@ class MemberCore:
                     self._follow_registers()
                 if action.registers_sum > self.detector.registers_sum:
                     self._out.append(action)
+            elif isinstance(action, CopyChanged):  # routers choose their replicas once per version
+                self._outdated = True
             elif isinstance(action, IncarnationRaised):
                 self._stale = self._unsaved = True
             elif isinstance(action, RolledBack):

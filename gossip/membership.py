@@ -156,8 +156,8 @@ class Membership(ABC):
 
     @property
     def topology(self) -> Topology:
-        """The newest snapshot. Offsets in it are as fresh as the last packets; they alone do not raise its
-        version.
+        """The newest snapshot. Offsets in it are as fresh as the last packets. They raise its version only
+        if another member gains or loses its copy.
 
         Cost: nothing, unless an offset moved since the last call (then a copy of the member table).
         """

@@ -294,6 +294,16 @@ async def test_meta_spreads_and_wakes_followers(tmp_path: Path) -> None:
         await until(lambda: services[0].topology.members[services[1].id].offset == 77)
 
 
+async def test_routers_learn_that_a_replica_gained_or_lost_its_copy(tmp_path: Path) -> None:
+    async with village(tmp_path) as here:
+        watcher, replica, _ = await here.with_voters(3, 3)
+        for offset in (0, -1, 77):
+            replica.update_self(offset=offset)
+            with trio.fail_after(30):
+                while watcher.topology.members[replica.id].offset != offset:
+                    await watcher.wait_changed(watcher.topology.version)
+
+
 @pytest.mark.parametrize(("count", "voters"), [(3, 3), (4, 3), (5, 5)])
 async def test_a_removed_member_is_gone_for_everybody_and_knows_it(
     tmp_path: Path, count: int, voters: int
