@@ -16,6 +16,7 @@ from node.engine.sockets.pump cimport Pump
 cdef class ProxyPump(Pump):
     def __cinit__(self):
         self._reads_ahead = False
+        self._queues_slow_clients = False  # a long read here is a node's replies to many clients
 
     cdef int _want(self, Session session, uint32_t events) except -1:
         cdef Carried carried

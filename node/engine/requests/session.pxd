@@ -74,6 +74,8 @@ cdef class Session(Blocking):
     cdef void *tls  # OpenSSL's part of the connection (sockets/tls.pyx); NULL: plain
     cdef uint32_t interest  # epoll events asked for
     cdef bint in_ready
+    cdef bint slow  # its last input took long to execute, so the next waits behind quick clients
+    cdef bint read_due  # it is `in_ready` for that reason
     cdef bint in_unsent
     cdef bint in_census  # see sockets/census.pyx
     cdef uint32_t deferred_events  # epoll events that a turn had no time for

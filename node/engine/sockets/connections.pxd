@@ -29,7 +29,7 @@ cdef class Connections:
     cdef bint _reads_ahead  # by TLS; not where some clients are not to be read for a while
     # Deques of the sessions that are `in_ready`. Two, so that a publisher does not wait behind all the subscribers it woke.
     cdef object _ready  # woken by somebody else
-    cdef object _unfinished  # with the rest of a pipeline
+    cdef object _unfinished  # with long work: the rest of a pipeline, a reply in steps, or the input of a slow client
     cdef list _unsent  # sessions with replies of this turn
     cdef list _feeds  # sessions of replicas
     cdef set _leaving  # sessions of clients that have said all they had to say and get the rest of their replies

@@ -226,7 +226,7 @@ cdef class Connections:
             self._queue_replies(session)
         if not session.in_ready:
             session.in_ready = True
-            self._ready.append(session)
+            (self._ready if session.steps is None else self._unfinished).append(session)
         if not self._running:
             self.poller.wake()
 

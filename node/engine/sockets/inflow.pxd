@@ -1,5 +1,5 @@
 # What arrives: requests, and large values that go straight to where they will stay.
-from libc.stdint cimport int64_t, uint8_t, uint32_t
+from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 
 from node.engine.sockets.outflow cimport Outflow
 from node.engine.requests.session cimport Session
@@ -8,12 +8,16 @@ from node.engine.requests.session cimport Session
 cdef class Inflow(Outflow):
     cdef public int64_t query_buffer_limit_bytes
     cdef public int commands_per_turn
+    cdef bint _queues_slow_clients
+    cdef bint _turn_is_long  # it has had its share of long work
+    cdef uint64_t _slow_ticks  # a slice that ends after this was slow
     cdef uint8_t *_readbuf  # owned
     cdef object _deferred  # deque of the sessions with `deferred_events`, the longest waiting first
     cdef list _over_limit  # sessions that passed client-query-buffer-limit in this turn
 
     cdef int _begin_slice(self, Session session) except -1
-    cdef int _run_ready(self, object queue) except -1
+    cdef int _run_ready(self, object queue, int64_t budget_us) except -1
+    cdef bint _queue_if_slow(self, Session session) except -1
     cdef int _defer(self, Session session, uint32_t events) except -1
     cdef int _limit_input(self) except -1
     cdef int _starve(self, Session session, object error) except -1

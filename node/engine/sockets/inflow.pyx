@@ -8,7 +8,7 @@ block that becomes its key's value.
 from collections import deque
 
 from libc.errno cimport EAGAIN, EINTR, errno
-from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
+from libc.stdint cimport UINT64_MAX, int64_t, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport free, malloc
 from libc.string cimport memset
 
@@ -37,6 +37,7 @@ cdef enum:
     READ_BYTES = 64 * 1024
     READ_BYTES_MAX = 1024 * 1024  # of one session in one turn
     SLICE_US = 500  # of one session in one turn, plus the command that is running then
+    SLOW_US = 100  # a quick request takes a few
     READY_PER_TURN = 64  # each may cost a send when the turn ends
 
 
@@ -62,6 +63,8 @@ cdef class Inflow(Outflow):
         self.query_buffer_limit_bytes = 1 << 30
         self.commands_per_turn = 1000
         self._reads_ahead = True
+        self._queues_slow_clients = True
+        self._slow_ticks = UINT64_MAX
         self._deferred = deque()
         self._over_limit = []
         self._readbuf = <uint8_t *> malloc(READ_BYTES)
@@ -72,19 +75,24 @@ cdef class Inflow(Outflow):
         free(self._readbuf)
 
     cdef int _begin_slice(self, Session session) except -1:
+        cdef uint64_t ticks
         if self.engine.tick_source != NULL:
-            session.slice_end_ticks = processor_ticks() + <uint64_t> (SLICE_US * self.engine.ticks_per_us)
+            ticks = processor_ticks()
+            session.slice_end_ticks = ticks + <uint64_t> (SLICE_US * self.engine.ticks_per_us)
+            self._slow_ticks = ticks + <uint64_t> (SLOW_US * self.engine.ticks_per_us)
         return self.census.note(session)
 
-    cdef int _run_ready(self, object queue) except -1:
+    cdef int _run_ready(self, object queue, int64_t budget_us) except -1:
         """Runs sessions that have work which no socket announces, and returns how many. The rest keep their places."""
         cdef Session session
-        cdef int64_t deadline_us = clock_us(CLOCK_BOOTTIME) + SLICE_US
+        cdef int64_t deadline_us = clock_us(CLOCK_BOOTTIME) + budget_us
         cdef int most = <int> min(len(queue), READY_PER_TURN)
         cdef int count = 0
+        cdef bint read_due
         while count < most and queue:  # the turns within a long script take from the same queue
             session = queue.popleft()
-            session.in_ready = False
+            read_due = session.read_due
+            session.in_ready = session.read_due = False
             count += 1
             if session.fd >= 0:
                 try:
@@ -94,11 +102,22 @@ cdef class Inflow(Outflow):
                     else:
                         session.run_buffered(self.commands_per_turn)
                     self._after(session)
+                    if read_due and session.fd >= 0:
+                        session.slow = False
+                        self._readable(session)
                 except MemoryError as error:
                     self._starve(session, error)
             if clock_us(CLOCK_BOOTTIME) >= deadline_us:
                 break
         return count
+
+    cdef bint _queue_if_slow(self, Session session) except -1:
+        """Returns whether the session's input waits among the long work."""
+        # A blocked client's input is most likely its end, which must be seen before it is served.
+        if session.slow and self._turn_is_long and not session.in_ready and not session.blocked:
+            session.in_ready = session.read_due = True
+            self._unfinished.append(session)
+        return session.read_due
 
     cdef int _defer(self, Session session, uint32_t events) except -1:
         """A later turn handles these events, before any new ones."""
@@ -142,6 +161,8 @@ cdef class Inflow(Outflow):
         cdef Py_ssize_t have
         cdef Py_ssize_t left = READ_BYTES_MAX
         cdef bint unread
+        if session.slow and self._queue_if_slow(session):
+            return 0
         if session.in_ready and (session.more or session.apply_stream):
             # It sends faster than we execute: the rest waits in the socket, and TCP slows the sender down.
             return self._defer(session, EPOLLIN) if session.tls != NULL and tls_unread(session.tls) else 0
@@ -206,6 +227,9 @@ cdef class Inflow(Outflow):
             return 0
         if session.fd < 0:
             return 0
+        # Not a primary's link: replication must keep up, however many clients there are.
+        session.slow = processor_ticks() >= self._slow_ticks and self._queues_slow_clients and not session.apply_stream
+        self._turn_is_long |= session.slow
         if unread:  # it lies in OpenSSL, where epoll does not see it
             self._defer(session, EPOLLIN)
         have = session.waiting_bytes() + (0 if session.transaction is None else session.transaction.queued_bytes)

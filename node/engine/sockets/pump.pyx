@@ -4,6 +4,7 @@ There is one place where the process sleeps: the pump's poller. An epoll descrip
 file, and trio has one, too: the pump watches it beside the clients, so a trio task whose socket or thread is ready
 ends the sleep as a client does, and so does trio's next deadline (node/event_loop.py). One turn is
 
+    inflow.pyx       continue long work, if there is any
     poller.pyx       wait for somebody who has something to say
     connections.pyx  take new clients in
     inflow.pyx       recv and execute, socket by socket
@@ -52,6 +53,8 @@ from node.engine.sockets.ticks cimport CLOCK_BOOTTIME, CLOCK_MONOTONIC, CLOCK_RE
 cdef enum:
     EVENTS_PER_TURN = 128
     TURN_US = 1000  # for sockets with events
+    WOKEN_US = 500  # of a turn
+    LONG_WORK_US = 400  # of a turn, plus the slice that is running then
     NEWCOMERS_US = 500  # of a turn; those who are in wait for so much, and for the end of one handshake
     TICKS_MEASURED_US = 10000  # the clock's microseconds then tell the pace of ticks to 0.1 %
     TICKS_APART_MAX = 50000  # some 15 us: longer between two readings, and the process stood still
@@ -65,6 +68,13 @@ def boottime_ms():
 # Work that no socket will announce.
 cdef inline bint _has_work(Pump pump) except -1:
     return len(pump._ready) > 0 or len(pump._unfinished) > 0 or len(pump._deferred) > 0
+
+
+# An interrupted poll has found no events. Raises for any other error.
+cdef int _poll_failed() except -1:
+    if errno != EINTR:
+        raise OSError(errno, "epoll_wait: " + os.strerror(errno))
+    return 0
 
 
 cdef class Pump(Inflow):
@@ -242,6 +252,8 @@ cdef class Pump(Inflow):
             self._served.answer_bytes = engine.counters.net_output_bytes - self._answer_bytes
             with nogil:
                 count = poller.sleep(events, EVENTS_PER_TURN, timeout_ms, &self._served)
+        elif self._unfinished:
+            count = 0  # the poll follows the long work
         else:
             count = poller.look(events, EVENTS_PER_TURN)
         self._looked_ticks = processor_ticks()
@@ -249,9 +261,7 @@ cdef class Pump(Inflow):
         self._commands = engine.counters.commands
         self._answer_bytes = engine.counters.net_output_bytes
         if count < 0:
-            if errno == EINTR:
-                return 0
-            raise OSError(errno, "epoll_wait: " + os.strerror(errno))
+            return _poll_failed()
         if count == 0 and not _has_work(self) and not engine.observer.due:
             return 0
         now_us = clock_us(CLOCK_BOOTTIME)
@@ -273,9 +283,16 @@ cdef class Pump(Inflow):
         if 0 < engine.waiters.next_deadline_ms <= engine.monotonic_ms:
             engine.expire_waiters()
         self._turn_number += 1
+        self._turn_is_long = False
         if self._ready or self._unfinished:
-            handled += self._run_ready(self._ready)
-            handled += self._run_ready(self._unfinished)
+            handled += self._run_ready(self._ready, WOKEN_US)
+            if self._unfinished:
+                handled += self._run_ready(self._unfinished, LONG_WORK_US)
+                self._turn_is_long = True
+                # Requests that arrived meanwhile must not wait for the next turn's long work too.
+                count = poller.look(events, EVENTS_PER_TURN)
+                if count < 0:
+                    count = _poll_failed()
             deadline_us = clock_us(CLOCK_BOOTTIME) + TURN_US  # a pipeline of slow commands must not use up the others' time
         if self._deferred:
             handled += 1
@@ -301,10 +318,10 @@ cdef class Pump(Inflow):
                 continue
             # epoll would report the rest again, but in the same order: a client that never pauses would always be first.
             late = late or (index > 0 and clock_us(CLOCK_BOOTTIME) >= deadline_us)
-            if late:
-                self._defer(session, events[index].events)
-            else:
+            if not late:
                 self._serve(session, events[index].events)
+            elif events[index].events != EPOLLIN or not self._queue_if_slow(session):
+                self._defer(session, events[index].events)
         if newcomers:
             self._shake_hands()
         if self.log is not None:  # first: it writes while the replicas are fed

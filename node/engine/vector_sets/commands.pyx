@@ -652,8 +652,8 @@ cdef int _vsim(Session s) except -1:
             similar.words = s.arguments()
             similar.changes = s.keyspace.changes
             similar.gated = s.engine.gate.copied != EVERYTHING
-            s.waker(s)
             s.steps = similar
+            s.waker(s)
             s.blocked = True
             break
     return 0

@@ -1,0 +1,114 @@
+"""Long work of many clients shares one slice of a turn, so a quick request waits for only one of them.
+
+The tests count slices and take no time: a busy machine makes every slice longer, and changes no count.
+"""
+
+import socket
+import time
+from contextlib import ExitStack
+
+import pytest
+
+from node.engine.requests.engine import Engine
+from node.engine.requests.reply import OK
+from node.engine.requests.session import Session
+from node.engine.sockets.pump import Pump
+from tests.node.engine.sockets.test_pump import encode, make
+from tests.waiting import wait_until
+
+SLICE_S = 0.001  # more than a turn's share for long work
+CROWD = 20
+
+
+class Clients:
+    """A pump that the test turns by hand. `slices` has the session of each slice of long work."""
+
+    def __init__(self, stack):
+        self.stack, self.slices, self.during_slice = stack, [], lambda: None
+        engine = Engine(hash_key=b"k" * 16, clock_ms=1_000)
+        engine.add_command(make("quick", 1, lambda _session, _args: OK))
+        engine.add_command(make("long", 1, self._work))
+        engine.add_command(make("steps", 1, lambda session, _: session.reply_in_steps(self._steps(session))))
+        self.pump = Pump(engine)
+        stack.callback(self.pump.close_all)
+        wait_until(self.pump.measure_ticks)
+
+    def _work(self, session, _args=()):
+        self.slices.append(session)
+        self.during_slice()
+        end_s = time.monotonic() + SLICE_S
+        while time.monotonic() < end_s:
+            pass
+        return OK
+
+    def _steps(self, session):
+        for _ in range(2):
+            self._work(session)
+            yield
+        return self._work(session)
+
+    def connect(self):
+        ours, theirs = socket.socketpair()
+        ours.setblocking(False)
+        theirs.setblocking(False)
+        self.pump.adopt(ours.detach(), Session(self.pump.engine))
+        return self.stack.enter_context(theirs)
+
+    def turn(self):
+        self.pump.run(0, 0)
+
+    def finish(self):
+        while self.pump.run(0, 0):
+            pass
+
+    def slow_crowd(self):
+        crowd = [self.connect() for _ in range(CROWD)]
+        for each in crowd:
+            each.send(encode(b"LONG"))
+            self.finish()
+            assert each.recv(100) == b"+OK\r\n"
+        self.slices.clear()
+        return crowd
+
+
+@pytest.fixture
+def clients():
+    with ExitStack() as stack:
+        yield Clients(stack)
+
+
+@pytest.mark.parametrize(("name", "count", "slices"), [(b"LONG", 1, 1), (b"LONG", 3, 3), (b"STEPS", 1, 3)])
+def test_a_quick_request_overtakes_a_crowd_of_slow_clients(clients, name, count, slices):
+    crowd, quick = clients.slow_crowd(), clients.connect()
+    for each in crowd:
+        each.send(encode(name) * count)
+    clients.turn()
+    clients.turn()
+    before = len(clients.slices)
+    clients.during_slice = lambda: quick.send(encode(b"QUICK"))
+    clients.turn()
+    assert quick.recv(100) == b"+OK\r\n"
+    assert len(clients.slices) == before + 1
+
+    clients.during_slice = lambda: None
+    clients.finish()
+    assert [each.recv(100) for each in crowd] == [b"+OK\r\n" * count] * CROWD
+    assert len(clients.slices) == CROWD * slices
+    assert len(set(clients.slices[: CROWD + 1])) == CROWD  # they take turns
+
+
+def test_a_slow_client_alone_is_served_at_once(clients):
+    alone = clients.slow_crowd()[0]
+    alone.send(encode(b"LONG"))
+    clients.turn()
+    assert alone.recv(100) == b"+OK\r\n"
+
+
+def test_waiting_clients_that_close_their_side_get_their_replies(clients):
+    crowd = clients.slow_crowd()
+    for each in crowd:
+        each.send(encode(b"LONG"))
+        each.shutdown(socket.SHUT_WR)
+    clients.finish()
+    assert [(each.recv(100), each.recv(100)) for each in crowd] == [(b"+OK\r\n", b"")] * CROWD
+    assert not clients.pump.sessions
