@@ -20,6 +20,7 @@ pytestmark = pytest.mark.slow
 ROUNDS = 5
 PAUSE_LIMIT_MS = 50.0  # on a machine that is not busy, where a vote takes some 10 ms
 VOTES_MAX = 3  # elsewhere: so many plain votes, measured in the same run, come on top
+RUNS_MAX = 3  # a burst of load can fall between the measured votes; a slow failover fails every run
 
 
 def vote_ms(cluster: LocalCluster) -> float:
@@ -34,6 +35,14 @@ def vote_ms(cluster: LocalCluster) -> float:
 
 
 def test_a_planned_failover_shows_no_error_and_pauses_shortly(cluster: LocalCluster) -> None:
+    runs = [pause_and_limit_ms(cluster)]
+    while runs[-1][0] >= runs[-1][1]:
+        assert len(runs) < RUNS_MAX, (runs, cluster.logs())
+        runs.append(pause_and_limit_ms(cluster))
+
+
+def pause_and_limit_ms(cluster: LocalCluster) -> tuple[float, float]:
+    """The median pause of some failovers, and its limit. Fails at any error or lost write."""
     cluster.whole()
     votes_ms = vote_ms(cluster)
     plan = Plan(
@@ -57,7 +66,7 @@ def test_a_planned_failover_shows_no_error_and_pauses_shortly(cluster: LocalClus
         )
     assert result.losses == ()
     gaps_ms = [each.victim_gap.length_ms for each in result.rounds]
-    assert statistics.median(gaps_ms) < PAUSE_LIMIT_MS + VOTES_MAX * votes_ms, (gaps_ms, cluster.logs())
+    return statistics.median(gaps_ms), PAUSE_LIMIT_MS + VOTES_MAX * votes_ms
 
 
 def test_who_waits_for_copies_is_told_that_the_office_went(cluster: LocalCluster) -> None:

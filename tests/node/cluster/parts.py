@@ -100,6 +100,11 @@ class Members:
             await until(partial(_sees_all_slots, replica))
             assert await replica.call("CLUSTER", "REPLICATE", first.id) == b"OK"
         await until(lambda: len(first.cluster.election.shard.in_sync) == len(members))
+        # A replica can be in sync before gossip has spread which shard it joined.
+        shard_id = first.cluster.election.shard.id
+        await until(
+            lambda: all(len(each.cluster.topology.replicas_of(shard_id)) == replicas for each in members)
+        )
         await until(lambda: all(member.cluster.health.ok for member in members))
         return members
 
