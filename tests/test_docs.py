@@ -123,6 +123,13 @@ def test_an_operator_can_look_up_every_alert_and_grapevine_metric() -> None:
     assert set(re.findall(r"`(Grapevine\w+|grapevine_\w+)`", page)) == set(names)
 
 
+def test_a_newcomer_finds_every_folder_of_a_node_and_of_deploy_in_the_architecture() -> None:
+    page = (ROOT / "docs" / "architecture.md").read_text()
+    named = {Path(path).name for path in re.findall(r"([\w/]+)/[`\n]", page)}
+    for parent in ("node", "node/engine", "deploy", "router", "manage"):
+        assert {each.parent.name for each in (ROOT / parent).glob("*/__init__.py")} <= named, parent
+
+
 def test_the_readme_leads_to_every_document() -> None:
     linked = {Path(link).name for link in LINK.findall((ROOT / "README.md").read_text())}
     assert {path.name for path in (ROOT / "docs").glob("*.md")} <= linked
