@@ -141,7 +141,7 @@ class Progress:
         self._moves = self._out is not None and self._out.isatty()
         self._due_s = time.monotonic() + 10
 
-    def tell(self, doing: str, done: int, total: int, name: str) -> None:
+    def report(self, doing: str, done: int, total: int, name: str) -> None:
         line = f"grapevine: {doing} {done} of {total}: {name.removeprefix('node.engine.')}"
         if self._moves:
             print(f"\r{line}\033[K", end="", file=self._out, flush=True)
@@ -230,7 +230,7 @@ def translate_ahead(extensions: list[Extension], progress: Progress) -> bool:
     for number, extension in enumerate(due[1:]):
         if number >= JOBS:
             whole = os.wait()[1] == 0 and whole
-        progress.tell("translating", number + 2, len(due), extension.name)
+        progress.report("translating", number + 2, len(due), extension.name)
         in_a_child(partial(translate, extension))
     for _ in range(JOBS):
         whole = os.wait()[1] == 0 and whole
@@ -301,7 +301,7 @@ class BuildEngine(build_ext):
         if self._is_due(ext):
             mark_rare_helpers(Path(ext.sources[0]))
         super().build_extension(ext)
-        self._progress.tell("compiling", next(self._done), len(self.extensions), ext.name)
+        self._progress.report("compiling", next(self._done), len(self.extensions), ext.name)
 
 
 MAIN = """\

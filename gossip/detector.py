@@ -641,7 +641,7 @@ class Detector:
             return
         if message.incarnation < listed.incarnation:
             return
-        self.refusals.heard(message.member, message.incarnation, sender)
+        self.refusals.add_witness(message.member, message.incarnation, sender)
         if not self.refusals.evidence(message.member, message.incarnation):
             self._check_port(listed)
         self._judge(message.member)

@@ -655,7 +655,7 @@ class MemberCore:
         self._out.append(learned)
 
     def _follow_registers(self) -> None:
-        """Tell the detector what the registers hold now; the followers hear of it with the next picture."""
+        """Passes the registers to the detector. Observers get them with the next topology."""
         self._registers_moved = False
         decided = self.voting.decided
         self.detector.set_decided(

@@ -46,7 +46,7 @@ class Refusals:
         case.reported_ms = now_ms
         case.witnesses[self._me] = None
 
-    def heard(self, member: str, incarnation: int, witness: str) -> None:
+    def add_witness(self, member: str, incarnation: int, witness: str) -> None:
         """Records that `witness` reports a refused connection."""
         case = self._case(member, incarnation)
         if case.incarnation == incarnation and len(case.witnesses) < WITNESSES_MAX:

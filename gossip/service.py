@@ -651,7 +651,7 @@ class Service(Membership):
     async def _move(
         self, cluster_id: str, records: tuple[MemberRecord, ...], voters: VoterSet, decided: dict[str, Value]
     ) -> None:
-        """Become a member of another cluster. Saved before anybody hears of it."""
+        """Joins another cluster, and saves that before it sends a message."""
         _log.info("moving from cluster %s to cluster %s", self.cluster_id, cluster_id)
         self._codec.cluster = cluster_id
         if self.forming():

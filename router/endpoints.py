@@ -236,7 +236,7 @@ class Endpoints:
                 self.carrier.cut(partial(_misplaced, primary, self._readers()))
 
     def _readers(self) -> frozenset[str]:
-        """Who may have readers now."""
+        """Updates the replicas that may serve readers."""
         replicas = frozenset(replica.id for replica in readable(self._cluster.topology))
         primary = self.watch.primary
         return replicas or frozenset([primary.member_id] if primary else ())

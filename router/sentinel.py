@@ -185,7 +185,7 @@ class Sentinel:
         return None if group is None else replace(group, sentinels=self._sentinels)
 
     async def _publish_changes(self) -> None:
-        """Of another primary only when it serves: whoever hears of it goes there at once."""
+        """Announces a new primary only when it serves, because clients go there at once."""
         pubsub = self.engine.observer.pubsub
         while True:
             self.pump.tick()

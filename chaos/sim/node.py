@@ -157,7 +157,7 @@ class SimulatedWire:
 
 
 class SimulatedShardRole(ShardRole):
-    """Commands ask a real node's ClusterMember for its outlook; here they find the office itself."""
+    """Stands in for the ClusterMember that commands ask on a real node."""
 
     tags: NodeTags
 

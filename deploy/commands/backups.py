@@ -42,7 +42,7 @@ class StoredBackup:
 
 
 async def find_kept(address: Address) -> dict[str, StoredBackup]:
-    """What all nodes tell of, by name.
+    """The backups that the nodes report, by name.
 
     Raises:
         Failed: nobody answers at `address`.

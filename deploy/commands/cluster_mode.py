@@ -66,7 +66,7 @@ async def _change(rolling: RollingRestart, record: ClusterRecord) -> None:
 
 
 async def _renew_files(address: Address) -> None:
-    """What lies on its disk may tell of other databases that were emptied since: it could not be loaded."""
+    """Its files may hold other databases that were emptied since. A cluster could not load them."""
 
     async def ask(*words: str) -> Reply:
         reply = await connection.request(*words, timeout_ms=NODE_S * 1000)

@@ -41,7 +41,7 @@ def _is_here(address: Address) -> bool:
 
 
 def failovers(address: Address, screen: Screen, *, as_json: bool) -> int:
-    """Shows the elections that all members tell of. Returns 1 when nobody answers at `address`."""
+    """Shows the elections that all members report. Returns 1 when nobody answers at `address`."""
     view, seen = trio.run(discover, address)
     if isinstance(view, str):
         screen.failed(explain_no_answer(address, view))

@@ -78,7 +78,9 @@ async def switch(
     try:
         try:
             with trio.move_on_after(timeout_s) as limit:
-                await _tell(old, ("CLIENT", "PAUSE", int((timeout_s + PAUSE_MARGIN_S) * 1000), "WRITE"))
+                await _send_to_primaries(
+                    old, ("CLIENT", "PAUSE", int((timeout_s + PAUSE_MARGIN_S) * 1000), "WRITE")
+                )
                 if fenced:
                     await fence(old, follower)
                 new = await _drain(old, new, keys if sample_keys else None)
@@ -95,7 +97,7 @@ async def switch(
     finally:
         with trio.CancelScope(shield=True):
             try:
-                await _tell(old, ("CLIENT", "UNPAUSE"))
+                await _send_to_primaries(old, ("CLIENT", "UNPAUSE"))
             except Failed as error:
                 warnings.append(f"a pause was left to expire: {error}")
     warnings += (
@@ -104,7 +106,7 @@ async def switch(
     return Switched(old, new, pause_ms, len(keys), tuple(warnings))
 
 
-async def _tell(side: Layout, words: Words) -> None:
+async def _send_to_primaries(side: Layout, words: Words) -> None:
     """Sends a command that a primary may refuse: Redis before 6.2 and hosted services cannot pause writes."""
     await for_each(side.primaries, lambda node: side.side.pipeline(node.address, [words]))
 

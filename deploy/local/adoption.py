@@ -102,7 +102,7 @@ def holder(directory: Path, file: str = LOCK_FILE) -> ProcessKey | None:
 
 
 def _lock_holders(inode: int) -> list[int]:
-    """Who has locked a file of this number, on whatever file system; the kernel's names for those vary."""
+    """The processes that lock this inode, on any file system: the kernel's names for those vary."""
     lines = [line.split() for line in (PROC / "locks").read_text().splitlines()]
     return [int(line[4]) for line in lines if line[1] == "FLOCK" and line[5].rpartition(":")[2] == str(inode)]
 

@@ -680,7 +680,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self.react(self.election.won(ShardView.from_data(shard.id, decided), self.service.now_ms()))
 
     def _who_has_data(self, shard_id: str) -> list[str]:
-        """Who else is there and says that it has the shard's data."""
+        """The other live members that report a copy of the shard's data."""
         return [
             member.id
             for member in self.topology.members.values()

@@ -136,7 +136,7 @@ def _known(member: ClusterMember, word: bytes) -> MemberView:
 
 
 def _as_assigned(answer: Callable[[Session, list[bytes]], Reply]) -> Callable[[Session, list[bytes]], Reply]:
-    """Who has assigned slots here (SETSLOT NODE) sees them assigned: the votes under way are waited for."""
+    """Waits for pending votes, so that a client sees the slots that it assigned with SETSLOT NODE."""
 
     def handler(session: Session, args: list[bytes]) -> Reply:
         member = process_of(session).cluster

@@ -1,6 +1,6 @@
 """Commands about the connection itself: HELLO, AUTH, RESET, QUIT; and the rows of PING, ECHO, SELECT.
 
-Who a client may be is in node/acl.
+Users and their permissions are in node/acl.
 """
 
 from __future__ import annotations

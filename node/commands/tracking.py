@@ -61,7 +61,7 @@ def tracking(session: Session, args: list[bytes]) -> Reply:
 
 
 def client_named(pump: Pump, word: bytes) -> Session:
-    """Who has this number.
+    """The client with this id.
 
     Raises:
         CommandError: nobody has, or it is none.

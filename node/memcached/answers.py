@@ -122,7 +122,7 @@ class Answers:
                 self._details.count(wanted == b"on")
                 return b"OK\r\n"
             case b"dump":
-                return self._details.told()
+                return self._details.dump()
         return b"CLIENT_ERROR usage: stats detail on|off|dump\r\n"
 
     def _general(self) -> Figures:

@@ -83,7 +83,7 @@ class _Loading:
 
 @dataclass(slots=True)
 class _SaveStatus:
-    """What INFO tells of the past."""
+    """Past results, for INFO."""
 
     saved_s: int  # LASTSAVE: Unix time of the last good file, or of the start
     saved_ms: int

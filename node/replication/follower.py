@@ -197,7 +197,7 @@ class Follower:
         """Bytes from the primary, until the connection is the pump's."""
         self._engine.event_counts["sync_input_bytes"] += len(data)
         if self._loading is not None:
-            self._carry_out(self.link.heard(self._clock_ms()))
+            self._carry_out(self.link.on_data(self._clock_ms()))
             self._load(self._loading, data)
         else:
             self._carry_out(self.link.received(data, self._clock_ms()))
@@ -219,7 +219,7 @@ class Follower:
         if session is not None:
             if session.input_bytes != self._heard_bytes:
                 self._heard_bytes = session.input_bytes
-                self.link.heard(now_ms)
+                self.link.on_data(now_ms)
             self._note_progress()
             if now_ms >= self._ack_due_ms:
                 self.acknowledge()

@@ -176,7 +176,7 @@ class Link:
             actions += self._happened(LinkEvent.LINE, now_ms, line=line, rest=data)
         return actions
 
-    def heard(self, now_ms: int) -> list[Action]:
+    def on_data(self, now_ms: int) -> list[Action]:
         """Bytes of the snapshot or the stream arrived (and went to the engine)."""
         return self._happened(LinkEvent.HEARD, now_ms)
 

@@ -54,7 +54,7 @@ def still_valid(said: tuple[tuple[bytes, ...], ...]) -> tuple[tuple[bytes, ...],
 
 
 def push_receiver(client: Client, identity: Identity, pump: Pump) -> Callable[[bytes], None] | None:
-    """Who gets what the nodes say unasked; None: nobody can."""
+    """The receiver of the nodes' push messages; None if there is none."""
     if not identity.tracking:
         return None
     at = redirect_at(identity.tracking[-1])
@@ -95,6 +95,6 @@ def with_client_id(identity: Identity, reply: bytes) -> bytes:
 
 
 def redirected_to(identity: Identity) -> int:
-    """Who is told in place of a tracked client; 0: nobody else."""
+    """The client id in CLIENT TRACKING ... REDIRECT; 0 without one."""
     at = redirect_at(identity.tracking[-1])
     return 0 if at is None else int(identity.tracking[-1][at])

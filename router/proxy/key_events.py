@@ -27,7 +27,7 @@ BEGINNING: Final = b"__key"  # of the names of such channels, and of patterns fo
 
 
 class KeyEvents:
-    """What one client hears of keys.
+    """One client's keyspace notifications.
 
     Args:
         pass_on: gets each message.

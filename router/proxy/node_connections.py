@@ -106,7 +106,7 @@ def redirect_at(words: Sequence[bytes]) -> int | None:
 
 @dataclass(frozen=True, slots=True)
 class SlotOwners:
-    """Who has which slots.
+    """The slot map of the proxy.
 
     Attributes:
         owners: primaries in the order in which the engine counts them.
@@ -124,7 +124,7 @@ class SlotOwners:
 
 
 def routes_of(topology: Topology, zone: str, *, helped: bool = False) -> SlotOwners:
-    """Who has which slots. Counts owners as redirections_of (router/routes.py) does.
+    """Builds the slot map. Counts owners as redirections_of (router/routes.py) does.
 
     Args:
         zone: the router's; replicas there are asked first.
@@ -390,7 +390,7 @@ class NodeConnections:
 
     @property
     def routes(self) -> SlotOwners:
-        """Who has which slots now."""
+        """The current slot map."""
         return self._routes
 
     @property

@@ -51,7 +51,7 @@ TICK_S: Final = 0.1
 SPLIT_TASKS: Final = 64  # parts of one MSETEX in flight at a time
 IDLE_TICKS: Final = 300  # so long connections stay whose clients have gone
 
-# Who the client is decides which connections it uses.
+# The client's user decides which connections it uses.
 LOGINS: Final = frozenset({"auth", "hello", "reset"})
 BLOCKING: Final = frozenset(spec.name for spec in all_commands() if "blocking" in spec.flags)
 ENDINGS: Final = frozenset({"exec", "discard", "unwatch"})
@@ -470,7 +470,7 @@ class Proxy:
         return fan_out.scanned(reply, last)
 
     def _push_connections(self, links: NodeConnections) -> NodeConnections:
-        """Where the same client hears what is said unasked: also when it is tracked no more."""
+        """The connections for this client's push messages, also after it turns tracking off."""
         return self._links_of(replace(links.identity, tracking=(), owner=0))
 
     async def _listen(self, client: Client, links: NodeConnections, words: list[bytes]) -> bytes:

@@ -24,7 +24,7 @@ cdef enum:
     EXPIRY_NONE = -1  # the entry gets no expiry
     EXPIRY_KEEP = -2  # the entry keeps what it has
 
-# Who must see an entry before it changes (a snapshot). Shown only entries with an older epoch.
+# Sees an entry before it changes, for a snapshot. Gets only entries with an older epoch.
 cdef class EntryObserver:
     cdef uint8_t epoch
     # Never raises for its own trouble: a failed snapshot must not fail a client's write.

@@ -1,4 +1,4 @@
-"""What INFO tells of a keyspace and nobody counts as it goes: found when it is asked for, in a bounded time.
+"""Keyspace statistics for INFO that have no running counter. They are computed on request, in bounded time.
 
 For the mean time to live the tables' bounds on the next expiry (table.pyx) lead past slots and segments in which nothing
 expires. Each call goes on where the last one ended, so readings in a row cover more of a large database than one does.

@@ -62,7 +62,7 @@ cdef class Details:
         """As if nothing had been counted."""
         self.counts.clear()
 
-    def told(self):
+    def dump(self):
         """What `stats detail dump` says."""
         lines = [
             b"PREFIX %b get %d hit %d set %d del %d\r\n" % (prefix, *counts) for prefix, counts in self.counts.items()

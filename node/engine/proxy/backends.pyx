@@ -164,7 +164,7 @@ cdef class Backend(Session):
         return (<Asker> who).answered(taken.number, reply)
 
     def fail(self, bytes why=UNKNOWN):
-        """The connection has ended: whoever waits for an answer hears so.
+        """The connection has ended: notifies every request that awaits a reply.
 
         Args:
             why: UNKNOWN or SILENT, for what the node may have seen.

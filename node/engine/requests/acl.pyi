@@ -23,7 +23,7 @@ class Selector:
     def has_channel(self, channel: bytes, literal: bool) -> bool: ...
 
 class User:
-    """Who a client is, and what that allows. See acl.pyx."""
+    """A client's user and permissions. See acl.pyx."""
 
     name: bytes
     limited: bool

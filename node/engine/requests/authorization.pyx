@@ -1,6 +1,6 @@
-"""Who may run this command? Asked before each one of a client that is not allowed everything.
+"""Checks authentication and permissions before each command of a restricted client.
 
-Whoever has not said a password runs only what needs none. What a user may do is in acl.pyx; a refusal is kept for ACL LOG.
+An unauthenticated client runs only commands that need no login. What a user may do is in acl.pyx; a refusal is kept for ACL LOG.
 """
 
 from node.engine.memory.span cimport span_bytes

@@ -34,7 +34,7 @@ log = logging.getLogger("grapevine.engine")
 cdef enum:
     HTTP_LOGGED_EVERY_MS = 60_000
 
-# Who may hold clients back: a primary between two offices or without its first lease, CLIENT PAUSE, FAILOVER of a
+# Sources of a client pause: a primary during a failover or without its first lease, CLIENT PAUSE, FAILOVER of a
 # stand-alone node, a node that stops, and a backup that begins. PAUSED_BY_FAILOVER is the place of the first.
 PAUSE_OWNERS_BY_NAME = ("office", "client", "failover", "shutdown", "backup")
 
@@ -371,7 +371,7 @@ cdef class Engine:
         self.follow_ends()
 
     cdef int follow_ends(self) except -1:
-        """The keyspace tells of keys that end by themselves as long as somebody wants to know."""
+        """Makes the keyspace report keys that end without a command, while they have an observer."""
         self.keyspace.on_gone = self._key_gone if self.ends_observed or self.waiters.gone_count else None
         return 0
 

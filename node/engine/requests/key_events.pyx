@@ -22,7 +22,7 @@ cdef frozenset MOVES = frozenset(("lmove", "blmove", "rpoplpush", "brpoplpush"))
 
 
 def events_of_write(str name, list keys, dict removed):
-    """The keys that a command has written to, each (database, key, changed), as others are to hear of them.
+    """The keys that a command has written to, each (database, key, changed), as listeners receive them.
 
     Args:
         keys: in the order of its words.

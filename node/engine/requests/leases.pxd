@@ -1,4 +1,4 @@
-# Who computes a value: one client for each key, for some time.
+# Leases against cache stampedes: one client recomputes a key, for a limited time.
 from libc.stdint cimport int64_t, uint64_t
 
 from node.engine.memory.span cimport Span

@@ -1,4 +1,4 @@
 class Leases:
-    """Who computes what. See leases.pyx."""
+    """Leases against cache stampedes. See leases.pyx."""
 
     def __len__(self) -> int: ...

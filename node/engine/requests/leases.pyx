@@ -1,4 +1,4 @@
-"""Who computes a value that is stale or missing: the first client that asks, for some time; the others need not.
+"""Leases against cache stampedes: only the first client that asks recomputes a stale or missing value.
 
     GETEX report LEASE 10000        value, "stale", token      the first one
     GETEX report LEASE 10000        value, "stale", nothing    all others, until it is there or the time is over

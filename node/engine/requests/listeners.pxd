@@ -1,4 +1,4 @@
-# Clients that hear of more than their own replies.
+# Clients that receive pushed messages.
 from libc.stdint cimport int64_t
 
 from node.engine.requests.engine cimport Engine

@@ -4,7 +4,7 @@ from node.engine.requests.session import Session
 from node.engine.requests.tracking import Tracking
 
 class Listeners(HotKeys):
-    """Clients that hear of more than their own replies. See listeners.pyx."""
+    """Clients that receive pushed messages. See listeners.pyx."""
 
     pubsub: PubSub
     tracking: Tracking

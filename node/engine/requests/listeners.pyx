@@ -1,4 +1,4 @@
-"""Clients that hear of more than their own replies: what the engine tells, handed to those who asked for it.
+"""Delivers the engine's events to the clients that subscribed to them.
 
     a command ran       -> MONITOR; which keys a tracked client has read
                         -> which keys are read most (hot_keys.pyx)

@@ -1,4 +1,4 @@
-# Who is told what happens in an engine, beside the clients that asked for it. The real one: listeners.pyx.
+# The interface for observing an engine's events. listeners.pyx implements it.
 
 
 cdef class Observer:

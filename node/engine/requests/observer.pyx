@@ -1,4 +1,4 @@
-"""Who is told what happens in an engine, beside the clients that asked for it.
+"""The interface for observing an engine's events.
 
 The engine knows this much only; what is done about it (listeners.pyx) is built on sessions, which are built on the
 engine. Nothing here is called while nobody listens: the engine's `calls_observed` and `keys_observed` say so.

@@ -1,4 +1,4 @@
-# Who hears which channel.
+# Pub/sub subscriptions.
 from libc.stdint cimport int64_t
 
 from node.engine.memory.buf cimport Buf

@@ -11,7 +11,7 @@ class Subscriptions:
     def counts(self) -> tuple[int, int, int]: ...
 
 class PubSub:
-    """Who hears which channel. See pubsub.pyx."""
+    """Pub/sub subscriptions. See pubsub.pyx."""
 
     subscription_count: int
     on_outgoing: Callable[[], None] | None

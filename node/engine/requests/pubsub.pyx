@@ -1,4 +1,4 @@
-"""Who hears which channel: subscriptions, and messages on their way to clients.
+"""Pub/sub: subscriptions, and messages on their way to clients.
 
     (kind, name) -> sessions     for PUBLISH: one step for a channel, one for each pattern that anybody has
     session -> names by kind     for UNSUBSCRIBE without names, and for the end of a connection

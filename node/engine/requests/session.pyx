@@ -782,7 +782,7 @@ cdef class Session(Blocking):
 
     @property
     def acks_promptly(self):
-        """Whether our primary hears of every batch that was applied."""
+        """Whether we acknowledge every applied batch to our primary."""
         return self.applied is not None and self.applied.promptly
 
     @acks_promptly.setter

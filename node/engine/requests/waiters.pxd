@@ -1,4 +1,4 @@
-# Who waits for which key: sessions in blocking commands. The interface is told at the top of waiters.pyx.
+# Blocked clients, by the keys that they wait for. waiters.pyx describes the interface.
 from libc.stdint cimport int64_t
 
 

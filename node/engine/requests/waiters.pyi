@@ -18,7 +18,7 @@ class Wait:
     def keys(self) -> list[bytes]: ...
 
 class Waiters:
-    """Who waits for which key. See waiters.pyx."""
+    """Blocked clients, by the keys that they wait for. See waiters.pyx."""
 
     count: int
     pair_count: int

@@ -1,4 +1,4 @@
-"""Who waits for which key. For whoever writes a blocking command, this is all there is to know:
+"""Blocked clients, by the keys that they wait for. A blocking command uses this interface:
 
 A blocking command is an ordinary handler that tries, and when there is nothing to take says who should try again:
 

@@ -1,4 +1,4 @@
-# Who runs scripts: the interpreter that they share, and the one that runs.
+# The Lua interpreter that scripts share, and the running script.
 from libc.stdint cimport int64_t
 
 from node.engine.requests.engine cimport Engine

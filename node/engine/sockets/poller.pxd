@@ -1,4 +1,4 @@
-# Who has something to say: an epoll set, the descriptors that are always in it, and the one sleep of the process.
+# The poller: an epoll set, the descriptors that are always in it, and the one sleep of the process.
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 
 cdef extern from "sys/epoll.h" nogil:

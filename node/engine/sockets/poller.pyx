@@ -1,4 +1,4 @@
-"""Who has something to say: an epoll set, and the one place where the process sleeps.
+"""The poller: an epoll set, and the one place where the process sleeps.
 
 Beside the sockets, the set holds two descriptors of its own: one that makes it readable at once (`wake`), and a timer that does so
 when the first of the waiting clients has waited long enough. The set's descriptor can itself be watched, as
@@ -225,7 +225,7 @@ cdef class Poller:
         return 0
 
     cdef int look(self, epoll_event *into, int room) noexcept nogil:
-        """Who has something to say now."""
+        """Polls without waiting."""
         return epoll_wait(self.fd, into, room, 0)
 
     cdef int sleep(self, epoll_event *into, int room, int timeout_ms, const Served *served) noexcept nogil:

@@ -5,7 +5,7 @@ file, and trio has one, too: the pump watches it beside the clients, so a trio t
 ends the sleep as a client does, and so does trio's next deadline (node/event_loop.py). One turn is
 
     inflow.pyx       continue long work, if there is any
-    poller.pyx       wait for somebody who has something to say
+    poller.pyx       wait for readable sockets
     connections.pyx  take new clients in
     inflow.pyx       recv and execute, socket by socket
     outflow.pyx      feed the replicas, then send the replies

@@ -6,7 +6,7 @@ from node.engine.memory.span cimport Span
 
 cdef uint64_t NOBODY_READS
 
-# Who may need what is in the ring; each at its own pace.
+# The ring's readers. Each has its own offset.
 cdef enum:
     READER_FEEDS = 0  # of the pump, kept by it
     READER_SYNCS = 1  # full syncs in progress

@@ -124,7 +124,7 @@ def test_where_every_event_leads(state: LinkState, event: LinkEvent) -> None:
         case LinkEvent.LINE:
             link.received(b"noise\r\n", 5)
         case LinkEvent.HEARD:
-            link.heard(5)
+            link.on_data(5)
         case LinkEvent.LOADED:
             link.loaded(5)
         case LinkEvent.SPOILED:
@@ -418,7 +418,7 @@ def test_data_is_not_kept_from_our_own_kind_unless_that_is_wanted() -> None:
 def test_silence_ends_the_link_and_any_byte_delays_it() -> None:
     link, _ = greeted(position=Position(ID, 100))
     link.received(b"+CONTINUE\r\n", 0)
-    link.heard(50_000)
+    link.on_data(50_000)
     assert link.tick(60_000) == []
     report = link.tick(110_000)[1]
     assert isinstance(report, Report)
