@@ -151,9 +151,9 @@ class _Follow:
     async def _start(self, cluster: Layout, stop: trio.Event) -> int:
         options, source = self._options, await survey(self._other())
         if not await self._check(cluster, source) and not options.force:
-            raise Failed(
-                "nothing was changed. --replace discards this cluster's keys; --force skips the check"
-            )
+            has_keys = any(node.keys for node in cluster.primaries) and not options.replace
+            hint = "--replace discards this cluster's keys; " * has_keys
+            raise Failed(f"nothing was changed. {hint}--force skips the check")
         if stop.is_set():
             return 130
         compress = options.compress or "auto"

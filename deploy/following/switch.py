@@ -144,7 +144,10 @@ async def _has_caught_up(old: Layout, new: Layout) -> bool:
         if progress.newest.mode != "following":
             raise Failed(f"{new.side} follows no source")
         if not progress.in_sync:
-            raise Failed(f"{new.side} is not in sync ({progress.summary()})")
+            raise Failed(
+                f"{new.side} is not in sync ({progress.summary()}): repeat the command when grapevine status"
+                " shows that it is"
+            )
         positions = [(link.replid, link.offset) for link in progress.links]
     if {replid for replid, _ in positions} != histories(old):
         raise Failed(f"{new.side} does not follow the current primaries of {old.side}")

@@ -242,7 +242,8 @@ class ShardFollower:
         errors = [self._failure, *(link.error for link in links)]
         if missing := self.ours & ~supplied:
             errors += [f"{address}: {text}" for address, text in self.map.errors.items()]
-            if self.map.reports:
+            claimants = self.map.to_watch(missing, self.manager.now_ms())
+            if self.map.reports and all(each in self.map.reports for each in claimants):
                 errors.append(f"slots {to_text(missing)[:200]} are moving at the source, or have no primary")
         if marked := sorted(self._role.routes.migrating):
             errors.append(

@@ -425,7 +425,7 @@ cdef class Scripts:
         if engine.stale and not flags & SCRIPT_ALLOW_STALE:
             return NO_DATA
         if not flags & SCRIPT_NO_WRITES:
-            if engine.read_only or engine.keyspace.follower:
+            if engine.read_only or (engine.keyspace.follower and engine.write_refusal is None):
                 return b"READONLY You can't write against a read only replica."
             if engine.write_refusal is not None:
                 return engine.write_refusal

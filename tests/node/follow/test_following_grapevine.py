@@ -1,8 +1,11 @@
 """One Grapevine cluster follows another. chaos/scenarios/second-region.toml adds random faults."""
 
+import re
+
 import pytest
 import trio
 
+from client.call import connect
 from client.follow_status import parse_promotion
 from client.ports import free_port
 from client.resp import ErrorReply
@@ -128,6 +131,27 @@ async def test_the_databases_of_a_cluster_survive_slot_moves_on_both_sides(nurse
     await run(old.addresses[1], "CLUSTER FLUSHSLOT 3300")
     await new.caught_up()
     assert new.keys() == old.keys() == 2
+
+
+async def test_every_refused_write_names_the_address_to_use(nursery, tmp_path) -> None:
+    old, new = await start_ours(nursery, tmp_path, 1), await start_ours(nursery, tmp_path, 1)
+    write = "return redis.call('SET', 'k', 'v')"
+    library = f"#!lua name=writer\nredis.register_function('write', function() {write} end)"
+    await ask(old.address, "FUNCTION", "LOAD", library)
+    await run(new.address, f"FOLLOW START {old.address} WRITES-TO elsewhere:6379")
+    await new.caught_up()
+    await run(old.address, "FOLLOW FENCE elsewhere:6379")
+    for side in (new, old):
+        async with connect(side.address) as node:
+            for words in (
+                ("SET", "k", "v"),
+                ("FLUSHALL",),
+                ("EVAL", write, 1, "k"),
+                ("EVAL", f"#!lua\n{write}", 1, "k"),
+                ("FCALL", "write", 1, "k"),
+            ):
+                reply = await node.request(*words)
+                assert re.match("READONLY .*elsewhere:6379", reply.text), words
 
 
 async def test_a_key_outlives_its_expiry_while_the_extension_is_under_way(nursery, tmp_path) -> None:
