@@ -241,4 +241,4 @@ def to_do(topology: Topology) -> str:
     if wish is None:
         return ""
     step = due(topology, wish)
-    return "the last look" if step.done and not wish.settled else str(step)
+    return "final check" if step.done and not wish.settled else str(step)

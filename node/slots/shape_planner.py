@@ -74,9 +74,9 @@ class ShapeStep:
         if self.waiting_for:
             return f"waits for {self.waiting_for}"
         if self.heirs:
-            return f"{_count(len(self.heirs), 'shard')} to be handed over by nodes that go"
+            return f"{_count(len(self.heirs), 'shard')} to fail over from departing nodes"
         if self.parts:
-            return f"{_count(len(self.parts), 'node')} to get another part"
+            return f"{_count(len(self.parts), 'node')} to change role"
         if self.moves:
             return f"{_count(sum(len(move.slots) for move in self.moves), 'slot')} to move"
         return f"{_count(self.missing, 'more node')} needed" if self.missing else ""

@@ -175,7 +175,7 @@ async def test_a_pod_that_waits_logs_why_every_ten_seconds(cluster, autojump_clo
     monkeypatch.setattr(pod_shape, "due", lambda *_: ShapeStep(parts=(("c", ""),)))
     with trio.move_on_after(25):
         await cluster.pod().before_end()
-    assert caplog.messages.count("cannot leave yet: 1 node to get another part") == 2
+    assert caplog.messages.count("cannot leave yet: 1 node to change role") == 2
 
 
 @pytest.mark.parametrize(("replicas", "limit_s"), [(None, VOTES_S), (2, BUSY_VOTES_S)])
