@@ -8,6 +8,7 @@ import shutil
 import subprocess
 import urllib.request
 from pathlib import Path
+from string import Template
 
 import pytest
 
@@ -40,7 +41,8 @@ def questions() -> list[str]:
 
 def expand(expression: str, job: str = "cache") -> str:
     """Fills in Grafana's variables."""
-    return expression.replace("$namespace", "caches").replace("$job", job).replace("$__rate_interval", "1m")
+    values = {"namespace": "caches", "job": job, "__rate_interval": "1m", "__range": "1h"}
+    return Template(expression).safe_substitute(values)
 
 
 @needs_promtool
