@@ -1,4 +1,7 @@
-"""The image, built without a registry, and pods that run from it."""
+"""The image, built without a registry, and pods that run from it.
+
+GRAPEVINE_ARCH=arm64 builds and runs it for that processor. That needs Debian's qemu-user-static.
+"""
 
 from __future__ import annotations
 
@@ -24,6 +27,7 @@ from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.kubernetes]
 
+ARCH = os.environ.get("GRAPEVINE_ARCH", "")
 BASE = "localhost/debian"
 OURS = f"localhost/grapevine:{GRAPEVINE_VERSION}"
 
@@ -35,7 +39,7 @@ def run(*words: str, **environment: str) -> str:
         env={**os.environ, **environment},
         capture_output=True,
         text=True,
-        timeout=1500,
+        timeout=3000 if ARCH else 1500,
         check=False,
     )
     assert done.returncode == 0, done.stderr[-4000:]
@@ -65,7 +69,8 @@ def image(tmp_path_factory: pytest.TempPathFactory) -> Image:
         pytest.skip("building an image from nothing takes root, buildah and debootstrap")
     directory = tmp_path_factory.mktemp("image")
     system = directory / "system"
-    run("debootstrap", "--variant=minbase", "--include=redis-tools", "bookworm", str(system))
+    arch = [f"--arch={ARCH}"] if ARCH else []
+    run("debootstrap", *arch, "--variant=minbase", "--include=redis-tools", "bookworm", str(system))
     for folder in (
         "var/cache/apt",
         "var/lib/apt/lists",
@@ -77,13 +82,14 @@ def image(tmp_path_factory: pytest.TempPathFactory) -> Image:
     buildah = ("buildah", f"--root={directory}/storage", f"--runroot={directory}/run", "--storage-driver=vfs")
     empty = run(*buildah, "from", "scratch")
     run(*buildah, "copy", "--quiet", empty, str(system), "/")
-    run(*buildah, "config", "--cmd", "/usr/bin/sleep infinity", empty)
+    run(*buildah, "config", *arch, "--cmd", "/usr/bin/sleep infinity", empty)
     run(*buildah, "commit", "--quiet", "--rm", empty, BASE)
 
     sbom = directory / "sbom.json" if shutil.which("syft") else None
     environment = {"BUILDER": " ".join([*buildah, "build", "--isolation", "chroot"]), "SBOM": str(sbom or "")}
-    run("sh", "deploy/image.sh", "--build-arg", f"BASE={BASE}", *trust(directory), **environment)
-    return Image(buildah, Path(run(*buildah, "mount", run(*buildah, "from", OURS))), sbom)
+    platform = [f"--platform=linux/{ARCH}", "--pull-never"] if ARCH else []
+    run("sh", "deploy/image.sh", *platform, "--build-arg", f"BASE={BASE}", *trust(directory), **environment)
+    return Image(buildah, Path(run(*buildah, "mount", run(*buildah, "from", *platform, OURS))), sbom)
 
 
 @contextmanager
@@ -129,6 +135,8 @@ def test_the_image_has_what_pods_and_the_manager_load(image: Image) -> None:
 def test_a_node_needs_neither_root_nor_a_writable_image(image: Image, tmp_path: Path) -> None:
     with serving(image, tmp_path / "log", "node") as port, redis.Redis("127.0.0.1", port) as client:
         assert client.eval("return redis.call('incr', KEYS[1])", 1, "key") == 1
+        assert client.execute_command("VADD", "set", "VALUES", 2, 1, 0, "first") == 1
+        assert client.execute_command("FT.CREATE", "index", "SCHEMA", "colour", "TAG")
         assert client.save()
 
 
@@ -150,7 +158,7 @@ def test_the_sbom_lists_debian_and_python_packages(image: Image) -> None:
 
 
 def test_pods_run_from_the_image(image: Image, tmp_path: Path) -> None:
-    if reason := lacks(workers=2):
+    if reason := "pods are tested without GRAPEVINE_ARCH" if ARCH else lacks(workers=2):
         pytest.skip(reason)
     archives = []
     for source, name in zip((BASE, BASE, OURS), NAMES, strict=True):
