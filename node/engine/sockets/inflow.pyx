@@ -227,8 +227,12 @@ cdef class Inflow(Outflow):
             return 0
         if session.fd < 0:
             return 0
-        # Not a primary's link: replication must keep up, however many clients there are.
-        session.slow = processor_ticks() >= self._slow_ticks and self._queues_slow_clients and not session.apply_stream
+        session.slow = (
+            processor_ticks() >= self._slow_ticks
+            and self._queues_slow_clients
+            and not session.apply_stream  # replication must keep up, however many clients there are
+            and session not in self._newcomers  # handshakes have a queue of their own
+        )
         self._turn_is_long |= session.slow
         if unread:  # it lies in OpenSSL, where epoll does not see it
             self._defer(session, EPOLLIN)
