@@ -6,6 +6,7 @@ import pytest
 
 from gossip.actions import (
     CheckPort,
+    CopyChanged,
     ExchangeWith,
     FetchFrom,
     IncarnationRaised,
@@ -434,10 +435,16 @@ def test_registers_travel_as_news_and_big_ones_by_name() -> None:
 def test_a_member_that_knows_more_is_asked_for_it_once_in_a_while() -> None:
     core = detector(A)
     core.set_decided((), 10, 0, lambda _member: False)
-    ahead, even = Vitals(1, 5, 2, 11), Vitals(1, 6, 2, 10)
+    ahead, even = Vitals(1, -1, 2, 11), Vitals(1, -1, 2, 10)
     assert deliver(core, A, News(), vitals=ahead) == [FetchFrom(meta(A).bus_address, 11)]
     assert deliver(core, A, News(), vitals=ahead, now_ms=START_MS + 1) == []
     assert deliver(core, A, News(), vitals=even, now_ms=START_MS + 999) == []
+
+
+def test_only_a_gained_or_lost_copy_is_a_change_and_not_every_offset() -> None:
+    core = detector(A)
+    for offset, changes in ((-1, 0), (0, 1), (77, 0), (-1, 1), (5, 1)):
+        assert deliver(core, A, News(), vitals=Vitals(1, offset, 4, 0)) == [CopyChanged(A)] * changes
 
 
 def test_vitals_are_noted_but_not_those_of_an_earlier_life() -> None:
