@@ -7,6 +7,7 @@ other and assign their own roles (deploy/kubernetes/pod.py). The manager sets th
 from __future__ import annotations
 
 import logging
+import math
 import shutil
 import socket
 from collections.abc import Mapping
@@ -48,6 +49,7 @@ log = logging.getLogger("grapevine.manage")
 
 ROUTER_PORT: Final = 6379  # in their pods, whatever the Services say
 COMES: Final = "its data is not restored yet"
+SERVICES_S: Final = 2.0  # kube-proxy applies new endpoints once a second
 END_S: Final = 120.0
 SHAPE_S: Final = 3_600.0
 KINDS: Final = (  # the volumes last, when nobody uses them
@@ -101,6 +103,7 @@ class Pods:
         self._upkeep = Upkeep(settings, cluster, api)
         self._at: dict[str, dict[str, str]] = {}  # by group: the address of each pod, by its name there
         self._healthy: dict[str, PlatformStatus] = {}  # by group: its last status, if that was healthy
+        self._routed_s: dict[str, float] = {}  # by group: when its Services reach its new pods
         self._keys_due: set[str] = set()  # groups whose Secret lacks the newest token keys
         self._tunnels = None if beside_pods else Tunnels(api, self._pod_at)
 
@@ -165,13 +168,23 @@ class Pods:
             processes.append(Process(host, at, number_of(pod), marks.get(ZONE, "")))
         notes = nodes["metadata"].get("annotations") or {}
         troubles = [line for each in sets for line in missing(each, pods)]
+        routed = self._is_routed(group_id, ready=not troubles)
         if RESTORES in notes:
             troubles.append(COMES)
+        if not troubles and not routed:
+            troubles.append("its Services do not reach the new pods yet")
         launched = notes.get(VERSION) == GRAPEVINE_VERSION and RESTORES not in notes
         status = PlatformStatus(True, launched, bool(pods), tuple(processes), tuple(troubles))
         if launched and not troubles:
             self._healthy[group_id] = status
         return status
+
+    def _is_routed(self, group_id: str, *, ready: bool) -> bool:
+        """A Service refuses connections for a moment after its first pod is ready. No object shows that."""
+        now_s = trio.current_time()
+        due_s = min(self._routed_s.get(group_id, now_s), now_s + SERVICES_S) if ready else math.inf
+        self._routed_s[group_id] = due_s
+        return due_s <= now_s
 
     def reach(self, address: Address) -> Address:
         at = next((pods[address.host] for pods in self._at.values() if address.host in pods), address.host)
@@ -316,6 +329,7 @@ class Pods:
             for item in await self._api.list(kind, labels):
                 await self._api.delete(kind, item)
         self._at.pop(plan.directory.name, None)
+        self._routed_s.pop(plan.directory.name, None)
         self._healthy.pop(plan.directory.name, None)
         if plan.directory.exists():
             await trio.to_thread.run_sync(shutil.rmtree, plan.directory)

@@ -203,6 +203,19 @@ async def test_a_group_counts_as_launched_with_our_version_and_its_data(space, a
     assert (found.launched, found.troubles[-1]) == (False, module.COMES)
 
 
+async def test_a_client_that_connects_to_an_available_group_finds_its_service_routed(space, autojump_clock):
+    assert not (await space.pods.find(space.plan)).troubles  # a restarted manager does not wait
+    (ready,) = space.objects["Pod", f"{NAME}-0"]["status"]["conditions"]
+    ready["status"] = "False"
+    assert "not ready" in (await space.pods.find(space.plan)).troubles[0]
+    await trio.sleep(60)
+    ready["status"] = "True"
+    for _ in range(2):
+        assert "Services" in (await space.pods.find(space.plan)).troubles[0]
+        await trio.sleep(1)
+    assert not (await space.pods.find(space.plan)).troubles
+
+
 async def test_only_a_group_that_waits_for_its_snapshot_is_flushed(space, autojump_clock, monkeypatch):
     monkeypatch.setattr(module, "find_source", lambda *_: "snapshot")
     observed = ObservedGroup(
