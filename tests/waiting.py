@@ -49,7 +49,7 @@ async def until(
     *,
     within_s: float = LIMIT_S,
     describe: Callable[[], object] | None = None,
-) -> None:
+) -> object:
     """`wait_until` for a trio task; the condition may be a coroutine function that asks somebody."""
     with trio.move_on_after(within_s):
         while True:
@@ -57,7 +57,7 @@ async def until(
             if inspect.isawaitable(answer):
                 answer = await answer
             if answer:
-                return
+                return answer
             await trio.sleep(LOOK_INSIDE_S)
     raise AssertionError(_failure(what, within_s, describe))
 

@@ -107,11 +107,15 @@ async def test_logs_are_kept_short(tmp_path: Path) -> None:
     talking = "import time\nfor i in range(10**9):\n    print('line', i, flush=True); time.sleep(0.001)"
     running = launcher(tmp_path, {"node-1": talking, "node-2": IDLE}, Notes(), log_bytes_max=100)
     old, new = tmp_path / "node-1/node.log.1", tmp_path / "node-1/node.log"
+
+    def rotated() -> tuple[str, str] | None:
+        """The last old and the first new line. During a rotation the files begin alike, or one is empty."""
+        before, after = (each.read_text().splitlines() if each.exists() else [] for each in (old, new))
+        return (before[-1], after[0]) if before and after and before[0] != after[0] else None
+
     async with trio.open_nursery() as nursery:
         nursery.start_soon(running.run)
-        await until(lambda: old.exists() and new.stat().st_size > 0)
+        last, first = await until(rotated)
         nursery.cancel_scope.cancel()
-    last = old.read_text().splitlines()[-1]
-    first = new.read_text().splitlines()[0]
     assert int(first.split()[1]) >= int(last.split()[1])  # it goes on, in the other file
     assert not (tmp_path / "node-2/node.log.1").exists()
