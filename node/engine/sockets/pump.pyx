@@ -212,7 +212,7 @@ cdef class Pump(Inflow):
                     return True
                 now_us = clock_us(CLOCK_BOOTTIME)
                 # What ran in Python may have set a deadline that the caller's sleep_us did not know. With long work we
-                # do not sleep, and a round through the caller after each of its short turns would cost a tenth.
+                # do not sleep, and a round through the caller after each of its short turns costs searches 6 %.
                 if engine.python_calls != python_calls and (not self._unfinished or now_us - begun_us >= TURN_US):
                     return True
                 if now_us - begun_us >= budget_us or 0 < sleep_us <= now_us - begun_us:
