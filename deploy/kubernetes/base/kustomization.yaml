@@ -16,4 +16,4 @@ configMapGenerator:
       - grapevine.conf
 images:
   - name: grapevine
-    newTag: 0.5.0
+    newTag: 0.6.0
