@@ -110,7 +110,7 @@ def _pieces(files: Files, path: Path, begin: int) -> Iterator[bytes]:
 
 
 class LogLoader:
-    """Loads one log into an engine that is empty.
+    """Loads one log into an engine that is empty. Its keyspace must be a `follower`: the log says what expires.
 
     Args:
         directory, name: of its files [appenddirname, appendfilename].
@@ -281,7 +281,6 @@ class LogLoader:
         if database is None and engine.cluster:
             raise LoadError(f"cannot load {path}: it uses database {scan.database}: raise cluster-databases")
         engine.log_databases = written
-        engine.keyspace.follower = True  # what expires the log says
         troubles: list[BaseException] = []
         previous, engine.on_python_error = engine.on_python_error, troubles.append
         session = Session(engine)
@@ -296,7 +295,6 @@ class LogLoader:
             await self._loader.read(path, take, begin=max(begin, scan.body_at), end=found.good_bytes)
         finally:
             engine.on_python_error = previous
-            engine.keyspace.follower = False
             engine.log_databases = 0
         if engine.cluster and written != engine.keyspace.shown_count:
             engine.effects.reset(engine.effects.offset)  # replicas would misread the file's database numbers

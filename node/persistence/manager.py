@@ -578,6 +578,7 @@ class Persistence:
     async def _load_log(self) -> tuple[Standing | None, int, int]:
         """Returns where it stands, how many keys there are, and when it began."""
         keyspace, manifest = self._engine.keyspace, self._manifest
+        self._replication.begin_replay()
         if manifest is None:
             assert self._single is not None
             began_ms = self._begin_loading(self._single, await self._size(self._single) or 0)

@@ -96,6 +96,7 @@ class ReplicationManager:
         self.on_history: Callable[[], None] = lambda: None
         self.resumed = False
         self.loading = False
+        self._replaying = False
         self._withheld = False
         self._syncing = False
         self._restoring = False
@@ -304,7 +305,7 @@ class ReplicationManager:
         effects.activate()
         changed, self._target = target != self._target, target
         self._engine.read_only = not self._engine.cluster
-        self._engine.keyspace.follower = True
+        self._update_follower()
         self._note_loss()
         log.info("following %s%s", target.address, f" at epoch {epoch}" if epoch >= 0 else "")
         if not (self.ending or self.loading):
@@ -331,11 +332,17 @@ class ReplicationManager:
         self.loading = True
         self._update_loading()
 
+    def begin_replay(self) -> None:
+        """Our append-only log is replayed. Until `end_loading` it decides what expires, as a primary would."""
+        self._replaying = True
+        self._update_follower()
+
     def end_loading(self, standing: Standing | None) -> None:
         """Finishes loading, at this position (None: without a history), and connects to the configured
         primary.
         """
-        self.loading = False
+        self.loading = self._replaying = False
+        self._update_follower()
         if standing is not None:
             self._resume(standing)
         if self._target is not None:
@@ -346,6 +353,10 @@ class ReplicationManager:
             if not self.ending:
                 self.follower.follow(self._target, self._myself())
         self._update_loading()
+
+    def _update_follower(self) -> None:
+        """The only place that decides whether this node may expire and evict keys by itself."""
+        self._engine.keyspace.follower = self.is_replica or self._replaying
 
     def _update_loading(self) -> None:
         self._engine.loading = self.loading or self._withheld or self._syncing or self._restoring
@@ -378,7 +389,7 @@ class ReplicationManager:
         self._was_up, self._down_since_ms = False, None
         self._engine.read_only = False
         self._show_data()
-        self._engine.keyspace.follower = False
+        self._update_follower()
         if was_replica:
             self.history = self.history.forked(self._new_id(), self.offset)
             self.on_history()
