@@ -110,7 +110,7 @@ def _pieces(files: Files, path: Path, begin: int) -> Iterator[bytes]:
 
 
 class LogLoader:
-    """Loads one log into an engine that is empty. Its keyspace must be a `follower`: the log says what expires.
+    """Loads one log into an empty engine. Its keyspace must be a `follower`: the log says what expires.
 
     Args:
         directory, name: of its files [appenddirname, appendfilename].

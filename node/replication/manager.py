@@ -333,7 +333,7 @@ class ReplicationManager:
         self._update_loading()
 
     def begin_replay(self) -> None:
-        """Our append-only log is replayed. Until `end_loading` it decides what expires, as a primary would."""
+        """Our append-only log is replayed. Until `end_loading` it decides what expires, like a primary."""
         self._replaying = True
         self._update_follower()
 
