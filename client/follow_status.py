@@ -51,6 +51,7 @@ class FollowStatus:
         slots_unsynced: slots that are not known to hold a complete copy of any age.
         complete_until_ms: Unix time before which all writes to the other slots have arrived; 0 if unknown.
         lag_ms: the time since then; -1 if unknown.
+        user, users, accepted, skip_types: the options of FOLLOW START.
     """
 
     mode: str = "none"
@@ -69,6 +70,10 @@ class FollowStatus:
     complete_until_ms: int = 0
     error: str = ""
     links: list[LinkStatus] = field(default_factory=list)
+    user: str = ""
+    users: bool = False
+    accepted: list[str] = field(default_factory=list)
+    skip_types: list[str] = field(default_factory=list)
 
 
 @dataclass(slots=True)

@@ -35,14 +35,18 @@ def port(text: str) -> int:
 
 
 def url(text: str) -> Url:
+    """No error repeats a part of the text: in a malformed URL, any part may be the password."""
     try:
         parts = urlsplit(text)
         found = parts.port or URL_PORT
     except ValueError:
         parts, found = urlsplit(""), 0
-    if parts.scheme not in ("redis", "rediss") or not parts.hostname:
+    # A password with / ? or # ends the authority early, and a part of it would be taken for the host.
+    cut_short = "@" in parts.path + parts.query + parts.fragment
+    if parts.scheme not in ("redis", "rediss") or not parts.hostname or cut_short:
         raise argparse.ArgumentTypeError(
-            f"write it as rediss://user:password@host:port, not {_shown(text)!r}"
+            "write it as rediss://user:password@host:port, and percent-encode the password: %2F for /, %40"
+            " for @, %3F for ?, %23 for #, %25 for %, %5B and %5D for brackets"
         )
     return Url(
         parts.scheme == "rediss",
@@ -53,10 +57,21 @@ def url(text: str) -> Url:
     )
 
 
-def _shown(text: str) -> str:
-    """Without what may be a password."""
-    scheme, found, rest = text.rpartition("://")
-    return scheme + found + rest.rpartition("@")[2]
+def password_file(path: str) -> str:
+    """The password in a file, without the end of its line."""
+    try:
+        password = Path(path).read_text(errors="surrogateescape").rstrip("\r\n")
+    except OSError as error:  # the path is not shown: somebody may have given the password in its place
+        raise argparse.ArgumentTypeError(f"cannot read the file: {error.strerror}") from None
+    if not password:
+        raise argparse.ArgumentTypeError("the file is empty")
+    return password
+
+
+def _host(text: str) -> str:
+    if "@" in text or "/" in text:
+        raise argparse.ArgumentTypeError("give a name or an IP address; a URL belongs after --url")
+    return text
 
 
 def add_access(parser: argparse.ArgumentParser, *, optional: bool = False) -> None:
@@ -67,7 +82,11 @@ def add_access(parser: argparse.ArgumentParser, *, optional: bool = False) -> No
     """
     instead = "instead of --dir" if optional else "default: %(default)s"
     parser.add_argument(
-        "--host", default=None if optional else HOST, metavar="H", help=f"address of any member ({instead})"
+        "--host",
+        type=_host,
+        default=None if optional else HOST,
+        metavar="H",
+        help=f"address of any member ({instead})",
     )
     parser.add_argument(
         "--port", type=port, default=None if optional else PORT, metavar="P", help=f"its port ({instead})"
@@ -84,6 +103,10 @@ def add_credentials(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--user", default="", metavar="NAME",
         help="user name; the password comes from REDISCLI_AUTH, as for redis-cli",
+    )  # fmt: skip
+    parser.add_argument(
+        "--password-file", type=password_file, default="", metavar="FILE",
+        help="read the password from this file instead",
     )  # fmt: skip
     parser.add_argument("--tls", action="store_true", help="connect with TLS")
     parser.add_argument(
@@ -115,9 +138,9 @@ def speak(options: argparse.Namespace, given: Url | None = None) -> None:
     from client.tls import speak_tls, trusting
 
     user = options.user or (given.user if given else "")
-    password = (given.password if given else "") or present_login().password
-    if user or (given and given.password):
-        log_in_as(Login(user, password))
+    password = (given.password if given else "") or options.password_file
+    if user or password:
+        log_in_as(Login(user, password or present_login().password))
     if options.tls or options.cacert or options.cert or (given and given.tls):
         speak_tls(trusting(options.cacert, cert_file=options.cert, key_file=options.key))
 

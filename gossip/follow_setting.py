@@ -28,6 +28,8 @@ class FollowSetting:
         writes_to: the address that refused writers are given.
         compress: auto, yes or no.
         users: whether ACL users are copied. copied_users: the names copied so far.
+        accepted: the problems that the operator accepted at the start (deploy/following/findings.py).
+        skip_types: the data types whose keys are left behind.
     """
 
     mode: str = "none"
@@ -42,6 +44,8 @@ class FollowSetting:
     compress: str = "auto"
     users: bool = False
     copied_users: tuple[str, ...] = ()
+    accepted: tuple[str, ...] = ()
+    skip_types: tuple[str, ...] = ()
 
     def to_data(self) -> Plain:
         return {"primary": "", "in_sync": (), "epoch": 0, **asdict(self)}

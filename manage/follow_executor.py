@@ -68,7 +68,9 @@ async def perform_follow_step(step: FollowStep, reporter: Progress) -> StepOutco
 
 async def _check(group: Layout, step: CheckSource) -> StepOutcome:
     try:
-        findings = await check(group, await survey(_side(step.source)), replace=step.replace, way_back=False)
+        findings = await check(
+            group, await survey(_side(step.source)), replace=step.replace, way_back=False, users=False
+        )
     except (Failed, BadView) as error:
         return StepOutcome(str(error), final=True)
     warnings = tuple(f"Warning: {each.text}" for each in findings if not each.blocks)

@@ -15,7 +15,9 @@ from client.login import Login, present_login
 from client.tls import open_stream, present_tls, trusting, using_tls
 from client.topology import Address, BadView, parse_address
 from deploy.following.check import check, follows, histories, product
+from deploy.following.findings import Finding, accepting
 from deploy.following.follower import FollowProgress, promote, read_progress, start
+from deploy.following.left_behind import list_left_behind
 from deploy.following.options import PASSWORD_VARIABLE
 from deploy.following.side import Layout, Side, for_each, survey
 from deploy.following.switch import SAMPLE_KEYS, TIMEOUT_S, switch
@@ -29,14 +31,16 @@ POLL_S: Final = 0.25
 TROUBLE_S: Final = 30.0  # how long to wait for a copy that reports errors
 FULL_SYNCS_MAX: Final = 4
 PROBE_S: Final = 0.5  # writers wait this long for the proof that a source is gone
-_SWITCHING: Final = ("source", "source_cacert", "sample", "timeout", "no_way_back", "writers_stopped")
+_SOURCE: Final = ("source", "source_cacert", "source_password_file")
+_CHECKING: Final = (*_SOURCE, "replace", "no_users", "accept", "skip_types")
+_SWITCHING: Final = (*_SOURCE, "accept", "sample", "timeout", "no_way_back", "writers_stopped")
 OPTIONS_OF: Final = {
     "show": (),
-    "start": ("source", "source_cacert", "replace", "no_users", "no_wait", "compress", "force"),
-    "check": ("source", "source_cacert", "replace"),
+    "start": (*_CHECKING, "no_wait", "compress", "force"),
+    "check": _CHECKING,
     "finish": _SWITCHING,
     "back": _SWITCHING,
-    "release": ("source", "source_cacert"),
+    "release": _SOURCE,
     "promote": ("force",),
 }
 
@@ -106,7 +110,10 @@ class _Follow:
                 show_progress(progress, self._screen)
                 return int(following and not progress.in_sync)
             case "check":
-                return int(not await self._check(cluster, await survey(self._other())))
+                source = await survey(self._other())
+                problems = await self._check(cluster, source)
+                await list_left_behind(source, self._options.skip_types, self._screen.note)
+                return int(bool(problems))
             case "start":
                 return await self._start(cluster, stop)
             case "finish" if not following:
@@ -124,7 +131,11 @@ class _Follow:
     def _other(self, known: Sequence[str] = ()) -> Side:
         """The side that SOURCE names, or else the one at the `known` addresses."""
         options, given = self._options, self._options.source
-        password = (given and given.password) or os.environ.get(PASSWORD_VARIABLE, "")
+        password = (
+            (given and given.password)
+            or options.source_password_file
+            or os.environ.get(PASSWORD_VARIABLE, "")
+        )
         tls = None
         if options.source_cacert or (given and given.tls):
             try:
@@ -134,31 +145,47 @@ class _Follow:
         seeds = (Address(given.host, given.port),) if given else tuple(map(parse_address, known))
         return Side(seeds, Login(given.user if given else "", password), tls, options.source_cacert)
 
-    async def _check(self, cluster: Layout, source: Layout) -> bool:
-        findings = await check(cluster, source, replace=self._options.replace)
+    async def _check(self, cluster: Layout, source: Layout) -> list[Finding]:
+        """Prints all findings, and returns the problems that were not accepted."""
+        options = self._options
+        findings = await check(
+            cluster,
+            source,
+            replace=options.replace,
+            users=not options.no_users,
+            skip_types=options.skip_types,
+        )
         primaries = source.primaries
         self._screen.note(
             f"{source.side}: {' '.join(product(primaries[0]))}, {sum(node.keys for node in primaries)} keys"
             f" in {len(primaries)} shard{'s' * (len(primaries) > 1)}"
         )
+        findings = accepting(findings, options.accept)
         for each in findings:
-            self._screen.note(f"{'problem' if each.blocks else 'warning'}: {each.text}")
-        passed = not any(each.blocks for each in findings)
-        if passed:
+            self._screen.note(f"{each}{'. This stops the switch' * (each.blocks and each.only_switch)}")
+        for name in sorted({*options.accept} - {each.name for each in findings}):
+            self._screen.note(f"warning: --accept {name} matches no problem so far")
+        problems = [each for each in findings if each.blocks]
+        if not problems:
             self._screen.note(f"{self._ours} can follow it")
-        return passed
+        return problems
 
     async def _start(self, cluster: Layout, stop: trio.Event) -> int:
         options, source = self._options, await survey(self._other())
-        if not await self._check(cluster, source) and not options.force:
+        problems = [each.name for each in await self._check(cluster, source) if not each.only_switch]
+        if problems and not options.force:
             has_keys = any(node.keys for node in cluster.primaries) and not options.replace
             hint = "--replace discards this cluster's keys; " * has_keys
-            raise Failed(f"nothing was changed. {hint}--force skips the check")
+            raise Failed(f"nothing was changed. {hint}--accept NAME overrides one problem, and --force all")
         if stop.is_set():
             return 130
         compress = options.compress or "auto"
-        await start(cluster, source, replace=options.replace, users=not options.no_users, compress=compress)
+        await start(
+            cluster, source, replace=options.replace, users=not options.no_users, compress=compress,
+            accepted={*options.accept, *problems}, skip_types=options.skip_types,
+        )  # fmt: skip
         if not options.no_wait and await self._await_copy(stop):
+            await list_left_behind(source, options.skip_types, self._screen.note)
             self._screen.note("to take over the writes: grapevine follow SOURCE --finish")
         else:
             self._screen.note("the copy goes on in the cluster; grapevine status shows its progress")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from typing import Final
 
@@ -113,7 +113,14 @@ async def send_follow(cluster: Layout, *words: str) -> None:
 
 
 async def start(
-    cluster: Layout, source: Layout, *, replace: bool, users: bool = False, compress: str = "auto"
+    cluster: Layout,
+    source: Layout,
+    *,
+    replace: bool,
+    users: bool = False,
+    compress: str = "auto",
+    accepted: Collection[str] = (),
+    skip_types: Collection[str] = (),
 ) -> None:
     """Makes a cluster follow. It refuses writes from here on.
 
@@ -121,6 +128,8 @@ async def start(
         replace: its keys may be discarded.
         users: copy the source's ACL users too.
         compress: auto, yes or no.
+        accepted: the names of problems that shall not stop the switch either.
+        skip_types: the data types whose keys are left behind.
     Raises:
         Failed: the nodes refuse.
     """
@@ -131,6 +140,13 @@ async def start(
         words += ["PASSWORD", side.login.password, *(["USER", side.login.user] if side.login.user else [])]
     if side.tls is not None:
         words += ["TLS", await trio.Path(side.ca_file).read_text() if side.ca_file else "SYSTEM"]
+    older = any(node.version.startswith("0.5.") for node in cluster.nodes)  # they know neither option
+    if skip_types and older:
+        raise Failed(f"some nodes of {cluster.side} cannot leave keys behind: upgrade them first")
+    if skip_types:
+        words += ["SKIP-TYPES", ",".join(skip_types)]
+    if accepted and not older:
+        words += ["ACCEPT", ",".join(sorted(accepted))]
     await send_follow(cluster, *words, *["USERS"] * users, *["REPLACE"] * replace)
 
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import argparse
+import re
 from typing import Final
 
-from deploy.access import add_access, url
+from deploy.access import add_access, password_file, url
 
 PASSWORD_VARIABLE: Final = "GRAPEVINE_SOURCE_AUTH"
 ACTIONS: Final = {
@@ -23,11 +24,33 @@ def _count(text: str) -> int:
     return int(text)
 
 
+def _names(text: str) -> list[str]:
+    if not re.fullmatch(r"[\w.:%~-]+(,[\w.:%~-]+)*", text, re.ASCII):
+        raise argparse.ArgumentTypeError("write the names that the check shows in brackets, with commas")
+    return text.split(",")
+
+
+def _types(text: str) -> tuple[str, ...]:
+    from node.engine.structures.foreign_types import parse_types  # noqa: PLC0415
+
+    try:
+        return parse_types(text)
+    except ValueError as error:
+        raise argparse.ArgumentTypeError(str(error)) from None
+
+
+def add_skip_types(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--skip-types", type=_types, action="extend", default=[], metavar="TYPES",
+        help="leave the keys of these data types behind, and list them; for example array,timeseries",
+    )  # fmt: skip
+
+
 def add_follow_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "source", type=url, nargs="?", metavar="SOURCE",
         help="any node of the other side, as redis://user:password@host:port or rediss:// for TLS; the"
-        f" password can also come from {PASSWORD_VARIABLE}",
+        f" password can also come from {PASSWORD_VARIABLE} or --source-password-file",
     )  # fmt: skip
     actions = parser.add_mutually_exclusive_group()
     for name, text in ACTIONS.items():
@@ -35,6 +58,15 @@ def add_follow_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--source-cacert", default="", metavar="FILE", help="connect to the source with TLS and trust this CA"
     )
+    parser.add_argument(
+        "--source-password-file", type=password_file, default="", metavar="FILE",
+        help="read the source's password from this file",
+    )  # fmt: skip
+    parser.add_argument(
+        "--accept", type=_names, action="extend", default=[], metavar="NAMES",
+        help="go on in spite of these problems; the check shows their names, such as command:ts.add",
+    )  # fmt: skip
+    add_skip_types(parser)
     parser.add_argument(
         "--force", action="store_true",
         help="start although the check fails, or promote although the source answers or the copy is partial",

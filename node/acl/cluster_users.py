@@ -21,7 +21,7 @@ import trio
 
 from gossip.register import Change, ChangeRefused
 from gossip.topology import USER_PREFIX
-from node.acl.rules import Account, RuleError, has_blanks, joined_selectors
+from node.acl.rules import Account, CommandCatalogue, RuleError, has_blanks, joined_selectors
 from node.acl.users import DEFAULT, NO_DEFAULT, NO_SPACES
 from node.engine.requests.reply import OK, Reply
 
@@ -61,6 +61,10 @@ class ClusterUsers:
         users.cluster = self
         users.set_unconfirmed(True)
         service.on_exchange = self._on_exchange
+
+    @property
+    def catalogue(self) -> CommandCatalogue:
+        return self._users.catalogue
 
     async def wait_confirmed(self) -> None:
         """Returns when clients may connect: the users are known, or CONFIRM_S has passed."""

@@ -14,6 +14,7 @@ from node.commands.secret_arguments import all_from
 from node.commands.table import command
 from node.context import node_of
 from node.engine.requests.reply import NO_REPLY, CommandError, Reply
+from node.engine.structures.foreign_types import parse_types
 from node.follow import control
 from node.follow.credentials import seal
 from node.replication.actions import Position
@@ -24,8 +25,9 @@ if TYPE_CHECKING:
 
 TEXT_BYTES_MAX: Final = 1_024
 CA_BYTES_MAX: Final = 16_384
+NAMES_BYTES_MAX: Final = 8_192
 _FLAGS: Final = (b"users", b"replace", b"nocheck")
-_OPTIONS: Final = (b"user", b"password", b"tls", b"writes-to", b"compress")
+_OPTIONS: Final = (b"user", b"password", b"tls", b"writes-to", b"compress", b"accept", b"skip-types")
 
 
 def _manager(session: Session, equivalent: str = "") -> FollowManager:
@@ -56,6 +58,10 @@ def start(session: Session, args: list[bytes]) -> Reply:
         writes_to=_text(options.get(b"writes-to", b""), "WRITES-TO") or seeds[0],
         compress=compress,
         users=b"users" in options,
+        accepted=tuple(
+            filter(None, _text(options.get(b"accept", b""), "ACCEPT", NAMES_BYTES_MAX).split(","))
+        ),
+        skip_types=_types(options[b"skip-types"]) if b"skip-types" in options else (),
     )
     job = partial(
         control.start, manager, setting, replaces=b"replace" in options, probes=b"nocheck" not in options
@@ -86,10 +92,17 @@ def _seeds(word: bytes) -> tuple[str, ...]:
         raise wrong from None
 
 
-def _text(word: bytes, what: str) -> str:
+def _types(word: bytes) -> tuple[str, ...]:
+    try:
+        return parse_types(_text(word, "SKIP-TYPES"))
+    except ValueError as error:
+        raise CommandError(f"ERR {error}") from None
+
+
+def _text(word: bytes, what: str, bytes_max: int = TEXT_BYTES_MAX) -> str:
     text = word.decode("latin-1")
-    if len(word) > TEXT_BYTES_MAX or not (text.isascii() and text.isprintable()):
-        raise CommandError(f"ERR {what} must be at most {TEXT_BYTES_MAX} printable ASCII characters")
+    if len(word) > bytes_max or not (text.isascii() and text.isprintable()):
+        raise CommandError(f"ERR {what} must be at most {bytes_max} printable ASCII characters")
     return text
 
 
@@ -162,7 +175,8 @@ COMMANDS = (
             _follow(
                 "follow|start", -3, _ADMIN, handler=start, complexity=_BY_NODES, secrets=all_from(2),
                 arguments="source:string [USER username:string] [PASSWORD password:string] [TLS ca:string]"
-                " [WRITES-TO address:string] [COMPRESS when:string] [USERS] [REPLACE] [NOCHECK]",
+                " [WRITES-TO address:string] [COMPRESS when:string] [ACCEPT problems:string]"
+                " [SKIP-TYPES types:string] [USERS] [REPLACE] [NOCHECK]",
                 summary="Makes this cluster a read-only copy of another cluster or server.",
             ),
             _follow(

@@ -206,6 +206,13 @@ class CommandSpec:
 
     def redacted(self, words: Sequence[bytes]) -> list[bytes]:
         """The words of a command, well-formed or not, with `(redacted)` in place of each credential."""
+        if self.subcommands and len(words) > 1:
+            if (subcommand := self.subcommand(words[1])) is not None:
+                return subcommand.redacted(words)
+            if any(each.secrets for each in self.subcommands):  # it may be one of those, mistyped
+                # The subcommand may be missing, so that a URL stands in its place.
+                shown = 2 if words[1].isalpha() else 1
+                return [*words[:shown], *(b"(redacted)" for _ in words[shown:])]
         if self.secrets is None:
             return list(words)
         hidden = set(self.secrets(words))

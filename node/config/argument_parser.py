@@ -5,24 +5,32 @@ from __future__ import annotations
 import argparse
 import difflib
 import re
+import sys
 from collections.abc import Iterable, Sequence
 from typing import Any, NoReturn
 
 
 class Parser(argparse.ArgumentParser):
-    """Reports an error in one line, without the usage text."""
+    """Reports an error in one line, without the usage text and without the passwords in URLs."""
+
+    _words: Sequence[str] = ()
 
     def parse_known_args(
         self, args: Iterable[str] | None = None, namespace: Any = None
     ) -> tuple[Any, list[str]]:
         """Refuses unknown words here: only the parser of a subcommand knows what they may have meant."""
-        options, unknown = super().parse_known_args(None if args is None else list(args), namespace)
+        self._words = list(sys.argv[1:] if args is None else args)
+        options, unknown = super().parse_known_args(self._words, namespace)
         if unknown:
             hint = _suggestion(unknown[0].partition("=")[0], list(self._option_string_actions))
             self.error(f"unrecognized arguments: {' '.join(unknown)}{hint}")
         return options, unknown
 
     def error(self, message: str) -> NoReturn:
+        for word in sorted(self._words, key=len, reverse=True):
+            value = word.partition("=")[2] if word.startswith("-") and "=" in word else word
+            if "://" in value or re.search(r":.*@", value, re.DOTALL):
+                message = message.replace(repr(value), "(a URL)").replace(value, "(a URL)")
         choice = re.fullmatch(r"(.*invalid choice: '(.*)') \(choose from (.*)\)", message)
         if choice and (hint := _suggestion(choice[2], choice[3].replace("'", "").split(", "))):
             message = choice[1] + hint

@@ -42,6 +42,8 @@ async def start(manager: FollowManager, wanted: FollowSetting, *, replaces: bool
         same = present.source_id == wanted.source_id
     if same and not replaces:
         wanted = replace(wanted, since=present.since, source_id=wanted.source_id or present.source_id)
+        # Only a full sync would bring the keys that were left behind.
+        wanted = replace(wanted, skip_types=tuple(dict.fromkeys(present.skip_types + wanted.skip_types)))
     else:
         wanted = replace(wanted, since=present.generation + 1)
         if not replaces:

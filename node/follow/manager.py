@@ -133,6 +133,10 @@ class FollowManager:
             generation=setting.generation,
             source=list(setting.seeds),
             writes_to=setting.writes_to,
+            user=setting.user,
+            users=setting.users,
+            accepted=list(setting.accepted),
+            skip_types=list(setting.skip_types),
             shard=role.election.shard.id,
             primary=role.election.leads,
             keys=sum(map(keyspace.size, range(keyspace.shown_count))),
@@ -143,6 +147,10 @@ class FollowManager:
         setting, follower = self.role.topology.follow, self._follower
         sources = (setting.source_id,) if follower is None else follower.lineage
         yield "grapevine_follow_mode", setting.mode
+        if setting.mode != "none":
+            yield "grapevine_follow_writes_to", setting.writes_to
+        if setting.mode == "following":
+            yield "grapevine_follow_source", setting.seeds[0]
         yield "grapevine_follow_lineage", " ".join((self.cluster_id(), *sources)).strip()
         yield "grapevine_follow_serving", self.serving
         yield "grapevine_follow_databases", self.role.engine.keyspace.shown_count
@@ -152,6 +160,7 @@ class FollowManager:
             yield "grapevine_follow_in_sync", status.in_sync
             yield "grapevine_follow_lag_bytes", status.lag_bytes
             yield "grapevine_follow_lag_ms", status.lag_ms
+            yield "grapevine_follow_error", " ".join(status.error.split())
 
 
 def _refusal(setting: FollowSetting) -> bytes | None:

@@ -7,10 +7,13 @@ import logging
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
+from client.resp import ErrorReply
 from client.topology import Address
 from gossip.follow_setting import FOLLOW_REGISTER, FollowSetting
 from gossip.register import ChangeRefused, RegisterError
 from gossip.votes import Plain
+from node.acl.foreign_rules import Translation, parse_acl_list, translate
+from node.follow.connection import info_fields
 
 if TYPE_CHECKING:
     from node.follow.shard_follower import ShardFollower
@@ -25,7 +28,8 @@ class UserCopy:
 
     def __init__(self, follower: ShardFollower) -> None:
         self._follower, self._manager = follower, follower.manager
-        self._seen: dict[str, str] = {}  # the source's rules, by name
+        self._translations: dict[str, Translation] = {}  # by the source's rules
+        self._seen: dict[str, tuple[str, ...]] = {}  # the rules that were applied, by name
         self._refused: dict[str, str] = {}
         self.error = ""
 
@@ -33,8 +37,7 @@ class UserCopy:
         while self._follower.active:
             if (address := self._follower.streams_from(slot=0)) is not None:
                 try:
-                    await self._copy(await self._fetch(address))
-                    error = next(iter(self._refused.values()), "")
+                    error = await self._copy(await self._fetch(address))
                 except (OSError, RegisterError) as failure:
                     error = f"users cannot be copied from {address}: {failure}"
                 if error and error != self.error:
@@ -42,22 +45,37 @@ class UserCopy:
                 self.error = error
             await self._manager.jobs.pause(PERIOD_MS)
 
-    async def _fetch(self, address: Address) -> dict[str, str]:
-        client = self._follower.client
+    async def _fetch(self, address: Address) -> dict[str, Translation]:
+        client, manager = self._follower.client, self._manager
         with contextlib.closing(await client.connect(address)) as pipe:
-            (lines,) = await client.ask(pipe, ("ACL", "LIST"))
+            lines, server = await client.ask(pipe, ("ACL", "LIST"), ("INFO", "server"))
+        if isinstance(lines, ErrorReply) and "unknown command" in lines.text:  # Redis 5 has no users
+            return {}
         if not isinstance(lines, list):
             raise OSError("it refuses ACL LIST")
+        assert manager.users is not None
         # Our members and operators log in as these, and must not be locked out.
-        kept = ("default", self._manager.config.text("masteruser"), self._follower.setting.user)
-        rows = [line.decode("utf-8", "replace").split(" ", 2) for line in lines if isinstance(line, bytes)]
-        return {row[1]: row[2] for row in rows if len(row) == 3 and row[1] not in kept}
+        kept = ("default", manager.config.text("masteruser"), self._follower.setting.user)
+        listed = parse_acl_list([line for line in lines if isinstance(line, bytes)])
+        version, databases = (
+            info_fields(server).get("redis_version", ""),
+            manager.role.engine.keyspace.shown_count,
+        )
+        known = self._translations
+        self._translations = {
+            rules: known.get(rules) or translate(rules, manager.users.catalogue, databases, version)
+            for rules in listed.values()
+        }
+        return {name: self._translations[rules] for name, rules in listed.items() if name not in kept}
 
-    async def _copy(self, theirs: dict[str, str]) -> None:
+    async def _copy(self, translations: dict[str, Translation]) -> str:
+        """Returns the first problem."""
         users, role = self._manager.users, self._manager.role
         assert users is not None
+        theirs = {name: each.rules for name, each in translations.items() if each.rules}
         copied = role.topology.follow.copied_users
         if self._follower.active and set(copied) != theirs.keys():
+            # That includes a user whose new rules cannot be copied: its earlier ones may allow more.
             await users.delete([name for name in copied if name not in theirs])
 
             def change(data: Plain) -> Plain:
@@ -70,10 +88,11 @@ class UserCopy:
         self._refused = {name: text for name, text in self._refused.items() if name in self._seen}
         for name, rules in theirs.items():
             if self._follower.active and name not in self._seen:
-                words = rules.replace(" alldbs ", " ").split(" ")  # Valkey 9 spells out this default
                 try:
-                    await users.set_user(name, ["reset", *words])
+                    await users.set_user(name, rules)
                 except ChangeRefused as refusal:
-                    self._refused[name] = f"user {name!r} cannot be copied: {refusal}"
-                    await users.delete([name])  # its earlier rules may allow more than the present ones
+                    self._refused[name] = f"cannot be copied: {refusal}"
+                    await users.delete([name])
                 self._seen[name] = rules
+        problems = {name: each.problem for name, each in translations.items() if each.problem} | self._refused
+        return next((f"user {name!r} {text}" for name, text in problems.items()), "")

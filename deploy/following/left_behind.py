@@ -1,0 +1,47 @@
+"""Lists the source's keys of the data types that are not copied."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Collection
+from typing import Final
+
+from client.errors import Failed
+from client.node_view import NodeView
+from deploy.following.side import Layout, Side, databases
+
+SCAN_KEYS: Final = 2_000  # a step holds the source for about a millisecond
+
+
+def left_behind_line(database: int, name: bytes, type_name: str) -> str:
+    return f"left behind: {repr(name)[1:]} ({type_name}, database {database})"
+
+
+async def list_left_behind(source: Layout, types: Collection[str], say: Callable[[str], None]) -> None:
+    """Says one line for each key, and the count for each type. It scans the source once for each type."""
+    for type_name in dict.fromkeys(types):
+        count = 0
+        try:
+            for node in source.primaries:
+                for database in databases(node):
+                    async for name in _scan(source.side, node, database, type_name):
+                        say(left_behind_line(database, name, type_name))
+                        count += 1
+        except Failed as error:
+            say(f"warning: the keys of type {type_name} cannot be listed: {error}")
+        else:
+            say(f"{count} keys of type {type_name} stay only at {source.side}")
+
+
+async def _scan(side: Side, node: NodeView, database: int, type_name: str) -> AsyncIterator[bytes]:
+    cursor, select = b"0", [("SELECT", database)] if database else []
+    while True:
+        scan = ("SCAN", cursor, "COUNT", SCAN_KEYS, "TYPE", type_name)
+        match (await side.pipeline(node.address, [*select, scan]))[-1]:
+            case [bytes(cursor), list(names)]:
+                for name in names:
+                    if isinstance(name, bytes):
+                        yield name
+            case refused:
+                raise Failed(f"{node.address} answers SCAN with {refused!r}")
+        if cursor == b"0":
+            return

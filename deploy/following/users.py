@@ -1,0 +1,85 @@
+"""Finds the source's ACL users that would not work after the switch."""
+
+from __future__ import annotations
+
+from functools import cache
+from typing import Final
+
+import trio
+
+from deploy.following.findings import Finding, named
+from deploy.following.side import Layout
+from node.acl.foreign_rules import Translation, parse_acl_list, translate
+from node.acl.rules import Account, CommandCatalogue
+from node.commands import all_commands
+
+COPY_S: Final = 3.0  # the nodes copy users once a second
+POLL_S: Final = 0.2
+
+
+@cache
+def _catalogue() -> CommandCatalogue:
+    return CommandCatalogue(all_commands(), lambda _name: 0)
+
+
+class _Unlisted(Exception):
+    """A side refuses ACL LIST."""
+
+
+async def _listed(side: Layout) -> dict[str, str]:
+    (lines,) = await side.side.pipeline(side.primaries[0].address, [("ACL", "LIST")])
+    if isinstance(lines, list):
+        return parse_acl_list([line for line in lines if isinstance(line, bytes)])
+    if "unknown command" in str(lines):  # Redis 5 has no users
+        return {}
+    raise _Unlisted(f"{side.side} refuses ACL LIST, so its users may not be copied")
+
+
+async def user_findings(cluster: Layout, source: Layout, login: str, *, copied: bool) -> list[Finding]:
+    """Raises Failed if a side does not answer.
+
+    Args:
+        login: the user by which the nodes follow.
+        copied: the cluster follows already, so it must have each user as the source has it.
+    """
+    deadline = trio.current_time() + COPY_S
+    while True:
+        try:
+            found, stale = await _compare(cluster, source, login, copied=copied)
+        except _Unlisted as reason:
+            return [Finding("users", str(reason), only_switch=True)]
+        if not stale or trio.current_time() > deadline:
+            return found + stale
+        await trio.sleep(POLL_S)
+
+
+async def _compare(
+    cluster: Layout, source: Layout, login: str, *, copied: bool
+) -> tuple[list[Finding], list[Finding]]:
+    """The findings that last, and those that the next round of copying may mend."""
+    theirs = await _listed(source)
+    theirs.pop("default", None)
+    if not theirs:
+        return [], []
+    node, ours = cluster.primaries[0], await _listed(cluster) if copied else {}
+    (setting,) = await cluster.side.pipeline(node.address, [("CONFIG", "GET", "masteruser")])
+    masteruser = setting[-1] if isinstance(setting, list) and setting else b""
+    databases = node.number("grapevine_follow_databases")
+    version = source.primaries[0].info.get("redis_version", "")
+    lasting, stale = [], []
+    for name, rules in theirs.items():
+        problem, copy = named("user", name), translate(rules, _catalogue(), databases, version)
+        if name == login or name.encode() == masteruser:
+            if name not in ours:
+                text = f"user {name!r} is a login for replication, and is not copied"
+                lasting.append(Finding(problem, text, blocks=False))
+        elif copied and copy.rules and ours.get(name) != _described(copy):
+            text = f"user {name!r} {'has other rules' if name in ours else 'is missing'} at {cluster.side}"
+            stale.append(Finding(problem, text, only_switch=True))
+        elif copy.problem:
+            lasting.append(Finding(problem, f"user {name!r} {copy.problem}", only_switch=True))
+    return lasting, stale
+
+
+def _described(copy: Translation) -> str:
+    return Account("").changed(copy.rules, _catalogue()).describe()

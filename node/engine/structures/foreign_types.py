@@ -1,0 +1,41 @@
+"""The data types of other servers whose keys a copy or a restore can leave behind."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+from typing import Final
+
+from node.engine.structures.module_types import MODULE_TYPES
+
+ARRAY: Final = "array"
+# By the reply of TYPE: the name in the module's documents, and how its commands begin.
+KNOWN: Final = {
+    ARRAY: ("array", "ar"),
+    "TSDB-TYPE": ("timeseries", "ts."),
+    "MBbloom--": ("bloom", "bf."),
+    "MBbloomCF": ("cuckoo", "cf."),
+    "CMSk-TYPE": ("cms", "cms."),
+    "TopK-TYPE": ("topk", "topk."),
+    "TDIS-TYPE": ("tdigest", "tdigest."),
+}
+
+
+def parse_types(text: str) -> tuple[str, ...]:
+    """Reads a list with commas, and returns the names that TYPE replies. Raises ValueError."""
+    spellings = {each.lower(): name for name, (alias, _) in KNOWN.items() for each in (name, alias)}
+    found = tuple(dict.fromkeys(spellings.get(word.lower(), word) for word in text.split(",")))
+    for name in found:
+        foreign = name not in (spec.name for spec in MODULE_TYPES.values())
+        if name not in KNOWN and not (foreign and re.fullmatch(r"[\w-]{9}", name, re.ASCII)):
+            aliases = ", ".join(alias for alias, _ in KNOWN.values())
+            raise ValueError(
+                f"{name[:40]!a} is no type that can be left behind: name one of {aliases}, or another"
+                " module's type as TYPE shows it"
+            )
+    return found
+
+
+def is_command_of(command: str, types: Collection[str]) -> bool:
+    """Whether a command, in lower case, is known to belong to one of these types."""
+    return command.startswith(tuple(KNOWN[name][1] for name in types if name in KNOWN))
