@@ -109,13 +109,15 @@ class QueryParser(Scanner):
         start = self.at
         if self.text.startswith((b"*", b"%", b"~", b"w'", b"ismissing("), start):
             raise self.error("suffix, wildcard, fuzzy and optional terms and ismissing are not supported")
-        phrase = self.literal()
-        if phrase is None and not (phrase := unescape(self.match(_WORD))):
+        # The engine splits a phrase into words as it splits a document, so it needs the escapes.
+        phrase = self.literal(keep_escapes=True)
+        if phrase is None and not (phrase := self.match(_WORD)):
             raise self.error(
                 "expected a word" if field is not None else "expected @field, a word, '(' or '*'"
             )
         end = self.at
-        prefix = not self.text[end - 1 : end].isspace() and self.accept(b"*")
+        adjacent = self.text[start:end] == phrase or not self.text[end - 1 : end].isspace()
+        prefix = adjacent and self.accept(b"*")
         if prefix and _WORD.match(self.text, end + 1):
             raise self.error("'*' is supported only at the end of a word", end)
         if field is not None:

@@ -185,13 +185,13 @@ class Scanner:
             raise self.error(f"No such parameter {quoted(name)}; add it to PARAMS", start)
         return self.parameters.positions[name]
 
-    def literal(self) -> bytes | None:
+    def literal(self, *, keep_escapes: bool = False) -> bytes | None:
         """Reads a parameter or a quoted string, if one follows."""
         start, parameters = self.at, self.parameters
         if self.text.startswith((b'"', b"'"), start):
             if not (string := self.match(STRING)):
                 raise self.error("the closing quote is missing")
-            return unescape(string[1:-1])
+            return string[1:-1] if keep_escapes else unescape(string[1:-1])
         if not self.text.startswith(b"$", start):
             return None
         position = self.parameter_position()

@@ -44,6 +44,7 @@ from node.engine.vectors.index cimport (
 
 cdef enum:
     ESCAPE = 0xFE  # FE 00 and FE 01 stand for the bytes FE and FF, which UTF-8 does not use
+    BACKSLASH = 92  # in TEXT it makes the next byte part of the word, as in Redis
     POSTED_BYTES_MAX = 4096  # about 700 words. To post more at once would hold up other clients
     PAGES_MAX = 0x1000000
     POSTING_NS = 600
@@ -64,8 +65,20 @@ cdef inline bint _is_in_word(uint8_t byte) noexcept nogil:
     return byte >= 128 or 97 <= byte | 32 <= 122 or 48 <= byte <= 57 or byte == 95
 
 
-cdef int _write_term(Buf *out, Span term, bint folds) except -1:
+cdef inline Py_ssize_t _word_end(Span text, Py_ssize_t at) noexcept nogil:
+    while at < text.len_bytes:
+        if _is_in_word(text.at[at]):
+            at += 1
+        elif text.at[at] == BACKSLASH and at + 1 < text.len_bytes:
+            at += 2
+        else:
+            break
+    return at
+
+
+cdef int _write_term(Buf *out, Span term, bint folds, bint unescapes) except -1:
     cdef Py_ssize_t at
+    cdef bint escaped = False
     cdef uint8_t byte, all_bits = 0
     cdef uint8_t *to
     cdef bytes folded
@@ -80,6 +93,9 @@ cdef int _write_term(Buf *out, Span term, bint folds) except -1:
     to += 1
     for at in range(term.len_bytes):
         byte = term.at[at]
+        escaped = unescapes and byte == BACKSLASH and not escaped
+        if escaped:
+            continue
         if byte >= ESCAPE:
             to[0] = ESCAPE
             to += 1
@@ -111,19 +127,18 @@ cdef class Field:
         while at < value.len_bytes:
             start = at
             if self.kind == FIELD_TEXT:
-                while at < value.len_bytes and _is_in_word(value.at[at]):
-                    at += 1
+                end = at = _word_end(value, at)
             else:
                 while at < value.len_bytes and value.at[at] != separator:
                     at += 1
-            end = at
+                end = at
+                while start < end and _is_blank(value.at[start]):
+                    start += 1
+                while start < end and _is_blank(value.at[end - 1]):
+                    end -= 1
             at += 1
-            while start < end and _is_blank(value.at[start]):
-                start += 1
-            while start < end and _is_blank(value.at[end - 1]):
-                end -= 1
             if start < end:
-                _write_term(out, span_of(value.at + start, end - start), not self.case_sensitive)
+                _write_term(out, span_of(value.at + start, end - start), not self.case_sensitive, self.kind == FIELD_TEXT)
         if out.used_bytes > before_bytes:
             out.data[out.used_bytes] = DELIMITER
             out.used_bytes += 1

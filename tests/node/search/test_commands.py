@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import string
 import struct
 from collections.abc import Iterator
 from typing import Any
@@ -162,3 +163,23 @@ def test_a_user_needs_access_to_the_whole_prefix(
         assert allowed("FT.DROPINDEX", "i", "DD") == deletes
     assert client.exists("item:0") != deletes
     assert "item:* secret:*" in [entry["object"] for entry in client.acl_log()]
+
+
+@pytest.mark.parametrize("on_json", [False, True])
+@pytest.mark.parametrize("separator", [*(string.punctuation.replace("_", "")), " "])
+def test_an_escaped_separator_is_part_of_the_word(client: Redis, separator: str, on_json: bool) -> None:
+    word = f"mem\\{separator}ann"
+    texts = {"a": word, "b": f"{word}\\{separator}marie", "c": "mem ann", "d": f"x {word.upper()}. y"}
+    kind, path = ("JSON", "$.p") if on_json else ("HASH", "p")
+    client.execute_command("FT.CREATE", "e", "ON", kind, "PREFIX", 1, "e:", "SCHEMA", path, "AS", "p", "TEXT")
+    for name, text in texts.items():
+        client.json().set(f"e:{name}", "$", {"p": text}) if on_json else client.hset(f"e:{name}", "p", text)
+
+    def found(query: str, **parameters: str) -> str:
+        return "".join(sorted(doc.id[2:] for doc in client.ft("e").search(Query(query), parameters).docs))
+
+    assert found(f"@p:{word}") == found(f'@p:"{word}"') == found(word) == found("@p:$w", w=word) == "ad"
+    assert found(f"@p:{word}*") == "abd"
+    assert found(f"@p:{word}\\{separator}*") == "b"
+    assert found(f'@p:"x {word} y"') == "d"
+    assert found("@p:ann") == "c"
