@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import ctypes
 import os
+import socket
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -89,9 +90,20 @@ def machines(count: int) -> Iterator[None]:
         yield
 
 
-def connect(stack: ExitStack, address: str, port: int = PORT) -> redis.Connection:
-    """Made with the first command; closed with the stack."""
-    connection = redis.Connection(host=address, port=port, socket_timeout=2, decode_responses=True)
+class _Connection(redis.Connection):
+    """Connects from its namespace every time. redis-py also reconnects after a LOADING reply."""
+
+    namespace = HUB
+
+    def _connect(self) -> socket.socket:
+        with inside(self.namespace):
+            return super()._connect()
+
+
+def connect(stack: ExitStack, address: str, port: int = PORT, namespace: int = HUB) -> redis.Connection:
+    """Made from `namespace` with the first command; closed with the stack."""
+    connection = _Connection(host=address, port=port, socket_timeout=2, decode_responses=True)
+    connection.namespace = namespace
     stack.callback(connection.disconnect)
     return connection
 

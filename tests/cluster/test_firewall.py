@@ -63,15 +63,14 @@ class Shard:
             words += ["--set", f"cluster-announce-ip={proxy}"] if proxy and not number else []
             with inside(namespace):
                 self.processes.append(stack.enter_context(process(*words, log=directory / f"{number}.log")))
-                connection = connect(stack, address, port)
-                wait_until(partial(holds, connection, "PING", wanted="PONG"), f"node {number} answers")
-                self.connections.append(connection)
+            connection = connect(stack, address, port, namespace)
+            wait_until(partial(holds, connection, "PING", wanted="PONG"), f"node {number} answers")
+            self.connections.append(connection)
             if not number:
                 assert holds(connection, "CLUSTER", "ADDSLOTSRANGE", 0, 16383, wanted="OK")
-        self._places = places
         logs = [directory / f"{number}.log" for number in range(len(places))]
         grown = "voters are now"  # else the first alone could still be needed for every decision
-        wait_until(lambda: any(grown in log.read_text() for log in logs), "three voters")
+        wait_until(lambda: all(grown in log.read_text() for log in logs), "three voters")
         for connection in self.connections:
             voters = partial(holds, connection, "CLUSTER", "INFO", wanted="cluster_voters:3")
             wait_until(voters, "three voters everywhere")
@@ -84,10 +83,9 @@ class Shard:
         """Asks each member once; who acknowledged."""
         served: set[int] = set()
         for number, connection in enumerate(self.connections):
-            with inside(self._places[number][0]):
-                if holds(connection, "SET", "key", time.monotonic_ns(), wanted="OK"):
-                    served.add(number)
-                    self.acknowledged.append((time.monotonic(), number))
+            if holds(connection, "SET", "key", time.monotonic_ns(), wanted="OK"):
+                served.add(number)
+                self.acknowledged.append((time.monotonic(), number))
         return served
 
     def write_for(self, duration_s: float, *, until_replaced: bool = False) -> None:
