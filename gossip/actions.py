@@ -89,6 +89,13 @@ class RolledBack:
     theirs: int
 
 
+@dataclass(frozen=True, slots=True)
+class DuplicateFound:
+    """An older process with our id runs at this bus address, so we have to stop (duplicates.py)."""
+
+    address: Address
+
+
 # -- of the member's core -------------------------------------------------------------------------------
 
 

@@ -26,6 +26,7 @@ from typing import Final, TypeAlias
 from gossip.actions import (
     CheckPort,
     CopyChanged,
+    DuplicateFound,
     ExchangeWith,
     FetchFrom,
     IncarnationRaised,
@@ -37,6 +38,7 @@ from gossip.actions import (
 from gossip.awareness import Awareness
 from gossip.broadcast import Broadcast
 from gossip.config import GossipConfig
+from gossip.duplicates import DuplicateWatch, is_younger
 from gossip.members import PRESENT, Change, Member, Members, MemberStatus
 from gossip.messages import (
     HEADER_BYTES_MAX,
@@ -80,6 +82,7 @@ Action: TypeAlias = (
     | CopyChanged
     | IncarnationRaised
     | RolledBack
+    | DuplicateFound
 )
 
 
@@ -146,6 +149,7 @@ class Detector:
         )
         self.refusals = Refusals(me)
         self.news: Broadcast[Claim] = Broadcast(config.news_max)
+        self._duplicates = DuplicateWatch()
         self._rng = rng
         self._out: list[Action] = []
         self._probes = Probes(self.members, self.awareness, config, rng, self._send)
@@ -594,8 +598,14 @@ class Detector:
         effect = SELF_TABLE[self.presence][event_of(claim, self.incarnation, self.meta)]
         if effect is SelfEffect.REFUTE:
             self.awareness.worse()
-        if effect is not SelfEffect.NOTHING:
+        if effect is SelfEffect.NOTHING:
+            return
+        if not isinstance(claim, Alive):
             self._raise_above(claim.incarnation)
+        elif self._duplicates.is_alive(claim) and is_younger(self.meta, claim.meta):
+            self._out.append(DuplicateFound(claim.meta.bus_address))
+        else:
+            self._raise_above(self._duplicates.leap(claim, self.meta))
 
     def _raise_above(self, incarnation: int) -> None:
         self.incarnation = max(self.incarnation, incarnation) + 1

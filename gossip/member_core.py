@@ -33,6 +33,7 @@ from gossip.actions import (
     CopyChanged,
     Deliver,
     Dropped,
+    DuplicateFound,
     ExchangeWith,
     FetchFrom,
     HalfWay,
@@ -96,6 +97,7 @@ Action: TypeAlias = (
     | FetchFrom
     | MemberChanged
     | RolledBack
+    | DuplicateFound
     | Removed
     | Learned
     | Announce
@@ -236,6 +238,7 @@ class MemberCore:
             self.voting.registers.durable_state(),
             self.meta.shard_id,
             max(self.config.lease_ms, self._forgot_until_ms - self._now_ms),
+            self.meta.bus_address,
         )
 
     def half(self) -> tuple[tuple[MemberRecord, ...], tuple[RegisterNews, ...]]:
@@ -594,12 +597,9 @@ class MemberCore:
         """
         if register != VOTERS and not pause_ms(len(self.detector.members)):
             return
+        voters = self.voting.voter_set.everyone()
         for member in self.detector.members.all_present():
-            if (
-                member.id in self.detector.voters
-                or member.meta.kind == "router"
-                or self._is_sibling(member.id)
-            ):
+            if member.id in voters or member.meta.kind == "router" or self._is_sibling(member.id):
                 self._notify(member.id, register, value)
 
     def _notify(self, member: str, register: str, value: Value) -> None:

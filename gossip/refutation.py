@@ -1,8 +1,8 @@
 """Decides which claims about this member it must refute.
 
 Only we raise our incarnation, so an accusation at or above it needs a denial above it; one below is old news
-to everybody but its sender. Somebody else may also speak as us: in a previous life that we forgot, or with
-our state directory; then whoever is alive has the higher incarnation, and that is all the same to us.
+to everybody but its sender. A claim may also come from a previous life that we forgot, or from a process with
+a copy of our directory (duplicates.py).
 """
 
 from collections.abc import Mapping

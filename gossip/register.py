@@ -623,7 +623,7 @@ class Registers:
         if proposal.register not in (VOTERS, INVENTORY) and value.version > 0:
             self._learn(proposal.register, value, ours=True)
         elif proposal.register == VOTERS and proposal.value is not None:
-            self._learn(VOTERS, value)
+            self._learn(VOTERS, value, ours=True)
         if proposal.state == "accepting":
             self.accepted_by[proposal.register] = tuple(sorted(proposal.replies))
         if proposal.refusal is not None:
@@ -661,17 +661,17 @@ class Registers:
         if register == VOTERS:
             if self.acceptor.learn_voter_set(VoterSet.from_value(value)):
                 self._persist()
-                self._note_voter_set()
+                self._note_voter_set(ours=ours)
             return
         known = self.decided.get(register)
         if known is None or value.version > known.version:
             self.decided[register] = value
             self._actions.append(Learned(register, value, ours))
 
-    def _note_voter_set(self) -> None:
+    def _note_voter_set(self, *, ours: bool = False) -> None:
         value = self.voter_set.as_value()
         self.decided[VOTERS] = value
-        self._actions.append(Learned(VOTERS, value))
+        self._actions.append(Learned(VOTERS, value, ours))
 
     def _send(self, to: str, message: Message) -> None:
         if to == self.member_id:

@@ -5,6 +5,7 @@
     members                 whom it knew, as in a state exchange
     registers               what its voter promised and accepted, and what it knows to be decided
     shard_id, lease_ms      whose data it holds; how long the leases may run that its voter granted
+    address                 where its bus was; absent in files of versions before 0.6.0
 
 The shell writes it to disk before anything leaves that depends on it (state_writer.py, state.py); the
 simulator keeps it as it is.
@@ -16,7 +17,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from gossip.errors import PeerError
-from gossip.messages import MemberRecord, record_from_plain, record_to_plain
+from gossip.messages import Address, MemberRecord, record_from_plain, record_to_plain
 from gossip.votes import MessageError, Plain
 
 
@@ -29,6 +30,7 @@ class SavedState:
         registers: what Registers.restore takes, None when there was nothing.
         shard_id: the shard it belonged to, '' for none: a replica follows it again.
         lease_ms: how long leases may still run, from now on, that its voter granted, 0 for none.
+        address: the bus address that it announced, None if unknown.
     """
 
     fresh: bool
@@ -39,6 +41,7 @@ class SavedState:
     registers: Mapping[str, Plain] | None = None
     shard_id: str = ""
     lease_ms: int = 0
+    address: Address | None = None
 
     def to_plain(self) -> dict[str, Plain]:
         """The state file's content."""
@@ -50,6 +53,7 @@ class SavedState:
             "registers": self.registers,
             "shard_id": self.shard_id,
             "lease_ms": self.lease_ms,
+            "address": self.address,
         }
 
     @classmethod
@@ -71,8 +75,15 @@ class SavedState:
             raise MessageError("it has no registers or no shard")
         if not isinstance(lease_ms, int):
             raise MessageError("it does not say how long our leases were")
+        match state.get("address"):
+            case None:
+                address = None
+            case (str() as host, int() as port):
+                address = host, port
+            case _:
+                raise MessageError("its address is no host and port")
         try:
             records = tuple(record_from_plain(item) for item in members)
         except PeerError as error:
             raise MessageError(str(error)) from error
-        return cls(False, member_id, cluster_id, incarnation, records, registers, shard_id, lease_ms)
+        return cls(False, member_id, cluster_id, incarnation, records, registers, shard_id, lease_ms, address)

@@ -37,6 +37,7 @@ from gossip.actions import (
     Concluded,
     Deliver,
     Dropped,
+    DuplicateFound,
     ExchangeWith,
     FetchFrom,
     HalfWay,
@@ -49,6 +50,7 @@ from gossip.actions import (
 )
 from gossip.alarm import Alarm
 from gossip.config import GossipConfig
+from gossip.duplicate_check import DuplicateCheck
 from gossip.errors import PeerError
 from gossip.exchange import as_news
 from gossip.log_names import names_in_logs
@@ -66,7 +68,7 @@ from gossip.messages import (
     RegisterNews,
 )
 from gossip.pacing import SMALL_CLUSTER, without_repeats
-from gossip.register import Change, ChangeRefused, NoMajority, RegisterError
+from gossip.register import Change, ChangeRefused, Learned, NoMajority, RegisterError
 from gossip.removal import voters_without, was_removed
 from gossip.sealing import PLAIN, Keyring, Seal
 from gossip.state import Encryption, StateError
@@ -74,7 +76,7 @@ from gossip.state_writer import StateWriter
 from gossip.tcp_exchanges import ExchangeHost, MeetRefused, TcpExchanges
 from gossip.topology import Topology
 from gossip.transport import Datagrams, family_of, resolve
-from gossip.votes import MessageError, Plain, Value, VoterSet
+from gossip.votes import VOTERS, MessageError, Plain, Value, VoterSet
 
 __all__ = [
     "ChangeRefused",
@@ -193,6 +195,7 @@ class Service(Membership):
         self._nap = trio.CancelScope()
         self._changed = trio.Event()
         self._to_write = trio.Event()
+        self._persist_wanted = False
         self._fatal: StateError | None = None
         """Why the driving task has to end us."""
         self._pending: dict[int, _Pending] = {}
@@ -390,14 +393,16 @@ class Service(Membership):
 
         Raises:
             OSError: the bus port cannot be bound; names the address.
-            StateError: the state file cannot be written at the start, or turns out to be an old copy.
+            StateError: the state file cannot be written at the start, or turns out to be an old copy; or
+                another process runs as this member.
         """
         with closing(self._state_writer), names_in_logs(lambda: self.core.topology.members):
             host = await resolve(self._me.host)
+            await self._refuse_duplicate((host, self.bus_port))
             listeners = await self._bind(self._me.bind or (host,), host)
             try:
-                await self._state_writer.save(self.core.saved_state)
                 self.core.update_meta(replace(self.core.meta, host=host), boottime_ms())
+                await self._state_writer.save(self.core.saved_state)
                 async with trio.open_nursery() as nursery:
                     self._conversations = TcpExchanges(
                         self.config, self._exchange_host(), Random(self._rng.getrandbits(64)), nursery
@@ -419,6 +424,14 @@ class Service(Membership):
                     for listener in listeners:
                         await listener.aclose()
                     await self._state_writer.save(self.core.saved_state)
+
+    async def _refuse_duplicate(self, address: Address) -> None:
+        saved_state = self._state_writer.saved_state
+        if not saved_state.members:  # a copy of a member that is alone contacts no other process
+            return
+        other = await DuplicateCheck(self.core, self._codec).find(address, saved_state.address, self.seeds)
+        if other is not None:
+            raise self._state_writer.duplicate(other)
 
     async def _bind(self, bind: tuple[str, ...], announced: str) -> list[trio.SocketListener]:
         """Listens at all these addresses that are of the announced one's family: members use no other."""
@@ -507,9 +520,12 @@ class Service(Membership):
         while True:
             await self._to_write.wait()
             self._to_write = trio.Event()
+            # A write for `save_soon` lacks the promises that are made while it runs.
+            for_core, self._persist_wanted = self._persist_wanted, False
             await self._state_writer.save_surely(self.core.saved_state)
-            self.core.persisted(boottime_ms())
-            self.carry_out()
+            if for_core:
+                self.core.persisted(boottime_ms())
+                self.carry_out()
 
     # -- hearing ----------------------------------------------------------------------------------------
 
@@ -579,6 +595,7 @@ class Service(Membership):
             else:
                 conversations.deliver_soon(self._codec.encode(action.envelope, frame=True), action.address)
         elif isinstance(action, Persist):
+            self._persist_wanted = True
             self._to_write.set()
         elif isinstance(action, CheckPort):
             conversations.check_soon(action.address, lambda refused: self._checked(action, refused))
@@ -597,6 +614,9 @@ class Service(Membership):
         elif isinstance(action, RolledBack):
             self._fatal = self._state_writer.rolled_back(action.teller, action.ours, action.theirs)
             self._nap.cancel()
+        elif isinstance(action, DuplicateFound):
+            self._fatal = self._state_writer.duplicate(action.address)
+            self._nap.cancel()
         elif isinstance(action, Removed):
             self._removal = action
             self._to_go.set()
@@ -608,10 +628,11 @@ class Service(Membership):
         if isinstance(action, MemberChanged):
             if action.before is not action.after:
                 _log.info("member %s: %s -> %s", action.member, action.before.value, action.after.value)
+        elif isinstance(action, Learned):
+            if action.register == VOTERS and not (voter_set := VoterSet.from_value(action.value)).joining:
+                _log.info("voters are now %s", ", ".join(voter_set.voters))
         elif isinstance(action, VotersTended):
-            if action.error is None:
-                _log.info("voters are now %s", ", ".join(action.voters))
-            else:
+            if action.error is not None:
                 _log.info("cannot change the voters yet: %s", action.error)
         elif isinstance(action, Dropped):
             self._drop(action.reason, ("news", 0), action.detail)

@@ -9,7 +9,7 @@ from typing import Final
 
 import trio
 
-from gossip.messages import ID_BYTES
+from gossip.messages import ID_BYTES, Address
 from gossip.saved_state import SavedState
 from gossip.state import Encryption, StateDirectory, StateError
 from gossip.votes import MessageError
@@ -67,6 +67,15 @@ class StateWriter:
             f" {teller} has seen serial {theirs}. The file lacks this member's later votes, so the member"
             " stops; past decisions remain valid. Move the file away: this member then joins as a new one,"
             " and the cluster chooses another voter"
+        )
+
+    def duplicate(self, address: Address) -> StateError:
+        """The error for a directory whose member runs in another process, at that bus address."""
+        return StateError(
+            f"{self.directory} is a copy: its member {self.saved_state.member_id} is running already, with"
+            f" its cluster bus at {address[0]}:{address[1]}. This process stops. To move the member, stop the"
+            " other process first. To make a second cluster with the same data, use grapevine backup and"
+            " grapevine up --restore"
         )
 
     async def save(self, saved_state: Callable[[], SavedState]) -> None:

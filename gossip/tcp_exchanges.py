@@ -221,7 +221,7 @@ class TcpExchanges:
             reader = self._reader(stream)
             mine = self._host.records()[0]
             await self._say(stream, Meet(mine, ours.alone, ours.owns_slots))
-            envelope = await self._listen(reader, self._host.codec)
+            envelope = await _read(reader, self._host.codec, self._config.frame_bytes_max)
             answer, other = envelope.message, envelope.sender
             if not isinstance(answer, MeetAnswer):
                 raise PeerError("type", f"a meeting was answered with {type(answer).__name__}")
@@ -367,18 +367,8 @@ class TcpExchanges:
         return FrameReader(stream, self._config.frame_bytes_max)
 
     async def _connect(self, address: Address) -> trio.SocketStream:
-        try:
-            family = family_of(address[0])
-        except ValueError:  # a peer claims to live there; names are not looked up for it
-            raise PeerError("malformed", f"{address[0]!r} is not an IP address") from None
-        connection = trio.socket.socket(family)
-        try:
-            with trio.fail_after(self._config.connect_timeout_ms / 1000):
-                await connection.connect(address)
-            return trio.SocketStream(connection)
-        except BaseException:
-            connection.close()
-            raise
+        with trio.fail_after(self._config.connect_timeout_ms / 1000):
+            return await connect(address)
 
     async def _say(self, stream: trio.SocketStream, message: Message, cluster_id: str | None = None) -> None:
         codec = self._host.codec if cluster_id is None else self._host.codec.of(cluster_id)
@@ -388,26 +378,55 @@ class TcpExchanges:
         for chunk in half(self._host.records() if members else (), self._host.registers()):
             await self._say(stream, chunk)
 
-    async def _listen(self, reader: FrameReader, codec: Codec) -> Envelope:
-        frame = await reader.next()
-        if frame is None:
-            raise PeerError("malformed", "connection closed instead of an answer")
-        return codec.decode(frame, self._config.frame_bytes_max, frame=True)
-
     async def _listen_half(self, reader: FrameReader, codec: Codec) -> tuple[str, Half]:
-        records: list[MemberRecord] = []
-        registers: list[RegisterNews] = []
-        for _ in range(CHUNKS_MAX):
-            envelope = await self._listen(reader, codec)
-            if not isinstance(envelope.message, Exchange):
-                raise PeerError("type", f"an exchange went on with {type(envelope.message).__name__}")
-            records.extend(envelope.message.records)
-            registers.extend(envelope.message.registers)
-            if envelope.message.last:
-                return envelope.sender, (tuple(records), tuple(registers))
-        raise PeerError("size", f"an exchange of more than {CHUNKS_MAX} frames")
+        return await read_half(reader, codec, self._config.frame_bytes_max)
 
     async def _swap(self, stream: trio.SocketStream, reader: FrameReader) -> None:
         await self._say_half(stream)
         sender, (records, registers) = await self._listen_half(reader, self._host.codec)
         self._host.take(sender, records, registers)
+
+
+async def connect(address: Address) -> trio.SocketStream:
+    """Opens a connection to a member's bus.
+
+    Raises:
+        OSError: it failed. PeerError: the host is no IP address.
+    """
+    try:
+        family = family_of(address[0])
+    except ValueError:  # a peer claims to live there; names are not looked up for it
+        raise PeerError("malformed", f"{address[0]!r} is not an IP address") from None
+    connection = trio.socket.socket(family)
+    try:
+        await connection.connect(address)
+        return trio.SocketStream(connection)
+    except BaseException:
+        connection.close()
+        raise
+
+
+async def _read(reader: FrameReader, codec: Codec, frame_bytes_max: int) -> Envelope:
+    frame = await reader.next()
+    if frame is None:
+        raise PeerError("malformed", "connection closed instead of an answer")
+    return codec.decode(frame, frame_bytes_max, frame=True)
+
+
+async def read_half(reader: FrameReader, codec: Codec, frame_bytes_max: int) -> tuple[str, Half]:
+    """The peer's id, and its half of a state exchange.
+
+    Raises:
+        PeerError: the peer sent something else, or too much.
+    """
+    records: list[MemberRecord] = []
+    registers: list[RegisterNews] = []
+    for _ in range(CHUNKS_MAX):
+        envelope = await _read(reader, codec, frame_bytes_max)
+        if not isinstance(envelope.message, Exchange):
+            raise PeerError("type", f"an exchange went on with {type(envelope.message).__name__}")
+        records.extend(envelope.message.records)
+        registers.extend(envelope.message.registers)
+        if envelope.message.last:
+            return envelope.sender, (tuple(records), tuple(registers))
+    raise PeerError("size", f"an exchange of more than {CHUNKS_MAX} frames")

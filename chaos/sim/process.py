@@ -25,6 +25,7 @@ from gossip.actions import (
     CheckPort,
     Concluded,
     Deliver,
+    DuplicateFound,
     ExchangeWith,
     FetchFrom,
     HalfWay,
@@ -426,6 +427,8 @@ class Process(Membership):
             self._conclude(action)
         elif isinstance(action, RolledBack):
             self.cluster.ends_rolled_back(self, action.ours, action.theirs)
+        elif isinstance(action, DuplicateFound):
+            raise Violation(f"refused: {self.life} takes a previous life at {action.address} for a duplicate")
         elif isinstance(action, Removed):
             self.later(0, partial(self._go, action))
         elif isinstance(action, Learned):

@@ -5,6 +5,7 @@ The start time is in clock ticks since boot. With the boot id, it is unique acro
 
 import os
 import signal
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -73,6 +74,17 @@ def send_signal(key: ProcessKey, number: signal.Signals) -> bool:
     finally:
         os.close(descriptor)
     return True
+
+
+def open_files(key: ProcessKey, name: str) -> list[os.stat_result]:
+    """The files of this name that the process has open. Empty if it has gone, or belongs to another user."""
+    found = []
+    with suppress(FileNotFoundError, ProcessLookupError, PermissionError):
+        for descriptor in (PROC / str(key.pid) / "fd").iterdir() if is_alive(key) else ():
+            with suppress(FileNotFoundError):  # closed meanwhile
+                if descriptor.readlink().name == name:
+                    found.append(descriptor.stat())
+    return found
 
 
 def command_line(pid: int) -> list[str]:

@@ -9,7 +9,8 @@
     DIR/router-6379/
 
 Only the lock proves that a launcher runs: a record can outlive its launcher, and then the processes in it
-are looked up by pid and start time before anybody signals them.
+are looked up by pid and start time before anybody signals them. The record of a copied directory names the
+original's processes, so reading leaves out every process that holds the lock of another directory.
 """
 
 import errno
@@ -22,8 +23,8 @@ from typing import Any, Final, Self
 
 from client.topology import EndpointPorts
 from deploy.local.plan import ClusterPlan
-from deploy.local.processes import ProcessKey
-from gossip.state import replace_file
+from deploy.local.processes import ProcessKey, open_files
+from gossip.state import LOCK_FILE, replace_file
 
 FORMAT: Final = 1
 LAUNCHER_LOCK: Final = "cluster.lock"
@@ -99,7 +100,7 @@ def read_record(directory: Path) -> ClusterRecord | None:
         fields = json.loads(path.read_text())
         if fields.pop("format") != FORMAT:
             raise RecordError(f"{path} was written by another version of Grapevine: choose another --dir")
-        return ClusterRecord(
+        record = ClusterRecord(
             **{
                 **fields,
                 "launcher": _key(fields["launcher"]),
@@ -118,6 +119,19 @@ def read_record(directory: Path) -> ClusterRecord | None:
         raise RecordError(
             f"{path} is damaged ({error}): stop what still runs, then remove the directory or choose another"
         ) from None
+    copied = _locks_another(record.launcher, directory / LAUNCHER_LOCK)
+    if copied or any(_locks_another(each.key, directory / each.name / LOCK_FILE) for each in record.started):
+        return replace(record, launcher=None, started=())
+    return record
+
+
+def _locks_another(process: ProcessKey | None, lock: Path) -> bool:
+    """Whether the process has lock files of this name open, and `lock` is none of them."""
+    held = [] if process is None else open_files(process, lock.name)
+    try:
+        return bool(held) and not any(os.path.samestat(lock.stat(), each) for each in held)
+    except FileNotFoundError:
+        return True
 
 
 def _key(fields: dict[str, Any] | None) -> ProcessKey | None:

@@ -10,6 +10,7 @@ from gossip.actions import (
     Concluded,
     Deliver,
     Dropped,
+    DuplicateFound,
     ExchangeWith,
     HalfWay,
     Persist,
@@ -574,3 +575,47 @@ def test_a_majority_is_heard_at_first_hand() -> None:
     house.on_message(P, News())
     assert house.core.majority_heard_ms(house.now_ms + 20) == house.now_ms
     assert house.core.detector.members.status_of(P) is MemberStatus.ALIVE
+
+
+def process_of_me(host: str, started_ms: int, incarnation: int) -> MemberCore:
+    meta = replace(meta_of(ME), host=host, started_ms=started_ms)
+    return MemberCore(SavedState(False, ME, CLUSTER, incarnation), meta, CONFIG, Random(1), START_MS)
+
+
+def duplicates_found(core: MemberCore, record: MemberRecord) -> list[Action]:
+    core.take(P, (record,), (), START_MS)
+    return [action for action in core.actions(START_MS) if isinstance(action, DuplicateFound)]
+
+
+@pytest.mark.parametrize("incarnations", [(3, 3), (3, 9), (9, 3)])
+@pytest.mark.parametrize("first", [0, 1])
+def test_of_two_running_processes_with_one_id_only_the_younger_stops(incarnations, first) -> None:
+    cores = [process_of_me("10.0.0.8", 1, incarnations[0]), process_of_me("10.0.0.9", 2, incarnations[1])]
+    found = [[], []]
+    for turn in range(first, first + 6):
+        found[turn % 2] += duplicates_found(cores[turn % 2], cores[1 - turn % 2].detector.records()[0])
+    assert found[0] == []
+    assert found[1][0] == DuplicateFound(("10.0.0.8", 17000))
+    assert cores[0].detector.incarnation > cores[1].detector.incarnation
+
+
+def test_claims_of_a_previous_life_at_another_address_stop_no_process() -> None:
+    moved, previous = process_of_me("10.0.0.9", 2, 3), process_of_me("10.0.0.8", 1, 3).detector.records()[0]
+    for incarnation in range(4, 50):
+        assert not duplicates_found(moved, replace(previous, incarnation=incarnation))
+        assert moved.detector.incarnation > incarnation
+
+
+def test_a_decided_voter_set_goes_to_its_voters_directly() -> None:
+    house = House()
+    house.core.take(P, (record_of(P), record_of(Q)), (), house.now_ms)
+    house.core.change_voters((ME, P, Q), 1, house.now_ms)
+    for _ in range(4):
+        house.act()
+        house.write()
+    notified = {
+        each.address
+        for each in house.of(Deliver)
+        if any(isinstance(news, RegisterNews) and news.name == "voters" for news in each.envelope.news)
+    }
+    assert notified == {meta_of(P).bus_address, meta_of(Q).bus_address}

@@ -1,0 +1,130 @@
+"""Looks for a running process with our member id, before we bind the bus. Part of the trio shell.
+
+    other members     Fetch over TCP: at which address do you list us?
+    that address      Fetch over TCP: who are you?
+    if it is silent   the kernel knows whether a frozen process on this machine holds it; otherwise a member
+                      that lists us as alive probes the address for us, because only we may be cut off from it
+
+None of these questions changes what the cluster knows, and members of every version answer them. The bus is
+not bound yet, so members that start together refuse each other at once and do not wait for each other.
+duplicates.py has the rules.
+"""
+
+from __future__ import annotations
+
+import logging
+import secrets
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final
+
+import trio
+
+from gossip import kernel
+from gossip.duplicates import addresses_to_ask
+from gossip.errors import PeerError
+from gossip.member_core import MemberCore
+from gossip.messages import ID_BYTES, Ack, Address, Codec, Fetch, MemberRecord, ProbeFor
+from gossip.tcp_exchanges import connect, read_half
+from gossip.transport import FrameReader, family_of, resolve, send_frame
+
+MEMBERS_ASKED: Final = 5
+SEEDS_ASKED: Final = 3
+PROBES: Final = 3
+
+_log = logging.getLogger("grapevine.gossip")
+
+
+class DuplicateCheck:
+    """The questions of one start.
+
+    Args:
+        core: not started yet. codec: of our cluster.
+    """
+
+    def __init__(self, core: MemberCore, codec: Codec) -> None:
+        self._core = core
+        self._codec = codec
+        self._config = core.config
+
+    async def find(
+        self, address: Address, saved_address: Address | None, seeds: Sequence[Address]
+    ) -> Address | None:
+        """The bus address of a running process with our id, or None if none answers.
+
+        Args:
+            address: the one that we shall announce. saved_address: that of the state file's last process.
+            seeds: the members to join, by name or address.
+        """
+        me = self._core.id
+        helper, listings = await self._first_listing(seeds)
+        ours = [record for record in listings if record.member == me]
+        alive_at = {record.meta.bus_address for record in ours if record.status == "alive"}
+        for other in addresses_to_ask(me, address, saved_address, ours):
+            records = await self._fetch(other, self._config.connect_timeout_ms)
+            if not records and other != address and kernel.is_held(other):
+                records = await self._fetch(other, self._config.frame_timeout_ms)
+                if records is None:  # frozen, and it may wake up
+                    return other
+            if records:
+                if records[0].member == me:
+                    return other
+            elif helper and other != address and other in alive_at and await self._probe(other, helper):
+                return other
+        return None
+
+    async def _first_listing(self, seeds: Sequence[Address]) -> tuple[Address | None, Sequence[MemberRecord]]:
+        """The first member that answers, and its member list."""
+        detector = self._core.detector
+        members = sorted(detector.members.all_present(), key=lambda each: each.id not in detector.voters)
+        asked = [*(each.meta.bus_address for each in members[:MEMBERS_ASKED]), *seeds[:SEEDS_ASKED]]
+        first: tuple[Address | None, Sequence[MemberRecord]] = (None, ())
+
+        async def ask(address: Address) -> None:
+            nonlocal first
+            if records := await self._fetch(address, self._config.connect_timeout_ms):
+                first = records[0].meta.bus_address, records
+                nursery.cancel_scope.cancel()
+
+        async with trio.open_nursery() as nursery:
+            for address in dict.fromkeys(asked):
+                nursery.start_soon(ask, address)
+        return first
+
+    async def _fetch(self, address: Address, timeout_ms: int) -> tuple[MemberRecord, ...] | None:
+        """The member list of the process at `address`, itself first. Empty if no member of our cluster is
+        there; None if the address is silent.
+        """
+        request = self._codec.encode(self._core.detector.envelope(Fetch(())), frame=True)
+        frame_bytes_max = self._config.frame_bytes_max
+        try:
+            with trio.move_on_after(timeout_ms / 1000):
+                async with await connect((await resolve(address[0]), address[1])) as stream:
+                    await send_frame(stream, request)
+                    reader = FrameReader(stream, frame_bytes_max)
+                    _sender, (records, _registers) = await read_half(reader, self._codec, frame_bytes_max)
+                    return records
+        except (OSError, PeerError, trio.BrokenResourceError) as error:
+            _log.debug("no member of our cluster answers at %s:%d: %r", *address, error)
+            return ()
+        return None
+
+    async def _probe(self, address: Address, helper: Address) -> bool:
+        """Whether a process with our id answers a ping that `helper` sends to `address`."""
+        envelope = self._core.detector.envelope(ProbeFor(1, self._core.id, *address))
+        # Under our own id, the helper would count the request as a sign of life of the other process.
+        request = self._codec.encode(replace(envelope, sender=secrets.token_hex(ID_BYTES)))
+        size_max = self._config.datagram_bytes_max
+        try:
+            with trio.socket.socket(family_of(helper[0]), trio.socket.SOCK_DGRAM) as datagrams:
+                await datagrams.connect(helper)
+                for _ in range(PROBES):
+                    await datagrams.send(request)
+                    with trio.move_on_after(self._config.probe_timeout_ms / 1000):
+                        while True:
+                            answer = self._codec.decode(await datagrams.recv(size_max), size_max)
+                            if isinstance(answer.message, Ack):
+                                return True
+        except (OSError, ValueError, PeerError) as error:
+            _log.debug("%s:%d does not probe for us: %r", *helper, error)
+        return False
