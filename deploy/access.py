@@ -105,7 +105,7 @@ def add_credentials(parser: argparse.ArgumentParser) -> None:
         help="user name; the password comes from REDISCLI_AUTH, as for redis-cli",
     )  # fmt: skip
     parser.add_argument(
-        "--password-file", type=password_file, default="", metavar="FILE",
+        "--password-file", type=password_file, metavar="FILE",
         help="read the password from this file instead",
     )  # fmt: skip
     parser.add_argument("--tls", action="store_true", help="connect with TLS")

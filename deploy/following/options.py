@@ -59,7 +59,7 @@ def add_follow_options(parser: argparse.ArgumentParser) -> None:
         "--source-cacert", default="", metavar="FILE", help="connect to the source with TLS and trust this CA"
     )
     parser.add_argument(
-        "--source-password-file", type=password_file, default="", metavar="FILE",
+        "--source-password-file", type=password_file, metavar="FILE",
         help="read the source's password from this file",
     )  # fmt: skip
     parser.add_argument(
