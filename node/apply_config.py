@@ -19,6 +19,7 @@ from node.context import ProcessContext
 from node.engine.requests.engine import Engine
 from node.engine.scripts.scripts import scripts_in
 from node.engine.sockets.pump import Pump
+from node.memory.limits import clients_limit_bytes
 from node.network.client_networks import ClientNetworks
 from node.network.listeners import allow_clients
 
@@ -95,6 +96,8 @@ def follow_config(
     follow("script-memory-limit", scripts, "memory_limit_bytes")
     evictor = engine.evictor
     config.on_change("maxmemory", lambda _: evictor.set_limit(config.integer("maxmemory")))
+    for name in ("maxmemory", "maxmemory-clients"):
+        config.on_change(name, lambda _: pump.limit_clients(clients_limit_bytes(config, 0)))
     config.on_change("maxmemory-policy", lambda _: evictor.set_policy(config.text("maxmemory-policy")))
     config.on_change("maxmemory-samples", lambda _: evictor.set_samples(config.integer("maxmemory-samples")))
     for name in ("lfu-log-factor", "lfu-decay-time"):

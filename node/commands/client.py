@@ -22,6 +22,7 @@ from node.commands.table import command
 from node.commands.tracking import caching, getredir, tracking, trackinginfo
 from node.context import node_of, process_of
 from node.engine.requests.reply import NO_REPLY, OK, UNBLOCK_NOTE, UNBLOCKED, CommandError, Reply, Verbatim
+from node.engine.sockets.census import memory_of
 from node.replication.standalone_failover import Phase
 
 if TYPE_CHECKING:
@@ -50,7 +51,7 @@ def describe(session: Session, now_ms: int) -> str:
         f" sub={channels} psub={patterns} ssub={shard_channels} multi={session.queued_count}"
         f" qbuf={query_bytes} qbuf-free={input_bytes - query_bytes} argv-mem={session.argument_bytes}"
         f" multi-mem={session.queued_bytes} rbs={output_bytes} rbp={pending_bytes} obl={pending_bytes}"
-        f" oll=0 omem=0 tot-mem={sys.getsizeof(session) + input_bytes + output_bytes}"
+        f" oll=0 omem=0 tot-mem={sys.getsizeof(session) + memory_of(session)}"
         f" events={'rw' if pending_bytes and session.fd >= 0 else 'r'} cmd={session.last_command}"
         f" user={shown(session.user.name)}"
         f" redir={-1 if session.tracking is None else session.tracking.redirect_id} resp={session.resp}"

@@ -105,6 +105,39 @@ class Memory(Integer):
 
 
 @dataclass(frozen=True, slots=True)
+class MemoryOrPercent(Kind):
+    """Bytes, or `10%`. A percentage is kept as a negative number."""
+
+    def parse(self, text: str, _before: Value, /) -> Value:
+        if re.fullmatch(r"[0-9]{1,18}%", text):
+            if int(text[:-1]) > 100:
+                raise BadValue("percentage argument must be less or equal to 100")
+            return -int(text[:-1])
+        try:
+            return min(parse_memory(text), INT64_MAX)
+        except BadValue:
+            raise BadValue("argument must be a memory or percent value") from None
+
+    def show(self, value: Value) -> str:
+        assert isinstance(value, int)
+        return f"{-value}%" if value < 0 else str(value)
+
+
+@dataclass(frozen=True, slots=True)
+class MemoryOrAuto(Kind):
+    """`auto`, kept as -1; 0; or at least 64mb."""
+
+    def parse(self, text: str, _before: Value, /) -> Value:
+        size_bytes = -1 if text.lower() == "auto" else min(parse_memory(text), INT64_MAX >> 1)
+        if 0 < size_bytes < 64 << 20:
+            raise BadValue("the process itself needs about 50mb: choose at least 64mb, auto, or 0 for none")
+        return size_bytes
+
+    def show(self, value: Value) -> str:
+        return "auto" if value == -1 else str(value)
+
+
+@dataclass(frozen=True, slots=True)
 class YesNo(Kind):
     def parse(self, text: str, _before: Value, /) -> Value:
         try:
@@ -405,6 +438,19 @@ MEMORY_PARAMETERS = (
         "maxmemory", Memory(0), 0, unit="bytes",
         doc="Memory limit for keys and values. At the limit the node evicts keys by `maxmemory-policy`; if"
         " it cannot, it refuses commands that could need more memory. 0: no limit.",
+    ),
+    Parameter(
+        "memory-limit", MemoryOrAuto(), -1, unit="bytes",
+        doc="Memory limit for the whole process. Near it the node compacts, closes the largest clients,"
+        " abandons snapshots and then evicts keys; without `maxmemory` it refuses writes instead"
+        " (docs/sizing.md). `auto`: the limit of its cgroup or container, if there is one. 0: no limit.",
+    ),
+    Parameter(
+        "maxmemory-clients", MemoryOrPercent(), 0, unit="bytes",
+        doc="Memory limit for all clients together: input, output, transactions, subscriptions, watched keys"
+        " and tracked prefixes. Above it the largest clients are closed. Replication links and clients with"
+        " CLIENT NO-EVICT ON do not count. A percentage refers to `maxmemory`, or to `memory-limit` if that"
+        " is 0. Values below 128kb count as 128kb. 0: no limit.",
     ),
     Parameter(
         "maxmemory-policy", Choice(EVICTION_POLICIES), "allkeys-s3fifo",

@@ -218,10 +218,6 @@ NOT_THERE: Final = (
         ("replica-announce-ip slave-announce-ip", ""),
         ("replica-announce-port slave-announce-port", "0"),
     ),
-    _not_there(
-        "each client is bounded by client-output-buffer-limit and client-query-buffer-limit",
-        ("maxmemory-clients", "0"),
-    ),
     _not_there("modules cannot be loaded", ("enable-module-command", "no")),
     _not_there(
         "start-only parameters cannot be changed while the node runs", ("enable-protected-configs", "no")

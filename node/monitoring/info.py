@@ -275,7 +275,7 @@ def _stats(node: ProcessContext) -> Fields:
     for name in ("expired_keys_active", "expired_subkeys_active", "expired_time_cap_reached_count"):
         yield name, events[name]
     yield "evicted_keys", keyspace.evicted
-    yield "evicted_clients", 0
+    yield "evicted_clients", events["evicted_clients"]
     yield "evicted_scripts", scripts_in(node.engine).cache.evicted
     yield "total_eviction_exceeded_time", node.meter.exceeded_ms + node.meter.exceeding_ms()
     yield "current_eviction_exceeded_time", node.meter.exceeding_ms()

@@ -159,10 +159,7 @@ class SlotImports:
         found = self._of(session, name)
         engine = self._node.engine
         limit_bytes = engine.evictor.limit_bytes
-        if (
-            0 < limit_bytes < engine.keyspace.memory()["used_bytes"]
-            and engine.evictor.policy_name == "noeviction"
-        ):
+        if 0 < limit_bytes < engine.keyspace.memory()["used_bytes"] and not engine.evictor.evicts:
             self._end(found, "memory is full")
             raise CommandError(
                 f"OOM this node has {limit_bytes} bytes for its keys (maxmemory), and they are full"

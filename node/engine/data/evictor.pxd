@@ -3,6 +3,7 @@ from libc.stdint cimport int64_t, uint32_t, uint64_t
 
 from node.engine.memory.entry cimport Entry
 from node.engine.data.keyspace cimport Keyspace
+from node.engine.memory.span cimport Span
 
 cdef enum:
     EVICT_NOTHING = 0
@@ -17,12 +18,17 @@ cdef enum:
 
 
 cdef class Evictor:
-    cdef readonly int64_t limit_bytes  # maxmemory; 0: none
+    cdef readonly int64_t limit_bytes  # the lower of the next two; 0: none
+    cdef readonly int64_t maxmemory_bytes
+    cdef readonly int64_t ceiling_bytes  # what memory-limit leaves for keys now
+    cdef int64_t held_bytes_max  # the heap holds this much when the process reaches memory-limit; 0: none
+    cdef uint64_t value_bytes_max  # a larger value would displace every key, and then itself
+    cdef readonly bytes refusal  # the error for a write above the limit
     cdef readonly str policy_name
     cdef public object on_evicted  # callable(database, key), called while `watched` is not empty
     cdef public dict watched  # the engine's: (database, key) -> sessions
     cdef Keyspace keyspace
-    cdef int policy
+    cdef int policy  # EVICT_NOTHING without maxmemory, whatever is chosen
     cdef bint volatile_only
     cdef int heat_kind  # what the policy reads
     cdef int samples
@@ -34,6 +40,10 @@ cdef class Evictor:
 
     # 1: memory is under the limit now, or got nearer to it by the work of one call; 0: nothing can go.
     cdef bint make_room(self) except -1
+    # Limits what the write with these arguments may allocate, until `unguard`. 0: the arguments alone cannot fit.
+    cdef bint guard(self, const Span *argv, int argc) noexcept
+    cdef bint unguard(self) noexcept  # 1: an allocation was refused
+    cdef bytes too_large(self)  # the error for either case
     cdef bint evict_one(self) except -1
     cdef int _sample(self, int database) except -1
     cdef int64_t _eligible(self, int number) noexcept

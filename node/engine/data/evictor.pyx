@@ -5,11 +5,16 @@ volatile-s3fifo (recency.pyx says how a queue fits into 24 bits). A sample is wh
 from a random place on: entries there share nothing but bits of a keyed hash, so they are as good as
 drawn one by one, and the tables' lines are read once.
 
+A write may pass the limit, and the next commands evict for it. That fails for a value that cannot fit at all, so the heap
+refuses it while the write runs (`guard`). The heap knows the true size for every type and command; rejected: an estimate
+for each command. A primary's stream and a file that is loaded are never guarded.
+
 Source: https://redis.io/docs/latest/develop/reference/eviction/ and https://s3fifo.com
 """
 
 from libc.stdint cimport INT64_MAX, int64_t, uint32_t, uint64_t
 
+from node.engine.memory.alloc cimport Heap
 from node.engine.memory.entry cimport Entry, entry_expiry_ms, entry_key, entry_recency, entry_set_recency
 from node.engine.structures.recency cimport (
     HEAT_CLOCK,
@@ -30,7 +35,7 @@ from node.engine.data.entries cimport GONE_EVICTED, GONE_EXPIRED
 from node.engine.data.keyspace cimport GROUP_SLOTS, Database, Key, Keyspace
 from node.engine.data.keyspace cimport SLOT_COUNT
 from node.engine.structures.reclaim cimport reclaim_waits
-from node.engine.memory.span cimport span_bytes
+from node.engine.memory.span cimport Span, span_bytes
 from node.engine.memory.table cimport (
     __builtin_prefetch,
     table_find,
@@ -48,6 +53,9 @@ cdef enum:
     UNLUCKY_TRIES = 8  # samples of sixteen, none in a queue that is said to have a tenth of all
     PAGE_ENTRIES = 64
     SLOTS_LOOKED_AT = 2048  # by one sampling, however thin the keys lie
+    GUARDED_BYTES_MIN = 1048576  # a write may always take this much of maxmemory: tables and arenas come in large steps
+    OVERHEAD_PARTS = 32  # one such part of the limit is left for tables, beside the largest value
+    SMALL_WRITE_BYTES = 262144  # what a write may allocate beside its arguments: a few arenas
 
 POLICIES = {
     "noeviction": (EVICT_NOTHING, False, HEAT_CLOCK),
@@ -77,21 +85,80 @@ cdef class Evictor:
         """
         if name not in POLICIES:
             raise ValueError(f"maxmemory-policy {name}: choose one of {', '.join(POLICIES)}")
-        self.policy, self.volatile_only, self.heat_kind = POLICIES[name]
+        _, self.volatile_only, self.heat_kind = POLICIES[name]
         self.policy_name = name
+        self._choose_limit()
         self._choose_heat()
+
+    @property
+    def evicts(self):
+        """Whether keys are evicted at the limit. Otherwise writes are refused."""
+        return self.policy != EVICT_NOTHING
+
+    def _choose_limit(self):
+        cdef bint by_ceiling = self.ceiling_bytes > 0 and not 0 < self.maxmemory_bytes <= self.ceiling_bytes
+        self.limit_bytes = self.ceiling_bytes if by_ceiling else self.maxmemory_bytes
+        self.policy = POLICIES[self.policy_name][0] if self.maxmemory_bytes > 0 else EVICT_NOTHING
+        self.value_bytes_max = <uint64_t> max(self.limit_bytes - self.limit_bytes // OVERHEAD_PARTS, <int64_t> GUARDED_BYTES_MIN)
+        self.refusal = b"OOM command not allowed when used memory > '%b'." % (b"memory-limit" if by_ceiling else b"maxmemory")
 
     def _choose_heat(self):
         # Without a limit nothing is evicted and the bits serve OBJECT IDLETIME.
-        kind = self.heat_kind if self.limit_bytes > 0 or self.heat_kind == HEAT_FREQUENCY else HEAT_CLOCK
+        kind = self.heat_kind if self.maxmemory_bytes > 0 or self.heat_kind == HEAT_FREQUENCY else HEAT_CLOCK
         heat_change(&self.keyspace.heat, kind, self.keyspace.total_count() == 0)
 
     def set_limit(self, int64_t limit_bytes):
         """maxmemory: what keys and values may take, in bytes; 0: no limit."""
         if limit_bytes < 0:
             raise ValueError(f"maxmemory is {limit_bytes}, it must not be negative")
-        self.limit_bytes = limit_bytes
+        self.maxmemory_bytes = limit_bytes
+        self._choose_limit()
         self._choose_heat()
+
+    def set_ceiling(self, int64_t ceiling_bytes, int64_t room_bytes):
+        """Applies the memory budget (node/memory/budget.py).
+
+        Args:
+            ceiling_bytes: what keys and values may take, like maxmemory; 0: there is no budget.
+            room_bytes: by how much the heap may grow from now on, even for a moment.
+        """
+        self.ceiling_bytes = ceiling_bytes
+        self.held_bytes_max = max(<int64_t> self.keyspace.held_bytes() + room_bytes, <int64_t> 1) if ceiling_bytes else 0
+        self._choose_limit()
+
+    cdef bint guard(self, const Span *argv, int argc) noexcept:
+        cdef Heap *heap = self.keyspace.store.heap
+        cdef int64_t room_bytes = <int64_t> self.value_bytes_max
+        cdef int64_t free_bytes = self.held_bytes_max - <int64_t> heap.held_bytes
+        cdef int64_t given_bytes = 0
+        cdef int index
+        for index in range(1, argc):
+            given_bytes += argv[index].len_bytes
+        if given_bytes > room_bytes:
+            return False
+        if self.held_bytes_max:
+            # Large arguments are in the heap already, and a string is stored where it arrived.
+            if max(given_bytes - <int64_t> self.keyspace.store.values.loose_bytes, <int64_t> 0) + SMALL_WRITE_BYTES > free_bytes:
+                return False
+            room_bytes = min(room_bytes, free_bytes)
+        heap.used_bytes_max = heap.used_bytes + <uint64_t> room_bytes
+        heap.block_bytes_max = self.value_bytes_max
+        return True
+
+    cdef bint unguard(self) noexcept:
+        cdef Heap *heap = self.keyspace.store.heap
+        cdef bint refused = heap.refused
+        heap.used_bytes_max = 0
+        heap.refused = False
+        return refused
+
+    cdef bytes too_large(self):
+        cdef int64_t free_bytes = self.held_bytes_max - <int64_t> self.keyspace.held_bytes()
+        if self.limit_bytes == self.maxmemory_bytes and (self.held_bytes_max == 0 or free_bytes >= self.limit_bytes):
+            return b"OOM command not allowed: the value does not fit into 'maxmemory' (%d bytes)." % self.limit_bytes
+        return b"OOM command not allowed: the value does not fit into what 'memory-limit' leaves (%d bytes)." % max(
+            min(free_bytes, self.limit_bytes), <int64_t> 0
+        )
 
     def set_samples(self, int samples):
         """maxmemory-samples, 1..64: more find colder entries and cost a memory access each."""

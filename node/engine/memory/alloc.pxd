@@ -36,6 +36,10 @@ cdef struct Arena:
 cdef struct Heap:
     uint64_t used_bytes  # in blocks handed out, rounding and malloc's headers included
     uint64_t held_bytes  # what that costs the process: whole arenas plus large blocks
+    # While a client's write runs (Evictor.guard), the heap takes no memory from the system beyond these. 0: no limit.
+    uint64_t used_bytes_max
+    uint64_t block_bytes_max
+    bint refused  # one of them has stopped an allocation
     uint64_t arena_count  # in use
     uint64_t dirty_count  # free, pages not returned yet
     Chunk *dirty  # chunks with free arenas that still have their pages
@@ -47,6 +51,14 @@ cdef struct Heap:
 # Where the arena of a small block begins. Of another block it is an address to no use.
 cdef inline Arena *block_arena(const void *block) noexcept nogil:
     return <Arena *> (<uintptr_t> block & ~(<uintptr_t> ARENA_BYTES - 1))
+
+
+# Whether a block may have `block_bytes`, of which `more_bytes` are new.
+cdef inline bint heap_admits(Heap *heap, size_t block_bytes, size_t more_bytes) noexcept nogil:
+    if heap.used_bytes_max == 0 or (block_bytes <= heap.block_bytes_max and heap.used_bytes + more_bytes <= heap.used_bytes_max):
+        return True
+    heap.refused = True
+    return False
 
 
 cdef Heap *heap_new() except NULL

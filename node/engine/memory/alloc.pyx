@@ -180,6 +180,8 @@ cdef Arena *arena_map(Heap *heap) noexcept nogil:
     cdef Arena *arena
     cdef uint64_t bit
     cdef int index
+    if not heap_admits(heap, 0, ARENA_BYTES):
+        return NULL
     if chunk == NULL:
         chunk = _chunk_new(heap)
         if chunk == NULL:
@@ -251,7 +253,7 @@ cdef void *heap_take(Heap *heap, size_t len_bytes) noexcept nogil:
     cdef uint8_t *block
     cdef size_t taken
     if len_bytes > BLOCK_BYTES_MAX:
-        block = <uint8_t *> malloc(len_bytes)
+        block = <uint8_t *> malloc(len_bytes) if heap_admits(heap, len_bytes, len_bytes) else NULL
         if block == NULL:
             return NULL
         taken = malloc_usable_size(block) + MALLOC_HEADER_BYTES
@@ -325,6 +327,8 @@ cdef void *heap_resize(Heap *heap, void *block, size_t old_bytes, size_t new_byt
         # Shrinking to less than half gives the rest back; anything else that fits stays.
         if new_bytes <= taken and new_bytes >= taken // 2:
             return block
+        if new_bytes > taken and not heap_admits(heap, new_bytes, new_bytes - taken):
+            return NULL
         moved = realloc(block, new_bytes + spare_bytes)
         if moved == NULL:
             return NULL

@@ -27,7 +27,7 @@ value could not be received in place, because what comes after it in a SET (EX) 
 from libc.string cimport memcpy
 from posix.mman cimport MAP_ANONYMOUS, MAP_FAILED, MAP_PRIVATE, PROT_READ, PROT_WRITE, mmap, munmap
 
-from node.engine.memory.alloc cimport heap_block_bytes, heap_give, heap_resize, heap_take
+from node.engine.memory.alloc cimport heap_admits, heap_block_bytes, heap_give, heap_resize, heap_take
 
 cdef extern from "sys/mman.h" nogil:
     void *mremap(void *old, size_t old_bytes, size_t new_bytes, int flags, ...)
@@ -64,6 +64,8 @@ cdef Value *value_new(Values *values, size_t room_bytes, size_t final_bytes) noe
     cdef size_t block_bytes = _mapping_bytes(room_bytes)
     cdef bint mapped = final_bytes >= MAPPED_BYTES_MIN and not GRAPEVINE_PLAIN_MALLOC
     if mapped:
+        if not heap_admits(values.heap, block_bytes, block_bytes):
+            return NULL
         value = <Value *> mmap(NULL, block_bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0)
         if <void *> value == MAP_FAILED:
             return NULL
@@ -102,6 +104,8 @@ cdef Value *value_resize(Values *values, Value *value, size_t room_bytes, size_t
     if value.mapped:
         if block_bytes == before_bytes:
             return value
+        if block_bytes > before_bytes and not heap_admits(values.heap, block_bytes, block_bytes - before_bytes):
+            return NULL
         moved = <Value *> mremap(value, before_bytes, block_bytes, MREMAP_MAYMOVE)
         if <void *> moved == MAP_FAILED:
             return NULL

@@ -126,6 +126,9 @@ cdef class Client(Asker):
         self.window.size = WINDOW_FIRST
         self.reply_guess = REPLY_BYTES
 
+    cdef Py_ssize_t forwarding_bytes(self) noexcept:
+        return self.kept.used_bytes + self.early.used_bytes + <Py_ssize_t> ((self.next - self.first) * sizeof(Request))
+
     # -------------------------------------------------------------------------------------------- requests
 
     cdef int _process(
@@ -680,7 +683,10 @@ cdef class Client(Asker):
         request.reply_at = self.early.used_bytes
         request.reply_bytes = reply.len_bytes
         self.early_bytes += reply.len_bytes
-        return buf_append_span(&self.early, reply)
+        buf_append_span(&self.early, reply)
+        if self.pump is not None and self.pump._weighs:  # nothing is sent to it before the earlier replies are here
+            self.pump._weigh(self)
+        return 0
 
     cdef int _settle(self, uint64_t number, Span reply) except -1:
         """This is the answer: now, if all that was asked before has its own."""

@@ -49,6 +49,12 @@ cdef class ProxyPump(Pump):
         # The input of a connection to a node is replies, and many clients share it. Both kinds have flow control of their own.
         return not isinstance(session, (Backend, Carried))
 
+    cdef bint _is_client(self, Session session) except -1:
+        return not isinstance(session, Backend)
+
+    cdef bint _takes_errors(self, Session session) except -1:
+        return not isinstance(session, Carried)  # its output may end in the middle of a reply
+
     cdef bint _leaves(self, Session session) except -1:
         if isinstance(session, Client):
             return (<Client> session).leave()

@@ -92,6 +92,7 @@ cdef class Call(HeldReplies):
     cdef int _touch_keys(self, Command command) except -1
     cdef int _touch_at(self, int index) except -1
     cdef int timed(self, bint ran_last) except -1
+    cdef int _call_guarded(self, Command command) except -1
     cdef int _call_wrapped(self, Command command) except -1
     # On a replica: the REDIRECT error for a command with these flags. None: it may run here. Empty: it has to wait.
     cdef bytes redirection(self, uint32_t flags, bint may_wait)

@@ -23,7 +23,9 @@ from node.engine.structures.recency cimport heat_touch
 from node.engine.data.keyspace cimport Key
 from node.engine.requests.key_prefix cimport KeyPrefix
 from node.engine.requests.key_profile cimport Cost, KeyProfile
-from node.engine.requests.registry cimport FLAG_MAY_REPLICATE, FLAG_MOVABLEKEYS, FLAG_PUBSUB, FLAG_READONLY, FLAG_WRITE, Command
+from node.engine.requests.registry cimport (
+    FLAG_DENYOOM, FLAG_MAY_REPLICATE, FLAG_MOVABLEKEYS, FLAG_PUBSUB, FLAG_READONLY, FLAG_WRITE, Command,
+)
 from node.engine.memory.span cimport Span, span_bytes, span_of, span_to_int64
 
 from node.engine.requests.reply import BLOCKED, NO_REPLY, NOTED, CommandError
@@ -195,7 +197,9 @@ cdef class Call(HeldReplies):
         engine.counters.commands += 1
         self.call_mark = self.out.used_bytes
         self.changes_mark = self.keyspace.changes
-        if engine.wraps_calls:
+        if command.flags & FLAG_DENYOOM and engine.evictor.limit_bytes > 0 and not self.apply_stream:
+            self._call_guarded(command)
+        elif engine.wraps_calls:
             self._call_wrapped(command)
         elif command.compiled != NULL:
             (<command_fn> command.compiled)(self)
@@ -226,6 +230,28 @@ cdef class Call(HeldReplies):
                 engine.timed_together[0] = <void *> <PyObject *> command
                 engine.timed_count = 1
                 self.timed(True)
+        return 0
+
+    cdef int _call_guarded(self, Command command) except -1:
+        """Runs a write that may need memory, and refuses a value that cannot fit (evictor.pyx)."""
+        cdef Engine engine = self.engine
+        if not engine.evictor.guard(self.argv, self.argc):
+            return self.reply_error_bytes(engine.evictor.too_large())
+        try:
+            if engine.wraps_calls:
+                self._call_wrapped(command)
+            elif command.compiled != NULL:
+                (<command_fn> command.compiled)(self)
+            else:
+                self._call_python(command)
+        except MemoryError:
+            if not engine.evictor.unguard() or self.changes_mark != self.keyspace.changes:
+                raise  # the system refused, or a part is done: see `broke`
+            self.rewind(self.call_mark)
+            self.dirty = 0
+            self.reply_error_bytes(engine.evictor.too_large())
+        finally:
+            engine.evictor.unguard()
         return 0
 
     cdef int _call_wrapped(self, Command command) except -1:

@@ -35,6 +35,7 @@ ctypedef uint64_t (*tick_fn)() noexcept nogil
 
 cdef enum:
     TIMED_TOGETHER_MAX = 16
+    SMALL_PUSH_BYTES = 1024
 
 
 cdef struct Pause:
@@ -124,6 +125,8 @@ cdef class Engine:
     cdef readonly bint ends_observed  # somebody follows which keys end by themselves
     cdef object changer  # the Call whose command changes keys now, while `keys_observed`
     cdef public Py_ssize_t push_limit_bytes  # of what a client did not ask for and has not read; 0: none
+    cdef int64_t client_room_bytes  # what one reply may take, or the pushes of one turn together; 0: no limit
+    cdef int64_t turn_pushed_bytes
 
     cdef public int64_t next_session_id
     cdef readonly dict errors_by_code
@@ -154,6 +157,11 @@ cdef class Engine:
     cdef readonly bint profiling  # HOTKEYS runs
     cdef public object key_profile  # its KeyProfile, running or stopped; or None
     cdef bint wraps_calls  # import_mode or profiling: one test on the hot path
+
+    # One PUBLISH can copy its message for thousands of clients before the pump looks at their memory.
+    cdef inline bint has_room_to_push(self, Py_ssize_t len_bytes) noexcept:
+        self.turn_pushed_bytes += len_bytes
+        return self.client_room_bytes == 0 or self.turn_pushed_bytes <= self.client_room_bytes or len_bytes <= SMALL_PUSH_BYTES
 
     cdef bint make_room(self) except -1
     cdef uint64_t count_times(self) except? 0

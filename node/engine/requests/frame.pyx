@@ -194,7 +194,7 @@ cdef class Frame:
             if engine.write_refusal is not None:
                 return engine.write_refusal
         if self.past_limit and flags & FLAG_DENYOOM and not self.allow_past_limit and not self.wrote:
-            return b"OOM command not allowed when used memory > 'maxmemory'."
+            return engine.evictor.refusal
         if engine.cluster and (command.first_key > 0 or flags & FLAG_MOVABLEKEYS):
             refusal = self._slot_refusal(command)
             if refusal is not None:

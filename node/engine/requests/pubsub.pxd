@@ -19,6 +19,7 @@ cdef class Subscriptions:
     """One client's."""
 
     cdef readonly tuple names  # by kind: dicts whose keys are names, in the order of subscribing
+    cdef Py_ssize_t held_bytes  # by the names and their entries in the tables
 
     cdef int64_t count(self, int kind) except -1  # as clients are told: channels and patterns count together
 

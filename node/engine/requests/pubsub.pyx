@@ -24,6 +24,7 @@ from node.engine.requests.reply import CommandError
 
 cdef enum:
     KEPT_BYTES = 65536  # of a buffer, for the next message
+    SUBSCRIPTION_BYTES = 320  # beside its name: two dictionary entries, and a dictionary of receivers
 
 BY_WORD = {"channels": CHANNELS, "patterns": PATTERNS, "shard channels": SHARD_CHANNELS}
 
@@ -84,6 +85,7 @@ cdef class PubSub:
                 else:
                     sessions[session] = None
                 self.subscription_count += 1
+                own.held_bytes += len(name) + SUBSCRIPTION_BYTES
             self._confirm(session, BEGUN[kind], name, own.count(kind), True)
 
     def unsubscribe(self, Session session not None, int kind, list names not None):
@@ -131,6 +133,7 @@ cdef class PubSub:
         if not sessions:
             del (<dict> self.receivers[kind])[name]
         self.subscription_count -= 1
+        own.held_bytes -= len(name) + SUBSCRIPTION_BYTES
         if not any(own.names):
             session.subscriptions = None
         return 0

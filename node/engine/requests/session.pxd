@@ -66,6 +66,7 @@ cdef class Session(Blocking):
     cdef public object tracking  # of the keys it reads; None: off
     cdef readonly bint monitors
     cdef readonly bint flooded  # more was pushed than it may leave unread: it ends
+    cdef bint evicted  # `flooded` because clients together have too much memory
     cdef Py_ssize_t pushed_bytes  # since it had read everything
     cdef Py_ssize_t postponed_bytes  # of them, what waits for the end of a reply that is being written
 
@@ -78,6 +79,8 @@ cdef class Session(Blocking):
     cdef bint read_due  # it is `in_ready` for that reason
     cdef bint in_unsent
     cdef bint in_census  # see sockets/census.pyx
+    cdef Py_ssize_t counted_bytes  # its part of the census's sums
+    cdef Py_ssize_t counted_buffer_bytes
     cdef uint32_t deferred_events  # epoll events that a turn had no time for
     cdef uint64_t served_turn  # the turn that handled them
     cdef uint64_t slice_end_ticks  # no further command of a pipeline starts after this
@@ -102,6 +105,7 @@ cdef class Session(Blocking):
     cdef int argument_room(self, uint8_t **at, Py_ssize_t *room_bytes, bint *to_its_end) except -1
     cdef int argument_received(self, Py_ssize_t len_bytes) except -1
     cdef Py_ssize_t waiting_bytes(self) noexcept  # input that was not executed yet
+    cdef Py_ssize_t forwarding_bytes(self) noexcept  # what a router keeps for it beside input and output
     cdef int drop_arguments(self) noexcept
     # The block that argument `index` is in, if it may become a key's value; otherwise NULL.
     cdef Value *argument_value(self, int index) noexcept

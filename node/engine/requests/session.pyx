@@ -279,6 +279,9 @@ cdef class Session(Blocking):
     cdef Py_ssize_t waiting_bytes(self) noexcept:
         return self.inbuf.used_bytes - self.in_at + _arrived_bytes(&self.parser)
 
+    cdef Py_ssize_t forwarding_bytes(self) noexcept:
+        return 0
+
     cdef int drop_arguments(self) noexcept:
         if self.parser.arrived.used_bytes > 0 or self.parser.arriving != NULL:
             parser_drop_arrived(&self.parser, &self.keyspace.store.values)
@@ -568,7 +571,7 @@ cdef class Session(Blocking):
         if engine.evictor.limit_bytes > 0 and not self.keyspace.follower and not self.running_script_or_multi:
             if self.keyspace.used_bytes() > <uint64_t> engine.evictor.limit_bytes:
                 if not engine.make_room() and flags & FLAG_DENYOOM:
-                    return self._reject(command, b"OOM command not allowed when used memory > 'maxmemory'.")
+                    return self._reject(command, engine.evictor.refusal)
         if self.subscriptions is not None and self.resp == 2 and not self.running_script_or_multi:
             if command.name not in WHILE_SUBSCRIBED:
                 return self._reject(
@@ -838,6 +841,8 @@ cdef class Session(Blocking):
         # Both: who reads a long reply of its own is no slow reader of messages.
         if self.flooded or (limit > 0 and unread > limit and self.pushed_bytes > limit):
             self.flooded = True
+        elif not self.no_evict and not self.engine.has_room_to_push(message.len_bytes):
+            self.flooded = self.evicted = True
         elif self.changes_mark != NOTHING_RUNS or self.running_script_or_multi or self.postponed_bytes > 0:
             self.postponed_bytes += message.len_bytes
             self.engine.observer.postpone(self, span_bytes(message))

@@ -18,6 +18,7 @@ cdef bint is_queued(Command command) except -1
 cdef class Transaction:
     cdef list queued  # commands as lists of bytes
     cdef Py_ssize_t queued_bytes  # of their arguments; they count in client-query-buffer-limit
+    cdef Py_ssize_t word_count
     cdef bint broken  # a command could not be queued: EXEC will refuse
     cdef int slot  # of the keys of what is queued; NO_SLOT, SEVERAL_SLOTS
     cdef uint32_t some_flags  # that at least one of what is queued has
@@ -32,6 +33,7 @@ cdef class Transaction:
 cdef class Watch:
     cdef Engine engine
     cdef dict places  # (database, key) -> whether it is there
+    cdef Py_ssize_t name_bytes  # of all keys
     cdef public bint broken  # one of them has changed
 
     cdef int add(self, int database, bytes key) except -1

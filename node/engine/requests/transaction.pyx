@@ -32,6 +32,7 @@ cdef class Transaction:
     cdef int queue(self, list words, uint32_t flags) except -1:
         cdef bytes word
         self.queued.append(words)
+        self.word_count += len(words)
         for word in words:
             self.queued_bytes += len(word)
         self.some_flags |= flags
@@ -97,6 +98,7 @@ cdef class Watch:
     cdef int add(self, int database, bytes key) except -1:
         cdef tuple place = (database, key)
         if place not in self.places:
+            self.name_bytes += len(key)
             self.engine.watched.setdefault(place, []).append(self)
             self.places[place] = self.engine.keyspace.exists(database, key)
         return 0

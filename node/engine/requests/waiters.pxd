@@ -14,6 +14,7 @@ cdef class Wait:
     cdef readonly bint also_when_gone  # a key that is deleted, or holds something else, is worth one too
     cdef readonly list words  # the command to run again
     cdef readonly object on_timeout  # its reply when nothing comes in time
+    cdef Py_ssize_t held_bytes  # by `words` and the queues; 0 until the census has counted it
     cdef bint began_on_primary
     cdef list _links
     cdef bint _over

@@ -1,3 +1,7 @@
+from node.engine.requests.session import Session
+
+def memory_of(session: Session) -> int: ...
+
 class ClientCounts:
     """Sizes are the capacities of buffers."""
 
@@ -6,6 +10,7 @@ class ClientCounts:
     watching: int
     subscribed: int
     client_bytes: int
+    argument_bytes: int
     replica_bytes: int
     largest_input_bytes: int
     largest_output_bytes: int

@@ -175,6 +175,7 @@ cdef class Connections:
             close(session.fd)  # epoll forgets it
         self._newcomers.discard(session)
         self.census.sessions.discard(session)
+        self.census.unweigh(session)
         session.in_census = True  # so that it is never noted again
         session.tls = NULL
         session.fd = -1

@@ -20,6 +20,12 @@ cdef class Outflow(Connections):
     cdef public int64_t pubsub_hard_limit_bytes  # the same for clients that subscribe to channels
     cdef public int64_t pubsub_soft_limit_bytes
     cdef public double pubsub_soft_limit_s
+    cdef readonly int64_t clients_limit_bytes  # maxmemory-clients; 0: none
+    cdef int64_t _budget_room_bytes  # what memory-limit leaves for one reply; 0: there is no such limit
+    cdef bint _weighs  # one of the two is set
+    cdef public object on_growth  # callable(): the process has grown by the step of `set_budget`
+    cdef int64_t _growth_step_bytes
+    cdef int64_t _least_bytes  # the lowest `_memory_bytes` since `set_budget`
     cdef Py_ssize_t _share_bytes  # of what may be sent in one turn, for each session
     cdef Buf _spare[SPARE_BUFFERS]  # emptied output buffers, handed to the next session that answers
     cdef int _spare_count
@@ -37,6 +43,12 @@ cdef class Outflow(Connections):
     cdef bint _limit_output(self, Session session) except -1
     cdef bint _has_limits(self, Session session) except -1
     cdef int _close_over_limit(self, Session session, str reason) except -1
+    cdef bint _is_client(self, Session session) except -1
+    cdef bint _takes_errors(self, Session session) except -1
+    cdef int _weigh(self, Session session) except -1
+    cdef int64_t _memory_bytes(self) noexcept
+    cdef int _limit_memory(self) except -1
+    cdef int _evict(self, Session session, str reason) except -1
     cdef int _compact(self, Session session) except -1
     cdef int _send_feeds(self) except -1
     cdef int _send_feed(self, Session session) except -1

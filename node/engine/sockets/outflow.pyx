@@ -6,9 +6,13 @@ objects and nothing more. Large values are not copied into it: they are sent fro
 Back-pressure: a client that does not read has at most OUTPUT_PAUSE_BYTES and one reply waiting; then its commands wait until
 it has read some, and client-output-buffer-limit ends it if it does not. Room in one client's output is what lets its own commands
 go on, so this is also where they are put back into the queue of those with something to execute.
+
+Clients together have two more limits. maxmemory-clients is checked at the end of each turn, after those who read have had their
+replies. For memory-limit the pump only reports growth, and node/memory/ decides. Both close the largest clients first.
 """
 
 import logging
+from operator import itemgetter
 
 from libc.errno cimport EAGAIN, EINTR, errno
 from libc.stdint cimport uint64_t
@@ -17,6 +21,7 @@ from libc.string cimport memset
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
 from node.engine.structures.effects cimport NOBODY_READS, READER_FEEDS
 from node.engine.requests.engine cimport Engine
+from node.engine.sockets.census cimport session_bytes
 from node.engine.sockets.poller cimport EPOLLIN, EPOLLOUT
 from node.engine.requests.replies cimport GATHERED
 from node.engine.requests.session cimport OUTPUT_PAUSE_BYTES, Session
@@ -33,7 +38,13 @@ cdef extern from "sys/socket.h" nogil:
         iovec *msg_iov
         size_t msg_iovlen
     ssize_t sendmsg(int fd, const msghdr *message, int flags)
+    int setsockopt(int fd, int level, int option, const void *value, unsigned int value_len)
+    struct linger:
+        int l_onoff
+        int l_linger
     enum:
+        SOL_SOCKET
+        SO_LINGER
         MSG_DONTWAIT
         MSG_NOSIGNAL
 
@@ -42,6 +53,7 @@ cdef enum:
     SEND_BYTES_MAX = 1024 * 1024  # by all sessions in one turn, as far as their shares are larger than
     SEND_BYTES_MIN = 64 * 1024  # by one session in one turn
     LAST_OUTPUT_BYTES_MAX = 2 * 1024 * 1024  # of replies that a client over a limit gets before its error
+    EVICTED_OUTPUT_BYTES_MAX = 64 * 1024  # the same for an evicted client
     WARNING_EVERY_MS = 1000
 
 log = logging.getLogger("grapevine.engine")
@@ -56,6 +68,13 @@ cdef inline ssize_t transmit(Session session, const void *data, Py_ssize_t len_b
     if session.tls == NULL:
         return send(session.fd, data, <size_t> len_bytes, MSG_DONTWAIT | MSG_NOSIGNAL)
     return tls_send(session.tls, data, <size_t> len_bytes)
+
+
+cdef str _unread(Py_ssize_t unread_bytes):
+    return (
+        f"{unread_bytes} bytes of unread output exceed client-output-buffer-limit and are dropped, though their commands ran:"
+        " read faster, ask for less at once, or raise the limit"
+    )
 
 
 cdef str why_broken(Session session):
@@ -112,6 +131,8 @@ cdef class Outflow(Connections):
             self._queue_replies(session)
         elif session.out.data != NULL:
             self._take_back(session)
+        if self._weighs:
+            self._weigh(session)
         if session.more and not session.in_ready and _unread_bytes(session) <= OUTPUT_PAUSE_BYTES:
             session.in_ready = True
             self._unfinished.append(session)
@@ -127,6 +148,8 @@ cdef class Outflow(Connections):
             session.in_unsent = False
             if session.fd >= 0:
                 self._send(session)
+                if self._weighs:
+                    self._weigh(session)
         return 0
 
     cdef int _send(self, Session session) except -1:
@@ -265,13 +288,34 @@ cdef class Outflow(Connections):
             session.output_over_since_s = 0
         if not over or session.is_replica or not self._has_limits(session):
             return False
+        if session.evicted:
+            self._evict(session, session.close_reason or self._no_room("the messages for all subscribers"))
+            return True
         self.engine.counters.output_limit_disconnections += 1
-        self._close_over_limit(
-            session,
-            f"{left_bytes} bytes of unread output exceed client-output-buffer-limit and are dropped, though their commands ran:"
-            " read faster, ask for less at once, or raise the limit",
-        )
+        self._close_over_limit(session, session.close_reason if session.flooded and session.close_reason else _unread(left_bytes))
         return True
+
+    def reply_refusal(self, Session session not None, Py_ssize_t unread_bytes):
+        """Why a reply that is being built must not grow further, or None. It closes nobody.
+
+        Args:
+            unread_bytes: the session's output so far, with the values that it only refers to.
+        """
+        cdef int64_t hard_bytes = self.output_hard_limit_bytes if session.subscriptions is None else self.pubsub_hard_limit_bytes
+        if not self._is_client(session):
+            return None
+        if 0 < hard_bytes < unread_bytes:
+            return _unread(unread_bytes)
+        if 0 < self._budget_room_bytes < unread_bytes - session.pinned_bytes or (
+            0 < self.clients_limit_bytes < unread_bytes and not session.no_evict
+        ):
+            session.evicted = True
+            return self._no_room(f"{unread_bytes} bytes of output")
+        return None
+
+    def _no_room(self, str what):
+        name = "maxmemory-clients" if self.engine.client_room_bytes == self.clients_limit_bytes else "what memory-limit leaves"
+        return f"{what} exceed {name} ({self.engine.client_room_bytes} bytes): ask for less at once, or raise the limit"
 
     cdef bint _has_limits(self, Session session) except -1:
         """Whether the buffer limits for clients apply to it."""
@@ -283,6 +327,9 @@ cdef class Outflow(Connections):
         cdef Span piece
         cdef bytes error = b"-ERR closing the connection: %b\r\n" % reason.encode()
         cdef list pieces = []
+        cdef linger reset
+        reset.l_onoff = 1
+        reset.l_linger = 0
         if self.engine.monotonic_ms < self._next_warning_ms:
             self._skipped_warnings += 1
         else:
@@ -292,6 +339,11 @@ cdef class Outflow(Connections):
             )
             self._next_warning_ms = self.engine.monotonic_ms + WARNING_EVERY_MS
             self._skipped_warnings = 0
+        if session.evicted and (session.boundary_bytes > EVICTED_OUTPUT_BYTES_MAX or not self._takes_errors(session)):
+            # After a plain close the kernel would keep megabytes for a client that does not read, and a cgroup counts them.
+            setsockopt(session.fd, SOL_SOCKET, SO_LINGER, &reset, sizeof(linger))
+            self.close(session, reason)
+            return 0
         if session.boundary_bytes > LAST_OUTPUT_BYTES_MAX or session.is_replica:
             self.close(session, reason)
             return 0
@@ -314,6 +366,113 @@ cdef class Outflow(Connections):
         for session in self._unsent:
             if not session.is_feed and not session.apply_stream:
                 self.close(session, "the lease ended before the reply could leave")
+        return 0
+
+    # ------------------------------------------------------------------------- the memory of all clients
+
+    def limit_clients(self, int64_t limit_bytes):
+        """maxmemory-clients, in bytes; 0: no limit. It takes effect with the next turn."""
+        self.clients_limit_bytes = limit_bytes
+        self._choose_room()
+
+    def set_budget(self, int64_t room_bytes, int64_t step_bytes):
+        """Applies the memory budget (node/memory/budget.py).
+
+        Args:
+            room_bytes: what one reply may take, or the pushes of one turn; 0: there is no budget.
+            step_bytes: `on_growth` is called when keys, clients and the backlog have grown by this much.
+        """
+        self._budget_room_bytes = room_bytes
+        self._growth_step_bytes = step_bytes
+        self._choose_room()
+        self._least_bytes = self._memory_bytes()
+
+    def _choose_room(self):
+        cdef Session session
+        cdef bint weighed = self._weighs
+        cdef int64_t limit_bytes = self.clients_limit_bytes, room_bytes = self._budget_room_bytes
+        self.engine.client_room_bytes = min(limit_bytes, room_bytes) if limit_bytes and room_bytes else limit_bytes + room_bytes
+        self._weighs = self.engine.client_room_bytes > 0
+        if self._weighs and not weighed:
+            self.engine.turn_pushed_bytes = 0
+            for session in self.sessions.values():
+                self._weigh(session)
+
+    def evict_clients(self, int64_t wanted_bytes, str reason not None, *, bint shared=False, bint protected=False):
+        """Closes the clients that hold most memory until `wanted_bytes` are free. Returns the bytes that they held.
+
+        Args:
+            reason: for the log and the client.
+            shared: count unsent values that their keys still own, although closing the client frees nothing of them.
+            protected: also close clients with CLIENT NO-EVICT.
+        """
+        cdef Session session
+        cdef int64_t freed_bytes = 0
+        cdef Py_ssize_t held_bytes
+        cdef list ranked = []
+        for session in self.sessions.values():
+            if session.fd >= 0 and session.inbuf.used_bytes == 0 and session.inbuf.data != NULL and not self._running_nested():
+                freed_bytes += session.counted_buffer_bytes
+                buf_free(&session.inbuf)  # kept for its next request: no reason to close it
+                self._weigh(session)
+                freed_bytes -= session.counted_buffer_bytes
+            if session.fd >= 0 and self._is_client(session) and (protected or not session.no_evict):
+                held_bytes = session_bytes(session, shared)
+                if held_bytes > 0:
+                    ranked.append((held_bytes, session))
+        ranked.sort(key=itemgetter(0), reverse=True)
+        for held_bytes, session in ranked:
+            if freed_bytes >= wanted_bytes:
+                break
+            freed_bytes += held_bytes
+            if session.fd >= 0:  # the other end of a relayed connection may have closed it
+                self._evict(session, f"it holds {held_bytes} bytes, more than any other client, and {reason}")
+        return freed_bytes
+
+    def _running_nested(self):
+        """Whether a command is halted: the input of its client, or of the client that woke it, is still in use."""
+        scripts = self.engine.registry.scripts
+        return scripts is not None and scripts.halted
+
+    cdef bint _is_client(self, Session session) except -1:
+        """Whether closing it frees memory without harm to others."""
+        return not session.apply_stream and not session.is_replica
+
+    cdef bint _takes_errors(self, Session session) except -1:
+        return True
+
+    cdef int _weigh(self, Session session) except -1:
+        if session.fd >= 0:
+            self.census.weigh(session, not session.no_evict and self._is_client(session))
+        return 0
+
+    cdef int64_t _memory_bytes(self) noexcept:
+        cdef Engine engine = self.engine
+        return <int64_t> (engine.keyspace.held_bytes() + engine.effects.capacity_bytes) + self.census.all_buffer_bytes
+
+    cdef int _limit_memory(self) except -1:
+        """The end of a turn, while there is a limit."""
+        cdef int64_t memory_bytes
+        self.engine.turn_pushed_bytes = 0
+        if 0 < self.clients_limit_bytes < self.census.evictable_bytes:
+            self.evict_clients(
+                self.census.evictable_bytes - self.clients_limit_bytes,
+                f"all clients together exceed maxmemory-clients ({self.clients_limit_bytes} bytes)",
+                shared=True,
+            )
+        if self._budget_room_bytes:
+            memory_bytes = self._memory_bytes()
+            self._least_bytes = min(self._least_bytes, memory_bytes)
+            if memory_bytes - self._least_bytes >= self._growth_step_bytes:
+                self._least_bytes = memory_bytes
+                self.on_growth()
+        return 0
+
+    cdef int _evict(self, Session session, str reason) except -1:
+        self.engine.event_counts["evicted_clients"] += 1
+        session.evicted = True
+        self._close_over_limit(session, reason)
+        session.transaction = None  # others may refer to the session for a while
         return 0
 
     # ----------------------------------------------------------------------------------------- replicas

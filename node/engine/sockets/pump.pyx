@@ -350,6 +350,8 @@ cdef class Pump(Inflow):
             self._send_replies()
         if self._over_limit:
             self._limit_input()
+        if self._weighs:
+            self._limit_memory()
         if engine.waiters.next_deadline_ms != poller.timer_ms:
             poller.set_timer(engine.waiters.next_deadline_ms)
         if self._graveyard:

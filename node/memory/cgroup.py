@@ -1,0 +1,82 @@
+"""Finds the memory limit of this process's cgroup (version 1 or 2), and what counts against it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path, PurePosixPath
+from typing import Final
+
+LIMIT_BYTES_MAX: Final = 1 << 60  # version 1 writes a number beyond any memory for "none"
+_LIMIT_FILES: Final = ("memory.max", "memory.limit_in_bytes")  # of versions 2 and 1
+# The lines of memory.stat that the kernel cannot reclaim. It drops the page cache before it kills.
+_UNRECLAIMABLE_V1: Final = frozenset({b"total_rss", b"total_shmem"})
+_UNRECLAIMABLE_V2: Final = frozenset(
+    {b"anon", b"shmem", b"sock", b"kernel_stack", b"pagetables", b"slab_unreclaimable"}
+)
+
+
+@dataclass(frozen=True, slots=True)
+class CgroupLimit:
+    """A limit, and the cgroup that has it."""
+
+    limit_bytes: int
+    directory: Path
+
+    def used_bytes(self) -> int:
+        """What all its processes hold that the kernel cannot reclaim.
+
+        Raises:
+            OSError: it cannot be read now.
+        """
+        words = (self.directory / "memory.stat").read_bytes().split()
+        counts = dict(zip(words[::2], words[1::2], strict=False))
+        names = _UNRECLAIMABLE_V1 if b"total_rss" in counts else _UNRECLAIMABLE_V2
+        return sum(int(counts.get(name, 0)) for name in names)
+
+
+class Cgroup:
+    """The memory cgroup of this process, and those above it that it can see.
+
+    Args:
+        proc: this process's directory in /proc.
+    """
+
+    def __init__(self, proc: Path = Path("/proc/self")) -> None:
+        try:
+            directories = list(_directories(proc))
+        except FileNotFoundError:  # a kernel without cgroups
+            directories = []
+        files = (directory / name for directory in directories for name in _LIMIT_FILES)
+        self._files = [file for file in files if file.exists()]
+
+    def limit(self) -> CgroupLimit | None:
+        """The lowest of their limits at this moment; None: they have none.
+
+        Raises:
+            OSError: a limit cannot be read now.
+        """
+        limits = [
+            CgroupLimit(int(text), file.parent)
+            for file in self._files
+            if (text := file.read_text().strip()).isdecimal() and 0 < int(text) <= LIMIT_BYTES_MAX
+        ]
+        return min(limits, key=lambda each: each.limit_bytes, default=None)
+
+
+def _directories(proc: Path) -> Iterator[Path]:
+    """From our cgroup up to the mount point, in each hierarchy that may control memory."""
+    own = {}  # by the type of its file system
+    for line in (proc / "cgroup").read_text(errors="replace").splitlines():
+        _, controllers, path = line.split(":", 2)
+        if not controllers or "memory" in controllers.split(","):
+            own["cgroup" if controllers else "cgroup2"] = PurePosixPath(path)
+    for line in (proc / "mountinfo").read_text(errors="replace").splitlines():
+        mount, _, source = line.partition(" - ")
+        kind, options = source.split(" ")[0], source.split(" ")[-1].split(",")
+        if kind in own and (kind == "cgroup2" or "memory" in options):
+            root, point = mount.split(" ")[3:5]
+            # A container may have its own cgroup mounted, and still see the host's name for it.
+            inside = own[kind].is_relative_to(root) and ".." not in own[kind].parts
+            below = own[kind].relative_to(root) if inside else PurePosixPath()
+            yield from (Path(point, each) for each in (below, *below.parents))
