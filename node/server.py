@@ -64,6 +64,7 @@ from node.lifecycle.graceful_shutdown import depart
 from node.lifecycle.housekeeping import Housekeeping
 from node.lifecycle.signals import run_to_end, stop_on_signals
 from node.memcached.listener import MemcachedPort
+from node.memory.keeper import MemoryKeeper
 from node.monitoring.http_port import serve_pages
 from node.network.certificate_expiry import CertificateExpiry
 from node.network.client_networks import guard_bus
@@ -167,7 +168,9 @@ class Node:
             on_cycle=self.slow_commands.on_cycle,
         )
         self._housekeeping_due = trio.Event()
+        self.memory = MemoryKeeper(config, self.pump, self.replication)
         self.info_sections: Mapping[str, InfoSection] = {
+            "memory": self.memory.info_fields,
             "server": self._certificates.info_fields,
             "replication": lambda: report.info_fields(self.replication, boottime_ms()),
             "syncs": lambda: report.sync_fields(self.replication),
@@ -269,6 +272,7 @@ class Node:
             nursery = await stack.enter_async_context(trio.open_nursery())
             await nursery.start(serve_pages, self)
             await nursery.start(drive_pump, self.pump)
+            await nursery.start(self.memory.run)
             nursery.start_soon(self._beat)
             nursery.start_soon(self._do_housekeeping)
             nursery.start_soon(follow_files, self.config)

@@ -51,6 +51,7 @@ from node.lifecycle.daemon import log_to_stderr, settled
 from node.lifecycle.log_format import set_log_format
 from node.lifecycle.signals import run_to_end, stop_on_signals
 from node.memcached.listener import MemcachedListeners
+from node.memory.keeper import MemoryKeeper
 from node.monitoring.http_port import serve_pages
 from node.network.certificate_expiry import CertificateExpiry
 from node.network.client_networks import guard_bus
@@ -112,7 +113,9 @@ class Router:
         self.pump = ProxyPump(self.engine, max_clients=config.integer("maxclients"))
         self.meter, self.slow_commands = observe(self.engine, config, self.clock_us, self.started_ms)
         self._certificates = CertificateExpiry(config)
+        self.memory = MemoryKeeper(config, self.pump, None)
         self.info_sections: dict[str, InfoSection] = {
+            "memory": self.memory.info_fields,
             "server": self._certificates.info_fields,
             "replication": self._info_replication,
             "cluster": self._info_cluster,
@@ -210,6 +213,7 @@ class Router:
                 await nursery.start(self.proxy.run)
                 self._install_routes()
                 nursery.start_soon(self._follow_topology)
+                await nursery.start(self.memory.run)
                 nursery.start_soon(self._tick)
                 nursery.start_soon(follow_files, self.config)
                 nursery.start_soon(self._certificates.run)

@@ -13,7 +13,7 @@ import platform
 import resource
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from node.engine.data.survey import (
@@ -27,6 +27,7 @@ from node.engine.data.survey import (
 from node.engine.requests.pubsub import BY_WORD
 from node.engine.scripts.scripts import scripts_in
 from node.engine.structures.module_types import MODULES
+from node.memory.usage import measure
 from node.monitoring.meter import resident_bytes
 from node.monitoring.slow_log import percentile_us
 from node.search_hooks import search_info
@@ -238,6 +239,17 @@ def _memory(node: ProcessContext) -> Fields:
     yield "active_defrag_running", 0
     yield "lazyfree_pending_objects", pending_objects(node.engine.keyspace)
     yield "lazyfreed_objects", lazyfreed_objects(node.engine.keyspace)
+    yield from budget_fields(node)
+
+
+def budget_fields(node: ProcessContext) -> Fields:
+    """The accounts of the memory budget as `mem_account_*`, its limits, and how often the node gave way."""
+    accounts = asdict(measure(node.pump, resident_bytes()))
+    yield "maxmemory_clients", node.pump.clients_limit_bytes
+    yield from {
+        **{f"mem_account_{name}": size for name, size in accounts.items()},
+        **dict(node.info_sections.get("memory", tuple)()),
+    }.items()
 
 
 def _persistence(node: ProcessContext) -> Fields:

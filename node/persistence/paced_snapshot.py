@@ -9,8 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, Protocol
+from weakref import WeakSet
 
-from node.engine.data.rdb import CLUSTER_DATABASES, SLOTS_ARRIVING, VERSION_ANY, SnapshotWriter
+from node.engine.data.accounts import waiting_bytes
+from node.engine.data.rdb import CLUSTER_DATABASES, SLOTS_ARRIVING, VERSION_ANY, SnapshotError, SnapshotWriter
 from node.engine.data.snapshot import SnapshotBusy
 from node.engine.requests.engine import Engine
 from node.engine.requests.reply import CommandError
@@ -54,6 +56,31 @@ class SnapshotEncoder(Protocol):
     def close(self) -> None: ...
 
 
+class _Abandoned:
+    """Takes the place of a writer, so that the writer's buffers are freed before the next step fails."""
+
+    def __init__(self, writer: SnapshotEncoder, reason: str) -> None:
+        self.written_bytes, self.entry_count = writer.written_bytes, writer.entry_count
+        self._reason = reason
+
+    def step(self, _want_bytes: int, /) -> bool:
+        raise SnapshotError(self._reason)
+
+    def take(self) -> bytes:
+        return b""
+
+    def close(self) -> None:
+        """The writer is closed already."""
+
+
+_open: Final[WeakSet[Paced]] = WeakSet()
+
+
+def open_snapshots(engine: Engine) -> list[Paced]:
+    """The snapshots of this engine that are being written."""
+    return [each for each in _open if each.engine is engine]
+
+
 class Paced:
     """Produces a writer's output in paced steps.
 
@@ -80,13 +107,24 @@ class Paced:
         work_us: Callable[[], int],
     ) -> None:
         self.entries = entries
-        self._engine = engine
+        self.engine = engine
         self._writer = writer
         self._clock_ms = clock_ms
         self._work_us = work_us
         self._pace = Throttle(step_us, step_share, clock_ms(), self._commands())
         # The writer gives up when more waits than the limit; what clients change comes on top of a step.
         self._most_bytes = max(SLICE_BYTES, min(STEP_BYTES_MAX, limit_bytes // 2))
+        _open.add(self)
+
+    @property
+    def waiting_bytes(self) -> int:
+        """What it has set aside because clients changed it."""
+        return waiting_bytes(self._writer) if isinstance(self._writer, SnapshotWriter) else 0
+
+    def abandon(self, reason: str) -> None:
+        """Frees what it holds. Its next step raises SnapshotError with this reason."""
+        self.close()
+        self._writer = _Abandoned(self._writer, reason)
 
     @property
     def written_bytes(self) -> int:
@@ -121,14 +159,17 @@ class Paced:
                 break
         receive(self._writer.take())
         self._pace.spent(self._work_us() - began_us)
+        if not more:
+            _open.discard(self)
         return more
 
     def close(self) -> None:
         """Ends it, complete or not."""
+        _open.discard(self)
         self._writer.close()
 
     def _commands(self) -> int:
-        return self._engine.statistics()["commands"]
+        return self.engine.statistics()["commands"]
 
 
 class PacedSnapshot(Paced):

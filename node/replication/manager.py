@@ -127,6 +127,8 @@ class ReplicationManager:
         )
         self.feeder.is_replica = lambda: self.is_replica or self.loading
         self._link = link
+        self._window_bytes_max = 0
+        self._second_copy_fits, self._second_copy_failed = True, False
         for name in (
             "repl-backlog-size",
             "repl-timeout",
@@ -268,8 +270,43 @@ class ReplicationManager:
         self._choose_load(self._config.text("repl-diskless-load"))
 
     def _choose_load(self, mode: object) -> None:
-        self._link.keeps_old = mode == "swapdb" or (mode == "auto" and self._counted_on)
-        self._link.keeps_from_others = mode != "flush-before-load"
+        may_keep = mode == "auto" and self._second_copy_fits and not self._second_copy_failed
+        self._link.keeps_old = mode == "swapdb" or (may_keep and self._counted_on)
+        self._link.keeps_from_others = mode == "swapdb" or may_keep
+
+    @property
+    def is_syncing(self) -> bool:
+        """A full sync is being loaded."""
+        return self._syncing
+
+    def limit_memory(self, window_bytes: int, *, second_copy: bool) -> None:
+        """Applies the memory budget.
+
+        Args:
+            window_bytes: lowers `settings.window_bytes`; 0: there is no budget.
+            second_copy: whether a full sync has room to keep the old data.
+        """
+        self._second_copy_fits = second_copy
+        self._choose_load(self._config.text("repl-diskless-load"))
+        if window_bytes != self._window_bytes_max:
+            self._window_bytes_max = window_bytes
+            self._settings_changed(None)
+
+    def cut_backlog(self, kept_bytes: int) -> None:
+        """Frees the backlog beyond its newest bytes. Readers that needed more must start again."""
+        effects = self._engine.effects
+        effects.resize(max(min(kept_bytes, effects.capacity_bytes), self.settings.backlog_bytes))
+        self.feeder.check_ring()
+        self._pump.interrupt()
+        while effects.release_some():
+            continue
+
+    def abandon_sync(self, reason: str) -> None:
+        """Ends the full sync that is being loaded. With `repl-diskless-load auto` the next one deletes the
+        old data first."""
+        self._second_copy_failed = True
+        self._choose_load(self._config.text("repl-diskless-load"))
+        self.follower.differs(reason)
 
     def follow(
         self,
@@ -548,6 +585,7 @@ class ReplicationManager:
     def replaced(self, position: Position) -> None:
         """The full sync is complete."""
         self._engine.keyspace.drop_aside()
+        self._second_copy_failed = False
         self._engine.effects.activate()
         self._engine.effects.reset(position.offset)
         self.history = History(position.id)
@@ -634,15 +672,15 @@ class ReplicationManager:
 
     # --- inside ---------------------------------------------------------------------------------------------
     def _settings_changed(self, _value: object) -> None:
-        self.settings = _settings_of(self._config)
+        self.settings = _settings_of(self._config, self._window_bytes_max)
         self._link.settings = self.settings
         self._engine.effects.limit_growth(self.settings.window_bytes)
         self.feeder.check_ring()
 
 
-def _settings_of(config: Config) -> ReplicationSettings:
+def _settings_of(config: Config, window_bytes_max: int = 0) -> ReplicationSettings:
     backlog_bytes = max(16 << 10, config.integer("repl-backlog-size"))
-    limit_bytes = config.output_limits()["slave"].hard_bytes
+    limit_bytes = config.output_limits()["slave"].hard_bytes or 1 << 30
     return ReplicationSettings(
         timeout_ms=config.integer("repl-timeout") * 1000,
         ping_period_ms=config.integer("repl-ping-replica-period") * 1000,
@@ -651,5 +689,5 @@ def _settings_of(config: Config) -> ReplicationSettings:
         password=config.text("masterauth"),
         assumed_rdb_version={"7.2": 11, "7.4": 12, "8.6": 13}[config.text("repl-assumed-version")],
         backlog_bytes=backlog_bytes,
-        window_bytes=max(backlog_bytes, limit_bytes or (1 << 30)),
+        window_bytes=max(backlog_bytes, min(limit_bytes, window_bytes_max or limit_bytes)),
     )

@@ -1,0 +1,195 @@
+"""Decides what gives way when a process nears its memory limit. A core without I/O.
+
+    0                                                                   mark       brink    limit
+    | process | keys, indexes | clients | replication | snapshots | free |  reserve    |        |
+
+Any account may use free memory. When none is left, the process takes these steps in order until some is:
+
+    1. return free pages to the system
+    2. compact
+    3. close the largest clients, down to their share
+    4. abandon snapshots and drop lagging replicas, down to their shares; both can start again
+    5. lower the ceiling of the keys: evict, or refuse writes
+
+The shares let a full node serve clients and feed replicas: below its share, an account makes keys give way.
+The reserve takes up what grows between two checks. At the brink writes are refused, CLIENT NO-EVICT protects
+nobody, and a full sync that is being loaded is abandoned.
+
+Rejected: fixed shares as limits. An almost empty node could then not take a value of a tenth of its memory.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import dataclass
+from enum import Enum
+from typing import Final
+
+PARTS: Final = 16  # the reserve and each share are one such part of the limit
+SHARE_BYTES_MIN: Final = 4 << 20
+SHARE_BYTES_MAX: Final = 256 << 20
+NEAR_BYTES: Final = 1 << 20  # with less free memory than this, tidying up is worth its time
+STEP_BYTES_MIN: Final = 256 << 10
+STEP_BYTES_MAX: Final = 64 << 20
+
+
+@dataclass(frozen=True, slots=True)
+class Usage:
+    """The accounts of a process, in bytes. They add up to what counts against its limit.
+
+    Attributes:
+        keys: keys, values and their tables.
+        indexes: search indexes.
+        old_copy: a replica's previous data, kept until its full sync is complete.
+        fragmentation: held by the allocator and unused, or about to be freed.
+        clients: buffers, transactions and subscriptions; values on their way in or out.
+        replication: the backlog, and the buffers of replicas.
+        snapshots: what running snapshots have set aside.
+        scripts: Lua, with the texts of scripts and functions.
+        process: the rest of the resident memory: interpreter, code, running queries, malloc's free pages.
+        outside: what other processes and the kernel hold in the same cgroup.
+    """
+
+    keys: int = 0
+    indexes: int = 0
+    old_copy: int = 0
+    fragmentation: int = 0
+    clients: int = 0
+    replication: int = 0
+    snapshots: int = 0
+    scripts: int = 0
+    process: int = 0
+    outside: int = 0
+
+    @property
+    def total(self) -> int:
+        return self.data + self.waste + self.clients + self.replication + self.snapshots + self.scripts + self.outside
+
+    @property
+    def data(self) -> int:
+        """What maxmemory limits."""
+        return self.keys + self.indexes + self.old_copy
+
+    @property
+    def waste(self) -> int:
+        """The accounts that the first two steps can shrink."""
+        return self.fragmentation + self.process
+
+
+class Step(Enum):
+    """A way to give way, in the order of trying. The value names its counter in INFO."""
+
+    RETURN_PAGES = "page_returns"
+    COMPACT = "compactions"
+    CLOSE_CLIENTS = "client_evictions"
+    ABANDON_SNAPSHOTS = "snapshots_abandoned"
+    DROP_REPLICAS = "backlog_cuts"
+    CLOSE_PROTECTED_CLIENTS = "protected_client_evictions"
+    ABANDON_LOAD = "syncs_abandoned"
+
+
+@dataclass(frozen=True, slots=True)
+class Limits:
+    """What the accounts may take until the next check, in bytes.
+
+    Attributes:
+        data: the ceiling for keys and indexes.
+        heap_room: by how much the heap may grow before writes are refused, whatever could be evicted.
+        request: one reply or query, or the messages of one turn.
+        window: the backlog, and what one snapshot sets aside. A power of two, so that it seldom changes.
+        scripts: all of Lua.
+        second_copy: whether a full sync may keep the old data until it is complete.
+        growth_step: check again when the process has grown by this much.
+    """
+
+    data: int
+    heap_room: int
+    request: int
+    window: int
+    scripts: int
+    second_copy: bool
+    growth_step: int
+
+
+class Budget:
+    """One process's budget.
+
+    Args:
+        limit_bytes: more than 0.
+        has_maxmemory: without it keys never give way, so they leave the shares of clients and replication
+            free.
+        backlog_bytes: repl-backlog-size; the share of replication is at least that.
+    """
+
+    def __init__(self, limit_bytes: int, *, has_maxmemory: bool, backlog_bytes: int = 0) -> None:
+        self.limit_bytes = limit_bytes
+        self.share_bytes = min(max(limit_bytes // PARTS, SHARE_BYTES_MIN), SHARE_BYTES_MAX)
+        self.replication_share_bytes = max(self.share_bytes, backlog_bytes + NEAR_BYTES)
+        self._mark_bytes = limit_bytes - self.share_bytes
+        self._brink_bytes = limit_bytes - self.share_bytes // 4
+        self._has_maxmemory = has_maxmemory
+        self._tidy_waste_bytes = 0  # the least since tidying up last came to an end
+        self._data_bytes = limit_bytes  # the last ceiling
+
+    def free_bytes(self, usage: Usage) -> int:
+        """Free memory below the mark; negative when something has to give way."""
+        promised = 0
+        if not self._has_maxmemory:
+            promised = max(0, self.share_bytes - usage.clients)
+            promised += max(0, self.share_bytes - usage.replication - usage.snapshots)
+        return self._mark_bytes - usage.total - promised
+
+    def at_brink(self, usage: Usage) -> bool:
+        return usage.total >= self._brink_bytes
+
+    def next_step(self, usage: Usage, taken: Collection[Step], *, loading: bool = False) -> tuple[Step, int] | None:
+        """The next step and the bytes that it should free, or None.
+
+        Args:
+            usage: measured after the last step.
+            taken: the steps that this check has taken already.
+            loading: a full sync is being loaded.
+        """
+        lack = -self.free_bytes(usage)
+        untidy = self._is_untidy(usage) and lack > -NEAR_BYTES
+        over_share = min(lack, usage.clients - self.share_bytes)
+        wanted = {
+            Step.RETURN_PAGES: untidy and lack + NEAR_BYTES,
+            Step.COMPACT: untidy and lack + NEAR_BYTES,
+            Step.CLOSE_CLIENTS: over_share,
+            Step.ABANDON_SNAPSHOTS: min(lack, usage.snapshots - self.share_bytes),
+            Step.DROP_REPLICAS: min(lack, usage.replication - self.replication_share_bytes),
+            Step.CLOSE_PROTECTED_CLIENTS: self.at_brink(usage) and over_share,
+            Step.ABANDON_LOAD: self.at_brink(usage) and loading and usage.data > self.share_bytes and lack,
+        }
+        return next(((step, size) for step, size in wanted.items() if size > 0 and step not in taken), None)
+
+    def tidied(self, usage: Usage) -> None:
+        """Pages were returned and compaction has come to its end: the waste that is left will stay."""
+        self._tidy_waste_bytes = usage.waste
+
+    def limits(self, usage: Usage) -> Limits:
+        """The limits after the steps of one check."""
+        free, share = self.free_bytes(usage), self.share_bytes
+        room = max(0, self._mark_bytes - usage.total)
+        # Keys may grow into what others have borrowed: those give way first.
+        borrowed = max(0, usage.clients - share) + max(0, usage.snapshots - share)
+        borrowed += max(0, usage.replication - self.replication_share_bytes)
+        data = usage.data + free + borrowed
+        if self._is_untidy(usage):  # evicted keys count as waste until then, and more would go for the same lack
+            data = max(data, min(self._data_bytes, usage.data))
+        self._data_bytes = data = max(data, share)  # a neighbour in the cgroup cannot take everything
+        window = max(share, usage.replication + room)
+        return Limits(
+            data=data,
+            heap_room=max(self._brink_bytes - usage.total, share - usage.data - usage.fragmentation),
+            request=max(share // 2, room),
+            window=1 << window.bit_length() - 1,
+            scripts=max(share // 2, usage.scripts + room),
+            second_copy=usage.data <= room + usage.fragmentation + borrowed,
+            growth_step=min(max(room // 8, share // 32, STEP_BYTES_MIN), STEP_BYTES_MAX),
+        )
+
+    def _is_untidy(self, usage: Usage) -> bool:
+        self._tidy_waste_bytes = min(self._tidy_waste_bytes, usage.waste)
+        return usage.waste > self._tidy_waste_bytes + NEAR_BYTES

@@ -1,0 +1,251 @@
+"""Keeps a process within `memory-limit`: measures it, and takes the steps that budget.py chooses.
+
+It checks on a timer, and whenever the pump reports growth. Without a limit it only watches for one.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import resource
+import time
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from gossip.alarm import Alarm
+from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms
+from node.config.config import Config
+from node.engine.data.accounts import trim_malloc
+from node.engine.scripts.scripts import scripts_in
+from node.engine.sockets.pump import Pump, boottime_ms
+from node.memory.budget import Budget, Limits, Step, Usage
+from node.memory.cgroup import Cgroup, CgroupLimit
+from node.memory.limits import clients_limit_bytes
+from node.memory.usage import measure
+from node.persistence.paced_snapshot import open_snapshots
+
+if TYPE_CHECKING:
+    from node.replication.manager import ReplicationManager
+
+FULL_BEAT_MS: Final = 100  # above half of the limit
+QUICK_BEAT_MS: Final = 10  # snapshots and loading grow without the pump's knowledge
+CGROUP_BEAT_MS: Final = 5 * IDLE_BEAT_MS  # a container can be resized
+WORK_S: Final = 0.002  # of one step in one check; ten times that when the reserve is half gone
+TRIM_SHARE: Final = 0.1  # of the time, at most: malloc_trim visits every free block
+SLICE_ELEMENTS: Final = 500
+WARNING_EVERY_MS: Final = 10_000
+_PAGE_BYTES: Final = resource.getpagesize()
+
+log = logging.getLogger("grapevine.memory")
+
+
+class MemoryKeeper:
+    """One process's.
+
+    Args:
+        replication: None for a router.
+        cgroup: where `memory-limit auto` comes from; None: this process's.
+
+    Attributes:
+        budget: None while there is no limit.
+    """
+
+    def __init__(
+        self, config: Config, pump: Pump, replication: ReplicationManager | None, cgroup: Cgroup | None = None
+    ) -> None:
+        self.budget: Budget | None = None
+        self._config, self._pump, self._replication = config, pump, replication
+        self._engine, self._scripts = pump.engine, scripts_in(pump.engine)
+        self._cgroup = cgroup or Cgroup()
+        self._cgroup_limit: CgroupLimit | None = None
+        self._statm = -1  # open while `run` runs: clients may take all descriptors
+        self._usage = Usage()
+        self._is_due = True  # a parameter has changed, and the engine does not know yet
+        self._next_trim_s = 0.0
+        self._next_warning_ms: dict[str, int] = {}
+        pump.on_growth = self.check
+        for name in ("memory-limit", "maxmemory", "maxmemory-clients", "repl-backlog-size", "script-memory-limit"):
+            config.after_change(name, self._reconsider)
+
+    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Runs until cancelled. The limits apply when it reports that it has started."""
+        self._statm = os.open("/proc/self/statm", os.O_RDONLY | os.O_CLOEXEC)
+        try:
+            self._reconsider()
+            task_status.started()
+            alarm, cgroup_due_ms = Alarm(), 0
+            while True:
+                now_ms = boottime_ms()
+                await alarm.sleep(next_beat_ms(now_ms, self._beat_ms()) - now_ms)
+                if now_ms >= cgroup_due_ms:
+                    cgroup_due_ms = now_ms + CGROUP_BEAT_MS - IDLE_BEAT_MS
+                    if self._read_cgroup() != self._cgroup_limit:
+                        self._reconsider()
+                self.check()
+        finally:
+            self._pump.set_budget(0, 0)
+            os.close(self._statm)
+            self._statm = -1
+
+    def check(self) -> None:
+        """Gives way if memory is short, and sets the limits for the time until the next check."""
+        budget = self.budget
+        if budget is None:
+            if self._is_due and not self._scripts.halted:
+                self._lift_limits()
+            return
+        usage = self._measure()
+        taken: set[Step] = set()
+        if self._scripts.halted:  # a halted command holds pointers into the keyspace
+            taken = {Step.RETURN_PAGES, Step.COMPACT, Step.ABANDON_SNAPSHOTS, Step.ABANDON_LOAD}
+        loading = self._replication is not None and self._replication.is_syncing
+        finished: set[Step] = set()
+        while chosen := budget.next_step(usage, taken, loading=loading):
+            step, wanted_bytes = chosen
+            taken.add(step)
+            self._engine.event_counts[f"memory_limit_{step.value}"] += 1
+            if self._take(step, wanted_bytes, budget, usage):
+                finished.add(step)
+            usage = self._measure()
+            if step is Step.COMPACT and {Step.RETURN_PAGES, Step.COMPACT} <= finished:
+                budget.tidied(usage)
+        self._usage = usage
+        self._apply(budget.limits(usage), usage)
+
+    def info_fields(self) -> Iterator[tuple[str, object]]:
+        """For the memory section of INFO."""
+        budget = self.budget
+        yield "memory_limit", budget.limit_bytes if budget else 0
+        yield "memory_limit_source", "none" if not budget else "cgroup" if self._cgroup_limit else "config"
+        yield "memory_limit_for_data", self._engine.evictor.ceiling_bytes
+        yield "mem_account_outside", self._usage.outside if budget else 0
+        for step in Step:
+            yield f"memory_limit_{step.value}", self._engine.event_counts[f"memory_limit_{step.value}"]
+
+    def _beat_ms(self) -> int:
+        if self.budget is None:
+            return IDLE_BEAT_MS if self._is_due else CGROUP_BEAT_MS
+        if self._engine.loading or open_snapshots(self._engine) or self.budget.at_brink(self._usage):
+            return QUICK_BEAT_MS
+        return FULL_BEAT_MS if 2 * self._usage.total > self.budget.limit_bytes else IDLE_BEAT_MS
+
+    def _read_cgroup(self) -> CgroupLimit | None:
+        if self._config.integer("memory-limit") >= 0:
+            return None
+        try:
+            return self._cgroup.limit()
+        except OSError as error:
+            log.debug("cannot read the cgroup's memory limit: %s", error)
+            return self._cgroup_limit
+
+    def _reconsider(self) -> None:
+        """A parameter or the cgroup's limit has changed."""
+        if self._statm < 0:
+            return
+        config, before = self._config, self.budget
+        self._cgroup_limit = found = self._read_cgroup()
+        limit_bytes = found.limit_bytes if found else max(0, config.integer("memory-limit"))
+        self.budget = None
+        if limit_bytes:
+            self.budget = Budget(
+                limit_bytes,
+                has_maxmemory=config.integer("maxmemory") > 0 or self._replication is None,
+                backlog_bytes=config.integer("repl-backlog-size"),
+            )
+        self._pump.limit_clients(clients_limit_bytes(config, limit_bytes))
+        self._is_due = True
+        self.check()
+        if limit_bytes and (before is None or before.limit_bytes != limit_bytes):
+            self._announce(limit_bytes)
+
+    def _announce(self, limit_bytes: int) -> None:
+        limit = f"memory-limit is {limit_bytes >> 20} MB{', from the cgroup' if self._cgroup_limit else ''}"
+        maxmemory, ceiling = self._config.integer("maxmemory"), self._engine.evictor.ceiling_bytes
+        if self._replication is not None and not maxmemory:
+            log.warning(
+                "%s, and maxmemory is not set: the node refuses writes at about %d MB of data. Set maxmemory to"
+                " evict keys instead", limit, ceiling >> 20,
+            )  # fmt: skip
+        elif self._replication is not None and maxmemory > ceiling > 0:
+            log.warning("%s: it leaves about %d MB for data, less than maxmemory", limit, ceiling >> 20)
+        else:
+            log.info("%s", limit)
+
+    def _measure(self) -> Usage:
+        _, resident, shared, *_ = os.pread(self._statm, 256, 0).split()
+        resident_bytes, outside_bytes = int(resident) * _PAGE_BYTES, 0
+        if self._cgroup_limit is not None:
+            try:
+                anonymous_bytes = resident_bytes - int(shared) * _PAGE_BYTES
+                outside_bytes = max(0, self._cgroup_limit.used_bytes() - anonymous_bytes)
+            except OSError as error:
+                log.debug("cannot read the cgroup's memory use: %s", error)
+                outside_bytes = self._usage.outside
+        return measure(self._pump, resident_bytes, outside_bytes)
+
+    def _take(self, step: Step, wanted_bytes: int, budget: Budget, usage: Usage) -> bool:
+        """False: its time was up before it was done."""
+        reason = f"the process is near memory-limit ({budget.limit_bytes} bytes)"
+        keyspace, replication = self._engine.keyspace, self._replication
+        hurry = usage.total >= budget.limit_bytes - budget.share_bytes // 2
+        until_s = time.monotonic() + WORK_S * (10 if hurry else 1)
+        if step is Step.RETURN_PAGES:
+            while keyspace.free_some(SLICE_ELEMENTS) | self._engine.effects.release_some():
+                if time.monotonic() >= until_s:
+                    return False
+            keyspace.trim()
+            return self._trim_malloc(hurry)
+        if step is Step.COMPACT:
+            return True
+        if step in (Step.CLOSE_CLIENTS, Step.CLOSE_PROTECTED_CLIENTS):
+            self._pump.evict_clients(wanted_bytes, reason, protected=step is Step.CLOSE_PROTECTED_CLIENTS)
+        elif step is Step.ABANDON_SNAPSHOTS:
+            self._warn("snapshots", f"{reason}: abandoning snapshots that hold {usage.snapshots} bytes")
+            for snapshot in open_snapshots(self._engine):
+                snapshot.abandon(f"{reason}, and too much was written during the snapshot")
+        elif step is Step.DROP_REPLICAS and replication is not None:
+            self._warn("replicas", f"{reason}: replicas that lag too far will need a full sync")
+            replication.cut_backlog(max(usage.replication - wanted_bytes, budget.share_bytes) // 2)
+        elif step is Step.ABANDON_LOAD and replication is not None:
+            replication.abandon_sync(f"it does not fit into memory-limit ({budget.limit_bytes} bytes)")
+        self._trim_malloc(hurry)
+        return True
+
+    def _trim_malloc(self, hurry: bool) -> bool:
+        began_s = time.monotonic()
+        if began_s < self._next_trim_s and not hurry:
+            return False
+        trim_malloc()
+        self._next_trim_s = began_s + (time.monotonic() - began_s) / TRIM_SHARE
+        return True
+
+    def _apply(self, limits: Limits, usage: Usage) -> None:
+        self._pump.set_budget(limits.request, limits.growth_step)
+        self._scripts.memory_limit_bytes = min(limits.scripts, self._config.integer("script-memory-limit"))
+        if self._replication is None or self._scripts.halted:  # the halt has set the evictor's limit aside
+            return
+        evictor = self._engine.evictor
+        evictor.set_ceiling(limits.data, limits.heap_room)
+        self._replication.limit_memory(limits.window, second_copy=limits.second_copy)
+        if limits.data == evictor.limit_bytes <= usage.data:
+            if self._replication.is_replica:
+                effect = "a replica can neither evict nor refuse, so give it as much memory as its primary"
+            else:
+                effect = "keys are evicted below maxmemory" if evictor.evicts else "writes are refused"
+            self._warn("data", f"memory-limit leaves {limits.data >> 20} MB for data: {effect}")
+
+    def _lift_limits(self) -> None:
+        self._is_due = False
+        self._pump.set_budget(0, 0)
+        self._scripts.memory_limit_bytes = self._config.integer("script-memory-limit")
+        self._engine.evictor.set_ceiling(0, 0)
+        if self._replication is not None:
+            self._replication.limit_memory(0, second_copy=True)
+
+    def _warn(self, topic: str, text: str) -> None:
+        now_ms = boottime_ms()
+        if now_ms >= self._next_warning_ms.get(topic, 0):
+            self._next_warning_ms[topic] = now_ms + WARNING_EVERY_MS * (30 if topic == "data" else 1)
+            log.warning("%s (MEMORY DOCTOR shows the accounts)", text)
