@@ -63,7 +63,15 @@ class Usage:
 
     @property
     def total(self) -> int:
-        return self.data + self.waste + self.clients + self.replication + self.snapshots + self.scripts + self.outside
+        return (
+            self.data
+            + self.waste
+            + self.clients
+            + self.replication
+            + self.snapshots
+            + self.scripts
+            + self.outside
+        )
 
     @property
     def data(self) -> int:
@@ -142,7 +150,9 @@ class Budget:
     def at_brink(self, usage: Usage) -> bool:
         return usage.total >= self._brink_bytes
 
-    def next_step(self, usage: Usage, taken: Collection[Step], *, loading: bool = False) -> tuple[Step, int] | None:
+    def next_step(
+        self, usage: Usage, taken: Collection[Step], *, loading: bool = False
+    ) -> tuple[Step, int] | None:
         """The next step and the bytes that it should free, or None.
 
         Args:
@@ -176,7 +186,9 @@ class Budget:
         borrowed = max(0, usage.clients - share) + max(0, usage.snapshots - share)
         borrowed += max(0, usage.replication - self.replication_share_bytes)
         data = usage.data + free + borrowed
-        if self._is_untidy(usage):  # evicted keys count as waste until then, and more would go for the same lack
+        if self._is_untidy(
+            usage
+        ):  # evicted keys count as waste until then, and more would go for the same lack
             data = max(data, min(self._data_bytes, usage.data))
         self._data_bytes = data = max(data, share)  # a neighbour in the cgroup cannot take everything
         window = max(share, usage.replication + room)

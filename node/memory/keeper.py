@@ -66,7 +66,13 @@ class MemoryKeeper:
         self._next_trim_s = 0.0
         self._next_warning_ms: dict[str, int] = {}
         pump.on_growth = self.check
-        for name in ("memory-limit", "maxmemory", "maxmemory-clients", "repl-backlog-size", "script-memory-limit"):
+        for name in (
+            "memory-limit",
+            "maxmemory",
+            "maxmemory-clients",
+            "repl-backlog-size",
+            "script-memory-limit",
+        ):
             config.after_change(name, self._reconsider)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -165,8 +171,8 @@ class MemoryKeeper:
         maxmemory, ceiling = self._config.integer("maxmemory"), self._engine.evictor.ceiling_bytes
         if self._replication is not None and not maxmemory:
             log.warning(
-                "%s, and maxmemory is not set: the node refuses writes at about %d MB of data. Set maxmemory to"
-                " evict keys instead", limit, ceiling >> 20,
+                "%s, and maxmemory is not set: the node refuses writes at about %d MB of data. Set"
+                " maxmemory to evict keys instead", limit, ceiling >> 20,
             )  # fmt: skip
         elif self._replication is not None and maxmemory > ceiling > 0:
             log.warning("%s: it leaves about %d MB for data, less than maxmemory", limit, ceiling >> 20)

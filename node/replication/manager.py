@@ -297,7 +297,7 @@ class ReplicationManager:
         effects = self._engine.effects
         effects.resize(max(min(kept_bytes, effects.capacity_bytes), self.settings.backlog_bytes))
         self.feeder.check_ring()
-        self._pump.interrupt()
+        self.pump.interrupt()
         while effects.release_some():
             continue
 
