@@ -12,6 +12,7 @@ from node.acl.log import AclLog
 from node.acl.rules import RuleError
 from node.acl.users import Users
 from node.commands.client import describe
+from node.config.compaction_parameters import COMPACTION_PARAMETERS
 from node.config.config import Config, StartError
 from node.config.module_parameters import MODULE_PARAMETERS
 from node.config.parameters import COLLECTION_LIMITS
@@ -112,6 +113,7 @@ def follow_config(
         lambda _: engine.measure_slots(config.flag("cluster-slot-stats-enabled")),
     )
     limit_collections(engine, config)
+    follow_compaction(engine, config)
     config.on_change("import-mode", lambda _: engine.set_import_mode(config.flag("import-mode")))
     config.on_change(
         "close-on-replica-write",
@@ -161,6 +163,26 @@ def limit_collections(engine: Engine, config: Config) -> None:
     """Applies the limits and defaults of the data types."""
     for name in (*COLLECTION_LIMITS, *(parameter.name for parameter in MODULE_PARAMETERS)):
         config.on_change(name, partial(engine.keyspace.set_collection_limit, name))
+
+
+def follow_compaction(engine: Engine, config: Config) -> None:
+    """Applies the parameters of compaction, now and at each change."""
+
+    def configure(_value: object) -> None:
+        engine.compactor.configure(
+            enabled=config.flag("activedefrag"),
+            ignore_bytes=config.integer("active-defrag-ignore-bytes"),
+            lower_percent=config.integer("active-defrag-threshold-lower"),
+            upper_percent=config.integer("active-defrag-threshold-upper"),
+            effort_min_percent=config.integer("active-defrag-cycle-min"),
+            effort_max_percent=config.integer("active-defrag-cycle-max"),
+        )
+        engine.set_debug_compaction(config.integer("debug-compaction"))
+
+    scripts = scripts_in(engine)
+    engine.compactor.is_halted = lambda: scripts.halted
+    for parameter in COMPACTION_PARAMETERS:
+        config.on_change(parameter.name, configure)
 
 
 def users_of(process: ProcessContext) -> Users:

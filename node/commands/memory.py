@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -71,8 +72,15 @@ def doctor(session: Session, _args: list[bytes]) -> Reply:
 
 
 def purge(session: Session, _args: list[bytes]) -> Reply:
-    """MEMORY PURGE: empty arenas go back to the system."""
-    process_of(session).engine.keyspace.trim()
+    """MEMORY PURGE: compacts for up to `_PURGE_MS`, and leaves the rest to the background.
+
+    It does not wait for the rest: a proxy shares the connection with other clients.
+    """
+    compactor = session.engine.compactor
+    compactor.purge()
+    end_s = time.monotonic() + _PURGE_MS / 1000
+    while session.may_block and compactor.purge_some() and time.monotonic() < end_s:
+        pass
     return OK
 
 
@@ -118,6 +126,7 @@ def _complaints(node: ProcessContext) -> Iterator[str]:
 
 
 _SPECIAL: Final = "nondeterministic_output request_policy:all_shards response_policy:special"
+_PURGE_MS: Final = 25
 _TOO_LITTLE_BYTES: Final = 5 << 20
 
 _memory = partial(command, group="server", since="4.0.0")
@@ -147,9 +156,9 @@ COMMANDS = (
             ),
             _memory(
                 "memory|purge", 2, "",
-                handler=purge, complexity="O(N) in the number of arenas",
+                handler=purge, complexity="O(N) in the number of keys and elements, in steps",
                 tips="request_policy:all_shards response_policy:all_succeeded",
-                summary="Returns empty memory to the system.",
+                summary="Compacts memory and returns what is free to the system.",
             ),
             _memory(
                 "memory|stats", 2, "",

@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from node.config.backup_parameters import BACKUP_PARAMETERS
+from node.config.compaction_parameters import COMPACTION_PARAMETERS
 from node.config.message_parameters import MESSAGE_PARAMETERS
 from node.config.module_parameters import MODULE_PARAMETERS
 from node.config.parameters import (
@@ -102,14 +103,8 @@ MOOT: Final = (
         ("replica-lazy-flush slave-lazy-flush", _YES_NO, True),
     ),
     _moot(
-        "The allocator groups values by size and returns empty pages automatically or on MEMORY PURGE"
-        " (docs/memory.md). There is no jemalloc to tune and no defragmentation pass.",
-        ("activedefrag", _YES_NO, False),
-        ("active-defrag-ignore-bytes", Memory(1), 100 << 20),
-        ("active-defrag-threshold-lower", Integer(0, 1000), 10),
-        ("active-defrag-threshold-upper", Integer(0, 1000), 100),
-        ("active-defrag-cycle-min", Integer(1, 99), 1),
-        ("active-defrag-cycle-max", Integer(1, 99), 25),
+        "Compaction works in short steps within collections of any size, and the allocator asks for no huge"
+        " pages (docs/memory.md). There is no jemalloc to tune.",
         ("active-defrag-max-scan-fields", Integer(1, INT64_MAX), 1000),
         ("jemalloc-bg-thread", _YES_NO, True),
         ("disable-thp", _YES_NO, True),
@@ -265,6 +260,7 @@ BY_TASK: Final[Mapping[str, tuple[Parameter, ...]]] = {
     "Limit scripts": SCRIPT_PARAMETERS,
     "Monitor": MONITORING_PARAMETERS,
     "Replicate": REPLICATION_PARAMETERS,
+    "Compact memory": COMPACTION_PARAMETERS,
     "Protect acknowledged writes": DURABILITY_PARAMETERS,
     "Form a cluster": CLUSTER_PARAMETERS,
     "Tune failover": FAILOVER_PARAMETERS,

@@ -9,6 +9,7 @@
     keys whose tags were invalidated    look_at_labels                labels.pyx
     search indexes: building, freeing   KeyIndexer.work_some          search/indexer.pyx
     vectors of vector sets to link      link_some                     vector_sets/vector_set.pyx
+    sparse arenas, on a quiet node      Compactor.work_some           compaction.pyx
     deleted, cleared; free pages        Keyspace.free_some            reclaim.pyx, alloc.pyx
 
 All of it together keeps one pace (throttle.py): a step is slices of each until STEP_US have passed, and while
@@ -126,6 +127,8 @@ class Housekeeping:
             )  # the last, and always: the others leave it something to free
             if not self.more or self._clock_us() >= end_us:
                 break
+        if self._pace.is_open:  # while clients are busy, the pump compacts after each turn
+            self.more |= self._engine.compactor.work_some()
         counts["expire_cycle_us"] += self._cycle_us.get("expire-cycle", 0)
         counts["expired_keys_active"] += keyspace.expired - expired
         counts["expired_subkeys_active"] += keyspace.expired_fields - expired_fields

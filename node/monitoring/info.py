@@ -236,7 +236,7 @@ def _memory(node: ProcessContext) -> Fields:
     yield "mem_clients_normal", memory.clients
     yield "mem_aof_buffer", 0
     yield "mem_allocator", "grapevine"
-    yield "active_defrag_running", 0
+    yield "active_defrag_running", node.engine.compactor.running_percent
     yield "lazyfree_pending_objects", pending_objects(node.engine.keyspace)
     yield "lazyfreed_objects", lazyfreed_objects(node.engine.keyspace)
     yield from budget_fields(node)
@@ -293,6 +293,7 @@ def _stats(node: ProcessContext) -> Fields:
     yield "current_eviction_exceeded_time", node.meter.exceeding_ms()
     yield "keyspace_hits", keyspace.hits
     yield "keyspace_misses", keyspace.misses
+    yield from node.engine.compactor.statistics().items()
     for name in _NEVER_HAPPENED:
         yield name, 0
     pubsub, tracking = node.engine.observer.pubsub, node.engine.observer.tracking
@@ -339,18 +340,12 @@ def _commands_us(node: ProcessContext) -> int:
 
 
 _RUN_OTHERS: Final = ("exec", "eval", "fcall")
-# No process is forked, nothing is moved.
+# No process is forked, and one thread serves all clients.
 _NEVER_HAPPENED: Final = (
     "latest_fork_usec",
     "total_forks",
     "migrate_cached_sockets",
     "slave_expires_tracked_keys",
-    "active_defrag_hits",
-    "active_defrag_misses",
-    "active_defrag_key_hits",
-    "active_defrag_key_misses",
-    "total_active_defrag_time",
-    "current_active_defrag_time",
     "io_threaded_reads_processed",
     "io_threaded_writes_processed",
 )

@@ -27,6 +27,7 @@ from node.engine.memory.crc64 cimport crc64_update
 from node.engine.memory.entry cimport TYPE_BLOOM
 from node.engine.memory.hashing cimport HashKey, hash_key_of, hash_length_and_span
 from node.engine.memory.span cimport int64_to_bytes, span_of
+from node.engine.memory.moves cimport Mover, Progress, move_block
 from node.engine.requests.resp cimport resp_bulk, resp_prefixed
 from node.engine.structures.module_type cimport (
     FIELD_DOUBLE,
@@ -41,7 +42,7 @@ from node.engine.structures.module_type cimport (
     save_string_head,
     save_unsigned,
 )
-from node.engine.structures.object cimport Delivery
+from node.engine.structures.object cimport Delivery, object_move
 
 cdef enum:
     # From this size on, bits are mapped: the kernel zeroes pages at first use, and we unmap this much at a time.
@@ -230,6 +231,28 @@ cdef Object *_copy(Store *store, Object *value) noexcept nogil:
         memcpy(copy.last.bits, sub.bits, sub.len_bytes)
         sub = sub.next
     return &copy.head
+
+
+cdef bint _compact(Store *store, Mover *mover, Object **value, Progress *progress) noexcept:
+    cdef uint32_t number = 0
+    if progress.part == 0:
+        value[0] = object_move(mover, value[0], sizeof(Bloom))
+    cdef Bloom *bloom = <Bloom *> value[0]
+    cdef SubFilter **link = &bloom.first
+    while link[0] != NULL:
+        if number == progress.part:
+            if number > 0 and mover.budget_ns <= 0:
+                return True
+            if bloom.head.reading == 0:  # savers point to sub-filters, but not to their bits
+                link[0] = <SubFilter *> move_block(mover, link[0], sizeof(SubFilter))
+            if link[0].next == NULL:
+                bloom.last = link[0]
+            if link[0].len_bytes < MAPPED_BYTES:
+                link[0].bits = <uint8_t *> move_block(mover, link[0].bits, link[0].len_bytes)
+            progress.part += 1
+        link = &link[0].next
+        number += 1
+    return False
 
 
 cdef uint64_t _audit(Store *store, Object *value) noexcept nogil:
@@ -557,6 +580,7 @@ _functions.moves_as_commands = True
 _functions.count = _count
 _functions.free_some = _free_some
 _functions.copy = _copy
+_functions.compact = _compact
 _functions.audit = _audit
 _functions.digest = _digest
 register_module_type(TYPE_BLOOM, &_functions, _Saver, _Loader)

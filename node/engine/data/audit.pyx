@@ -62,11 +62,11 @@ from node.engine.memory.table cimport (
     Bucket,
     Segment,
     Table,
+    entry_bits,
     hash_tag,
     table_find,
     table_segment,
     word_entry,
-    word_has_expiry,
 )
 from node.engine.memory.value cimport value_held_bytes
 from node.engine.structures.module_type cimport module_type
@@ -251,8 +251,8 @@ cdef class _Audit:
             self.report(f"an entry of type {entry_type(entry)}, encoding {entry_encoding(entry)}")
         elif entry_encoding(entry) == ENCODING_RAW and TYPE_LIST <= entry_type(entry) <= TYPE_HASH and run_count(entry_run(entry)) < 1:
             self.report(f"an entry of type {entry_type(entry)} whose run is empty or damaged")
-        if word_has_expiry(word[0]) != (entry.flags & ENTRY_HAS_EXPIRY):
-            self.report("a word and its entry disagree about an expiry")
+        if word[0] & 0xFFFFFFFFFFFFULL != entry_bits(entry):
+            self.report("a word and its entry disagree about an expiry or a pointer")
         if entry.flags & ENTRY_LABELLED:
             self.labelled += 1
             if self.database.labels == NULL or members_find(&self.keyspace.store, self.database.labels, entry_key(entry)) == NULL:

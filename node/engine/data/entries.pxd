@@ -11,6 +11,7 @@ from node.engine.structures.tags cimport Tags
 from node.engine.memory.span cimport Span
 from node.engine.memory.table cimport Store, Table
 from node.engine.memory.value cimport Value
+from node.engine.memory.moves cimport Mover, Progress
 
 # A key as commands pass it around: hashed once, routed once.
 cdef struct Key:
@@ -43,6 +44,9 @@ cdef class KeyIndexer:
     # Indexes some of the changed keys. Only between commands, when all values are complete. 1: it had work to do.
     # may_throttle: the writer's turn can end here, so it may be made to link vectors.
     cdef bint catch_up(self, bint may_throttle) except -1
+    # Moves the blocks of the indexes, from the one with number[0] on. 1: the budget is spent, call again.
+    cdef bint compact(self, Mover *mover, uint32_t *number, Progress *progress) noexcept
+    cdef void hash_moved(self, Database *database, Entry *entry) noexcept  # compaction has moved some of its blocks
     cpdef bint work_some(self) except -1  # a slice of background work; True: there is more
 
 

@@ -113,6 +113,12 @@ cdef class KeyIndexer:
     cdef bint catch_up(self, bint may_throttle) except -1:
         return False
 
+    cdef bint compact(self, Mover *mover, uint32_t *number, Progress *progress) noexcept:
+        return False
+
+    cdef void hash_moved(self, Database *database, Entry *entry) noexcept:
+        pass
+
     cpdef bint work_some(self) except -1:
         return False
 

@@ -19,8 +19,10 @@ from node.engine.memory.entry cimport TYPE_JSON, entry_mutable_bytes, entry_type
 from node.engine.memory.hashing cimport HashKey, hash_span
 from node.engine.memory.span cimport span_bytes, span_of
 from node.engine.memory.table cimport Store, table_find, word_entry
+from node.engine.memory.moves cimport Mover, Progress
+from node.engine.structures.object cimport object_move
 from node.engine.memory.value cimport (
-    value_bytes, value_held_bytes, value_leave, value_new, value_pin, value_resize, value_store, value_unpin,
+    value_bytes, value_held_bytes, value_leave, value_move, value_new, value_pin, value_resize, value_store, value_unpin,
 )
 from node.engine.structures.module_type cimport (
     FIELD_STRING, ModuleField, ModuleLoader, ModuleSaver, ModuleType, register_module_type, save_string, save_string_head,
@@ -150,6 +152,12 @@ cdef Object *_copy(Store *store, Object *value) noexcept nogil:
     return _large_copy(store, value_span((<LargeDocument *> value).block))
 
 
+cdef bint _compact(Store *store, Mover *mover, Object **value, Progress *progress) noexcept:
+    value[0] = object_move(mover, value[0], sizeof(LargeDocument))
+    (<LargeDocument *> value[0]).block = value_move(mover, (<LargeDocument *> value[0]).block)
+    return False
+
+
 cdef uint64_t _audit(Store *store, Object *value) noexcept nogil:
     cdef Span document = value_span((<LargeDocument *> value).block)
     return _held_bytes(<LargeDocument *> value) if after(document.at) - document.at == document.len_bytes else 0
@@ -237,6 +245,7 @@ cdef ModuleType FUNCTIONS
 FUNCTIONS.count = _count
 FUNCTIONS.free_some = _free_some
 FUNCTIONS.copy = _copy
+FUNCTIONS.compact = _compact
 FUNCTIONS.audit = _audit
 FUNCTIONS.digest = _digest
 FUNCTIONS.save_run = _save_run

@@ -1,18 +1,19 @@
 # Memory for entries and buckets. Small blocks come out of arenas and carry no header of their own; the
 # caller always says how large the block is that it gives back.
-from libc.stdint cimport uint8_t, uint32_t, uint64_t, uintptr_t
+from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t, uintptr_t
 
 cdef enum:
     ARENA_BYTES = 65536
     ARENA_HEADER_BYTES = 64
     SMALL_BYTES_MAX = 1152  # a 1 KB value with a 32-byte key and an expiry still fits
-    BLOCK_BYTES_MAX = 8184  # in arenas; larger ones are malloc's
+    BLOCK_BYTES_MAX = 8184  # in arenas; larger ones are extents (extents.pyx)
     PER_ARENA_MIN = 8  # blocks of BLOCK_BYTES_MAX
     SMALL_CLASSES = 145  # SMALL_BYTES_MAX / 8 + 1; class 0 and 1 (8 bytes) are not used
     CLASS_COUNT = 194  # and one for each number of larger blocks in an arena, 8 to 56
     CHUNK_ARENAS = 64
     DIRTY_ARENAS_KEPT = 16
     LINE_BINS = 10
+    HOLE_BINS = 104  # eight for each power of two from 8 KiB to 64 MiB
 
 cdef struct Chunk:
     uint8_t *base  # 64 arenas, aligned to ARENA_BYTES; mapped by this chunk, unmapped with it
@@ -21,21 +22,43 @@ cdef struct Chunk:
     Chunk **listed  # the heap's list it is in: dirty, else roomy, or NULL when it is full
     Chunk *next
     Chunk *previous
+    Chunk *next_mapped  # in Heap.chunks
+    Chunk *previous_mapped
 
 cdef struct Arena:
     Arena *next  # in Heap.partial[class] while it has room
     Arena *previous
     Chunk *chunk
-    uint32_t block_bytes
+    uint32_t block_bytes  # 0 in an arena of lines
     uint32_t used_count
     uint32_t free_offset  # of the first block that was given back; 0: none
     uint32_t fresh_offset  # blocks from here on were never handed out
-    uint32_t index  # within its chunk
-    uint32_t listed  # not 0 while it is in a list of the heap
+    uint16_t index  # within its chunk
+    uint16_t evacuating  # compaction is emptying it (moves.pyx); it is in no list
+    uint32_t listed  # not 0 while it is in a list of the heap, and in an arena of blocks that is evacuating
+
+# Both are private to extents.pyx.
+cdef struct Region:
+    Region *next
+    Region *previous
+    uint64_t used_bytes
+    uint64_t held_bytes  # in resident pages
+    uint64_t dirty_bytes  # of these, in pages that can be returned
+    uint32_t pool
+    bint evacuating
+
+cdef struct Hole:
+    uint64_t word
+    Region *region
+    Hole *next  # in its bin
+    Hole *previous
+    Hole *older  # while it has dirty bytes
+    Hole *newer
+    uint64_t dirty_bytes
 
 cdef struct Heap:
-    uint64_t used_bytes  # in blocks handed out, rounding and malloc's headers included
-    uint64_t held_bytes  # what that costs the process: whole arenas plus large blocks
+    uint64_t used_bytes  # in blocks handed out, rounding and headers included
+    uint64_t held_bytes  # what that costs the process: whole arenas, and the resident pages of regions
     # While a client's write runs (Evictor.guard), the heap takes no memory from the system beyond these. 0: no limit.
     uint64_t used_bytes_max
     uint64_t block_bytes_max
@@ -46,11 +69,27 @@ cdef struct Heap:
     Chunk *roomy  # other chunks with free arenas
     Arena *partial[CLASS_COUNT]  # by their size in 8-byte steps, then by how many fit into an arena
     Arena *line_bins[LINE_BINS]  # arenas of lines (lines.pyx) by the logarithm of their longest hole
+    Chunk *chunks  # all of them
+    Region *regions
+    Hole *holes[2][HOLE_BINS]  # by pool and size
+    Hole *oldest_dirty
+    Hole *newest_dirty
+    uint64_t dirty_extent_bytes  # in free pages of regions, not returned yet
+    # Where compaction's sweep continues. Unmapping advances them.
+    Chunk *chunk_cursor
+    Region *region_cursor
+    uint64_t evacuated_count  # arenas and regions that became empty while they were evacuating
+    uint32_t salt_count  # see Members.salt
 
 
 # Where the arena of a small block begins. Of another block it is an address to no use.
 cdef inline Arena *block_arena(const void *block) noexcept nogil:
     return <Arena *> (<uintptr_t> block & ~(<uintptr_t> ARENA_BYTES - 1))
+
+
+# Free memory that `heap_trim` can return.
+cdef inline uint64_t heap_dirty_bytes(const Heap *heap) noexcept nogil:
+    return heap.dirty_count * ARENA_BYTES + heap.dirty_extent_bytes
 
 
 # Whether a block may have `block_bytes`, of which `more_bytes` are new.
@@ -75,6 +114,10 @@ cdef size_t heap_block_room(const void *block, size_t len_bytes) noexcept nogil
 # An arena that is nobody's yet (chunk and index are set), and the way back.
 cdef Arena *arena_map(Heap *heap) noexcept nogil
 cdef void arena_release(Heap *heap, Arena *arena) noexcept nogil
-# Returns the pages of free arenas to the system until only keep_count arenas have theirs. True: the budget
-# was spent before that.
+cdef size_t arena_class(const Arena *arena) noexcept nogil
+cdef void arena_set_evacuating(Heap *heap, Arena *arena, bint evacuating) noexcept nogil  # to the other state
+# Zeroed pages at a multiple of `align_bytes`, a power of two. NULL: no memory.
+cdef void *map_aligned(size_t len_bytes, size_t align_bytes) noexcept nogil
+# Returns free pages to the system until no more are left than keep_count arenas have. True: the budget was spent
+# before that.
 cdef bint heap_trim(Heap *heap, uint64_t keep_count, uint64_t budget_arenas) noexcept nogil

@@ -18,27 +18,28 @@ system call. A chunk without a used arena is unmapped.
 
 Above 1,152 bytes a size is what an arena holds 8, 9 ... 56 of: at most 20 bytes are lost with a block of 1,200, 270 with one of
 4,000 (2 % in the mean up to there), 900 with one of 8,000. Chunks of lists (8,184 bytes, chunks.pyx) fill an arena.
-Nodes of streams and chunks could be malloc's, but what a list of ten million items gives back then becomes one free
-piece of 200 MB at the end of malloc's memory as soon as the last block behind it goes, and malloc returns that to the
-system in one step, 7 ms for 140 MB.
+Larger blocks are extents, see extents.pyx.
 
 The buckets of tables are runs of lines and have arenas of another kind, see lines.pyx.
 
 Overhead: 64 bytes an arena (0.1 %), plus the tail that does not fit a block (0.9 % for 1,152-byte blocks,
-less for smaller), plus what is free in partly used arenas. Blocks above 8,184 bytes are malloc's, counted with
-what malloc really set aside (malloc_usable_size and its 8-byte header).
+less for smaller), plus what is free in partly used arenas. Compaction empties those (moves.pyx).
 
 Rejected: jemalloc or mimalloc as a dependency (classes of 16 bytes and more, no exact count per slot);
 a bump log with compaction as in memcached's extstore (entries are overwritten in place too often).
 """
 
 from libc.stdint cimport uintptr_t
-from libc.stdlib cimport calloc, free, malloc, realloc
+from libc.stdlib cimport calloc, free, malloc
 from libc.string cimport memcpy
 from posix.mman cimport MADV_DONTNEED, MAP_ANONYMOUS, MAP_FAILED, MAP_PRIVATE, PROT_READ, PROT_WRITE, madvise, mmap, munmap
 
+from node.engine.memory.extents cimport extent_bytes, extent_give, extent_resize, extent_room, extent_take, extents_delete, extents_trim
+
+cdef extern from "sys/mman.h" nogil:
+    const int MADV_NOHUGEPAGE
+
 cdef extern from "malloc.h" nogil:
-    size_t malloc_usable_size(void *block)
     int mallopt(int parameter, int value)
     const int M_TRIM_THRESHOLD
     const int M_TOP_PAD
@@ -51,7 +52,6 @@ cdef extern from *:
 
 cdef enum:
     ROOM_BYTES = ARENA_BYTES - ARENA_HEADER_BYTES
-    MALLOC_HEADER_BYTES = 8
     KEPT_BYTES_MAX = 33554432  # free memory at the end of malloc's own that stays ours
     RETURNED_BYTES = 2097152  # of it, when there is more
     MAPPED_BYTES_MIN = 16777216  # larger blocks are mapped, and unmapped when they are given back
@@ -65,12 +65,9 @@ cdef Heap *heap_new() except NULL:
 
 
 cdef void heap_delete(Heap *heap) noexcept:
-    cdef Chunk *chunk
-    while heap.roomy != NULL or heap.dirty != NULL:
-        chunk = heap.roomy if heap.roomy != NULL else heap.dirty
-        _chunk_unlink(chunk)
-        munmap(chunk.base, CHUNK_ARENAS * ARENA_BYTES)
-        free(chunk)
+    while heap.chunks != NULL:
+        _chunk_delete(heap, heap.chunks)
+    extents_delete(heap)
     free(heap)
 
 
@@ -83,30 +80,47 @@ cdef inline size_t _class_bytes(size_t len_bytes) noexcept nogil:
 
 # --- chunks ------------------------------------------------------------------------------------------
 
-cdef Chunk *_chunk_new(Heap *heap) noexcept nogil:
-    cdef size_t want_bytes = CHUNK_ARENAS * ARENA_BYTES
-    cdef uint8_t *mapped = <uint8_t *> mmap(
-        NULL, want_bytes + ARENA_BYTES, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0
-    )
+cdef void *map_aligned(size_t len_bytes, size_t align_bytes) noexcept nogil:
+    cdef uint8_t *mapped = <uint8_t *> mmap(NULL, len_bytes + align_bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0)
     cdef uint8_t *base
-    cdef Chunk *chunk
-    cdef size_t before
     if <void *> mapped == MAP_FAILED:
         return NULL
-    chunk = <Chunk *> malloc(sizeof(Chunk))
+    # The upper end adjoins the previous mapping, so the kernel merges the two: it allows only 65,530.
+    base = <uint8_t *> ((<uintptr_t> mapped + align_bytes) & ~(<uintptr_t> align_bytes - 1))
+    munmap(mapped, base - mapped)
+    if base < mapped + align_bytes:
+        munmap(base + len_bytes, mapped + align_bytes - base)
+    madvise(base, len_bytes, MADV_NOHUGEPAGE)  # to form a huge page, the kernel would refill the pages that we return
+    return base
+
+
+cdef void _chunk_delete(Heap *heap, Chunk *chunk) noexcept nogil:
+    _chunk_unlink(chunk)
+    if heap.chunk_cursor == chunk:
+        heap.chunk_cursor = chunk.next_mapped
+    if chunk.previous_mapped != NULL:
+        chunk.previous_mapped.next_mapped = chunk.next_mapped
+    else:
+        heap.chunks = chunk.next_mapped
+    if chunk.next_mapped != NULL:
+        chunk.next_mapped.previous_mapped = chunk.previous_mapped
+    munmap(chunk.base, CHUNK_ARENAS * ARENA_BYTES)
+    free(chunk)
+
+
+cdef Chunk *_chunk_new(Heap *heap) noexcept nogil:
+    cdef Chunk *chunk = <Chunk *> calloc(1, sizeof(Chunk))
     if chunk == NULL:
-        munmap(mapped, want_bytes + ARENA_BYTES)
         return NULL
-    base = <uint8_t *> ((<uintptr_t> mapped + ARENA_BYTES - 1) & ~(<uintptr_t> ARENA_BYTES - 1))
-    before = base - mapped
-    if before > 0:
-        munmap(mapped, before)
-    if before < ARENA_BYTES:
-        munmap(base + want_bytes, ARENA_BYTES - before)
-    chunk.base = base
+    chunk.base = <uint8_t *> map_aligned(CHUNK_ARENAS * ARENA_BYTES, ARENA_BYTES)
+    if chunk.base == NULL:
+        free(chunk)
+        return NULL
+    chunk.next_mapped = heap.chunks
+    if heap.chunks != NULL:
+        heap.chunks.previous_mapped = chunk
+    heap.chunks = chunk
     chunk.free_mask = ~(<uint64_t> 0)
-    chunk.dirty_mask = 0
-    chunk.listed = NULL
     _chunk_relist(heap, chunk)
     return chunk
 
@@ -175,6 +189,19 @@ cdef inline void _arena_unlink(Heap *heap, Arena *arena) noexcept nogil:
         arena.next.previous = arena.previous
 
 
+cdef size_t arena_class(const Arena *arena) noexcept nogil:
+    return _size_class(arena.block_bytes)
+
+
+cdef void arena_set_evacuating(Heap *heap, Arena *arena, bint evacuating) noexcept nogil:
+    arena.evacuating = evacuating
+    if evacuating:  # it has room, so it is listed
+        _arena_unlink(heap, arena)
+        arena.listed = 1  # keeps `_give` from listing it
+    else:
+        _arena_link(heap, arena)
+
+
 cdef Arena *arena_map(Heap *heap) noexcept nogil:
     cdef Chunk *chunk = heap.dirty if heap.dirty != NULL else heap.roomy
     cdef Arena *arena
@@ -197,7 +224,9 @@ cdef Arena *arena_map(Heap *heap) noexcept nogil:
     _chunk_relist(heap, chunk)
     arena = <Arena *> (chunk.base + <size_t> index * ARENA_BYTES)
     arena.chunk = chunk
-    arena.index = <uint32_t> index
+    arena.index = <uint16_t> index
+    arena.evacuating = False
+    arena.block_bytes = 0
     arena.listed = 0
     heap.arena_count += 1
     return arena
@@ -220,6 +249,7 @@ cdef void arena_release(Heap *heap, Arena *arena) noexcept nogil:
     cdef uint64_t bit = (<uint64_t> 1) << arena.index
     chunk.free_mask |= bit
     chunk.dirty_mask |= bit
+    heap.evacuated_count += arena.evacuating
     heap.arena_count -= 1
     heap.dirty_count += 1
     _chunk_relist(heap, chunk)
@@ -228,10 +258,13 @@ cdef void arena_release(Heap *heap, Arena *arena) noexcept nogil:
 cdef bint heap_trim(Heap *heap, uint64_t keep_count, uint64_t budget_arenas) noexcept nogil:
     cdef Chunk *chunk
     cdef int index
-    while heap.dirty_count > keep_count:
+    while heap_dirty_bytes(heap) > keep_count * ARENA_BYTES:
         if budget_arenas == 0:
             return True
         budget_arenas -= 1
+        if heap.dirty_extent_bytes > heap.dirty_count * ARENA_BYTES:
+            extents_trim(heap)
+            continue
         chunk = heap.dirty
         index = __builtin_ctzll(chunk.dirty_mask)
         madvise(chunk.base + <size_t> index * ARENA_BYTES, ARENA_BYTES, MADV_DONTNEED)
@@ -241,25 +274,15 @@ cdef bint heap_trim(Heap *heap, uint64_t keep_count, uint64_t budget_arenas) noe
         _chunk_relist(heap, chunk)
         # One chunk with room stays, so that the next arena needs no mmap.
         if ~chunk.free_mask == 0 and chunk.dirty_mask == 0 and (chunk.next != NULL or chunk.previous != NULL):
-            _chunk_unlink(chunk)
-            munmap(chunk.base, CHUNK_ARENAS * ARENA_BYTES)
-            free(chunk)
+            _chunk_delete(heap, chunk)
     return False
 
 
 # --- blocks ------------------------------------------------------------------------------------------
 
 cdef void *heap_take(Heap *heap, size_t len_bytes) noexcept nogil:
-    cdef uint8_t *block
-    cdef size_t taken
     if len_bytes > BLOCK_BYTES_MAX:
-        block = <uint8_t *> malloc(len_bytes) if heap_admits(heap, len_bytes, len_bytes) else NULL
-        if block == NULL:
-            return NULL
-        taken = malloc_usable_size(block) + MALLOC_HEADER_BYTES
-        heap.used_bytes += taken
-        heap.held_bytes += taken
-        return block
+        return extent_take(heap, len_bytes) if heap_admits(heap, len_bytes, len_bytes) else NULL
     return _take(heap, _class_bytes(len_bytes))
 
 
@@ -289,14 +312,10 @@ cdef inline void *_take(Heap *heap, size_t block_bytes) noexcept nogil:
 
 
 cdef void heap_give(Heap *heap, void *block, size_t len_bytes) noexcept nogil:
-    cdef size_t taken
     if len_bytes > BLOCK_BYTES_MAX:
-        taken = malloc_usable_size(block) + MALLOC_HEADER_BYTES
-        heap.used_bytes -= taken
-        heap.held_bytes -= taken
-        free(block)
-        return
-    _give(heap, block, _class_bytes(len_bytes))
+        extent_give(heap, block)
+    else:
+        _give(heap, block, _class_bytes(len_bytes))
 
 
 cdef inline void _give(Heap *heap, void *block, size_t block_bytes) noexcept nogil:
@@ -312,7 +331,7 @@ cdef inline void _give(Heap *heap, void *block, size_t block_bytes) noexcept nog
     arena.used_count -= 1
     heap.used_bytes -= arena.block_bytes
     if arena.used_count == 0:
-        if arena.listed:
+        if arena.listed and not arena.evacuating:
             _arena_unlink(heap, arena)
         arena_release(heap, arena)
     elif not arena.listed:
@@ -323,21 +342,13 @@ cdef void *heap_resize(Heap *heap, void *block, size_t old_bytes, size_t new_byt
     cdef void *moved
     cdef size_t taken
     if old_bytes > BLOCK_BYTES_MAX and new_bytes > BLOCK_BYTES_MAX:
-        taken = malloc_usable_size(block)
+        taken = extent_room(block)
         # Shrinking to less than half gives the rest back; anything else that fits stays.
         if new_bytes <= taken and new_bytes >= taken // 2:
             return block
         if new_bytes > taken and not heap_admits(heap, new_bytes, new_bytes - taken):
             return NULL
-        moved = realloc(block, new_bytes + spare_bytes)
-        if moved == NULL:
-            return NULL
-        heap.used_bytes -= taken
-        heap.held_bytes -= taken
-        taken = malloc_usable_size(moved)
-        heap.used_bytes += taken
-        heap.held_bytes += taken
-        return moved
+        return extent_resize(heap, block, min(old_bytes, new_bytes), new_bytes + spare_bytes)
     if old_bytes <= BLOCK_BYTES_MAX and new_bytes <= BLOCK_BYTES_MAX and _class_bytes(old_bytes) == _class_bytes(new_bytes):
         return block
     moved = heap_take(heap, new_bytes + (spare_bytes if new_bytes > BLOCK_BYTES_MAX else 0))
@@ -350,13 +361,13 @@ cdef void *heap_resize(Heap *heap, void *block, size_t old_bytes, size_t new_byt
 
 cdef size_t heap_block_bytes(const void *block, size_t len_bytes) noexcept nogil:
     if len_bytes > BLOCK_BYTES_MAX:
-        return malloc_usable_size(<void *> block) + MALLOC_HEADER_BYTES
+        return extent_bytes(block)
     return _class_bytes(len_bytes)
 
 
 cdef size_t heap_block_room(const void *block, size_t len_bytes) noexcept nogil:
     if len_bytes > BLOCK_BYTES_MAX:
-        return malloc_usable_size(<void *> block)
+        return extent_room(block)
     return _class_bytes(len_bytes)
 
 
@@ -368,7 +379,7 @@ def keep_pages():
     a second, with this 44,000. Concerns the whole process; called by whoever starts it.
 
     When more than that is free at the end, malloc returns all of it in one step, and 32 MB take 2 to 4 ms. It leaves
-    M_TOP_PAD of it, so with this it returns 2 MB at a time while a large structure is freed block by block.
+    M_TOP_PAD of it, so with this it returns 2 MB at a time while many buffers are freed.
     """
     mallopt(M_TRIM_THRESHOLD, KEPT_BYTES_MAX)
     mallopt(M_TOP_PAD, KEPT_BYTES_MAX - RETURNED_BYTES)

@@ -2,6 +2,7 @@
 from libc.stdint cimport uint32_t, uint64_t
 
 from node.engine.memory.alloc cimport Heap
+from node.engine.memory.moves cimport Mover
 
 # All zero: an empty one.
 cdef struct Directory:
@@ -31,3 +32,4 @@ cdef inline uint64_t *directory_at(const Directory *directory, uint32_t index) n
 cdef bint directory_insert(Heap *heap, Directory *directory, uint64_t *used_bytes, uint32_t index, uint64_t word) noexcept nogil
 cdef void directory_remove(Directory *directory, uint32_t index, uint32_t count) noexcept nogil
 cdef void directory_free(Heap *heap, Directory *directory, uint64_t *used_bytes) noexcept nogil
+cdef void directory_move(Mover *mover, Directory *directory) noexcept nogil  # the array, not the blocks in it

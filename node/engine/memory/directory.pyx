@@ -12,6 +12,7 @@ insertion moves the shorter side.
 from libc.string cimport memcpy, memmove
 
 from node.engine.memory.alloc cimport heap_block_bytes, heap_give, heap_take
+from node.engine.memory.moves cimport move_block
 
 cdef enum:
     DIRECTORY_ROOM_MIN = 4
@@ -78,3 +79,7 @@ cdef void directory_free(Heap *heap, Directory *directory, uint64_t *used_bytes)
     directory.first = 0
     directory.count = 0
     directory.room = 0
+
+
+cdef void directory_move(Mover *mover, Directory *directory) noexcept nogil:
+    directory.word = <uint64_t *> move_block(mover, directory.word, directory.room * sizeof(uint64_t))

@@ -23,3 +23,4 @@ cdef void *heap_take_lines(Heap *heap, size_t line_count) noexcept nogil
 cdef void heap_give_lines(Heap *heap, void *lines, size_t line_count) noexcept nogil
 # What they really take.
 cdef size_t heap_lines_bytes(const void *lines, size_t line_count) noexcept nogil
+cdef void lines_set_evacuating(Heap *heap, LineArena *lines, bint evacuating) noexcept nogil

@@ -53,7 +53,7 @@ cdef inline void _link(Heap *heap, LineArena *lines) noexcept nogil:
     cdef Arena *arena = &lines.arena
     cdef uint32_t which
     arena.listed = 0
-    if lines.longest_count == 0:
+    if lines.longest_count == 0 or arena.evacuating:
         return
     which = _bin(lines.longest_count)
     arena.listed = which + 1
@@ -255,3 +255,9 @@ cdef size_t heap_lines_bytes(const void *block, size_t line_count) noexcept nogi
     if line_count > RUN_LINES_MAX:
         return malloc_usable_size(<void *> block) + MALLOC_HEADER_BYTES
     return line_count * LINE_BYTES
+
+
+cdef void lines_set_evacuating(Heap *heap, LineArena *lines, bint evacuating) noexcept nogil:
+    _unlink(heap, lines)
+    lines.arena.evacuating = evacuating
+    _link(heap, lines)

@@ -2,8 +2,9 @@
 from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t, uint64_t
 
 from node.engine.memory.alloc cimport Heap
-from node.engine.memory.entry cimport Entry, entry_key
+from node.engine.memory.entry cimport ENCODING_LARGE, ENCODING_OBJECT, Entry, entry_key
 from node.engine.memory.hashing cimport HashKey
+from node.engine.memory.moves cimport Mover, Progress
 from node.engine.memory.span cimport Span, span_equal
 from node.engine.memory.value cimport Values
 
@@ -19,7 +20,7 @@ cdef enum:
 # One cache line.
 cdef struct Bucket:
     uint64_t control  # bytes 0..6: tags of the words, 0 = free; byte 7: overflow count, 255 = that or more
-    uint64_t word[BUCKET_WAYS]  # window << 48 | address of the entry | has-expiry
+    uint64_t word[BUCKET_WAYS]  # window << 48 | address of the entry | has-pointer << 1 | has-expiry
 
 cdef struct Segment:
     Bucket *line  # owned; with bucket_count 0 and count 1 it is the only entry's word itself
@@ -57,9 +58,15 @@ cdef inline bint word_has_expiry(uint64_t word) noexcept nogil:
     return word & 1
 
 
+# The lower 48 bits of an entry's word.
+cdef inline uint64_t entry_bits(const Entry *entry) noexcept nogil:
+    cdef uint64_t has_pointer = ((2 << ENCODING_OBJECT | 2 << ENCODING_LARGE) >> (entry.kind >> 4)) & 2
+    return <uint64_t> entry | has_pointer | (entry.flags & 1)
+
+
 # Puts another entry (of the same key) where `word` points.
 cdef inline void word_replace(uint64_t *word, Entry *entry) noexcept nogil:
-    word[0] = (word[0] & 0xFFFF000000000000ULL) | <uint64_t> entry | (entry.flags & 1)
+    word[0] = (word[0] & 0xFFFF000000000000ULL) | entry_bits(entry)
 
 
 cdef inline Segment *table_segment(Table *table, uint64_t hash) noexcept nogil:
@@ -179,3 +186,9 @@ cdef Segment *table_segment_at(Table *table, uint32_t position, uint32_t *next_p
 # Makes a segment smaller when it has become sparse; turns a sparse directory into one segment.
 cdef void segment_shrink(Store *store, Table *table, Segment *segment) noexcept nogil
 cdef void table_shrink(Store *store, Table *table) noexcept nogil
+
+# May replace the word, but must not change the table otherwise. True: the budget is spent, visit this word again.
+ctypedef bint (*visit_fn)(Mover *mover, void *context, uint64_t *word) noexcept
+# Moves the table's own blocks, and visits each entry that may have to move or that points to other blocks. `visit` may be
+# NULL. Uses `part`, `subpart` and `position` of the progress. True: the budget is spent, call again.
+cdef bint table_compact(Mover *mover, Table *table, Progress *progress, visit_fn visit, void *context) noexcept

@@ -2,11 +2,11 @@
 
 A bucket holds seven entries: seven one-byte tags and an overflow count in its first word, then seven
 words that carry the entry's address and 16 bits of its hash (addresses have 48 bits, and their low
-three are 0, one of which says that the entry has an expiry):
+three are 0; `e` says that the entry has an expiry, `p` that it points to other blocks):
 
      byte 0                   6   7          63              48 47                         3 2 1 0
     +----+----+----+ - - +----+----------+   +-----------------+----------------------------+-----+-+
-    | tag 0 .. tag 6          | overflow |   | window          | address of the entry       | 0 0 |e|
+    | tag 0 .. tag 6          | overflow |   | window          | address of the entry       | 0 p |e|
     +----+----+----+ - - +----+----------+   +-----------------+----------------------------+-----+-+
     | word 0 .. word 6, 8 bytes each     |
     +------------------------------------+
@@ -38,9 +38,13 @@ Redis 7.2: 8 (bucket pointer, at load 1; 4 to 16 in practice) and a 24-byte dict
 
 from libc.string cimport memset
 
-from node.engine.memory.alloc cimport heap_block_bytes, heap_give, heap_take
+from node.engine.memory.alloc cimport block_arena, heap_block_bytes, heap_give, heap_take
 from node.engine.memory.hashing cimport hash_span
 from node.engine.memory.lines cimport heap_give_lines, heap_lines_bytes, heap_take_lines
+from node.engine.memory.moves cimport LOOK_NS, may_move, move_block, move_lines
+
+cdef enum:
+    COMPACTED_BUCKETS = 8  # at a time, so that the cache misses of their entries overlap
 
 
 # How many entries n buckets may hold: 89 %, but a single bucket may be full.
@@ -307,7 +311,7 @@ cdef uint64_t *table_insert(Store *store, Table *table, uint64_t hash, Entry *en
     cdef uint64_t *at
     cdef uint32_t bucket_count, more
     if segment.bucket_count == 0 and segment.count == 0:
-        word = ((hash << segment.depth) >> 48) << 48 | <uint64_t> entry | (entry.flags & 1)
+        word = ((hash << segment.depth) >> 48) << 48 | entry_bits(entry)
         segment.line = <Bucket *> word
         segment.count = 1
         if segment != &table.root:
@@ -324,7 +328,7 @@ cdef uint64_t *table_insert(Store *store, Table *table, uint64_t hash, Entry *en
             return table_insert(store, table, hash, entry)
         if more >= DIRECTORY or not _resize(store, table, segment, more):
             return NULL
-    word = ((hash << segment.depth) >> 48) << 48 | <uint64_t> entry | (entry.flags & 1)
+    word = ((hash << segment.depth) >> 48) << 48 | entry_bits(entry)
     _place(segment.line, segment.bucket_count, word, hash_tag(hash), &at)
     segment.count += 1
     if segment != &table.root:
@@ -535,3 +539,71 @@ cdef uint64_t table_held_bytes(Table *table) noexcept nogil:
         place += (<uint32_t> 1) << (table.root.depth - segment.depth)
         held_bytes += heap_block_bytes(segment, sizeof(Segment)) + _line_bytes(segment)
     return held_bytes
+
+
+# --- compaction ----------------------------------------------------------------------------------------
+
+# Moves the blocks of the segment at `position`, and at position 0 the directory.
+cdef Segment *_move_segment(Mover *mover, Table *table, Segment *segment, uint32_t position) noexcept nogil:
+    cdef Segment **places
+    cdef Segment *fresh
+    cdef uint32_t first, index
+    if segment.bucket_count > 0:
+        segment.line = <Bucket *> move_lines(mover, segment.line, segment.bucket_count)
+    if segment == &table.root:
+        return segment
+    if position == 0:
+        table.root.line = <Bucket *> move_block(mover, table.root.line, _directory_bytes(table.root.depth))
+    places = <Segment **> table.root.line
+    fresh = <Segment *> move_block(mover, segment, sizeof(Segment))
+    if fresh != segment:
+        first = (position >> (32 - fresh.depth)) << (table.root.depth - fresh.depth)
+        for index in range((<uint32_t> 1) << (table.root.depth - fresh.depth)):
+            places[first + index] = fresh
+    return fresh
+
+
+# Visits the words from number[0] on, eight to a bucket. Most entries are never read: their addresses show that they stay.
+cdef bint _visit_words(Mover *mover, Segment *segment, uint32_t *number, visit_fn visit, void *context) noexcept:
+    cdef uint64_t *words = <uint64_t *> segment.line if segment.bucket_count > 0 else <uint64_t *> &segment.line - 1
+    cdef uint32_t end = 8 * <uint32_t> segment.bucket_count if segment.bucket_count > 0 else 2
+    cdef uint32_t found[8 * COMPACTED_BUCKETS]
+    cdef uint32_t at, batch_end, count, seen
+    while number[0] < end:
+        if mover.budget_ns <= 0:
+            return True
+        batch_end = min(number[0] + 8 * COMPACTED_BUCKETS, end)
+        count = seen = 0
+        for at in range(number[0], batch_end):
+            if at & 7 != 0 and words[at] != 0:
+                seen += 1
+                if words[at] & 2 or may_move(mover, word_entry(words[at])):
+                    __builtin_prefetch(word_entry(words[at]))
+                    __builtin_prefetch(block_arena(word_entry(words[at])))
+                    found[count] = at
+                    count += 1
+        for at in range(count):
+            number[0] = found[at]
+            if (at > 0 and mover.budget_ns <= 0) or visit(mover, context, &words[found[at]]):
+                return True
+        mover.budget_ns -= LOOK_NS + 3 * seen
+        mover.stayed_count += seen - count
+        number[0] = batch_end
+    return False
+
+
+cdef bint table_compact(Mover *mover, Table *table, Progress *progress, visit_fn visit, void *context) noexcept:
+    cdef Segment *segment
+    cdef uint32_t following
+    while mover.budget_ns > 0:
+        segment = table_segment_at(table, <uint32_t> progress.position, &following)
+        if progress.subpart == 0:
+            segment = _move_segment(mover, table, segment, <uint32_t> progress.position)
+            progress.subpart = 1
+        if visit != NULL and _visit_words(mover, segment, &progress.part, visit, context):
+            return True
+        if following == 0:
+            return False
+        progress.position = following
+        progress.part = progress.subpart = 0
+    return True

@@ -3,6 +3,7 @@ from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
 from node.engine.memory.alloc cimport Heap
 from node.engine.memory.span cimport Span, span_of
+from node.engine.memory.moves cimport Mover
 
 cdef enum:
     VALUE_BYTES_MIN = 16384  # shorter strings are inline in their entries and are copied; measured, see docs/turns.md
@@ -11,7 +12,7 @@ cdef enum:
 cdef struct Value:
     uint32_t pins  # replies and arguments that refer to it
     uint8_t stored  # an entry owns it; otherwise the pins do
-    uint8_t mapped  # by mmap, not malloc
+    uint8_t mapped  # by mmap, not from the heap
     uint32_t client_flags  # for memcached clients, as in ItemWord (entry.pxd)
     uint64_t cas
     size_t len_bytes
@@ -51,3 +52,5 @@ cdef void value_store(Values *values, Value *value) noexcept nogil
 cdef void value_leave(Values *values, Value *value) noexcept nogil
 # Gives about so many bytes of what is condemned back to the system. True: there is more.
 cdef bint values_free_some(Values *values, size_t budget_bytes) noexcept nogil
+# For compaction: its place from now on. A pinned or mapped value stays.
+cdef Value *value_move(Mover *mover, Value *value) noexcept nogil

@@ -28,6 +28,7 @@ from libc.string cimport memcpy
 from posix.mman cimport MAP_ANONYMOUS, MAP_FAILED, MAP_PRIVATE, PROT_READ, PROT_WRITE, mmap, munmap
 
 from node.engine.memory.alloc cimport heap_admits, heap_block_bytes, heap_give, heap_resize, heap_take
+from node.engine.memory.moves cimport may_move, move_block
 
 cdef extern from "sys/mman.h" nogil:
     void *mremap(void *old, size_t old_bytes, size_t new_bytes, int flags, ...)
@@ -188,3 +189,10 @@ cdef bint values_free_some(Values *values, size_t budget_bytes) noexcept nogil:
         values.condemned_bytes -= piece_bytes
         budget_bytes -= piece_bytes
     return False
+
+
+cdef Value *value_move(Mover *mover, Value *value) noexcept nogil:
+    if not may_move(mover, value) or value.pins > 0 or value.mapped:
+        mover.stayed_count += 1
+        return value
+    return <Value *> move_block(mover, value, sizeof(Value) + value.room_bytes)

@@ -261,6 +261,8 @@ cdef class Call(HeldReplies):
         cdef bint applying = self.keyspace.applying
         cdef Py_ssize_t unread_bytes = self.out.used_bytes + self.pinned_bytes
         cdef uint64_t begun_ticks = 0, ticks = 0
+        if engine.moves_blocks and not self.running_script_or_multi:
+            engine.compactor.between_commands()
         if profile is not None and engine.monotonic_ms >= profile.until_ms:
             profile.stop()
         if engine.import_mode:

@@ -2,6 +2,7 @@
 from libc.stdint cimport int16_t, int64_t, uint8_t, uint32_t, uint64_t
 
 from node.engine.requests.acl cimport User
+from node.engine.data.compaction cimport BaseCompactor
 from node.engine.structures.effects cimport Effects
 from node.engine.data.evictor cimport Evictor
 from node.engine.requests.gate cimport Gate
@@ -98,6 +99,8 @@ cdef class Engine:
     cdef int64_t monotonic_ms  # given together with the wall clock
 
     cdef readonly Evictor evictor
+    cdef readonly BaseCompactor compactor
+    cdef bint moves_blocks  # the debug mode of compaction
     cdef public bint read_only  # a stand-alone replica: writes get READONLY
     cdef public bint close_on_replica_write  # READONLY is a connection's last reply
     cdef public dict renamed  # lower-case name -> the Command that clients get for it, or None; None: nothing is renamed
@@ -156,7 +159,7 @@ cdef class Engine:
     cdef readonly bint import_mode
     cdef readonly bint profiling  # HOTKEYS runs
     cdef public object key_profile  # its KeyProfile, running or stopped; or None
-    cdef bint wraps_calls  # import_mode or profiling: one test on the hot path
+    cdef bint wraps_calls  # import_mode, profiling or moves_blocks: one test on the hot path
 
     # One PUBLISH can copy its message for thousands of clients before the pump looks at their memory.
     cdef inline bint has_room_to_push(self, Py_ssize_t len_bytes) noexcept:

@@ -27,6 +27,7 @@ from node.engine.requests.waiters cimport QueueNode, Queue, Wait, Waiters
 import logging
 from collections import Counter
 
+from node.engine.data.compaction import Compactor
 from node.engine.requests.reply import Failure
 
 log = logging.getLogger("grapevine.engine")
@@ -59,6 +60,7 @@ cdef class Engine:
             effects=self.effects,
         )
         self.evictor = Evictor(self.keyspace)
+        self.compactor = Compactor(self.keyspace)
         for slot in range(SLOT_COUNT):
             self.slot_owner[slot] = -1
             self.migrating_to[slot] = -1
@@ -486,6 +488,8 @@ cdef class Engine:
     cdef int set_tick_source(self, tick_fn source, double ticks_per_us) except -1:
         self.tick_source = source
         self.ticks_per_us = ticks_per_us
+        self.compactor.tick_source = source
+        self.compactor.ticks_per_us = ticks_per_us
         self.set_slow_us(self.slow_us)
         return 0
 
@@ -549,12 +553,18 @@ cdef class Engine:
     def set_profiling(self, bint on):
         """Starts or stops counting commands in `key_profile`."""
         self.profiling = on
-        self.wraps_calls = on or self.import_mode
+        self.wraps_calls = on or self.import_mode or self.moves_blocks
 
     def set_import_mode(self, bint on):
         """While it is on, expired keys are hidden but kept, and nothing is evicted."""
         self.import_mode = self.keyspace.keeps_expired = on
-        self.wraps_calls = on or self.profiling
+        self.wraps_calls = on or self.profiling or self.moves_blocks
+
+    def set_debug_compaction(self, int64_t blocks):
+        """Moves about so many blocks before each command, to expose stale pointers. 0: none."""
+        self.compactor.debug_blocks = blocks
+        self.moves_blocks = blocks > 0
+        self.wraps_calls = self.moves_blocks or self.profiling or self.import_mode
 
     def set_limits(self, *, int64_t bulk_len_max=512 * 1024 * 1024, int64_t argc_max=INT_MAX):
         """proto-max-bulk-len, and the largest announced number of arguments (Redis's limit by default).

@@ -25,6 +25,8 @@ from node.engine.memory.hashing cimport SLOT_COUNT
 from node.engine.memory.scores cimport span_to_double
 from node.engine.memory.span cimport span_bytes, span_equal, span_of
 from node.engine.memory.table cimport GATHER_MAX, __builtin_prefetch, table_find, table_gather, word_entry
+from node.engine.memory.moves cimport Mover, Progress
+from node.engine.search.moves cimport borrows_vectors, documents_compact, follow_vectors
 from node.engine.vectors.graph cimport VECTOR_NONE, VectorIndex
 from node.engine.vectors.index cimport vector_is_behind, vector_is_finite, vector_work
 
@@ -142,6 +144,16 @@ cdef bint _read_key(Index index, Document *document, int database, Entry *entry,
     return True
 
 
+# The key that a document stands for, and its stage. NULL: there is none.
+cdef Entry *_key_of(Index index, const Document *document, int *stage) noexcept:
+    cdef Entry *entry = NULL
+    stage[0] = -1
+    while entry == NULL and stage[0] + 1 < _stage_count(index):
+        stage[0] += 1
+        entry = index.stored(_stage_number(index, stage[0]), entry_key(document.name))
+    return entry
+
+
 # Reads marked documents. 0: the budget was spent before all were read.
 cdef bint _read_changed(Index index, int64_t *budget_ns) except -1:
     cdef Documents documents = index.documents
@@ -153,10 +165,7 @@ cdef bint _read_changed(Index index, int64_t *budget_ns) except -1:
             return False
         budget_ns[0] -= DOCUMENT_NS
         document = documents.take_changed()
-        stage, entry = -1, NULL
-        while entry == NULL and stage + 1 < _stage_count(index):
-            stage += 1
-            entry = index.stored(_stage_number(index, stage), entry_key(document.name))
+        entry = _key_of(index, document, &stage)
         try:
             if entry != NULL and _read_key(index, document, _stage_number(index, stage), entry, budget_ns):
                 continue
@@ -337,6 +346,30 @@ cdef class _Indexer(KeyIndexer):
                     _mark_bucket(index, target, slot, &position, False)
                     if position == 0:
                         break
+            index = index.next
+
+    cdef bint compact(self, Mover *mover, uint32_t *number, Progress *progress) noexcept:
+        cdef Index index = self.first
+        cdef uint32_t at = 0
+        while index is not None:
+            if at == number[0]:
+                if index.documents is not None and documents_compact(index.documents, mover, progress):
+                    return True
+                number[0] += 1
+                progress[0] = Progress(0, 0, 0, 0, 0)
+            at += 1
+            index = index.next
+        return False
+
+    cdef void hash_moved(self, Database *database, Entry *entry) noexcept:
+        cdef Index index = self.first
+        cdef Document *document
+        cdef int stage
+        while index is not None:
+            if _follows(index, database.number) and _covers(index, entry) and borrows_vectors(index.documents):
+                document = index.documents.find(entry_key(entry))
+                if document != NULL and _key_of(index, document, &stage) == entry:
+                    follow_vectors(index.documents, document, entry)
             index = index.next
 
     cdef void condemn(self, Index index) noexcept:

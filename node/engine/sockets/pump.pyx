@@ -356,6 +356,8 @@ cdef class Pump(Inflow):
             poller.set_timer(engine.waiters.next_deadline_ms)
         if self._graveyard:
             self._graveyard.clear()
+        if engine.compactor.is_due() and not self._nested:
+            engine.compactor.after_turn(processor_ticks() - self._looked_ticks)
         return handled
 
     cdef bint _serve_deferred(self, int64_t deadline_us) except -1:

@@ -5,6 +5,7 @@ from node.engine.memory.alloc cimport Heap
 from node.engine.memory.directory cimport Directory, directory_at, word_block
 from node.engine.structures.object cimport Delivery, Object
 from node.engine.memory.run cimport Item, run_next
+from node.engine.memory.moves cimport Mover, Progress
 
 cdef enum:
     CHUNK_BYTES_MAX = 8184  # of a chunk's block, unless one element needs more
@@ -62,6 +63,7 @@ cdef List *list_new(Heap *heap) noexcept nogil  # NULL: no memory
 # Frees as many chunks as the budget allows and takes them off it; at the end the list itself. 1: there is more.
 cdef bint list_free_some(Heap *heap, List *l, int64_t *budget) noexcept nogil
 cdef List *list_copy(Heap *heap, const List *l) noexcept nogil  # NULL: no memory
+cdef bint list_compact(Mover *mover, List **place, Progress *progress) noexcept nogil  # see large.pxd
 # Counts everything again. Bytes that the list really holds; -1 when a figure or a frame is wrong.
 cdef int64_t list_audit(const List *l) noexcept nogil
 

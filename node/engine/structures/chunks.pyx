@@ -36,9 +36,11 @@ from libc.stdlib cimport malloc
 from libc.string cimport memcpy, memmove, memset
 
 from node.engine.memory.alloc cimport heap_block_bytes, heap_give, heap_take
-from node.engine.memory.directory cimport directory_free, directory_insert, directory_remove, word_count, word_of
+from node.engine.memory.directory cimport directory_free, directory_insert, directory_move, directory_remove, word_count, word_of
 from node.engine.memory.entry cimport TYPE_LIST
 from node.engine.memory.run cimport item_bytes, item_write, run_skip
+from node.engine.memory.moves cimport LOOK_NS, may_move, move_block, next_stage
+from node.engine.structures.object cimport object_move
 
 cdef enum:
     FIRST_ROOM = 496  # a block of 512 bytes
@@ -287,6 +289,26 @@ cdef List *list_copy(Heap *heap, const List *l) noexcept nogil:
     copied.item_bytes = l.item_bytes
     copied.is_quicklist = l.is_quicklist
     return copied
+
+
+cdef bint list_compact(Mover *mover, List **place, Progress *progress) noexcept nogil:
+    cdef ListChunk *chunk
+    cdef uint64_t *word
+    if progress.stage == 0:
+        place[0] = <List *> object_move(mover, &place[0].head, sizeof(List))
+        directory_move(mover, &place[0].directory)
+        next_stage(progress)
+    cdef List *l = place[0]
+    while progress.part < l.directory.count:
+        if mover.budget_ns <= 0:
+            return True
+        mover.budget_ns -= LOOK_NS
+        word = directory_at(&l.directory, progress.part)
+        chunk = <ListChunk *> word_block(word[0])
+        if may_move(mover, chunk) and (chunk.bits ^ l.head.polarity) & l.head.reading == 0:  # no snapshot points to it
+            word[0] = word_of(move_block(mover, chunk, <size_t> chunk.room + CHUNK_HEAD_BYTES), word_count(word[0]))
+        progress.part += 1
+    return False
 
 
 cdef int64_t list_audit(const List *l) noexcept nogil:

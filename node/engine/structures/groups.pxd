@@ -6,6 +6,7 @@ from node.engine.memory.directory cimport Directory, directory_at, word_block, w
 from node.engine.structures.object cimport Delivery, Object
 from node.engine.structures.ordered cimport Ordered, OrderedCursor, ordered_word
 from node.engine.memory.span cimport Span, span_of
+from node.engine.memory.moves cimport Mover, Progress
 from node.engine.structures.stream cimport Stream
 from node.engine.structures.stream_id cimport StreamId
 
@@ -82,6 +83,8 @@ cdef StreamGroup *stream_group_add(Heap *heap, Stream *s, Span name, StreamId la
 cdef int stream_group_move(Heap *heap, Stream *s, StreamGroup *group, Stream *into) except -1
 cdef bint group_free_some(Heap *heap, Stream *s, StreamGroup *group, int64_t *budget) noexcept nogil  # 1: there is more
 cdef bint group_copy(Heap *heap, Stream *into, const StreamGroup *group) noexcept nogil  # 0: no memory
+# `word` is the group's in its stream's directory. Leaves `stage` and `part` of the progress alone. 1: there is more.
+cdef bint group_compact(Mover *mover, uint64_t *word, Progress *progress) noexcept nogil
 cdef int64_t group_audit(const Stream *s, const StreamGroup *group) noexcept nogil  # bytes; -1: something is wrong
 
 # --- consumers ---------------------------------------------------------------------------------------------

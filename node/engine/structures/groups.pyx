@@ -20,14 +20,17 @@ from libc.stdint cimport INT64_MAX
 from libc.string cimport memcmp, memcpy, memset
 
 from node.engine.memory.alloc cimport heap_block_bytes, heap_give, heap_take
-from node.engine.memory.directory cimport directory_free, directory_insert, directory_remove, word_count, word_of
+from node.engine.memory.directory cimport directory_free, directory_insert, directory_move, directory_remove, word_count, word_of
+from node.engine.memory.moves cimport LOOK_NS, move_block, must_move
 from node.engine.structures.ordered cimport (
+    ordered_compact,
     ordered_cut,
     ordered_free_some,
     ordered_held_bytes,
     ordered_insert,
     ordered_next,
     ordered_remove,
+    ordered_replace,
     ordered_seek,
 )
 from node.engine.structures.stream cimport stream_free_some, stream_new
@@ -37,6 +40,8 @@ from node.engine.structures.stream_id cimport id_compare, id_of
 cdef enum:
     CUT_WORDS = 64
     SHED_PENDING_MIN = 1024  # fewer are freed at once
+    MOVED_PENDING_MAX = 1024  # a consumer with more stays where it is: each of them points to it
+    SEEK_NS = 300
 
 
 cdef int _by_id(const void *probe, uint64_t word) noexcept nogil:
@@ -454,3 +459,63 @@ cdef int group_index_by_time(Heap *heap, Stream *s, StreamGroup *group) except -
             raise MemoryError(f"no memory to order {group.pending.count} pending entries by time")
         more = ordered_next(&cursor)
     return 0
+
+
+# --- compaction ------------------------------------------------------------------------------------------
+
+cdef uint64_t _move_pending(Mover *mover, void *context, uint64_t word) noexcept nogil:
+    cdef StreamGroup *group = <StreamGroup *> context
+    cdef StreamPending *pending = <StreamPending *> word
+    cdef OrderedCursor of_consumer, by_time
+    if not must_move(mover, pending, sizeof(StreamPending)):
+        return word
+    mover.budget_ns -= SEEK_NS
+    pending_seek(&pending_consumer(pending).pending, pending.id, &of_consumer)
+    ordered_seek(&group.by_time, _by_time, pending, False, &by_time)
+    word = <uint64_t> move_block(mover, pending, sizeof(StreamPending))
+    ordered_replace(&of_consumer, word)
+    if group.by_time.count > 0:
+        ordered_replace(&by_time, word)
+    return word
+
+
+cdef void _move_consumer(Mover *mover, uint64_t *word) noexcept nogil:
+    cdef StreamConsumer *consumer = <StreamConsumer *> word_block(word[0])
+    cdef OrderedCursor cursor
+    cdef bint more
+    if consumer.pending.count > MOVED_PENDING_MAX:
+        return
+    consumer = <StreamConsumer *> move_block(mover, consumer, sizeof(StreamConsumer) + consumer.name_bytes)
+    more = consumer != word_block(word[0]) and pending_seek(&consumer.pending, id_of(0, 0), &cursor)
+    word[0] = word_of(consumer, 0)
+    while more:
+        cursor_pending(&cursor).held = word_of(consumer, word_count(cursor_pending(&cursor).held))
+        mover.budget_ns -= 3 * LOOK_NS
+        more = ordered_next(&cursor)
+
+
+cdef bint group_compact(Mover *mover, uint64_t *word, Progress *progress) noexcept nogil:
+    cdef StreamGroup *group = <StreamGroup *> word_block(word[0])
+    if progress.substage == 0:
+        group = <StreamGroup *> move_block(mover, group, sizeof(StreamGroup) + group.name_bytes)
+        word[0] = word_of(group, 0)
+        directory_move(mover, &group.consumers)
+        progress.substage = 1
+    if progress.substage == 1:
+        if ordered_compact(mover, &group.pending, &progress.position, _move_pending, group):
+            return True
+        progress.substage, progress.position = 2, 0
+    if progress.substage == 2:
+        if ordered_compact(mover, &group.by_time, &progress.position, NULL, NULL):
+            return True
+        progress.substage, progress.position = 3, 0
+    while progress.subpart < group.consumers.count:
+        if mover.budget_ns <= 0:
+            return True
+        if ordered_compact(mover, &group_consumer_at(group, progress.subpart).pending, &progress.position, NULL, NULL):
+            return True
+        _move_consumer(mover, directory_at(&group.consumers, progress.subpart))
+        mover.budget_ns -= LOOK_NS
+        progress.subpart += 1
+        progress.position = 0
+    return False

@@ -6,6 +6,7 @@ from node.engine.memory.entry cimport Entry
 from node.engine.structures.object cimport Object
 from node.engine.memory.span cimport Span
 from node.engine.memory.table cimport Store, Table
+from node.engine.memory.moves cimport Mover, Progress
 
 cdef enum:
     MEMBERS_BATCH = 32  # members handled together, so that their cache misses overlap
@@ -15,6 +16,7 @@ cdef struct Members:
     Table table
     int64_t expiry_count  # members that have an expiry (fields of a hash)
     uint32_t free_position  # how far freeing has come
+    uint32_t salt  # goes into the hash of its members
 
 
 # Before a member changes in place (put, set_expiry and remove do it themselves): a snapshot may be owed it.
@@ -51,3 +53,7 @@ cdef void members_reserve(Store *store, Members *members, int64_t count) noexcep
 cdef bint members_add_copies(Store *store, Members *members, Entry **entries, uint32_t count) noexcept nogil
 cdef Members *members_copy(Store *store, Members *members) noexcept nogil  # of a hash or a set
 cdef uint64_t members_held_bytes(Store *store, Members *members, size_t struct_bytes) noexcept nogil
+# Compaction of a hash or a set; see `object_compact` in large.pxd.
+cdef bint members_compact(Mover *mover, Members **members, Progress *progress) noexcept
+# For an owner that points to members too: the place of this one from now on.
+cdef Entry *members_move_entry(Store *store, Mover *mover, Members *members, Entry *entry) noexcept nogil

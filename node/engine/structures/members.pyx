@@ -8,7 +8,7 @@ key. What differs is what an entry carries beside the member's name:
     hash         the value; its length stands where a key keeps its recency      8 + 16 + 16 = 40
 
 A sorted set points from its index at these entries (ordered.pyx): they stay where they are until their member is
-put again or removed.
+put again or removed, or compaction moves them.
 """
 
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
@@ -34,10 +34,13 @@ from node.engine.memory.entry cimport (
     is_inline,
 )
 from node.engine.memory.hashing cimport hash_span
+from node.engine.memory.moves cimport may_move, move_block, must_move, next_stage
+from node.engine.structures.object cimport object_move
 from node.engine.memory.table cimport (
     GATHER_MAX,
     __builtin_prefetch,
     table_candidate,
+    table_compact,
     table_dismantle,
     table_find,
     table_gather,
@@ -53,23 +56,28 @@ from node.engine.memory.table cimport (
     word_replace,
 )
 
+cdef enum:
+    LOOKUP_NS = 150
+
 
 cdef Members *members_new(Store *store, int type, size_t struct_bytes) noexcept nogil:
     cdef Members *members = <Members *> heap_take(store.heap, struct_bytes)
     if members == NULL:
         return NULL
     memset(members, 0, struct_bytes)
+    store.heap.salt_count += 1
+    members.salt = store.heap.salt_count
     members.head.type = <uint8_t> type
     members.head.used_bytes = heap_block_bytes(members, struct_bytes)
     return members
 
 
-# The store as this collection hashes with it: the structure's address goes into the key, so that no two collections
+# The store as this collection hashes with it: its salt goes into the key, so that no two collections
 # have the same order. If they had, whatever is copied from one to another would come in the order of the hash: a
 # table that grows meanwhile would take in all of it at one end.
 cdef inline Store _own(Store *store, const Members *members) noexcept nogil:
     cdef Store own = store[0]
-    own.hash_key.first ^= <uint64_t> members
+    own.hash_key.first ^= members.salt * 0x9E3779B97F4A7C15ULL
     return own
 
 
@@ -333,3 +341,29 @@ cdef uint64_t members_held_bytes(Store *store, Members *members, size_t struct_b
             held_bytes += heap_block_bytes(found[index], entry_bytes(found[index]))
         if cursor == 0:
             return held_bytes
+
+
+cdef bint _move_member(Mover *mover, void *context, uint64_t *word) noexcept:
+    word_replace(word, <Entry *> move_block(mover, word_entry(word[0]), entry_bytes(word_entry(word[0]))))
+    return False
+
+
+cdef bint members_compact(Mover *mover, Members **members, Progress *progress) noexcept:
+    if progress.stage == 0:
+        members[0] = <Members *> object_move(mover, &members[0].head, sizeof(Members))
+        next_stage(progress)
+    return table_compact(mover, &members[0].table, progress, _move_member, NULL)
+
+
+cdef Entry *members_move_entry(Store *store, Mover *mover, Members *members, Entry *entry) noexcept nogil:
+    cdef Store own
+    cdef uint64_t *word
+    if not may_move(mover, entry) or not must_move(mover, entry, entry_bytes(entry)):
+        mover.stayed_count += 1
+        return entry
+    own = _own(store, members)
+    word = table_find(&members.table, hash_span(&own.hash_key, entry_key(entry)), entry_key(entry))
+    mover.budget_ns -= LOOKUP_NS
+    entry = <Entry *> move_block(mover, entry, entry_bytes(entry))
+    word_replace(word, entry)
+    return entry

@@ -4,6 +4,7 @@ from libc.stdint cimport int64_t, uint64_t
 from node.engine.memory.buf cimport Buf
 from node.engine.memory.span cimport Span
 from node.engine.memory.table cimport Store
+from node.engine.memory.moves cimport Mover, Progress
 from node.engine.structures.object cimport Object
 
 # In an RDB file or a DUMP payload, a value is a sequence of fields of these kinds.
@@ -61,6 +62,8 @@ cdef struct ModuleType:
     # Frees about budget[0] elements, subtracts them, and keeps `used_bytes` exact. False: the object itself is freed.
     bint (*free_some)(Store *store, Object *value, int64_t *budget) noexcept nogil
     Object *(*copy)(Store *store, Object *value) noexcept nogil  # NULL: no memory
+    # Passes each of its blocks to `move_block`, except those that a saver points to. See `object_compact` in large.pxd.
+    bint (*compact)(Store *store, Mover *mover, Object **value, Progress *progress) noexcept
     uint64_t (*audit)(Store *store, Object *value) noexcept nogil  # recounts `used_bytes`; 0: the structure is broken
     uint64_t (*digest)(Object *value) noexcept nogil  # equal on a replica and after a reload
     # For values that are stored inline with `put_run`. NULL if the type has none.

@@ -51,6 +51,8 @@ cdef class ModuleLoader:
 
 
 cdef int register_module_type(int number, const ModuleType *functions, type saver, type loader) except -1:
+    if functions.compact == NULL:
+        raise TypeError(f"the type {MODULE_TYPES[number].name} has no `compact`: its memory could never be compacted")
     _module_ids[number] = MODULE_TYPES[number].module_id
     _functions[number] = functions[0]
     _savers[number] = saver

@@ -1,6 +1,8 @@
 # The head of a large collection's structure: what the keyspace knows of it without knowing its type (large.pyx).
 from libc.stdint cimport int64_t, uint8_t, uint64_t
 
+from node.engine.memory.moves cimport Mover, move_block
+
 # A snapshot's hold on one large collection, from the moment it is reached (or a write reaches the collection) until all of
 # it is delivered. What it is owed is told by one bit in each element, see delivery.pyx.
 cdef struct Delivery:
@@ -25,3 +27,8 @@ cdef struct Object:
     uint8_t polarity  # the bits of an element that nobody is owed
     uint8_t reading  # bits of the deliveries under way
     uint8_t spoiled  # bits that a delivery left in disorder when it was given up
+
+
+# For compaction: its place from now on. It stays while a snapshot reads it.
+cdef inline Object *object_move(Mover *mover, Object *value, size_t struct_bytes) noexcept nogil:
+    return value if value.reading != 0 else <Object *> move_block(mover, value, struct_bytes)

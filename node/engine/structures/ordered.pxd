@@ -2,6 +2,7 @@
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 
 from node.engine.memory.alloc cimport Heap
+from node.engine.memory.moves cimport Mover
 
 # Where a probe stands to a word of the index: negative before it, 0 beside it, positive behind it. What a
 # probe is, its caller knows: a whole (score, member), only a score, the id of a stream entry.
@@ -73,6 +74,13 @@ cdef void ordered_replace(OrderedCursor *cursor, uint64_t word) noexcept nogil
 # Gives back nodes of about budget_words[0] words and takes them off the budget. True: there are more. In between
 # the index is good for nothing else; in the end it is an empty one.
 cdef bint ordered_free_some(Heap *heap, Ordered *index, int64_t *budget_words) noexcept nogil
+
+# --- compaction -------------------------------------------------------------------------------------------
+# Moves the block that a word points to, and returns the word from now on.
+ctypedef uint64_t (*move_fn)(Mover *mover, void *context, uint64_t word) noexcept nogil
+# Moves the nodes from rank[0] on. Unless `move` is NULL, the words are addresses, and it gets those that may have to move.
+# True: the budget is spent, call again.
+cdef bint ordered_compact(Mover *mover, Ordered *index, uint64_t *rank, move_fn move, void *context) noexcept nogil
 
 # --- checking ---------------------------------------------------------------------------------------------
 # Bytes that the nodes really take, counted the slow way. UINT64_MAX: counts, first words or levels disagree.

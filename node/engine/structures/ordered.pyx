@@ -29,6 +29,7 @@ from libc.stdint cimport UINT32_MAX, UINT64_MAX, int64_t, uint8_t, uint32_t, uin
 from libc.string cimport memcpy, memmove, memset
 
 from node.engine.memory.alloc cimport Heap, heap_block_bytes, heap_give, heap_resize, heap_take
+from node.engine.memory.moves cimport LOOK_NS, may_move, move_block
 
 cdef enum:
     LEAF_HALF = 32
@@ -609,6 +610,45 @@ cdef bint ordered_free_some(Heap *heap, Ordered *index, int64_t *budget_words) n
             above.head.count -= 1
         _node_delete(heap, index, node)
     index.count = 0
+    return False
+
+
+# --- compaction ------------------------------------------------------------------------------------------
+
+# Moves the nodes of the path that begin at its word. Each node begins at one word, so a walk moves it once.
+cdef void _move_path(Mover *mover, Ordered *index, OrderedCursor *path) noexcept nogil:
+    cdef int depth = path.depth
+    while depth >= 0 and (path.at[depth] == 0 or not mover.everything):  # a change may have shifted the ranks
+        path.node[depth] = <OrderedNode *> move_block(mover, path.node[depth], _node_bytes(path.node[depth]))
+        if depth == 0:
+            index.root = path.node[0]
+        else:
+            (<OrderedBranch *> path.node[depth - 1]).child[path.at[depth - 1]] = path.node[depth]
+        depth -= 1
+
+
+cdef bint ordered_compact(Mover *mover, Ordered *index, uint64_t *rank, move_fn move, void *context) noexcept nogil:
+    cdef OrderedCursor path
+    cdef OrderedLeaf *leaf
+    cdef int at, first
+    while ordered_at(index, rank[0], &path):
+        if mover.budget_ns <= 0:
+            return True
+        _move_path(mover, index, &path)
+        leaf = <OrderedLeaf *> path.node[path.depth]
+        first = path.at[path.depth]
+        if move != NULL:
+            for at in range(first, leaf.head.count):
+                if may_move(mover, <void *> leaf.word[at]):
+                    __builtin_prefetch(<void *> leaf.word[at])
+            for at in range(first, leaf.head.count):
+                if may_move(mover, <void *> leaf.word[at]):
+                    path.at[path.depth] = at
+                    ordered_replace(&path, move(mover, context, leaf.word[at]))
+                else:
+                    mover.stayed_count += 1
+        mover.budget_ns -= 10 * LOOK_NS + 2 * leaf.head.count
+        rank[0] += leaf.head.count - first
     return False
 
 

@@ -5,6 +5,7 @@ from node.engine.memory.alloc cimport Heap
 from node.engine.memory.directory cimport Directory, directory_at, word_block
 from node.engine.structures.object cimport Delivery, Object
 from node.engine.memory.span cimport Span
+from node.engine.memory.moves cimport Mover, Progress
 from node.engine.structures.stream_id cimport StreamId
 from node.engine.structures.stream_idempotency cimport Idempotency
 
@@ -65,6 +66,7 @@ cdef Stream *stream_new(Heap *heap) noexcept nogil  # NULL: no memory
 # Frees as many blocks as the budget allows and takes them off it; at the end the stream itself. 1: there is more.
 cdef bint stream_free_some(Heap *heap, Stream *s, int64_t *budget) noexcept nogil
 cdef Stream *stream_copy(Heap *heap, const Stream *s) noexcept nogil  # NULL: no memory
+cdef bint stream_compact(Mover *mover, Stream **place, Progress *progress) noexcept nogil  # see large.pxd
 # Counts everything again. Bytes that the stream really holds; -1 when a figure is wrong.
 cdef int64_t stream_audit(const Stream *s) noexcept nogil
 

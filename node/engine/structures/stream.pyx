@@ -44,15 +44,18 @@ from node.engine.structures.chunks cimport back_bytes
 from node.engine.memory.directory cimport (
     directory_free,
     directory_insert,
+    directory_move,
     directory_remove,
     word_count,
     word_of,
 )
 from node.engine.memory.entry cimport TYPE_STREAM
-from node.engine.structures.groups cimport group_audit, group_copy, group_free_some, stream_group_at
+from node.engine.structures.groups cimport group_audit, group_compact, group_copy, group_free_some, stream_group_at
 from node.engine.memory.run cimport Item, item_bytes, item_equal, item_of, item_of_int64, item_write, run_next, run_skip
+from node.engine.memory.moves cimport LOOK_NS, may_move, move_block, next_stage
+from node.engine.structures.object cimport object_move
 from node.engine.structures.stream_id cimport id_compare, id_of
-from node.engine.structures.stream_idempotency cimport idempotency_audit, idempotency_copy, idempotency_free_some
+from node.engine.structures.stream_idempotency cimport idempotency_audit, idempotency_compact, idempotency_copy, idempotency_free_some
 
 cdef enum:
     SAME_FIELDS = 0x40
@@ -257,6 +260,38 @@ cdef Stream *stream_copy(Heap *heap, const Stream *s) noexcept nogil:
     copied.deleted_id = s.deleted_id
     copied.added = s.added
     return copied
+
+
+cdef bint stream_compact(Mover *mover, Stream **place, Progress *progress) noexcept nogil:
+    cdef Stream *s = place[0]
+    cdef StreamNode *node
+    cdef uint64_t *word
+    if progress.stage == 0:
+        s = place[0] = <Stream *> object_move(mover, &s.head, sizeof(Stream))
+        directory_move(mover, &s.nodes)
+        directory_move(mover, &s.groups)
+        s.idempotency = <Idempotency *> move_block(mover, s.idempotency, sizeof(Idempotency))
+        if s.idempotency != NULL:
+            s.idempotency.owner = &s.head
+        next_stage(progress)
+    if progress.stage == 1:
+        while progress.part < s.nodes.count:
+            if mover.budget_ns <= 0:
+                return True
+            mover.budget_ns -= LOOK_NS
+            word = directory_at(&s.nodes, progress.part)
+            node = <StreamNode *> word_block(word[0])
+            if may_move(mover, node) and (node.bits ^ s.head.polarity) & s.head.reading == 0:  # no snapshot points to it
+                word[0] = word_of(move_block(mover, node, sizeof(StreamNode) + node.room), word_count(word[0]))
+            progress.part += 1
+        next_stage(progress)
+    if progress.stage == 2:
+        while progress.part < s.groups.count and s.head.reading == 0:  # a snapshot knows groups and consumers by address
+            if mover.budget_ns <= 0 or group_compact(mover, directory_at(&s.groups, progress.part), progress):
+                return True
+            progress[0] = Progress(progress.stage, progress.part + 1, 0, 0, 0)
+        next_stage(progress)
+    return s.idempotency != NULL and idempotency_compact(mover, s.idempotency, &progress.position)
 
 
 cdef int64_t stream_audit(const Stream *s) noexcept nogil:

@@ -3,6 +3,7 @@ from libc.stdint cimport int64_t, uint32_t, uint64_t
 
 from node.engine.memory.alloc cimport Heap
 from node.engine.memory.span cimport Span, span_of
+from node.engine.memory.moves cimport Mover
 from node.engine.structures.object cimport Object
 from node.engine.structures.ordered cimport Ordered
 from node.engine.structures.stream_id cimport StreamId
@@ -82,6 +83,7 @@ cdef Idempotency *idempotency_new(Heap *heap, Object *owner, int64_t duration_s,
 cdef bint idempotency_free_some(Idempotency *state, int64_t *budget) noexcept nogil
 # 0: no memory; into[0] may hold a part, which the owner frees.
 cdef bint idempotency_copy(const Idempotency *state, Object *owner, Idempotency **into) noexcept nogil
+cdef bint idempotency_compact(Mover *mover, Idempotency *state, uint64_t *rank) noexcept nogil  # 1: there is more
 cdef int64_t idempotency_audit(const Idempotency *state) noexcept nogil  # bytes held; -1: a count is wrong
 
 # `hash` is the keyspace's keyed hash of `iid`. NULL: there is no such record, or it has expired.

@@ -18,9 +18,11 @@ from libc.string cimport memcmp, memcpy, memset
 
 from node.engine.memory.alloc cimport heap_block_bytes, heap_give, heap_take
 from node.engine.memory.span cimport span_equal
+from node.engine.memory.moves cimport move_block
 from node.engine.structures.ordered cimport (
     OrderedCursor,
     ordered_at,
+    ordered_compact,
     ordered_cut,
     ordered_held_bytes,
     ordered_insert,
@@ -205,6 +207,15 @@ cdef bint idempotency_copy(const Idempotency *state, Object *owner, Idempotency 
         except MemoryError:
             return False
     return True
+
+
+cdef uint64_t _move_producer(Mover *mover, void *context, uint64_t word) noexcept nogil:
+    cdef Producer *producer = <Producer *> word
+    return word if producer.views > 0 else <uint64_t> move_block(mover, producer, _block_bytes(producer))
+
+
+cdef bint idempotency_compact(Mover *mover, Idempotency *state, uint64_t *rank) noexcept nogil:
+    return ordered_compact(mover, &state.producers, rank, _move_producer, NULL)
 
 
 cdef int64_t idempotency_audit(const Idempotency *state) noexcept nogil:

@@ -7,6 +7,7 @@ from node.engine.structures.object cimport Object
 from node.engine.structures.ordered cimport Ordered, OrderedCursor
 from node.engine.memory.span cimport Span
 from node.engine.memory.table cimport Store
+from node.engine.memory.moves cimport Mover, Progress
 
 cdef extern from *:
     """
@@ -48,6 +49,7 @@ cdef Zset *zset_from_run(Store *store, Span run) except NULL
 # Of these every structure has one (large.pyx).
 cdef bint zset_empty_some(Store *store, Zset *zset, int64_t *budget) noexcept nogil
 cdef Zset *zset_copy(Store *store, Zset *zset) noexcept nogil
+cdef bint zset_compact(Store *store, Mover *mover, Zset **zset, Progress *progress) noexcept
 cdef uint64_t zset_held_bytes(Store *store, Zset *zset) noexcept nogil
 
 # --- the small form: member, score, member, score ... in order ---------------------------------------------

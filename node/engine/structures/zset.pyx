@@ -42,6 +42,7 @@ from node.engine.structures.members cimport (
     members_empty_some,
     members_find,
     members_held_bytes,
+    members_move_entry,
     members_new,
     members_put,
     members_remove,
@@ -52,6 +53,7 @@ from node.engine.structures.ordered cimport (
     OrderedLeaf,
     ordered_append,
     ordered_at,
+    ordered_compact,
     ordered_cut,
     ordered_free_some,
     ordered_held_bytes,
@@ -78,7 +80,9 @@ from node.engine.memory.run cimport (
 )
 from node.engine.structures.sorting cimport Sortable, key_of_double, sort_items
 from node.engine.memory.span cimport span_of
-from node.engine.memory.table cimport GATHER_MAX, __builtin_prefetch
+from node.engine.memory.table cimport GATHER_MAX, __builtin_prefetch, table_compact
+from node.engine.memory.moves cimport next_stage
+from node.engine.structures.object cimport object_move
 
 cdef enum:
     CUT_WORDS = 64
@@ -342,6 +346,29 @@ cdef bint _append_copied(Store *store, Zset *copied, Entry **entries, uint32_t c
         finally:
             _record(copied, before_bytes)
     return True
+
+
+cdef struct Compacting:
+    Store *store
+    Zset *zset
+
+
+cdef uint64_t _move_member(Mover *mover, void *context, uint64_t word) noexcept nogil:
+    cdef Compacting *compacting = <Compacting *> context
+    return <uint64_t> members_move_entry(compacting.store, mover, &compacting.zset.members, <Entry *> word)
+
+
+# Members are visited through the index: finding one in the table is cheaper than finding it in the index.
+cdef bint zset_compact(Store *store, Mover *mover, Zset **zset, Progress *progress) noexcept:
+    if progress.stage == 0:
+        zset[0] = <Zset *> object_move(mover, &zset[0].members.head, sizeof(Zset))
+        next_stage(progress)
+    if progress.stage == 1:
+        if table_compact(mover, &zset[0].members.table, progress, NULL, NULL):
+            return True
+        next_stage(progress)
+    cdef Compacting compacting = Compacting(store, zset[0])
+    return ordered_compact(mover, &zset[0].order, &progress.position, _move_member, &compacting)
 
 
 cdef uint64_t zset_held_bytes(Store *store, Zset *zset) noexcept nogil:

@@ -44,6 +44,7 @@ from node.engine.vector_sets.vector_set cimport (
     projection_sign,
     set_add,
     set_audit,
+    set_compact,
     set_copy,
     set_count,
     set_digest,
@@ -506,6 +507,7 @@ memset(&_functions, 0, sizeof(ModuleType))
 _functions.count = set_count
 _functions.free_some = set_free_some
 _functions.copy = set_copy
+_functions.compact = set_compact
 _functions.audit = set_audit
 _functions.digest = set_digest
 _functions.moves_as_commands = True

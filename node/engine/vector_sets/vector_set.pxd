@@ -5,6 +5,7 @@ from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from node.engine.memory.alloc cimport Heap
 from node.engine.memory.span cimport Span, span_of
 from node.engine.memory.table cimport Store
+from node.engine.memory.moves cimport Mover, Progress
 from node.engine.structures.object cimport Object
 from node.engine.structures.ordered cimport Ordered
 from node.engine.vectors.graph cimport StoredVector, VectorIndex
@@ -82,5 +83,6 @@ cdef void set_link_in_background(VectorSet *vectors, bint enabled) noexcept nogi
 cdef int64_t set_count(Object *value) noexcept nogil
 cdef bint set_free_some(Store *store, Object *value, int64_t *budget) noexcept nogil
 cdef Object *set_copy(Store *store, Object *value) noexcept nogil
+cdef bint set_compact(Store *store, Mover *mover, Object **value, Progress *progress) noexcept
 cdef uint64_t set_audit(Store *store, Object *value) noexcept nogil
 cdef uint64_t set_digest(Object *value) noexcept nogil

@@ -9,11 +9,14 @@ from libc.string cimport memcmp, memcpy, memset
 from node.engine.memory.alloc cimport heap_block_bytes, heap_give, heap_take
 from node.engine.memory.entry cimport TYPE_VECTOR_SET
 from node.engine.memory.xxh3 cimport xxh3_64
+from node.engine.memory.moves cimport move_block, next_stage
+from node.engine.structures.object cimport object_move
 from node.engine.structures.ordered cimport (
     LEAF_WORDS,
     OrderedCursor,
     ordered_append,
     ordered_at,
+    ordered_compact,
     ordered_cut,
     ordered_held_bytes,
     ordered_insert,
@@ -40,6 +43,7 @@ from node.engine.vectors.index cimport (
     vector_add,
     vector_add_stored,
     vector_backlog_work,
+    vector_index_compact,
     vector_index_copy,
     vector_index_free_some,
     vector_index_held_bytes,
@@ -291,6 +295,24 @@ cdef Object *set_copy(Store *store, Object *value) noexcept nogil:
     copy.added_count = vectors.added_count
     _recount(copy)
     return &copy.head
+
+
+cdef uint64_t _move_element(Mover *mover, void *index, uint64_t word) noexcept nogil:
+    cdef Element *element = <Element *> move_block(mover, <void *> word, _element_bytes(<Element *> word))
+    vector_node(<VectorIndex *> index, element.id).owner = element
+    return <uint64_t> element
+
+
+cdef bint set_compact(Store *store, Mover *mover, Object **value, Progress *progress) noexcept:
+    if progress.stage == 0:
+        value[0] = object_move(mover, value[0], sizeof(VectorSet))
+        next_stage(progress)
+    cdef VectorSet *vectors = <VectorSet *> value[0]
+    if progress.stage == 1:
+        if vector_index_compact(mover, &vectors.index, &progress.position):
+            return True
+        next_stage(progress)
+    return ordered_compact(mover, &vectors.names, &progress.position, _move_element, vectors.index)
 
 
 cdef uint64_t set_audit(Store *store, Object *value) noexcept nogil:

@@ -5,6 +5,7 @@
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 
 from node.engine.memory.alloc cimport Heap
+from node.engine.memory.moves cimport Mover
 from node.engine.vectors.graph cimport StoredVector, VectorBacklog, VectorConfig, VectorIndex
 
 # NULL: no memory. The caller has checked the ranges of `config`. `backlog` may be NULL.
@@ -13,6 +14,8 @@ cdef VectorIndex *vector_index_new(Heap *heap, const VectorConfig *config, Vecto
 cdef bint vector_index_free_some(VectorIndex *index, int64_t *budget_ns) noexcept nogil
 # A copy with the same ids, owners and links, made at once. NULL: no memory.
 cdef VectorIndex *vector_index_copy(const VectorIndex *index) noexcept nogil
+# Moves the index and its vectors from id[0] on; its searches follow it. True: the budget is spent, call again.
+cdef bint vector_index_compact(Mover *mover, VectorIndex **place, uint64_t *id) noexcept nogil
 # used_bytes, counted the slow way.
 cdef uint64_t vector_index_held_bytes(const VectorIndex *index) noexcept nogil
 # The first broken invariant, or NULL. Slow.

@@ -9,6 +9,7 @@ from libc.stdlib cimport free, malloc
 from libc.string cimport memcmp, memcpy, memset
 
 from node.engine.memory.alloc cimport heap_block_bytes, heap_give, heap_take
+from node.engine.memory.moves cimport LOOK_NS, may_move, move_block
 from node.engine.vectors.graph cimport (
     PAGE_IDS, PAGE_SHIFT, VECTOR_LEVEL_MAX, VECTOR_NONE, VectorNode, VectorPage, links_max, offer_entry, queue_place, vector_find,
     vector_level, vector_links, vector_node, vector_stored,
@@ -166,6 +167,45 @@ cdef VectorIndex *vector_index_copy(const VectorIndex *index) noexcept nogil:
     copy.free_id = index.free_id
     copy.added_count = index.added_count
     return copy
+
+
+cdef VectorIndex *_move_index(Mover *mover, VectorIndex *old) noexcept nogil:
+    cdef VectorIndex *index = <VectorIndex *> move_block(mover, old, sizeof(VectorIndex))
+    cdef VectorSearch *search = <VectorSearch *> index.searches
+    index.pages = <VectorPage *> move_block(mover, index.pages, index.page_room * sizeof(VectorPage))
+    while search != NULL:
+        search.index = index
+        search = search.next
+    if index.next == old:  # alone in its backlog's ring
+        index.next = index.previous = index
+    if index.next != NULL:
+        index.next.previous = index.previous.next = index
+        if index.backlog.first == old:
+            index.backlog.first = index
+    return index
+
+
+cdef bint vector_index_compact(Mover *mover, VectorIndex **place, uint64_t *id) noexcept nogil:
+    cdef VectorPage *page
+    cdef VectorNode *node
+    if mover.budget_ns <= 0:
+        return True
+    if id[0] == 0:
+        place[0] = _move_index(mover, place[0])
+    cdef VectorIndex *index = place[0]
+    while id[0] < index.id_room:
+        if id[0] % PAGE_IDS == 0:
+            page = &index.pages[id[0] >> PAGE_SHIFT]
+            page.nodes = <uintptr_t *> move_block(mover, page.nodes, _page_ids(index) * ID_BYTES)
+            page.queue = <uint32_t *> (page.nodes + _page_ids(index))
+        node = vector_find(index, <uint32_t> id[0])
+        if node != NULL and may_move(mover, node):
+            _word(index, <uint32_t> id[0])[0] = <uintptr_t> move_block(mover, node, _node_bytes(index, vector_level(node)))
+        id[0] += 1
+        mover.budget_ns -= LOOK_NS
+        if mover.budget_ns <= 0:
+            return True
+    return False
 
 
 cdef uint64_t vector_index_held_bytes(const VectorIndex *index) noexcept nogil:

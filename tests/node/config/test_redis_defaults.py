@@ -6,6 +6,7 @@ import pytest
 import redis
 
 from client.ports import free_ports
+from node.config.compaction_parameters import COMPACTION_PARAMETERS
 from node.config.config import Config
 from node.config.redis_conf import EFFECTIVE_PARAMETERS
 from node.config.redis_defaults import DIFFERENCES, differing_defaults
@@ -14,6 +15,7 @@ from tests.oracle import RedisServer
 from tests.waiting import wait_until
 
 HARMLESS = {"port", "dir", "maxmemory-samples", "repl-diskless-load", "shutdown-timeout"}
+HARMLESS |= {each.name for each in COMPACTION_PARAMETERS}
 
 
 class Unconfigured(RedisServer):
