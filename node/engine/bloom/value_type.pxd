@@ -49,6 +49,7 @@ cdef struct Bloom:
 cdef struct ItemHash:
     uint64_t first
     uint64_t second
+    bint murmur  # of a filter that RedisBloom made
 
 cdef const uint8_t *fixed_seed() noexcept nogil
 cdef Extent empty_extent(int64_t first_capacity) noexcept nogil

@@ -8,6 +8,11 @@ m = -n ln p / (ln 2)^2 bits and k = m / n ln 2 hash functions. Two SipHash-1-3 v
                  [length of bitmap (8)  bitmap  items (8)  capacity (8)] ...
     bitmap       1 (1)  length of bits (8)  k (4)  seed (32)  bits
 
+A filter that RedisBloom made keeps that module's hash function, MurmurHash64A, and its way to grow. A reserved seed marks it.
+Its bitmaps begin with 2, so that a reader without this function refuses them. RedisBloom's own fields are only read:
+
+    items  sub-filters  options  expansion  [capacity  error rate  k  bits per item  bits  log2 of bits, or 0  bitmap  items] ...
+
 When its slot moves, a large filter travels in parts, so that neither node pauses:
 
     BF.LOADPART key EMPTY dump      as for BF.LOAD, but each bitmap ends before its bits
@@ -15,7 +20,7 @@ When its slot moves, a large filter travels in parts, so that neither node pause
 """
 
 from libc.float cimport DBL_MIN
-from libc.math cimport M_LN2, ceil, log, pow, round
+from libc.math cimport M_LN2, ceil, floor, log, pow, round
 from libc.stdint cimport INT64_MAX, UINT32_MAX
 from libc.stdlib cimport calloc, free
 from libc.string cimport memcmp, memcpy, memset
@@ -64,6 +69,18 @@ cdef const uint8_t *fixed_seed() noexcept nogil:
     )
 
 
+cdef const char *MURMUR_SEED = b"MurmurHash64A, as in RedisBloom."
+cdef uint64_t MURMUR_FACTOR = 0xC6A4A7935BD1E995ULL
+
+
+cdef inline bint _is_murmur(const BloomSettings *settings) noexcept nogil:
+    return memcmp(settings.seed, MURMUR_SEED, SEED_BYTES) == 0
+
+
+cdef double _bits_per_item(const BloomSettings *settings, uint32_t filter_index) noexcept nogil:
+    return -log(settings.error_rate * pow(settings.tightening, filter_index)) / (M_LN2 * M_LN2)
+
+
 # --- sizes ---------------------------------------------------------------------------------------------------
 
 cdef Extent empty_extent(int64_t first_capacity) noexcept nogil:
@@ -97,6 +114,8 @@ cdef Growth extend(const BloomSettings *settings, Extent *extent, int64_t limit_
             return TOO_LARGE
         capacity *= settings.expansion
     len_bytes = ceil(<double> capacity * log(rate) / (-8.0 * (M_LN2 * M_LN2)))
+    if _is_murmur(settings):
+        len_bytes = 8 * max(ceil(floor(<double> capacity * _bits_per_item(settings, extent.filter_count)) / 64), 1.0)
     if len_bytes + sizeof(SubFilter) + extent.size_bytes > limit_bytes:
         return TOO_LARGE
     _count_filter(extent, capacity, <uint32_t> len_bytes)
@@ -207,6 +226,8 @@ cdef Bloom *bloom_new(Store *store, const BloomSettings *settings, const Extent 
 
 cdef int bloom_grow(Store *store, Bloom *bloom, const Extent *extent) except -1:
     cdef double hash_count = max(round(8.0 * extent.last_bytes / extent.last_capacity * M_LN2), 1.0)
+    if _is_murmur(&bloom.settings):
+        hash_count = ceil(M_LN2 * _bits_per_item(&bloom.settings, extent.filter_count - 1))
     if not _append(store.heap, bloom, extent.last_capacity, extent.last_bytes, <uint32_t> hash_count):
         raise MemoryError("no memory for a Bloom filter")
     return 0
@@ -349,7 +370,7 @@ cdef class _Saver(ModuleSaver):
         return buf_append(&self.out, &number, len_bytes)
 
     cdef int _write_bitmap_head(self, const SubFilter *sub) except -1:
-        self._write_number(1, 1)
+        self._write_number(1 + _is_murmur(&(<Bloom *> self.value).settings), 1)
         self._write_number(sub.len_bytes, 8)
         self._write_number(sub.hash_count, 4)
         return buf_append(&self.out, (<Bloom *> self.value).settings.seed, SEED_BYTES)
@@ -411,10 +432,32 @@ cdef class _Saver(ModuleSaver):
 
 # --- items ---------------------------------------------------------------------------------------------------
 
+cdef uint64_t _murmur(Span item, uint64_t seed) noexcept nogil:
+    cdef uint64_t hash = seed ^ (<uint64_t> item.len_bytes * MURMUR_FACTOR)
+    cdef uint64_t word = 0
+    cdef Py_ssize_t at = 0
+    while item.len_bytes - at >= 8:
+        memcpy(&word, item.at + at, 8)
+        word *= MURMUR_FACTOR
+        hash = (hash ^ ((word ^ (word >> 47)) * MURMUR_FACTOR)) * MURMUR_FACTOR
+        at += 8
+    if at < item.len_bytes:
+        word = 0
+        memcpy(&word, item.at + at, item.len_bytes - at)
+        hash = (hash ^ word) * MURMUR_FACTOR
+    hash = (hash ^ (hash >> 47)) * MURMUR_FACTOR
+    return hash ^ (hash >> 47)
+
+
 cdef ItemHash bloom_hash(const Bloom *bloom, Span item) noexcept nogil:
     cdef HashKey first = hash_key_of(bloom.settings.seed)
     cdef HashKey second = hash_key_of(&bloom.settings.seed[16])
     cdef ItemHash hash
+    hash.murmur = _is_murmur(&bloom.settings)
+    if hash.murmur:
+        hash.first = _murmur(item, MURMUR_FACTOR)
+        hash.second = _murmur(item, hash.first)
+        return hash
     hash.first = hash_length_and_span(&first, item)
     hash.second = hash_length_and_span(&second, item)
     return hash
@@ -422,7 +465,9 @@ cdef ItemHash bloom_hash(const Bloom *bloom, Span item) noexcept nogil:
 
 cdef inline uint32_t _position(const SubFilter *sub, ItemHash hash, uint32_t index) noexcept nogil:
     cdef uint64_t mixed = hash.second if index == 1 else hash.first + index * hash.second
-    if mixed >= LARGEST_PRIME and index > 1:
+    if hash.murmur:
+        mixed = hash.first + index * hash.second
+    elif mixed >= LARGEST_PRIME and index > 1:
         mixed -= LARGEST_PRIME
     return <uint32_t> (mixed % (<uint64_t> sub.len_bytes * 8))
 
@@ -466,24 +511,33 @@ cdef int _require(bint condition, const char *reason) except -1:
 cdef int _load_filter(Store *store, Bloom *bloom, uint64_t capacity, uint64_t items, Span bitmap, bint has_bits) except -1:
     cdef uint64_t len_bytes
     cdef uint32_t hash_count
-    _require(0 < bloom.settings.error_rate < 1 and 0 < bloom.settings.tightening < 1, "a rate is out of range")
-    _require(bitmap.len_bytes >= BITMAP_HEAD_BYTES and bitmap.at[0] == 1, "a bitmap has an unknown format")
+    _require(
+        bitmap.len_bytes >= BITMAP_HEAD_BYTES and bitmap.at[0] == 1 + (memcmp(bitmap.at + 13, MURMUR_SEED, SEED_BYTES) == 0),
+        "a bitmap has an unknown format",
+    )
     memcpy(&len_bytes, bitmap.at + 1, 8)
     memcpy(&hash_count, bitmap.at + 9, 4)
-    _require(0 < len_bytes <= BLOOM_BYTES_MAX, "the length of a bitmap is out of range")
     _require((len_bytes if has_bits else 0) == <uint64_t> (bitmap.len_bytes - BITMAP_HEAD_BYTES), "a bitmap has the wrong length")
+    if bloom.first == NULL:
+        memcpy(bloom.settings.seed, bitmap.at + 13, SEED_BYTES)
+    _require(memcmp(bloom.settings.seed, bitmap.at + 13, SEED_BYTES) == 0, "the sub-filters have different seeds")
+    return _add_filter(store, bloom, capacity, items, hash_count, bitmap.at + <int> BITMAP_HEAD_BYTES if has_bits else NULL, len_bytes)
+
+
+cdef int _add_filter(
+    Store *store, Bloom *bloom, uint64_t capacity, uint64_t items, uint64_t hash_count, const uint8_t *bits, uint64_t len_bytes
+) except -1:
+    _require(0 < bloom.settings.error_rate < 1 and 0 < bloom.settings.tightening < 1, "a rate is out of range")
+    _require(0 < len_bytes <= BLOOM_BYTES_MAX, "the length of a bitmap is out of range")
     _require(0 < hash_count <= HASH_COUNT_MAX, "the number of hash functions is out of range")
     _require(0 < capacity <= <uint64_t> (INT64_MAX - bloom.extent.capacity), "a capacity is out of range")
     _require(items <= capacity and bloom.item_count == bloom.extent.capacity, "a number of items is wrong")
     _require(bloom.extent.filter_count < (<uint32_t> FILTERS_MAX if bloom.settings.expansion else 1), "too many sub-filters")
     _require(<uint64_t> bloom.extent.size_bytes + sizeof(SubFilter) + len_bytes <= BLOOM_BYTES_MAX, "it exceeds 500 MiB")
-    if bloom.first == NULL:
-        memcpy(bloom.settings.seed, bitmap.at + 13, SEED_BYTES)
-    _require(memcmp(bloom.settings.seed, bitmap.at + 13, SEED_BYTES) == 0, "the sub-filters have different seeds")
-    if not _append(store.heap, bloom, <int64_t> capacity, <uint32_t> len_bytes, hash_count):
+    if not _append(store.heap, bloom, <int64_t> capacity, <uint32_t> len_bytes, <uint32_t> hash_count):
         raise MemoryError("no memory for a Bloom filter")
-    if has_bits:
-        memcpy(bloom.last.bits, bitmap.at + <int> BITMAP_HEAD_BYTES, len_bytes)
+    if bits != NULL:
+        memcpy(bloom.last.bits, bits, len_bytes)
     bloom.item_count += <int64_t> items
     return 0
 
@@ -499,13 +553,73 @@ cdef enum:
     AT_BITMAP
 
 
+# The fields of RedisBloom.
+cdef enum:
+    REDIS_ITEMS
+    REDIS_FILTER_COUNT
+    REDIS_OPTIONS
+    REDIS_EXPANSION
+    REDIS_CAPACITY
+    REDIS_ERROR_RATE
+    REDIS_HASH_COUNT
+    REDIS_BITS_PER_ITEM
+    REDIS_BIT_COUNT
+    REDIS_BIT_COUNT_LOG2
+    REDIS_BITMAP
+    REDIS_FILTER_ITEMS
+
+cdef enum:
+    REDIS_VERSION = 4  # of the encoding; ours has only 1
+    OPTION_64_BIT_HASH = 4
+    OPTION_NO_SCALING = 8
+
+
 cdef class _Loader(ModuleLoader):
+    cdef uint64_t numbers[12]  # by REDIS_*
     cdef int at  # AT_*: the next field
     cdef uint64_t filters_left
     cdef uint64_t capacity
     cdef uint64_t items
 
+    cdef int _take_of_redis(self, const ModuleField *field) except -1:
+        cdef Bloom *bloom = <Bloom *> self.value
+        cdef int at = self.at
+        cdef uint64_t log2 = self.numbers[<int> REDIS_BIT_COUNT_LOG2], bit_count = self.numbers[<int> REDIS_BIT_COUNT]
+        cdef bint real = at in (REDIS_ERROR_RATE, REDIS_BITS_PER_ITEM)
+        cdef int kind = FIELD_STRING if at == REDIS_BITMAP else FIELD_DOUBLE if real else FIELD_UNSIGNED
+        _require(field.kind == kind and (at <= REDIS_FILTER_COUNT or self.filters_left > 0), "it has an unexpected field")
+        self.numbers[at] = field.number
+        self.at += 1
+        if at == REDIS_FILTER_COUNT:
+            bloom = _begin(self.store)
+            self.value = &bloom.head
+            self.filters_left = field.number
+            bloom.settings.tightening = 0.5
+            memcpy(bloom.settings.seed, MURMUR_SEED, SEED_BYTES)
+        elif at == REDIS_OPTIONS:
+            _require(field.number & OPTION_64_BIT_HASH != 0, "it uses the 32-bit hash of RedisBloom 1")
+        elif at == REDIS_EXPANSION:
+            _require(field.number <= UINT32_MAX, "the expansion is out of range")
+            bloom.settings.expansion = 0 if self.numbers[<int> REDIS_OPTIONS] & OPTION_NO_SCALING else <uint32_t> field.number
+        elif at == REDIS_ERROR_RATE and bloom.first == NULL:
+            bloom.settings.error_rate = field.real
+        elif at == REDIS_BITMAP:
+            _require(bit_count == 8 * <uint64_t> field.text.len_bytes, "a bitmap has the wrong length")
+            _require(log2 == 0 or (log2 < 64 and bit_count == <uint64_t> 1 << log2), "a bitmap has unused bits")
+            _add_filter(
+                self.store, bloom, self.numbers[<int> REDIS_CAPACITY], 0, self.numbers[<int> REDIS_HASH_COUNT],
+                field.text.at, <uint64_t> field.text.len_bytes,
+            )
+        elif at == REDIS_FILTER_ITEMS:
+            _require(field.number <= <uint64_t> bloom.last.capacity, "a number of items is wrong")
+            bloom.item_count += <int64_t> field.number
+            self.filters_left -= 1
+            self.at = REDIS_CAPACITY
+        return 0
+
     cdef int take(self, const ModuleField *field) except -1:
+        if self.version == REDIS_VERSION:
+            return self._take_of_redis(field)
         cdef Bloom *bloom = <Bloom *> self.value
         cdef int at = self.at
         cdef int kind = FIELD_STRING if at == AT_BITMAP else FIELD_DOUBLE if at in (AT_ERROR_RATE, AT_TIGHTENING) else FIELD_UNSIGNED
@@ -533,7 +647,8 @@ cdef class _Loader(ModuleLoader):
         return 0
 
     cdef int finish(self) except -1:
-        return _require(self.at == AT_CAPACITY and self.filters_left == 0, "it ends too early")
+        cdef int between_filters = <int> REDIS_CAPACITY if self.version == REDIS_VERSION else <int> AT_CAPACITY
+        return _require(self.at == between_filters and self.filters_left == 0, "it ends too early")
 
 
 cdef const uint8_t *_take_bytes(Span *rest, uint64_t len_bytes) except NULL:

@@ -106,6 +106,8 @@ cdef int _version_of(Span payload) except -1:
         return 0
     memcpy(&version, payload.at + payload.len_bytes - FOOTER_BYTES, 2)
     memcpy(&crc, payload.at + payload.len_bytes - 8, 8)
+    if crc == 0 and version in (15, 16):  # Redis 8.10 replicates HIMPORT as RESTORE without a checksum
+        return version
     return version if version in VERSIONS_READ and crc == crc64_update(0, payload.at, payload.len_bytes - 8) else 0
 
 

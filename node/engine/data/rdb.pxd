@@ -27,6 +27,12 @@ cdef enum Expecting:
     EXPECT_FUNCTION
     EXPECT_MODULE
     EXPECT_MODULE_DATA
+    EXPECT_TEMPLATE
+    EXPECT_TEMPLATE_NAME
+    EXPECT_SKIPPED_MODULE  # the id, which decides whether the value is skipped
+    EXPECT_SKIPPED_FIELD
+    EXPECT_SKIPPED_ARRAY
+    EXPECT_SKIPPED_ELEMENT
     EXPECT_KEY
     EXPECT_VALUE
     EXPECT_CHECKSUM
@@ -43,6 +49,12 @@ cdef class Decoder(ValueReader):
     cdef readonly list functions  # the code of each library
     cdef readonly list left_out  # what was passed over, in words
     cdef readonly int64_t other_count  # entries left out because of their slots
+    cdef readonly int64_t skipped_count  # entries left out because of their types
+    cdef frozenset _skip_types
+    cdef object _on_skip
+    cdef str _skipped_type
+    cdef bytes _head  # the first bytes, while they may begin a compressed file; None afterwards
+    cdef object _compressed  # a CompressedRdb; None for a plain file
     cdef bint _choosing  # only some slots are wanted
     cdef uint8_t _chosen[2048]  # one bit a slot
     cdef uint8_t _met[2048]  # while choosing: where there was a key
@@ -61,6 +73,8 @@ cdef class Decoder(ValueReader):
     cdef bint _step(self) except -1
     cdef bint _magic(self) except -1
     cdef bint _pass_over(self) except -1
+    cdef bint _template(self) except -1
+    cdef bint _skip(self) except -1
     cdef int _leave_out(self, str what) except -1
     cdef bint _opcode(self) except -1
     cdef int _store(self) except -1

@@ -1,4 +1,4 @@
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from types import TracebackType
 
 from typing_extensions import Buffer
@@ -41,12 +41,24 @@ class Decoder:
     keys. The first 64."""
     other_count: int
     """Entries left out because of their slots."""
+    skipped_count: int
+    """Entries left out because of their types."""
 
-    def __init__(self, keyspace: Keyspace, *, keep_expired: bool, slots: Iterable[int] | None = None) -> None:
+    def __init__(
+        self,
+        keyspace: Keyspace,
+        *,
+        keep_expired: bool,
+        slots: Iterable[int] | None = None,
+        skip_types: Iterable[str] = (),
+        on_skip: Callable[[int, bytes, str], object] | None = None,
+    ) -> None:
         """
         Args:
             keep_expired: a replica keeps them (the primary's DEL will come); others leave them out.
             slots: entries of others are left out; None: all are taken. An empty one: it is only read.
+            skip_types: entries of these types are left out (structures/foreign_types.py).
+            on_skip: gets the database, the key and the type of each such entry, whatever its slot.
         """
 
     @property

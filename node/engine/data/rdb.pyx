@@ -6,6 +6,7 @@
     FB keys expiries                 how many to expect: a hint, ignored here, as is that for a slot:
     F4 slot keys expiries
     [FC ms(8) | FD s(4)] [F8 idle | F9 frequency]  type key value     one entry, any number
+    F2 id count name ...             the field names that compact hashes share
     F5 code                          a library of functions, for whoever runs them (functions.pyx)
     F7 module [kind value] ... 0     what a module keeps beside the keys: left out, `left_out` names it
     F3 job count [first last] ...    slots that are on their way to a Valkey: left out
@@ -66,11 +67,13 @@ from node.engine.structures.stream cimport StreamNode
 from node.engine.memory.rdb_length cimport write_length
 from node.engine.structures.module_type cimport FIELD_END, ModuleField, save_module_id
 
+from node.engine.data.compressed_rdb import MAGIC as COMPRESSED_MAGIC, CompressedRdb
 from node.engine.data.field_expiry import lapsing_hash
 from node.engine.data.idempotency_expiry import idempotent_stream
 from node.engine.data.labels import invalidated
 from node.engine.data.hidden_databases import own_database
 from node.engine.data.rdb_values import SnapshotError
+from node.engine.structures.foreign_types import ARRAY
 from node.engine.structures.module_types import module_name
 
 cdef enum:
@@ -91,6 +94,13 @@ cdef enum:
 
 cdef enum:
     KIND_STRING = 0
+    KIND_MODULE = 7
+    KIND_ARRAY = 28  # count  0 | 1 next index  [index  tag  value] ...
+
+cdef enum:
+    TAG_INTEGER = 1  # these two have 8 bytes, the others a string
+    TAG_DOUBLE = 2
+    TAG_LAST = 3
 
 cdef Py_ssize_t KEPT_BUFFER_BYTES = 1 << 20  # a larger one is given back after the piece it was for
 
@@ -115,8 +125,11 @@ VALKEY_VERSIONS_READ = range(VERSION_VALKEY, 82)
 
 
 cdef class Decoder(ValueReader):
-    def __cinit__(self, Keyspace keyspace not None, *, bint keep_expired, slots=None):
+    def __cinit__(self, Keyspace keyspace not None, *, bint keep_expired, slots=None, skip_types=(), on_skip=None):
         cdef uint32_t slot
+        self._skip_types = frozenset(skip_types)
+        self._on_skip = on_skip
+        self._head = b""
         self.keep_expired = keep_expired
         self.aux = {}
         self.functions = []
@@ -135,13 +148,40 @@ cdef class Decoder(ValueReader):
 
     @property
     def done(self):
-        return self._expecting == EXPECT_NOTHING
+        return self._expecting == EXPECT_NOTHING and (self._compressed is None or self._compressed.done)
 
     @property
     def slots_met(self):
         return [slot for slot in range(SLOT_COUNT) if (self._met[slot >> 3] >> (slot & 7)) & 1]
 
     def feed(self, data not None):
+        if self._head is not None:
+            data = self._head + data if self._head else data
+            head = bytes(memoryview(data)[:len(COMPRESSED_MAGIC)])
+            if head == COMPRESSED_MAGIC:
+                self._compressed = CompressedRdb()
+            elif COMPRESSED_MAGIC.startswith(head):
+                self._head = head
+                return b""
+            self._head = None
+        return self._feed_plain(data) if self._compressed is None else self._feed_compressed(bytes(data))
+
+    def _feed_compressed(self, bytes data):
+        if self._broken is not None:
+            raise SnapshotError(self._broken)
+        try:
+            for plain in self._compressed.unpack(data):
+                if self._feed_plain(plain):
+                    raise ValueError("its LZ4 frame goes on after the end of the snapshot")
+            if self._compressed.done and self._expecting != EXPECT_NOTHING:
+                raise ValueError("its LZ4 frame ends in the middle of the snapshot")
+        except ValueError as error:
+            self._broken = self._broken or str(self._damage(str(error)))
+            self._builder.drop()
+            raise SnapshotError(self._broken) from None
+        return self._compressed.rest
+
+    def _feed_plain(self, data):
         cdef Py_buffer view
         PyObject_GetBuffer(data, &view, PyBUF_SIMPLE)
         try:
@@ -197,9 +237,15 @@ cdef class Decoder(ValueReader):
         return 0
 
     cdef object _damage(self, str what):
-        if self._expecting == EXPECT_VALUE:
+        if self._expecting == EXPECT_VALUE or EXPECT_SKIPPED_MODULE <= self._expecting <= EXPECT_SKIPPED_ELEMENT:
             what = f"key {span_bytes(span_of(self._key.data, self._key.used_bytes))!r} in database {self.database}: {what}"
         return ValueReader._damage(self, what)
+
+    cdef object _refusal(self, str name, int kind):
+        error = ValueReader._refusal(self, name, kind)
+        if kind != KIND_MODULE and kind != KIND_ARRAY:
+            return error
+        return SnapshotError(f"{error}; grapevine follow and restore can leave such keys behind with --skip-types")
 
     # --- pieces. Each returns 0 when not all of its bytes are there; nothing is taken then. ------------------
     cdef bint _step(self) except -1:
@@ -214,8 +260,13 @@ cdef class Decoder(ValueReader):
                 return False
             self._key.used_bytes = 0
             buf_append(&self._key, value.at, value.len_bytes)
-            self._expecting = EXPECT_VALUE
-            self.begin_value(self._kind)
+            if self._kind == KIND_MODULE and self._skip_types:
+                self._expecting = EXPECT_SKIPPED_MODULE
+            elif self._kind == KIND_ARRAY and not self._valkey and ARRAY in self._skip_types:
+                self._expecting = EXPECT_SKIPPED_ARRAY
+            else:
+                self._expecting = EXPECT_VALUE
+                self.begin_value(self._kind)
             return True
         if self._expecting == EXPECT_VALUE:
             if not self.value_piece():
@@ -301,6 +352,10 @@ cdef class Decoder(ValueReader):
             return True
         if EXPECT_SLOT_INFO <= self._expecting <= EXPECT_MODULE_DATA:
             return self._pass_over()
+        if EXPECT_TEMPLATE <= self._expecting <= EXPECT_TEMPLATE_NAME:
+            return self._template()
+        if EXPECT_SKIPPED_MODULE <= self._expecting <= EXPECT_SKIPPED_ELEMENT:
+            return self._skip()
         if self._expecting == EXPECT_CHECKSUM:
             if not self._fixed(8, &at):
                 return False
@@ -367,7 +422,7 @@ cdef class Decoder(ValueReader):
         elif opcode == OPCODE_SLOT_IMPORT:
             raise self._damage("a key with metadata of a module, which cannot be loaded")
         elif opcode == OPCODE_HASH_TEMPLATES and self.version > VERSION_IDEMPOTENCY and not self._valkey:
-            raise self._damage("hash templates of a newer Redis, which cannot be loaded")
+            self._expecting = EXPECT_TEMPLATE
         elif opcode == OPCODE_OLD_FUNCTION:
             raise self._damage("functions of a preview of Redis 7.0, which cannot be loaded")
         elif opcode >= 0xF0:
@@ -414,6 +469,65 @@ cdef class Decoder(ValueReader):
             if field.kind != FIELD_END:
                 return True
         self._expecting = EXPECT_OPCODE
+        return True
+
+    cdef bint _template(self) except -1:
+        cdef uint64_t number
+        cdef Span name
+        if self._expecting == EXPECT_TEMPLATE:
+            if not self._plain_length(&number) or not self._plain_length(&self._left):
+                return False
+            if self._templates is None:
+                self._templates = {}
+            if number in self._templates:
+                raise self._damage(f"the hash template {number} is defined twice")
+            self._templates[number] = self._names = []
+        elif self._string(&name):
+            self._names.append(span_bytes(name))
+        else:
+            return False
+        self._expecting = EXPECT_OPCODE if <uint64_t> len(self._names) == self._left else EXPECT_TEMPLATE_NAME
+        return True
+
+    # A piece of a value that is left behind.
+    cdef bint _skip(self) except -1:
+        cdef ModuleField field
+        cdef uint64_t number, tag
+        cdef const uint8_t *at
+        cdef Span text
+        if self._expecting == EXPECT_SKIPPED_MODULE:
+            if not self._plain_length(&number):
+                return False
+            self._skipped_type = module_name(number)
+            self._expecting = EXPECT_SKIPPED_FIELD
+            if self._skipped_type not in self._skip_types:
+                self._cursor = self._at
+                self._expecting = EXPECT_VALUE
+                self.begin_value(self._kind)
+            return True
+        if self._expecting == EXPECT_SKIPPED_FIELD:
+            if not self._module_field(&field):
+                return False
+            self._left = field.kind != FIELD_END
+        elif self._expecting == EXPECT_SKIPPED_ARRAY:
+            if not (self._plain_length(&self._left) and self._plain_length(&tag) and (tag == 0 or self._plain_length(&number))):
+                return False
+            self._skipped_type = ARRAY
+            self._expecting = EXPECT_SKIPPED_ELEMENT
+        else:
+            if not self._plain_length(&number) or not self._plain_length(&tag):
+                return False
+            if tag > TAG_LAST:
+                raise self._damage(f"an array has an element of unknown kind {tag}")
+            if not (self._fixed(8, &at) if tag == TAG_INTEGER or tag == TAG_DOUBLE else self._string(&text)):
+                return False
+            self._left -= 1
+        if self._left == 0:
+            self.skipped_count += 1
+            if self._on_skip is not None:
+                self._on_skip(self.database, span_bytes(span_of(self._key.data, self._key.used_bytes)), self._skipped_type)
+            self._expire_ms, self._noted, self._label = EXPIRY_NONE, False, None
+            self._expecting = EXPECT_OPCODE
         return True
 
     cdef int _leave_out(self, str what) except -1:

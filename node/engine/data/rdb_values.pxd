@@ -25,6 +25,12 @@ cdef enum Piece:
     PIECE_BLOB  # a whole collection in a packed form
     PIECE_CONTAINER  # how a list's next node is kept
     PIECE_NODE
+    PIECE_TEMPLATE_FORM  # how the field names of a compact hash are kept
+    PIECE_TEMPLATE_NAMES
+    PIECE_TEMPLATE_NAME
+    PIECE_TEMPLATE_ID
+    PIECE_TEMPLATE_VALUES
+    PIECE_TEMPLATE_VALUE
     PIECE_STREAM_NODE
     PIECE_STREAM_TAIL
     PIECE_GROUP
@@ -33,6 +39,7 @@ cdef enum Piece:
     PIECE_CONSUMER
     PIECE_CONSUMER_PENDING
     PIECE_RELEASED  # how many pending entries have no consumer
+    PIECE_RELEASED_ID
     PIECE_IDEMPOTENCY
     PIECE_PRODUCER
     PIECE_IDEMPOTENT_ID
@@ -66,6 +73,8 @@ cdef class ValueReader:
     cdef uint64_t _consumers_left
     cdef uint64_t _producers_left
     cdef dict _pending  # id -> when it was delivered and how often; of the group, until a consumer claims it
+    cdef dict _templates  # the field names of compact hashes, by template id; None until there is one
+    cdef list _names  # of the compact hash at hand
 
     cdef object _damage(self, str what)
     cdef object _refusal(self, str name, int kind)
@@ -78,6 +87,9 @@ cdef class ValueReader:
     cdef int _next_element(self) except -1
     cdef bint _module_piece(self) except -1
     cdef bint _module_field(self, ModuleField *field) except -1
+    cdef bint _template_piece(self) except -1
+    cdef int _use_template(self, uint64_t number) except -1
+    cdef list _texts(self, Span listpack)
     cdef bint _stream_piece(self) except -1
     cdef bint _tail(self, Stream *stream) except -1
     cdef bint _begin_group(self, Stream *stream) except -1

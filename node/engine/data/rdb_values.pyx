@@ -14,6 +14,12 @@ A hash whose fields expire has a form for each way to keep it, and the two that 
     23    listpack of  field  value  [expiry, or 0] ...                       of a preview
     22    count  field  value  [expiry in ms (8), or -1] ...                  of Valkey 9, in files from version 80 on
 
+The compact hashes of Redis 8.10 keep their field names in a template, and are loaded as ordinary hashes:
+
+    29    names  listpack of  template id  value ...         30    listpack of  template id  value ...
+    31    names  value ...                                   32    template id  value ...
+    names:  0  listpack  |  1  count  name ...
+
 Source: https://rdb.fnordig.de/file_format.html, and files written by redis-server.
 """
 
@@ -57,7 +63,7 @@ from node.engine.structures.module_type cimport (
     new_loader,
 )
 
-from node.engine.structures.module_types import MODULE_TYPES, VERSION_MASK, module_name
+from node.engine.structures.module_types import MODULE_TYPES, VERSION_MASK, module_id_of, module_name
 
 cdef enum:
     KIND_STRING = 0
@@ -85,6 +91,10 @@ cdef enum:
     KIND_EXPIRING_HASH_LISTPACK = 25
     KIND_IDEMPOTENT_STREAM = 26
     KIND_STREAM_8_8 = 27  # 26, and each group ends with the entries that XNACK has released
+    KIND_COMPACT_LISTPACK = 29
+    KIND_COMPACT_LISTPACK_BY_ID = 30
+    KIND_COMPACT = 31
+    KIND_COMPACT_BY_ID = 32
     KIND_VALKEY_HASH = 0x122  # 22 in Valkey's files: no byte says this number
 
 cdef enum:
@@ -127,6 +137,10 @@ cdef dict BEGINNINGS = {
     KIND_EXPIRING_HASH: (TYPE_HASH, PIECE_EARLIEST),
     KIND_EXPIRING_HASH_LISTPACK: (TYPE_HASH, PIECE_EARLIEST),
     KIND_VALKEY_HASH: (TYPE_HASH, PIECE_COUNT),
+    KIND_COMPACT_LISTPACK: (TYPE_HASH, PIECE_TEMPLATE_FORM),
+    KIND_COMPACT_LISTPACK_BY_ID: (TYPE_HASH, PIECE_TEMPLATE_VALUES),
+    KIND_COMPACT: (TYPE_HASH, PIECE_TEMPLATE_FORM),
+    KIND_COMPACT_BY_ID: (TYPE_HASH, PIECE_TEMPLATE_ID),
 }
 
 KIND_NAMES = {
@@ -157,16 +171,16 @@ KIND_NAMES = {
     26: "stream",
     27: "stream",
     28: "sparse array of Redis 8.8",
-    **dict.fromkeys(range(29, 33), "template hash of a newer Redis"),
+    **dict.fromkeys(range(29, 33), "hash"),
     0xF3: "key with metadata of a module",  # an opcode, which a payload has in the place of its type
     KIND_VALKEY_HASH: "hash",
 }
 
 # module id: (our type, the version of its encoding)
 cdef dict MODULE_IDS = {
-    spec.module_id & ~VERSION_MASK | version: (number, version)
+    module_id_of(name, version): (number, version)
     for number, spec in MODULE_TYPES.items()
-    for version in spec.versions
+    for name, version in [*[(spec.name, each) for each in spec.versions], *spec.also_read]
 }
 
 
@@ -266,6 +280,8 @@ cdef class ValueReader:
             return True
         if self._piece >= PIECE_STREAM_NODE:
             return self._stream_piece()
+        if self._piece >= PIECE_TEMPLATE_FORM:
+            return self._template_piece()
         if self._piece == PIECE_COUNT:
             if not self._plain_length(&self._left):
                 return False
@@ -327,6 +343,67 @@ cdef class ValueReader:
         else:
             self._piece = PIECE_FIRST
         return 1
+
+    # --- compact hashes --------------------------------------------------------------------------------------
+
+    cdef bint _template_piece(self) except -1:
+        cdef uint64_t number = 1
+        cdef Span text
+        cdef bytes name, value
+        cdef Piece values_piece = PIECE_TEMPLATE_VALUE if self._kind == KIND_COMPACT else PIECE_TEMPLATE_VALUES
+        if self._piece == PIECE_TEMPLATE_FORM:
+            if not self._plain_length(&number) or (number == 1 and not self._plain_length(&self._left)):
+                return False
+            if number > 1 or (number == 1 and self._left == 0):
+                raise self._damage("the field names of a compact hash have an unknown form")
+            self._names = []
+            self._piece = PIECE_TEMPLATE_NAME if number == 1 else PIECE_TEMPLATE_NAMES
+        elif self._piece == PIECE_TEMPLATE_ID:
+            if not self._plain_length(&number):
+                return False
+            self._use_template(number)
+            self._piece = PIECE_TEMPLATE_VALUE
+        elif not self._string(&text):
+            return False
+        elif self._piece == PIECE_TEMPLATE_NAMES:
+            self._names, self._piece = self._texts(text), values_piece
+        elif self._piece == PIECE_TEMPLATE_NAME:
+            self._names.append(span_bytes(text))
+            self._piece = values_piece if <uint64_t> len(self._names) == self._left else PIECE_TEMPLATE_NAME
+        elif self._piece == PIECE_TEMPLATE_VALUE:
+            name = self._names[self._builder.count]
+            self._add(span_of(<const char *> name, len(name)), text)
+            self._piece = PIECE_NONE if self._builder.count == len(self._names) else PIECE_TEMPLATE_VALUE
+        else:
+            first, *values = self._texts(text)
+            if self._kind == KIND_COMPACT_LISTPACK_BY_ID:
+                self._use_template(int(first) if first.isdigit() and len(first) < 20 else 0xFFFFFFFFFFFFFFFF)
+            if len(values) != len(self._names):
+                raise self._damage(f"a compact hash has {len(self._names)} fields and {len(values)} values")
+            for name, value in zip(self._names, values):
+                self._add(span_of(<const char *> name, len(name)), span_of(<const char *> value, len(value)))
+            self._piece = PIECE_NONE
+        return True
+
+    cdef int _use_template(self, uint64_t number) except -1:
+        self._names = (self._templates or {}).get(number)
+        if not self._names:
+            raise self._damage(f"a compact hash names the unknown template {number}")
+        return 0
+
+    # At least one.
+    cdef list _texts(self, Span listpack):
+        cdef Packed packed
+        cdef Item item
+        cdef uint8_t scratch[24]
+        cdef int got = packed_next(&packed, &item) if packed_open(&packed, PACKED_LISTPACK, listpack) else -1
+        cdef list texts = []
+        while got == 1:
+            texts.append(span_bytes(item_text(&item, scratch)))
+            got = packed_next(&packed, &item)
+        if got == -1 or not texts:
+            raise self._damage(f"a packed hash of {listpack.len_bytes} bytes is damaged")
+        return texts
 
     # --- streams ---------------------------------------------------------------------------------------------
 
@@ -392,10 +469,15 @@ cdef class ValueReader:
         if self._piece == PIECE_RELEASED:
             if not self._plain_length(&self._left):
                 return False
-            if self._left > 0:
-                raise self._damage("a stream with entries released by XNACK (Redis 8.8), which cannot be loaded")
-            return self._next_group()
-        # PIECE_CONSUMER_PENDING
+            if self._left == 0:
+                return self._next_group()
+            # Here every pending entry has a consumer. XPENDING of Redis shows an empty name for these, too.
+            self._consumer = group_consumer(self._group, span_of(b"", 0))
+            if self._consumer == NULL:
+                self._consumer = group_consumer_add(self.keyspace.store.heap, stream, self._group, span_of(b"", 0), 0)
+            self._piece = PIECE_RELEASED_ID
+            return True
+        # PIECE_CONSUMER_PENDING or PIECE_RELEASED_ID
         if not self._raw_id(&id):
             return False
         found = self._pending.pop((id.ms, id.seq), None)
@@ -404,7 +486,9 @@ cdef class ValueReader:
         delivered_ms, deliveries = found
         pending_add(self.keyspace.store.heap, stream, self._group, self._consumer, id, delivered_ms, deliveries)
         self._left -= 1
-        return True if self._left > 0 else self._next_consumer()
+        if self._left > 0:
+            return True
+        return self._next_group() if self._piece == PIECE_RELEASED_ID else self._next_consumer()
 
     cdef bint _tail(self, Stream *stream) except -1:
         cdef uint64_t length, added

@@ -28,6 +28,7 @@ from node.engine.structures.module_type cimport (
     FIELD_STRING, ModuleField, ModuleLoader, ModuleSaver, ModuleType, register_module_type, save_string, save_string_head,
 )
 
+from node.engine.json.cbor import json_of_cbor
 from node.engine.requests.reply import CommandError
 
 cdef enum:
@@ -225,8 +226,9 @@ cdef class Loader(ModuleLoader):
         cdef Parser parser = Parser()
         if field.kind != FIELD_STRING or self.value != NULL or self.run.used_bytes > 0:
             raise ValueError("a JSON document must be one string")
+        cdef bytes text = json_of_cbor(span_bytes(field.text)) if self.version == 4 else None
         try:
-            parser.parse(field.text)
+            parser.parse(field.text if text is None else span_of(<const char *> text, len(text)))
         except CommandError as error:
             raise ValueError(error.text.decode()) from None
         cdef Span document = span_of(parser.out.data, parser.out.used_bytes)

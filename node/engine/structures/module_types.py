@@ -21,11 +21,11 @@ class TypeSpec(NamedTuple):
     name: str  # in the reply of TYPE and in RDB files
     versions: tuple[int, ...]  # of the encoding: all are read, the last is written
     engine_module: str  # registers the type when it is imported
+    also_read: tuple[tuple[str, int], ...] = ()  # names and versions that are converted at loading
 
     @property
     def module_id(self) -> int:
-        letters = sum(_LETTERS.index(letter) << (58 - 6 * place) for place, letter in enumerate(self.name))
-        return letters | self.versions[-1]
+        return module_id_of(self.name, self.versions[-1])
 
 
 MODULES: Final = (
@@ -38,13 +38,17 @@ MODULES: Final = (
 
 # By the TYPE_ constants of memory/entry.pxd.
 MODULE_TYPES: Final = {
-    8: TypeSpec("ReJSON-RL", (3,), "node.engine.json.documents"),
-    9: TypeSpec("bloomfltr", (1,), "node.engine.bloom.value_type"),
+    8: TypeSpec("ReJSON-RL", (3,), "node.engine.json.documents", (("ReJSON-RL", 4),)),
+    9: TypeSpec("bloomfltr", (1,), "node.engine.bloom.value_type", (("MBbloom--", 4),)),
     10: TypeSpec("vectorset", (0,), "node.engine.vector_sets.value_type"),
 }
 
 # A type appends to it at import. Housekeeping calls each for one slice of work; True: there is more.
 background_work: Final[list[Callable[[], bool]]] = []
+
+
+def module_id_of(name: str, version: int) -> int:
+    return sum(_LETTERS.index(letter) << (58 - 6 * place) for place, letter in enumerate(name)) | version
 
 
 def module_name(module_id: int) -> str:

@@ -1,0 +1,47 @@
+"""Unpacks the RDB files that Valkey 9.2 writes with `rdbcompression lz4`.
+
+"VCS"  version (1)  codec (1: LZ4)  reserved (0)  content (1: RDB)  an LZ4 frame that holds the whole file
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+MAGIC: Final = b"VCS"
+ENVELOPE: Final = MAGIC + bytes((1, 1, 0, 1))
+PIECE_BYTES: Final = 256 << 10
+
+
+class CompressedRdb:
+    """Takes a file from its first byte on, in any split."""
+
+    def __init__(self) -> None:
+        from lz4.frame import LZ4FrameDecompressor  # noqa: PLC0415  (few nodes ever need it)
+
+        self._frame = LZ4FrameDecompressor()
+        self._envelope = b""
+        self.rest = b""  # what followed the frame in the last piece
+
+    @property
+    def done(self) -> bool:
+        """The frame has ended, and its checksums were right."""
+        return bool(self._frame.eof)
+
+    def unpack(self, data: bytes) -> Iterator[bytes]:
+        """Yields the plain bytes in pieces of limited size. Raises ValueError for damage."""
+        missing_bytes = len(ENVELOPE) - len(self._envelope)
+        self._envelope, data = self._envelope + data[:missing_bytes], data[missing_bytes:]
+        if not ENVELOPE.startswith(self._envelope):
+            raise ValueError(
+                f"Valkey's compression {self._envelope[3:].hex(' ')} is unknown: only LZ4 is read"
+            )
+        more = bool(data)
+        while more and not self.done:
+            try:
+                plain = self._frame.decompress(data, max_length=PIECE_BYTES)
+            except RuntimeError as error:
+                raise ValueError(f"its LZ4 frame is damaged ({error})") from None
+            data, more = b"", len(plain) == PIECE_BYTES or not self._frame.needs_input
+            yield plain
+        self.rest = data or (self.done and self._frame.unused_data) or b""
