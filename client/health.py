@@ -10,7 +10,7 @@ from typing import Final
 
 from client.cluster_view import ClusterView, Row, build_rows, parse_slot_text, slot_text
 from client.node_view import NodeView, Views
-from client.problems import ProblemKind, resource_problems, state_problem
+from client.problems import ProblemKind, is_behind_source, resource_problems, state_problem
 from client.topology import Address
 from gossip.slots import SLOT_COUNT, slot_ranges
 
@@ -23,7 +23,7 @@ MEMBER_STATES: Final = frozenset(
 """A member has at most one of these."""
 
 STATUS: Final = MEMBER_STATES | {ProblemKind.NO_ANSWER, ProblemKind.UNSERVED_SLOTS}
-"""These make `grapevine status` exit with 1."""
+"""The cluster does not serve as it should. These and BEHIND_SOURCE make `grapevine status` exit with 1."""
 
 SPARES_ALLOWED: Final = STATUS - {ProblemKind.NO_SLOTS}
 """For operations that accept a node without slots and without a primary."""
@@ -108,6 +108,28 @@ def summarize(problems: Sequence[Problem], member_count: int) -> list[str]:
     return lines + [each.text for each in problems if each.kind not in STATUS]
 
 
+def follow_error(view: NodeView) -> str:
+    """Why a primary is not in sync with its source."""
+    return view.info.get("grapevine_follow_error") or "the copy is in progress, or the source does not answer"
+
+
+def read_only_state(views: Views) -> str:
+    """A sentence for a cluster that follows another one or is fenced; '' if it takes writes."""
+    infos = [each.info for each in views.values() if isinstance(each, NodeView)]
+    info = next((each for each in infos if each.get("grapevine_follow_mode", "none") != "none"), None)
+    if info is None:
+        return ""
+    if info["grapevine_follow_mode"] != "following":
+        successor = info.get("grapevine_follow_writes_to", "another cluster")
+        return f"Read-only: fenced, and writers are sent to {successor}."
+    lags_ms = [int(each["grapevine_follow_lag_ms"]) for each in infos if "grapevine_follow_lag_ms" in each]
+    lag = f"at most {max(lags_ms):,} ms behind" if min(lags_ms, default=-1) >= 0 else "with an unknown lag"
+    # An error beside a running stream concerns the users, for example.
+    notes = {each.get("grapevine_follow_error", "") for each in infos if not is_behind_source(each)} - {""}
+    source = info.get("grapevine_follow_source", "another cluster")
+    return f"Read-only: follows {source}, {lag}{''.join(f'; {each}' for each in sorted(notes))}."
+
+
 def _all_standalone(views: Views) -> bool:
     return all(
         isinstance(view, NodeView) and state_problem(view) is ProblemKind.STANDALONE
@@ -147,6 +169,9 @@ def _of_member(row: Row, view: NodeView | None) -> Iterator[Problem]:
         return
     if state := state_problem(view):
         yield Problem(state, f"{row.address}: {row.state}", row, view)
+    if is_behind_source(view.info):
+        text = f"{row.address} {ProblemKind.BEHIND_SOURCE.value}: {follow_error(view)}"
+        yield Problem(ProblemKind.BEHIND_SOURCE, text, row, view)
     for kind in resource_problems(view):
         yield Problem(kind, f"{row.address} {kind.value}", row, view)
 

@@ -36,6 +36,7 @@ class ProblemKind(Enum):
     SAVE_FAILED = "could not write its data to disk"
     MEMORY_NEARLY_FULL = "is close to maxmemory and may not evict"
     CLIENTS_NEARLY_FULL = "is close to maxclients"
+    BEHIND_SOURCE = "is not in sync with its source"
 
     # Only the process itself can detect these: node/monitoring/readiness.py.
     STARTING = "starting"
@@ -100,6 +101,11 @@ def copy_problem(info: Mapping[str, str]) -> ProblemKind | None:
     if info.get("grapevine_data_complete") != "1" or is_syncing(info):
         return ProblemKind.INCOMPLETE_COPY
     return None if has_link(info) else ProblemKind.NO_LINK
+
+
+def is_behind_source(info: Mapping[str, str]) -> bool:
+    """Whether INFO shows a following primary with slots that do not receive the source's stream."""
+    return info.get("grapevine_follow_in_sync") == "0"
 
 
 def resource_problems(view: NodeView) -> Iterator[ProblemKind]:

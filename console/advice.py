@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Final, Literal
 
 from client.cluster_view import Row
-from client.health import MEMBER_STATES, Problem, judge
+from client.health import MEMBER_STATES, Problem, follow_error, judge
 from client.node_view import NodeView, Views
 from client.problems import ProblemKind
 from console.text import size
@@ -29,6 +29,8 @@ REMEDIES: Final[Mapping[ProblemKind, str]] = {
     " eviction: maxmemory-policy allkeys-lru.",
     ProblemKind.CLIENTS_NEARLY_FULL: "Check the client list below. If the connections are expected, raise"
     " maxclients.",
+    ProblemKind.BEHIND_SOURCE: "Readers get old data. Check the source and the link to it."
+    " If the source is gone for good, run grapevine follow --promote.",
 }
 """The console shows these kinds of problem."""
 
@@ -72,6 +74,8 @@ def _describe(problem: Problem, rows: Sequence[Row]) -> tuple[Level, str]:
         return "warn", f"{text}: {row.state}.{serves}"
     if kind is ProblemKind.WRITES_REFUSED:
         return "bad", f"{text}: {view.writes_refused}."
+    if kind is ProblemKind.BEHIND_SOURCE:
+        return "bad", f"{text}: {follow_error(view)}."
     if kind is ProblemKind.MEMORY_NEARLY_FULL:
         used, limit = view.data_bytes, view.data_bytes_max
         return "bad" if used >= limit else "warn", f"{text}: {size(used)} of {size(limit)}."

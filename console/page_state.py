@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from client.cluster_view import Row, build_rows, parse_slot_text
 from client.failover_history import ElectionReport
+from client.health import read_only_state
 from client.node_view import NodeView, Views
 from console.advice import advise
 from console.members import SampleRates, failovers_of, percentile, slow_log_of
@@ -43,7 +44,7 @@ def build_state(members: Views, rates: Mapping[str, SampleRates]) -> Json:
     advice = advise(members, rows)
     return {
         "level": "good" if not advice else "bad" if advice[0].level == "bad" else "warn",
-        "headline": _headline(rows, [each.what for each in advice]),
+        "headline": f"{_headline(rows, [each.what for each in advice])} {read_only_state(members)}".rstrip(),
         "advice": [{"level": each.level, "what": each.what, "do": each.do} for each in advice],
         "shape": _shape(views),
         "slots": not any(each.plain for each in views.values()) and any(row.slots for row in rows),

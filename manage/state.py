@@ -165,6 +165,11 @@ class Group:
     rebalancing: bool = False
 
     @property
+    def shown_parameter_group(self) -> str:
+        """AWS gives each member of a global datastore its own, and Terraform deletes that with the member."""
+        return f"global-datastore-{self.id}" if self.datastore else self.parameter_group
+
+    @property
     def is_replication_group(self) -> bool:
         return not self.alone and not self.serverless
 

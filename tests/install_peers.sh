@@ -15,5 +15,6 @@ install() {
 
 install redis-server-7.4 redis-server=7.4 redis-server
 install redis-server-8 redis-server=8.6 redis-server
+install redis-server-8.8 redis-server=8.8 redis-server
 install valkey-server valkey-server=9.1 valkey-server
 install helm kubernetes-helm helm

@@ -14,15 +14,19 @@ PROGRAMS = {
     "valkey-8": "valkey-server-8",
     "valkey-9": "valkey-server",
 }
+# These take part only in tests that name them.
+NEWEST = {"redis-8.8": "redis-server-8.8"}
 
 
 def program(name: str) -> str:
     """The path of a peer's server; '' if it is not installed."""
-    return shutil.which(PROGRAMS[name]) or ""
+    return shutil.which((PROGRAMS | NEWEST)[name]) or ""
 
 
 def needs(name: str) -> pytest.MarkDecorator:
-    return pytest.mark.skipif(not program(name), reason=f"{PROGRAMS[name]} is not on PATH (make peers)")
+    return pytest.mark.skipif(
+        not program(name), reason=f"{(PROGRAMS | NEWEST)[name]} is not on PATH (make peers)"
+    )
 
 
 def peers(*names: str) -> list:

@@ -22,6 +22,7 @@ from client.topology import Address
 from deploy.backups.backup_files import BackupSource, SnapshotFile, check_sum
 from deploy.backups.log_source import open_source
 from deploy.commands.backup import find_primaries
+from deploy.commands.verify import read_source
 from node.backups.manifest import slot_set
 from node.backups.primaries import Primary, all_learn, check_slots, close_all, first_failure
 
@@ -39,12 +40,23 @@ SYNC_BYTES: Final = 10_000_000
 
 
 def restore(
-    address: Address, paths: Sequence[Path], until_s: int | None, reporter: Reporter, key_file: str = ""
+    address: Address,
+    paths: Sequence[Path],
+    until_s: int | None,
+    reporter: Reporter,
+    key_file: str = "",
+    *,
+    skip_types: Sequence[str] = (),
 ) -> int:
-    """Returns 0 when the cluster has all of the backup. `until_s`, `key_file`: see open_source."""
+    """Returns 0 when the cluster has all of the backup. `until_s`, `key_file`: see open_source.
+
+    The keys of `skip_types` are listed and left behind.
+    """
     try:
         with open_source(paths, until_s, reporter, key_file) as source:
-            trio.run(fill, address, source, reporter)
+            if skip_types:
+                _list_left_behind(source, reporter, skip_types)
+            trio.run(fill, address, source, reporter, skip_types)
             trio.run(_until_whole, address, source, reporter)
     except Failed as error:
         reporter.failed(str(error))
@@ -52,13 +64,22 @@ def restore(
     return 0
 
 
-async def fill(address: Address, source: BackupSource, reporter: Reporter) -> None:
+def _list_left_behind(source: BackupSource, reporter: Reporter, skip_types: Sequence[str]) -> None:
+    try:
+        read_source(source, reporter, skip_types)
+    except OSError as error:
+        raise Failed(f"cannot read {error.filename or source.place}: {error.strerror}") from None
+
+
+async def fill(
+    address: Address, source: BackupSource, reporter: Reporter, skip_types: Sequence[str] = ()
+) -> None:
     """Restores it. When this returns clients are served, and replicas begin to copy.
 
     Raises:
         Failed: the cluster is as empty as before, or the text says what it has.
     """
-    primaries = await _open(address, reporter)
+    primaries = await _open(address, reporter, ("SKIP-TYPES", ",".join(skip_types)) if skip_types else ())
     try:
         _check_databases(primaries, source)
         progress = _Progress(reporter, primaries, source)
@@ -83,15 +104,15 @@ async def fill(address: Address, source: BackupSource, reporter: Reporter) -> No
     reporter.note(f"restored {keys} keys from {source.place} into {len(primaries)} shards{gone}")
 
 
-async def _open(address: Address, reporter: Reporter) -> list[Primary]:
+async def _open(address: Address, reporter: Reporter, options: Sequence[str]) -> list[Primary]:
     """All primaries, each empty and ready to be filled."""
     began = trio.current_time()
     while True:
         primaries: list[Primary] = []
         try:
             primaries = await find_primaries(address)
-            await all_learn(primaries[:1], "BACKUP", "RESTORE")
-            await all_learn(primaries[1:], "BACKUP", "RESTORE")
+            await all_learn(primaries[:1], "BACKUP", "RESTORE", *options)
+            await all_learn(primaries[1:], "BACKUP", "RESTORE", *options)
             check_slots(primaries)
         except NotYet as error:
             close_all(primaries)

@@ -12,9 +12,10 @@ from client.cluster_view import build_rows
 from client.discovery import BUSY_TIMEOUT_MS, discover, explain_no_answer
 from client.errors import Failed
 from client.failover_history import collect
-from client.health import find_troubles
+from client.health import STATUS, find_troubles, read_only_state
 from client.login import present_login
 from client.node_view import NodeView, observe_all
+from client.problems import ProblemKind
 from client.tls import present_tls
 from client.topology import Address
 from deploy.commands.follow import show_progress
@@ -65,16 +66,14 @@ def status(address: Address, screen: Screen, *, as_json: bool) -> int:
     heard = {where: each for where, each in seen.items() if isinstance(each, NodeView)}
     plain = any(each.plain for each in heard.values())
     endpoints = {where: each.endpoints for where, each in heard.items() if any(each.endpoints.ports())}
-    troubles = find_troubles(seen, plain=plain)
+    troubles = find_troubles(seen, STATUS | {ProblemKind.BEHIND_SOURCE}, plain=plain)
     orphaned = _without_launcher(view) if _is_here(address) else ""
     progress = None
-    if any(each.info.get("grapevine_follow_mode", "none") != "none" for each in heard.values()):
+    if read_only := read_only_state(seen):
         try:
             progress = trio.run(_follow_progress, address)
         except Failed as error:
             troubles.append(f"the lag behind the source is unknown: {error}")
-    if progress is not None and progress.newest.mode == "following" and not progress.in_sync:
-        troubles.append("the cluster is not in sync with its source")
     if as_json:
         shards = {} if progress is None else progress.shards
         screen.json(
@@ -85,6 +84,8 @@ def status(address: Address, screen: Screen, *, as_json: bool) -> int:
         screen.table(rows, plain=plain)
         if progress is not None:
             show_progress(progress, screen)
+        if read_only:
+            screen.note(read_only)
         for where, each in endpoints.items():
             screen.note(f"clients of {where.host}: {each}")
         if view.shape is not None and view.shape.to_do:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 from client.errors import Failed
 from deploy.backups.backup_files import READ_BYTES, BackupSource, SnapshotFile, check_sum
 from deploy.backups.log_source import open_source
+from deploy.following.left_behind import left_behind_line
 from node.backups.manifest import joined, write_slots
 from node.engine.data.keyspace import Keyspace
 from node.engine.data.rdb import Decoder, SnapshotError
@@ -20,13 +21,20 @@ if TYPE_CHECKING:
 DATABASES_MAX: Final = 16384
 
 
-def verify(paths: Sequence[Path], until_s: int | None, reporter: Reporter, key_file: str = "") -> int:
+def verify(
+    paths: Sequence[Path],
+    until_s: int | None,
+    reporter: Reporter,
+    key_file: str = "",
+    *,
+    skip_types: Sequence[str] = (),
+) -> int:
     """Reads a backup from its first byte to its last. Returns 0 when it can be restored. Arguments: see
-    open_source.
+    open_source. The keys of `skip_types` are listed.
     """
     try:
         with open_source(paths, until_s, reporter, key_file) as source:
-            _read(source, reporter)
+            read_source(source, reporter, skip_types)
     except Failed as error:
         reporter.failed(str(error))
         return 1
@@ -37,7 +45,8 @@ def verify(paths: Sequence[Path], until_s: int | None, reporter: Reporter, key_f
     return 0
 
 
-def _read(source: BackupSource, reporter: Reporter) -> None:
+def read_source(source: BackupSource, reporter: Reporter, skip_types: Sequence[str]) -> None:
+    """Reports what each file holds, and each key that is left behind. Raises as `read_through`."""
     total_bytes = sum(part.size_bytes for part in source.parts)
     done_bytes = 0
 
@@ -48,7 +57,7 @@ def _read(source: BackupSource, reporter: Reporter) -> None:
 
     for part in source.parts:
         check_sum(part)
-        found = read_through(part, progress)
+        found = read_through(part, progress, skip_types, lambda *key: reporter.note(left_behind_line(*key)))
         if part.known is not None and part.known.keys != found.keys:
             raise Failed(f"{part.path} holds {found.keys} keys, but the manifest lists {part.known.keys}")
         functions = f", {found.functions} function libraries" if found.functions else ""
@@ -72,16 +81,24 @@ class FileContents:
     left_out: tuple[str, ...]
 
 
-def read_through(part: SnapshotFile, progress: Callable[[int], object]) -> FileContents:
+def read_through(
+    part: SnapshotFile,
+    progress: Callable[[int], object],
+    skip_types: Sequence[str] = (),
+    on_skip: Callable[[int, bytes, str], object] | None = None,
+) -> FileContents:
     """Decodes a file and keeps nothing of it.
 
     Args:
         progress: called with how many bytes more were read.
+        skip_types, on_skip: see Decoder.
 
     Raises:
         Failed: it is damaged, cut, or of a version that we do not know. OSError: it cannot be read.
     """
-    decoder = Decoder(Keyspace(databases=DATABASES_MAX), keep_expired=True, slots=())
+    decoder = Decoder(
+        Keyspace(databases=DATABASES_MAX), keep_expired=True, slots=(), skip_types=skip_types, on_skip=on_skip
+    )
     try:
         for piece in part.pieces(READ_BYTES):
             if decoder.feed(piece):

@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 from client.errors import Failed
 from client.node_view import NodeView
 from client.resp import ErrorReply, Reply
+from deploy.following.follower import read_progress
 from deploy.following.side import Layout, Words, databases, for_each
 from gossip.slots import slot_of
 
@@ -20,6 +21,10 @@ from gossip.slots import slot_of
 VALUE_BYTES_MAX: Final = 16_384
 # Both sides are read at different moments, and by different clocks.
 TTL_TOLERANCE_MS: Final = 30_000
+# The numbers of a sampled vector set that are compared, and of all sets on one primary.
+SET_NUMBERS_MAX: Final = 32_768
+NUMBERS_MAX: Final = 262_144
+VECTOR_TOLERANCE: Final = 0.02  # of the largest component: two steps of the 8-bit quantization
 # By type: the command for the length, and the one for the contents with its arguments after the key.
 READS: Final[dict[bytes, tuple[str, Words]]] = {
     b"string": ("STRLEN", ("GETRANGE", 0, VALUE_BYTES_MAX)),
@@ -39,6 +44,7 @@ class SampledKey(NamedTuple):
     name: bytes
     type: bytes
     large: bool
+    elements: tuple[bytes, ...] = ()  # of a vector set: those whose vectors are compared
 
 
 async def choose(source: Layout, count: int) -> list[SampledKey]:
@@ -53,19 +59,43 @@ async def choose(source: Layout, count: int) -> list[SampledKey]:
         names = sorted({name for name in drawn if isinstance(name, bytes)})
         questions = [words for name in names for words in (("TYPE", name), ("MEMORY", "USAGE", name))]
         facts = await _ask(source, node, number, questions)
-        return [
+        keys = [
             SampledKey(number, name, kind, not isinstance(size, int) or size > VALUE_BYTES_MAX)
             for name, kind, size in zip(names, facts[::2], facts[1::2], strict=True)
             if isinstance(kind, bytes) and kind in READS
+        ]
+        sets = sum(key.type == b"vectorset" for key in keys)
+        numbers_max = min(SET_NUMBERS_MAX, NUMBERS_MAX // max(1, sets))
+        return [
+            await _with_elements(source, node, key, numbers_max) if key.type == b"vectorset" else key
+            for key in keys
         ]
 
     return [key for keys in await for_each(places if count else (), draw) for key in keys]
 
 
+async def _with_elements(source: Layout, node: NodeView, key: SampledKey, numbers_max: int) -> SampledKey:
+    (info,) = await _ask(source, node, key.database, [("VINFO", key.name)])
+    facts = dict(zip(map(repr, info[::2]), info[1::2], strict=False)) if isinstance(info, list) else {}
+    dimensions = facts.get(repr(b"vector-dim"))
+    if not isinstance(dimensions, int) or facts.get(repr(b"projection-input-dim")):
+        return key  # with REDUCE, each side may have made its own projection
+    count = max(1, numbers_max // max(dimensions, 32))
+    (names,) = await _ask(source, node, key.database, [("VRANDMEMBER", key.name, count)])
+    return (
+        key._replace(elements=tuple(each for each in names if isinstance(each, bytes)))
+        if isinstance(names, list)
+        else key
+    )
+
+
 async def differences(old: Layout, new: Layout, keys: Sequence[SampledKey]) -> list[str]:
     """How the sides differ. Neither may have taken a write since it was surveyed. Raises Failed."""
     found = []
-    if (there := _lasting_keys(old)) != (here := _lasting_keys(new)):
+    there, here = _lasting_keys(old), _lasting_keys(new)
+    # To count the keys that are left behind, we would have to scan the source while its writers wait.
+    leaves_keys = here < there and new.is_grapevine and (await read_progress(new)).newest.skip_types
+    if there != here and not leaves_keys:
         found.append(f"{old.side} has {there} keys without an expiry, and {new.side} has {here}")
     before, after = await for_each((old, new), lambda side: _read(side, keys))
     for key in keys:
@@ -77,7 +107,30 @@ async def differences(old: Layout, new: Layout, keys: Sequence[SampledKey]) -> l
             found.append(f"key {repr(key.name[:80])[1:]} differs")
         elif shorter_ms < 0 <= longer_ms or longer_ms - shorter_ms > TTL_TOLERANCE_MS:
             found.append(f"key {repr(key.name[:80])[1:]} has another expiry time")
+        elif key.elements and (element := await _different_element(old, new, key)) is not None:
+            found.append(f"key {repr(key.name[:80])[1:]} differs in the element {repr(element[:80])[1:]}")
     return found
+
+
+async def _different_element(old: Layout, new: Layout, key: SampledKey) -> bytes | None:
+    commands = [(verb, key.name, each) for each in key.elements for verb in ("VEMB", "VGETATTR")]
+
+    async def read(side: Layout) -> list[Reply]:
+        return await _ask(side, side.primaries[_owner(side, slot_of(key.name))], key.database, commands)
+
+    before, after = await for_each((old, new), read)
+    for element, at in zip(key.elements, range(0, len(commands), 2), strict=True):
+        if before[at + 1] != after[at + 1] or not _is_same_vector(before[at], after[at]):
+            return element
+    return None
+
+
+def _is_same_vector(one: Reply, other: Reply) -> bool:
+    if not (isinstance(one, list) and isinstance(other, list) and len(one) == len(other)):
+        return one == other
+    first, second = ([float(each) for each in words if isinstance(each, bytes)] for words in (one, other))
+    tolerance = VECTOR_TOLERANCE * max(map(abs, first), default=0)
+    return not any(abs(a - b) > tolerance for a, b in zip(first, second, strict=False))
 
 
 def _lasting_keys(side: Layout) -> int:

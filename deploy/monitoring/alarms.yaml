@@ -39,6 +39,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has the only copy of its shard."
           description: If this node fails, its data is lost. Remove this rule if you run with REPLICAS=0.
+      - alert: GrapevineBehindSource
+        expr: (grapevine_follow_in_sync == 0) + on (namespace, job, instance) group_left (source) grapevine_follow_source_info
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} is not in sync with its source {{ $labels.source }}."
+          description: The cluster refuses writes and serves old data. `grapevine status` shows the reason and the lag.
       - alert: GrapevineFailsOverOften
         expr: sum by (namespace, job) (changes(grapevine_shard_epoch[1h]) * on (namespace, instance) grapevine_leads) > 10
         labels: {severity: warning}

@@ -153,11 +153,14 @@ def check_mode_changes(request: Request) -> None:
 
 
 def find_parameter_group(state: ManagerState, name: str) -> ParameterGroup:
-    """One of ours, or a default one.
+    """One of ours, a default one, or the one that a member of a global datastore shows under an alias.
 
     Raises:
         Fault: there is none.
     """
+    if name not in state.parameter_groups:
+        members = (each for each in state.groups.values() if each.shown_parameter_group == name)
+        name = next((each.parameter_group for each in members), name)
     found = state.parameter_groups.get(name) or next(
         (each for each in default_groups() if each.name == name), None
     )
@@ -301,7 +304,7 @@ def _parameter_group(request: Request, version: EngineVersion) -> str:
             f"{name} is of family {found.family}, and {version.engine} {version.version} needs"
             f" {version.family}"
         )
-    return name
+    return found.name
 
 
 def _shape(request: Request, parameters: str, source: Snapshot | None) -> tuple[int, int]:

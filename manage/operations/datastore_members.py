@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from manage.following import UNKNOWN, members_of_datastore
-from manage.operations.creation import replication_group
+from manage.operations.creation import find_parameter_group, replication_group
 from manage.operations.request import Request
 from manage.state import GlobalDatastore, Group
 from manage.wire.faults import Fault, bad_combination, bad_value
@@ -57,6 +57,8 @@ def secondary_group(request: Request, group_id: str) -> Group:
         "TransitEncryptionEnabled": primary.tls,
         "AtRestEncryptionEnabled": primary.encrypts,
     }
+    if named := request.name("CacheParameterGroupName"):
+        request.arguments["CacheParameterGroupName"] = find_parameter_group(request.state, named).name
     for name, value in inherited.items():
         if request.arguments.setdefault(name, value) != value:
             raise bad_combination(f"{name} comes from the global datastore, which has {value}: leave it out")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import Any, Final
 
 from manage.catalogue import CATALOGUE
@@ -48,9 +47,10 @@ def create(request: Request) -> Values:
 
 def describe_groups(request: Request) -> Values:
     if name := request.name("CacheParameterGroupName"):
-        found: Iterable[ParameterGroup] = [find_parameter_group(request.state, name)]
-    else:
-        found = [*default_groups(), *request.state.parameter_groups.values()]
+        group = find_parameter_group(request.state, name)
+        alias = {"CacheParameterGroupName": name, "IsGlobal": name != group.name}
+        return {"CacheParameterGroups": [_describe(request, group) | alias]}
+    found = [*default_groups(), *request.state.parameter_groups.values()]
     return {"CacheParameterGroups": [_describe(request, each) for each in found]}
 
 

@@ -184,7 +184,7 @@ def change_engine(request: Request, group: Group, wanted: str) -> None:
         )
     if (parameters.values.get(CLUSTER) == "yes") != group.cluster_mode:
         raise bad_combination(f"{name}: {CLUSTER} cannot change for an existing group")
-    group.parameter_group = name
+    group.parameter_group = parameters.name
     group.engine = version.engine
     group.engine_version = wanted or version.version
 

@@ -174,7 +174,7 @@ def cache_cluster(
             for each in group.echoed.get("CacheSecurityGroupNames", ())
         ],
         "CacheParameterGroup": {
-            "CacheParameterGroupName": group.parameter_group,
+            "CacheParameterGroupName": group.shown_parameter_group,
             "ParameterApplyStatus": "pending-reboot" if outdated else "in-sync",
             "CacheNodeIdsToReboot": outdated,
         },

@@ -170,7 +170,7 @@ class Backups:
         return self.local.keep(session, name, snapshot, lambda: self._session is session)
 
     # --- a backup comes back --------------------------------------------------------------------------------
-    def restore(self, session: Session) -> Reply:
+    def restore(self, session: Session, skip_types: tuple[str, ...] = ()) -> Reply:
         """BACKUP RESTORE: this empty node is about to be filled, and answers LOADING until BACKUP COMMIT."""
         place = self._check_place()
         self._check_free(session)
@@ -183,7 +183,9 @@ class Backups:
         self._end(session)
         slots = slot_set(place.ranges)
         self._session, self._place = session, place
-        self._incoming = ShardRestore(self._engine, None if len(slots) == SLOT_COUNT else sorted(slots))
+        self._incoming = ShardRestore(
+            self._engine, None if len(slots) == SLOT_COUNT else sorted(slots), skip_types
+        )
         self._replication.begin_restore()
         self._woken.set()
         log.info("a backup is being restored, from %s", session.address)

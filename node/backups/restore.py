@@ -32,6 +32,7 @@ class ShardRestore:
 
     Args:
         slots: whose keys are taken; None: all.
+        skip_types: the data types whose keys are left behind.
 
     Attributes:
         functions: the code of each library that was in a file.
@@ -39,7 +40,8 @@ class ShardRestore:
         left_out: what was passed over, in words.
     """
 
-    def __init__(self, engine: Engine, slots: Sequence[int] | None) -> None:
+    def __init__(self, engine: Engine, slots: Sequence[int] | None, skip_types: Sequence[str] = ()) -> None:
+        self._skip_types = skip_types
         self.restored = Restored()
         self.functions: dict[bytes, None] = {}
         self.catalogs: dict[bytes, None] = {}
@@ -57,7 +59,9 @@ class ShardRestore:
         """
         self.end_file()
         self._name = name
-        self._decoder = Decoder(self._engine.keyspace, keep_expired=False, slots=self._slots)
+        self._decoder = Decoder(
+            self._engine.keyspace, keep_expired=False, slots=self._slots, skip_types=self._skip_types
+        )
 
     def feed(self, data: bytes) -> None:
         """More of the file.

@@ -6,11 +6,12 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from node.backups.manager import HOLD_MS_MAX
-from node.commands.arguments import integer, shown
+from node.commands.arguments import SYNTAX_ERROR, integer, shown
 from node.commands.help import answer_help
 from node.commands.table import command
 from node.context import node_of
-from node.engine.requests.reply import Reply
+from node.engine.requests.reply import CommandError, Reply
+from node.engine.structures.foreign_types import parse_types
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session
@@ -55,8 +56,14 @@ def open_kept(session: Session, args: list[bytes]) -> Reply:
     return node_of(session).backups.local.open(session, shown(args[2]))
 
 
-def restore(session: Session, _args: list[bytes]) -> Reply:
-    return node_of(session).backups.restore(session)
+def restore(session: Session, args: list[bytes]) -> Reply:
+    if len(args) > 2 and (len(args) != 4 or args[2].lower() != b"skip-types"):
+        raise CommandError(SYNTAX_ERROR)
+    try:
+        skip_types = parse_types(args[3].decode("latin-1")) if len(args) > 2 else ()
+    except ValueError as error:
+        raise CommandError(f"ERR {error}") from None
+    return node_of(session).backups.restore(session, skip_types)
 
 
 def begin_file(session: Session, args: list[bytes]) -> Reply:
@@ -133,7 +140,7 @@ COMMANDS = (
                 summary="Returns the next chunk of the backup, or nothing after the last.",
             ),
             _backup(
-                "backup|restore", 2, _OUT, handler=restore,
+                "backup|restore", -2, _OUT, handler=restore, arguments="[SKIP-TYPES types:string]",
                 summary="Starts a restore into this empty node, which serves no clients meanwhile.",
             ),
             _backup(

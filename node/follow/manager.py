@@ -155,8 +155,8 @@ class FollowManager:
         yield "grapevine_follow_serving", self.serving
         yield "grapevine_follow_databases", self.role.engine.keyspace.shown_count
         yield "grapevine_follow_feeds", self.feeds.connected_count
-        if follower is not None:
-            status = follower.status(self._owned())
+        if setting.mode == "following" and self.role.election.leads:
+            status = FollowStatus() if follower is None else follower.status(self._owned())
             yield "grapevine_follow_in_sync", status.in_sync
             yield "grapevine_follow_lag_bytes", status.lag_bytes
             yield "grapevine_follow_lag_ms", status.lag_ms

@@ -192,7 +192,12 @@ class SourceLink:
         log.info("full sync of slots %s from %s", to_text(self.slots)[:200], self._address)
         began_ms = manager.now_ms()
         staged = StagedCopy(
-            self._engine, load, self.slots, self._report.hidden_from, manager.rng.randbytes(16)
+            self._engine,
+            load,
+            self.slots,
+            self._report.hidden_from,
+            manager.rng.randbytes(16),
+            skip_types=self._follower.setting.skip_types,
         )
         data = load.leftover
         while not staged.feed(data):
@@ -272,7 +277,13 @@ class SourceLink:
         """Returns when new slots need a full sync."""
         manager, follower, status = self._manager, self._follower, self._status
         stream = FollowedStream(
-            self._engine, self._report, self.slots, lambda: follower.ours, copied.offset, copied.database
+            self._engine,
+            self._report,
+            self.slots,
+            lambda: follower.ours,
+            copied.offset,
+            copied.database,
+            skip_types=follower.setting.skip_types,
         )
         session = applying_session(self._engine)
         began_ms = self._lacking_ms = manager.now_ms()

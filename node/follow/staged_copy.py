@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from typing import TYPE_CHECKING, Final
 
 from gossip.slots import slot_of
@@ -39,20 +39,29 @@ class StagedCopy:
     """The chosen slots of one snapshot.
 
     Args:
-        hidden_from: see Report. hash_key: 16 secret bytes.
+        hidden_from: see Report. hash_key: 16 secret bytes. skip_types: see Decoder.
 
     Attributes:
         rest: the bytes that followed the snapshot.
     """
 
-    def __init__(self, engine: Engine, load: Load, slots: SlotSet, hidden_from: int, hash_key: bytes) -> None:
+    def __init__(
+        self,
+        engine: Engine,
+        load: Load,
+        slots: SlotSet,
+        hidden_from: int,
+        hash_key: bytes,
+        *,
+        skip_types: Collection[str] = (),
+    ) -> None:
         self._engine, self._load, self._hidden_from = engine, load, hidden_from
         shown = engine.keyspace.shown_count
         self._staged = Keyspace(
             cluster=True, databases=shown, hidden=2 * shown, hash_key=hash_key, clock_ms=engine.now_ms
         )
         self._staged.follower = self._staged.applying = True
-        self.decoder = Decoder(self._staged, keep_expired=True, slots=members(slots))
+        self.decoder = Decoder(self._staged, keep_expired=True, slots=members(slots), skip_types=skip_types)
         self._databases: list[int] = []  # with old or new keys
         self.rest = b""
 

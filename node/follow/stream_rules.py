@@ -7,11 +7,13 @@ ends the stream, and a full sync brings its result.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Collection
+from itertools import pairwise
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from gossip.slots import slot_of
 from node.engine.requests.followed_stream import CannotFollow, StreamFilter
+from node.engine.structures.foreign_types import is_command_of, type_of_payload
 from node.follow.slot_set import SlotSet, from_ranges
 from node.follow.source_map import Report
 from node.search_hooks import CATALOG_COMMAND
@@ -31,6 +33,7 @@ class FollowedStream:
 
     Args:
         ours: returns all slots of our shard.
+        skip_types: the data types whose keys are left behind.
 
     Attributes:
         slots: those that are copied. A slot is removed when it starts to leave the source's server.
@@ -44,11 +47,15 @@ class FollowedStream:
         ours: Callable[[], SlotSet],
         offset: int,
         database: int,
+        *,
+        skip_types: Collection[str] = (),
     ) -> None:
+        self._skip_types = skip_types
         self._engine, self._source, self._ours = engine, source, ours
         self.filter = StreamFilter(
             engine, self._rewrite, offset=offset, database=database, hidden_from=source.hidden_from
         )
+        self.filter.leaves_keys = bool(skip_types)
         self.slots = slots
         self.filter.choose(slots)
 
@@ -74,6 +81,10 @@ class FollowedStream:
             return [(0, words)] if len(words) == 2 and words[1].startswith(INVALIDATED_TAGS) else []
         if name == b"script":  # scripts are replicated by their effects
             return []
+        if is_command_of(name.decode("latin-1"), self._skip_types):
+            return []
+        if name == b"xnack":
+            return self._rewrite(_as_claim(words), database)
         spec = self._spec(words)
         if name == b"function":
             return [(0, _repeatable(spec, words))]
@@ -85,7 +96,23 @@ class FollowedStream:
             return [(database if name == b"flushdb" else 0, words)]
         if database >= self._source.hidden_from:
             return []
-        return [(database, each) for each in self._keyed(spec, words)]
+        commands = [(database, each) for each in self._keyed(spec, words)]
+        return (
+            self._without_left_behind(name, words, database)
+            if commands and self.filter.leaves_keys and name in (b"restore", b"copy")
+            else commands
+        )
+
+    def _without_left_behind(self, name: bytes, words: list[bytes], database: int) -> Commands:
+        """A key that is left behind may replace one that we have. Ours must go then."""
+        if name == b"restore":
+            skipped = type_of_payload(words[3]) in self._skip_types
+            return [(database, [b"UNLINK", words[1]] if skipped else words)]
+        target, options = database, [word.lower() for word in words[3:]]
+        for option, value in pairwise(options):
+            if option == b"db" and value.isdigit():
+                target = int(value)
+        return [(target, [b"UNLINK", words[2]]), (database, words)]
 
     def _leaving(self, words: list[bytes]) -> SlotSet:
         """The slots that this command moves or empties without naming their keys."""
@@ -142,6 +169,19 @@ class FollowedStream:
                 " sync each time: give such keys a common hash tag"
             )
         return [words]
+
+
+def _as_claim(words: list[bytes]) -> list[bytes]:
+    """XNACK of Redis 8.8 as XCLAIM by the consumer with the empty name, which a snapshot also gives them."""
+    lower = [word.lower() for word in words]
+    at = lower.index(b"ids", 4) + 2 if b"ids" in lower[4:-2] else 0
+    if not at or not words[at - 1].isdigit() or len(words[at - 1]) > 9:
+        raise CannotFollow("its stream has a malformed XNACK")
+    end = at + int(words[at - 1])
+    options = (
+        [b"RETRYCOUNT", b"%d" % ((1 << 63) - 1)] * (lower[3] == b"fatal") + words[4 : at - 2] + words[end:]
+    )
+    return [b"XCLAIM", *words[1:3], b"", b"0", *words[at:end], b"TIME", b"0", b"JUSTID", *options]
 
 
 def _repeatable(spec: CommandSpec, words: list[bytes]) -> list[bytes]:

@@ -352,6 +352,11 @@ def _add_cluster(out: Exposition, process: ProcessContext) -> None:
 
 
 def _add_following(out: Exposition, info: Mapping[str, str]) -> None:
+    if mode := info.get("grapevine_follow_mode"):
+        text = "Whether this node refuses writes because its cluster follows another one or is fenced."
+        out.add("grapevine_follow_read_only", int(mode != "none"), text=text)
+    if source := info.get("grapevine_follow_source"):
+        out.add("grapevine_follow_source_info", 1, text="The source that is followed.", source=source)
     if "grapevine_follow_in_sync" not in info:
         return
     in_sync, lag_bytes = info["grapevine_follow_in_sync"], info["grapevine_follow_lag_bytes"]

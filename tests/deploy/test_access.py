@@ -9,6 +9,7 @@ import pytest
 from client import login, tls
 from client.topology import Address
 from deploy.access import Url, add_access, enter, url
+from deploy.cli import main
 
 
 def test_a_url_gives_address_credentials_and_tls() -> None:
@@ -31,6 +32,27 @@ def test_a_refusal_shows_no_password() -> None:
     with pytest.raises(argparse.ArgumentTypeError) as refused:
         url("http://me:secret@host")
     assert "secret" not in str(refused.value)
+
+
+@pytest.mark.parametrize("command", ["follow", "status", "scale", "rebalance", "console", "backups"])
+@pytest.mark.parametrize(
+    "line",
+    [
+        *(f"--url redis://:p@hush{mark}w@127.0.0.1:1" for mark in "/?#["),
+        "--url redis://hush:1/w@127.0.0.1:1",
+        "--url redis://:hush",
+        "--url :hush://x@127.0.0.1",
+        "redis://127.0.0.1:1 redis://:hush@127.0.0.1:1",
+        "--ulr=redis://:hush@127.0.0.1:1",
+        "--port redis://:hush\\'@127.0.0.1:1",
+        "--host redis://:hush@127.0.0.1:1",
+        "--password-file hush",
+    ],
+)
+def test_no_mistake_shows_a_password(command: str, line: str, capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit, match="2"):
+        main([command, *line.split()])
+    assert "hush" not in "".join(capsys.readouterr())
 
 
 def test_options_and_url_make_this_process_a_client(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -16,6 +16,7 @@ from node.engine.memory.lzf import unpack
 from node.engine.requests import basics
 from node.engine.requests.engine import Engine
 from node.engine.requests.session import Session
+from tests import foreign_formats
 from tests.fuzz.blocks import cut, fed
 from tests.fuzz.followed import Followed
 from tests.fuzz.grammar import Grammar, decode, encode
@@ -228,6 +229,9 @@ class Rdb(Target):
         self._runs = 0
 
     def generate(self, chance: random.Random) -> bytes:
+        if chance.random() < 0.25:
+            data = foreign_formats.snapshot(*chance.sample(foreign_formats.VALUES, 2))
+            return foreign_formats.compressed(data, checksum=False) if chance.random() < 0.2 else data
         commands: list[list[bytes]] = []
         for _ in range(chance.randrange(5)):
             key = chance.randbytes(1 + chance.randrange(6))
@@ -247,14 +251,17 @@ class Rdb(Target):
         keyspace = self._keyspace
         seed = zlib.crc32(data)
         self._runs += 1
-        decoder = Decoder(keyspace, keep_expired=bool(seed & 1))
+        decoder = Decoder(
+            keyspace, keep_expired=bool(seed & 1), skip_types=("array", "TSDB-TYPE") * (seed % 3 > 0)
+        )
         try:
             for piece in cut(data, seed >> 1):
                 with fed(piece) as block:
                     decoder.feed(block)
         except SnapshotError as refused:
             must("snapshot" in str(refused).lower(), refused)
-        must(decoder.offset <= len(data), f"{decoder.offset} bytes decoded of {len(data)}")
+        plain = not data.startswith(b"VCS")
+        must(not plain or decoder.offset <= len(data), f"{decoder.offset} bytes decoded of {len(data)}")
         if self._runs % 32 == 0:
             del decoder  # and what it was building, where the data ended in the middle of a collection
             wrong = audit(keyspace)

@@ -61,3 +61,17 @@ tests:
     alert_rule_test:
       - {alertname: GrapevineFailsOverOften, eval_time: 18m}
       - {alertname: GrapevineDown, eval_time: 18m}
+  - name: a following primary loses its source
+    interval: 15s
+    input_series:
+      - {series: 'grapevine_follow_in_sync{instance="a"}', values: "0x8 1x12 0x60"}
+      - {series: 'grapevine_follow_source_info{instance="a",source="east:6379"}', values: "1x80"}
+    alert_rule_test:
+      - {alertname: GrapevineBehindSource, eval_time: 8m}
+      - alertname: GrapevineBehindSource
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a, source: "east:6379"}
+            exp_annotations:
+              summary: a is not in sync with its source east:6379.
+              description: The cluster refuses writes and serves old data. `grapevine status` shows the reason and the lag.

@@ -15,6 +15,8 @@ import pytest
 from client.ports import free_ports
 from tests.certificates import Authority
 from tests.cluster.local import running_cluster
+from tests.oracle import NodeServer
+from tests.waiting import wait_until
 
 HERE = Path(__file__).parent
 MONITORING = HERE.parents[1] / "deploy/monitoring"
@@ -32,6 +34,13 @@ def promtool(*words: str, directory: Path) -> None:
         ["promtool", *words], cwd=directory, capture_output=True, text=True, timeout=60, check=False
     )
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+def follow(cluster, source) -> None:
+    """Returns when the cluster's first node knows its lag."""
+    node = cluster.node(cluster.port)
+    node.execute_command("FOLLOW", "START", f"127.0.0.1:{source.port}", "REPLACE")
+    wait_until(lambda: node.info("cluster").get("grapevine_follow_lag_ms", -1) >= 0)
 
 
 def questions() -> list[str]:
@@ -62,10 +71,14 @@ def test_the_dashboard_asks_what_prometheus_understands(tmp_path: Path) -> None:
 @pytest.mark.slow
 def test_processes_tell_what_alarms_and_dashboard_ask_for(tmp_path: Path) -> None:
     port = free_ports(3)[0]
-    with running_cluster(tmp_path, shards=1, settings=(f"http-port={port}",)) as cluster:
+    with (
+        running_cluster(tmp_path, shards=1, settings=(f"http-port={port}",)) as cluster,
+        NodeServer() as source,
+    ):
         with cluster.client() as client:
             client.set("key", "value")
             client.get("key")
+        follow(cluster, source)
         authority = Authority(tmp_path, "ca")
         certificate, key = authority.vouch("node")
         cluster.node(cluster.router_port).config_set(

@@ -14,7 +14,7 @@ import signal
 import socket
 import subprocess
 import urllib.request
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from urllib.error import HTTPError, URLError
 from urllib.parse import urlencode
 
@@ -24,7 +24,8 @@ import yaml
 from client.ports import free_ports
 from tests.certificates import Authority
 from tests.cluster.local import running_cluster
-from tests.kubernetes.test_monitoring import ALARMS, DASHBOARD, expand
+from tests.kubernetes.test_monitoring import ALARMS, DASHBOARD, expand, follow
+from tests.oracle import NodeServer
 from tests.waiting import wait_until
 
 pytestmark = [
@@ -117,6 +118,17 @@ def check_dashboard(cluster, prometheus):
         prometheus.wait_for(panel(title), [value])
     prometheus.wait_for(panel("Hit ratio"), [pytest.approx(0.75, abs=0.05)])
     prometheus.wait_for(panel("Copies in sync, by shard"), [2, 2, 2])
+    with ExitStack() as source:
+        follow(cluster, source.enter_context(NodeServer()))
+        check_panels(prometheus)
+        prometheus.wait_for("sum(grapevine_follow_in_sync)", [3])
+        with prometheus.expecting("BehindSource"):
+            source.close()
+    cluster.node(cluster.port).execute_command("FOLLOW", "STOP", "FORCE")
+    wait_until(lambda: not prometheus.firing(), describe=prometheus.firing)
+
+
+def check_panels(prometheus):
     for each in DASHBOARD["panels"]:
         for target in each["targets"]:
             expression = expand(target["expr"])

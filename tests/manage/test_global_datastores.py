@@ -192,6 +192,35 @@ def test_a_primary_that_was_gone_in_a_failover_returns_as_secondary():
     assert writable(driver) == ["second"]
 
 
+def test_a_primary_that_was_not_observed_yet_does_not_count_as_gone():
+    driver = two_regions()
+    del driver.reconciler.observed["first"]  # as after the manager's restart
+    driver.call("FailoverGlobalReplicationGroup", **FAILOVER)
+    (store,) = driver.call("DescribeGlobalReplicationGroups", ShowMemberInfo=True)["GlobalReplicationGroups"]
+    assert [each["ReplicationGroupId"] for each in store["Members"] if each["Role"] == "PRIMARY"] == ["first"]
+    driver.settle()
+    assert writable(driver) == ["second"]
+    assert "without its last writes" not in str(driver.call("DescribeEvents"))
+
+
+def test_a_members_parameter_group_goes_with_it():
+    """Terraform deletes it after the member, and accepts only that it is deleted or missing."""
+    driver = two_regions()
+    (node,) = driver.call("DescribeCacheClusters", region="west", CacheClusterId="second-001")[
+        "CacheClusters"
+    ]
+    named = {"CacheParameterGroupName": node["CacheParameterGroup"]["CacheParameterGroupName"]}
+    (shown,) = driver.call("DescribeCacheParameterGroups", **named)["CacheParameterGroups"]
+    assert (shown["CacheParameterGroupName"], shown["IsGlobal"]) == ("global-datastore-second", True)
+    assert driver.call("DescribeCacheParameters", **named)["Parameters"]
+    with pytest.raises(Fault):
+        driver.call("DeleteCacheParameterGroup", **named)
+    leave = STORE | {"ReplicationGroupId": "second", "ReplicationGroupRegion": "west"}
+    driver.call("DisassociateGlobalReplicationGroup", **leave)
+    with pytest.raises(Fault, match="not found"):
+        driver.call("DeleteCacheParameterGroup", **named)
+
+
 @pytest.mark.parametrize(
     ("operation", "fields", "reason"),
     [

@@ -162,7 +162,7 @@ def test_a_truncated_payload_is_refused_and_a_damaged_one_does_no_harm() -> None
     assert audit(node.engine.keyspace) == []
 
 
-def test_a_stream_of_redis_8_8_loads_unless_it_has_released_entries() -> None:
+def test_a_stream_of_redis_8_8_loads_unless_it_releases_what_is_not_pending() -> None:
     def load(released: bytes) -> Clocked:
         node = Clocked()
         empty_with_a_group = bytes(9) + b"\x01\x01g" + bytes(5)
@@ -171,7 +171,7 @@ def test_a_stream_of_redis_8_8_loads_unless_it_has_released_entries() -> None:
         return node
 
     assert info(load(b"\0"))[b"groups"] == 1
-    with pytest.raises(SnapshotError, match="XNACK"):
+    with pytest.raises(SnapshotError, match="not its group's"):
         load(b"\1" + bytes(16))
 
 

@@ -12,6 +12,8 @@ class StreamFilter:
     """The end of the last whole unit."""
     database: int
     """The source's selected database at `offset`."""
+    leaves_keys: bool
+    """Some keys are left behind, so `rewrite` also gets our commands that may concern such a key."""
 
     def __init__(
         self,

@@ -70,6 +70,7 @@ cdef class StreamFilter:
     cdef bint _in_transaction
     cdef bint _multi_written
     cdef bint _advancing
+    cdef public bint leaves_keys
 
     def __cinit__(self, Engine engine not None, rewrite, *, int64_t offset, int64_t database, int64_t hidden_from):
         self._engine = engine
@@ -164,6 +165,8 @@ cdef class StreamFilter:
         command = <Command> <PyObject *> found
         if command.flags & FLAG_PUBSUB:
             return 0
+        if self.leaves_keys and (command.name in ("restore", "copy") or command.name.startswith("bf.")):
+            return self._in_python(words, count)
         if 0 < command.first_key < count and command.flags & (FLAG_WRITE | FLAG_MOVABLEKEYS) == FLAG_WRITE:
             return self._keyed(command, words, count, raw)
         if count == 3 and span_is(words[0], "TOUCH"):  # a key's label (data/labels.pyx)

@@ -6,7 +6,7 @@ import re
 from collections.abc import Collection
 from typing import Final
 
-from node.engine.structures.module_types import MODULE_TYPES
+from node.engine.structures.module_types import MODULE_TYPES, module_name
 
 ARRAY: Final = "array"
 # By the reply of TYPE: the name in the module's documents, and how its commands begin.
@@ -34,6 +34,13 @@ def parse_types(text: str) -> tuple[str, ...]:
                 " module's type as TYPE shows it"
             )
     return found
+
+
+def type_of_payload(payload: bytes) -> str:
+    """The type of a DUMP payload if it is an array or a module's; otherwise ''."""
+    if payload[:2] == b"\x07\x81":  # a module id always takes the 64-bit form of a length
+        return module_name(int.from_bytes(payload[2:10]))
+    return ARRAY if payload[:1] == b"\x1c" else ""
 
 
 def is_command_of(command: str, types: Collection[str]) -> bool:

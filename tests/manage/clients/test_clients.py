@@ -20,7 +20,7 @@ REGION = "us-east-1"
 
 @pytest.fixture
 def manager(tmp_path: Path):
-    with running_manager(tmp_path / "managed", "--region", REGION) as running:
+    with running_manager(tmp_path / "managed", "--region", REGION, "--other-region", "us-west-2") as running:
         yield running
 
 
@@ -52,6 +52,13 @@ def test_terraform_finds_nothing_to_do_after_each_apply(run) -> None:
         assert added in run(f"terraform apply -auto-approve {options}")
         assert "No changes" in run(f"terraform plan -detailed-exitcode {options}")
     run(f"terraform destroy -auto-approve {options}")
+
+
+def test_terraform_destroys_a_global_datastore(run) -> None:
+    run("terraform -chdir=global_datastore init")
+    run("terraform -chdir=global_datastore apply -auto-approve -no-color")
+    run("terraform -chdir=global_datastore plan -detailed-exitcode -no-color")
+    assert "4 destroyed" in run("terraform -chdir=global_datastore destroy -auto-approve -no-color")
 
 
 def test_the_life_of_a_group_with_the_go_sdk(run) -> None:

@@ -346,7 +346,7 @@ def test_a_checksum_of_zero_is_not_checked() -> None:
         (finished(b"\x18\x01k", b"VALKEY080"), "value of unknown type .type 24."),
         (finished(b"\x07\x01k\x81\xbd\xe7-\xa2\xbb\x1e\xb4\x09"), "key b'k' .* vectorset in version 9"),
         (finished(b"\x1c\x01k"), "a sparse array of Redis 8.8 .type 28."),
-        (finished(b"\xf2", b"REDIS0015"), "hash templates"),
+        (finished(b"\xf2\0\0\xf2\0\0", b"REDIS0015"), "template 0 is defined twice"),
         (finished(b"\xf6"), "functions of a preview"),
         (finished(b"\xf3"), "metadata of a module"),
         (finished(b"\xf2"), "opcode 0xf2 is unknown .at byte 9"),
