@@ -77,6 +77,11 @@ cdef int64_t _expire_hash(Keyspace keyspace, Database *database, bytes name, int
         database_note_fields(&keyspace.store, database, key.name, 0)
         return done
     members = <Members *> entry_object(entry)
+    if due_any(members, keyspace.now_ms):
+        # due_gather raises the hash's earliest expiry, from which snapshots count the expiries of its fields.
+        # So they must see the hash first. This alone is no change.
+        keyspace.before_change(database, key.slot, entry)
+        keyspace.changes -= 1
     while done <= budget:
         count = due_gather(members, keyspace.now_ms, due, TOGETHER)
         if count == 0:
