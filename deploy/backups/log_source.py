@@ -20,13 +20,15 @@ import trio
 
 from client.errors import Failed, NotYet
 from client.ports import LOCAL_HOST, free_port
-from client.topology import Address
+from client.topology import Address, parse_info
 from deploy.backups.backup_files import BackupSource, files_with, find_source
 from deploy.backups.receiver import Receiver
 from deploy.local.spawn import child_environment, grapevine_argv, last_line
 from node.backups.primaries import Primary, close_all, open_all, take_moment
+from node.engine.data.hidden_databases import ARRIVED, ARRIVING
 from node.engine.files.log_scan import LogScan
 from node.persistence.manifest import BYTES_MAX, BadLogManifest, LogFile, LogManifest
+from node.slots.databases import LOG_HEAD_BYTES, databases_in_head
 
 if TYPE_CHECKING:
     from deploy.local.report import Reporter
@@ -68,7 +70,7 @@ def open_source(
             scratch = Path(made) / str(number)
             name = copy_log(directory, scratch / "appendonlydir", until_s, files)
             found.append(Path(made) / f"log-{number}.rdb")
-            trio.run(_save, scratch, name, found[-1], reporter, files, key_file)
+            trio.run(_save, directory, scratch, name, found[-1], reporter, files, key_file)
             shutil.rmtree(scratch)
         yield find_source(found, files)
 
@@ -147,13 +149,58 @@ def _shown(moment_s: int) -> str:
     return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(moment_s))
 
 
+def _cluster_databases(directory: Path, name: str, files: Files) -> int:
+    """`cluster-databases` of the member that wrote the end of a log; 0 if no member did."""
+    manifest = LogManifest.parse(files.content(directory / f"{name}.manifest", BYTES_MAX).decode())
+    heads = (files.content(directory / file.name, LOG_HEAD_BYTES, True) for file in manifest.increments[::-1])
+    return databases_in_head(next(filter(None, heads), b""))
+
+
+async def _check_whole(primary: Primary, source: Path) -> None:
+    """Raises Failed if the node has loaded only the part of the log before some damage."""
+    await primary.ask("DBSIZE")  # NotYet while it loads
+    info = parse_info(await primary.ask("INFO", "persistence"), primary.address)
+    if dropped_bytes := int(info["grapevine_aof_dropped_bytes"]):
+        raise Failed(
+            f"{source} is damaged, and its last {dropped_bytes} bytes cannot be loaded: use another copy, or"
+            " restore the intact part with --until"
+        )
+
+
+async def _drop_hidden(primary: Primary, count: int, source: Path) -> None:
+    """Deletes the keys of slots that were moving: the log of the slots' owner has them.
+
+    Raises:
+        Failed: the log does not show who owns some slots.
+    """
+    for database in range(count):
+        await primary.ask("SELECT", str(ARRIVED * count + database))
+        if await primary.ask("DBSIZE"):
+            raise Failed(
+                f"{source} ends while slots change their owner: restore to another moment with --until, or"
+                " start that cluster once so that it finishes the move"
+            )
+        await primary.ask("SELECT", str(ARRIVING * count + database))
+        await primary.ask("FLUSHDB")
+    await primary.ask("SELECT", "0")
+
+
 async def _save(
-    scratch: Path, name: str, target: Path, reporter: Reporter, files: Files, key_file: str
+    source: Path, scratch: Path, name: str, target: Path, reporter: Reporter, files: Files, key_file: str
 ) -> None:
     """Has a node load the log, and saves it."""
     port = free_port()
+    try:
+        hidden = _cluster_databases(scratch / "appendonlydir", name, files)
+    except OSError as error:
+        raise Failed(f"cannot read {source}: {error.strerror}") from None
     words = ["node", "--port", str(port), "--dir", str(scratch), "--set", "appendonly=yes"]
-    words += ["--set", f"appendfilename={name}", "--set", f"databases={DATABASES}"]
+    words += [
+        "--set",
+        f"appendfilename={name}",
+        "--set",
+        f"databases={max(DATABASES, (ARRIVED + 1) * hidden)}",
+    ]
     words += ["--set", f"encryption-key-file={key_file}"] if key_file else []
     with (scratch / "node.log").open("wb") as log:
         process = await trio.lowlevel.open_process(
@@ -168,6 +215,8 @@ async def _save(
             primaries: list[Primary] = []
             try:
                 primaries = await open_all([Address(LOCAL_HOST, port)])
+                await _check_whole(primaries[0], source)
+                await _drop_hidden(primaries[0], hidden, source)
                 await take_moment(primaries, HOLD_MS)
                 await Receiver(reporter, primaries[0].number("bytes"), files).receive(primaries[0], target)
             except NotYet:  # it loads

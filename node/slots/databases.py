@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 from node.engine.data.hidden_databases import SERVED
+from node.engine.memory.hashing import key_slot
 from node.engine.requests.reply import CommandError
 
 if TYPE_CHECKING:
@@ -54,11 +55,27 @@ def shift_slots(engine: Engine, source: int, target: int, slots: Iterable[int]) 
     keyspace = engine.keyspace
     count = keyspace.shown_count if engine.cluster else engine.log_databases or 1
     used = [database for database in range(count) if keyspace.size(source * count + database)]
+    if not engine.cluster:
+        wanted = set(slots)
+        moved: set[int] = set()
+        for each in used:
+            moved |= _shift_keys(keyspace, source * count + each, target * count + each, wanted)
+        return sorted(moved)
     return [
         slot
         for slot in slots
         if sum(keyspace.shift_slot(source * count + each, target * count + each, slot) for each in used)
     ]
+
+
+def _shift_keys(keyspace: Keyspace, source: int, target: int, slots: set[int]) -> set[int]:
+    """For a member's log outside cluster mode, where a key's table does not follow from its slot."""
+    moved = set()
+    for table in keyspace.filled_slots(source):
+        for name in keyspace.keys_in_slot(source, table, keyspace.slot_size(source, table), ended=True):
+            if (slot := key_slot(name)) in slots and keyspace.move(source, name, target):
+                moved.add(slot)
+    return moved
 
 
 def log_head(engine: Engine) -> bytes:

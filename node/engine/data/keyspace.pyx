@@ -456,6 +456,16 @@ cdef class Keyspace(Collections):
             self._rename(database, &key, database, &new_key)
         return True
 
+    def move(self, int database, bytes name, int to_database):
+        cdef Key key = self._key(name)
+        self.check_database(database)
+        self.check_database(to_database)
+        if self.find(database, &key) == NULL:
+            return False
+        if database != to_database:
+            self._rename(database, &key, to_database, &key)
+        return True
+
     def scan(self, int database, uint64_t cursor, int64_t count=10):
         cdef Entry *found[GATHER_MAX]
         cdef uint32_t found_count, index
