@@ -123,4 +123,6 @@ def _write(file: Path, content: bytes) -> None:
     mode = 0o644 if file.suffix == ".crt" else 0o600
     with os.fdopen(os.open(beside, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, mode), "wb") as stream:
         stream.write(content)
+        stream.flush()
+        os.fsync(stream.fileno())
     beside.replace(file)

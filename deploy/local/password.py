@@ -8,12 +8,11 @@ users, and the credentials that nodes use with each other (masteruser, masteraut
 
 from __future__ import annotations
 
-import os
 import secrets
 from pathlib import Path
 from typing import Final
 
-from node.config.config_file import quote
+from node.config.config_file import quote, replace_file
 
 _BITS: Final = 256
 
@@ -63,5 +62,4 @@ def write_process_config(directory: Path, password: str) -> Path:
 
 def _write(file: Path, text: str) -> None:
     file.parent.mkdir(parents=True, exist_ok=True)
-    with os.fdopen(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w") as stream:
-        stream.write(text)
+    replace_file(file, text.encode())  # an empty file, left by a full disk, would mean: no password

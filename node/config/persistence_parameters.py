@@ -107,6 +107,11 @@ PERSISTENCE_PARAMETERS: Final = (
         " file. With `no` the node refuses to start.",
     ),
     Parameter(
+        "aof-load-corrupt-tail-max-size", Memory(0), 0, unit="bytes",
+        doc="Maximum amount of the append-only log to discard at a hole of zeros that may hide commands."
+        " With more, the node refuses to start.",
+    ),
+    Parameter(
         "aof-timestamp-enabled", _YES_NO, False,
         doc="Write timestamps (`#TS:`) into the append-only log, for point-in-time recovery.",
     ),

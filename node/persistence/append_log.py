@@ -9,6 +9,8 @@
     after a gap         the stream went on without the log: the ring was overrun, a flush failed, a full sync
                         came, or the log was off. The old files stay as they are (data of a moment ago) until
                         the new base is whole, and the manifest changes once, to both new files.
+    full at the start   the node serves reads. Once there is room it adds an increment, or writes a base if
+                        the data has changed meanwhile.
 
 Replies wait until the writer has written what they tell of (`appendfsync` everysec, no) or the disk has it
 (always). While the disk does not do its part writes are refused; what waited is answered with an error that
@@ -45,6 +47,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("grapevine.persistence")
 
 RETRY_MS: Final = 5_000  # after a base that could not be written
+RESUME_MS: Final = 500  # after an increment that could not be added
 STALL_MS: Final = 200  # so long replies wait for a disk that only has to take what is written
 SYNC_STALL_MS: Final = 5_000  # and so long for one that has to keep it
 INCREMENTS_MAX: Final = 32  # each start adds one
@@ -102,6 +105,18 @@ class _Rewrite:
     wanted: bool = True
 
 
+@dataclass(slots=True)
+class _Postponed:
+    """The disk had no room at the start.
+
+    Attributes:
+        position: of the stream (breaks, offset) at the end of the files; None: only a new base helps.
+    """
+
+    why: str
+    position: tuple[int, int] | None
+
+
 class AppendLog:
     """The log of one node.
 
@@ -156,6 +171,9 @@ class AppendLog:
         self._progress = (0, 0)  # written or synced, and when that moved last
         self._retry_ms = 0
         self._owes = False  # what was promised to be on disk is not, until there is a new base
+        self._postponed: _Postponed | None = None
+        self._unguarded_from: int | None = None  # the offset since which changes do not wait for the log
+        self._promised = -1  # up to this offset, changes were accepted without waiting for the log
         self._history_id = ""
         self._prepared_fd = -1
         self._took_s = -1
@@ -195,6 +213,17 @@ class AppendLog:
     def synced(self) -> int:
         """So far the stream is on disk; -1: there is no log that could have it."""
         return self._writer.synced if self._writer is not None and self._complete else -1
+
+    @property
+    def lacks_writes(self) -> bool:
+        """Whether memory holds acknowledged writes that the files do not have."""
+        writer = self._writer
+        if writer is None:
+            return False
+        self._watch_disk(writer, self._clock_ms())
+        if self._postponed is not None:
+            return self._promised >= 0
+        return not self._complete or writer.lost or writer.broken or writer.written < self._promised
 
     def info_fields(self) -> Iterator[tuple[str, object]]:
         """Fields for INFO persistence."""
@@ -248,7 +277,42 @@ class AppendLog:
         for file in self.manifest.files():  # a process that was killed may have left that to the system
             await self._blocking(self._files.keep, self.directory / file.name)
         increment, self._prepared_fd = await self._new_increment()
-        await self._save(self.manifest.with_increment(increment))
+        try:
+            await self._save(self.manifest.with_increment(increment))
+        except BaseException:
+            self._files.close(self._prepared_fd)
+            self._prepared_fd = -1
+            raise
+
+    def postpone(self, why: str, *, appendable: bool) -> None:
+        """Instead of `prepare`, right before `open`: writes are refused until the disk has room.
+
+        Args:
+            appendable: the manifest names exactly what is in memory.
+        """
+        self._engine.effects.activate()
+        self._postponed = _Postponed(why, self._position if appendable else None)
+
+    async def catch_up(self, wanted: Callable[[], bool]) -> bool:
+        """Before the process ends: one attempt to get all acknowledged writes into the files.
+
+        Args:
+            wanted: asked again and again; False ends the attempt.
+        """
+        while wanted() and self.lacks_writes and self._rewrite is not None and not self._complete:
+            await self._jobs.pause(CATCH_UP_MS)
+        writer = self._writer
+        if writer is not None and self.lacks_writes and (not self._complete or writer.lost or writer.broken):
+            self.rewrite()
+            while wanted() and self._rewrite is not None:
+                await self._jobs.pause(CATCH_UP_MS)
+        retried_ms = self._clock_ms() + RESUME_MS  # by then the writer has tried a full disk again
+        while wanted() and writer is not None and self._complete and self.lacks_writes:
+            writer.caught_up(self._engine.effects)
+            if writer.lost or (self.trouble and self._clock_ms() > retried_ms):
+                break
+            await self._jobs.pause(CATCH_UP_MS)
+        return not self.lacks_writes
 
     def open(self) -> None:
         """Begins to write. The files have all data after `prepare`, else `look` sees to a base.
@@ -282,7 +346,8 @@ class AppendLog:
         writer.let_go(self._engine.effects)
         self._engine.gate.log(None)
         await self._blocking(writer.end)
-        self._complete = False
+        self._complete = self._owes = False
+        self._postponed, self._promised, self._unguarded_from = None, -1, None
         self._judge("")
 
     def rewrite(self) -> None:
@@ -300,7 +365,10 @@ class AppendLog:
         self._watch_disk(writer, now_ms)
         if self._rewrite is not None or not self._whole() or now_ms < self._retry_ms:
             return
-        if writer.lost or writer.broken or not self._complete:
+        if self._postponed is not None and self._postponed.position == self._position:
+            resume = self._rewrite = _Rewrite(now_ms)
+            self._jobs.start_own(lambda: self._resume(resume, writer), urgent=True)
+        elif writer.lost or writer.broken or not self._complete:
             if self._complete:
                 why = "a flush failed" if writer.broken else "it fell behind the stream of changes"
                 log.warning("the append-only log cannot continue: %s. Rewriting it", why)
@@ -313,6 +381,30 @@ class AppendLog:
             self.rewrite()
 
     # --- inside: what the disk does -------------------------------------------------------------------------
+    @property
+    def _position(self) -> tuple[int, int]:
+        return self._engine.effects.breaks, self._engine.effects.offset
+
+    async def _resume(self, resume: _Rewrite, writer: EffectsWriter) -> None:
+        """Tries again to add the increment that had no room at the start."""
+        position = self._position
+        try:
+            await self.prepare()
+        except OSError as error:
+            self._retry_ms = self._clock_ms() + RESUME_MS
+            if self._postponed is not None:
+                self._postponed.why = error.strerror or str(error)
+            return
+        finally:
+            self._rewrite = None
+        fd, self._prepared_fd = self._prepared_fd, -1
+        if not resume.wanted or position != self._position:
+            self._files.close(fd)
+            return
+        self._begin(writer, fd)
+        self._complete, self._postponed = True, None
+        self._watch_disk(writer, self._clock_ms())
+
     def _set_policy(self) -> None:
         writer = self._writer
         if writer is not None:
@@ -344,8 +436,15 @@ class AppendLog:
             trouble = os.strerror(writer.trouble) if writer.trouble else "a flush failed"
         elif stalled and strict:
             trouble = "the disk does not answer"
+        elif self._postponed is not None:
+            trouble = self._postponed.why
         elif self._owes:
             trouble = "it has a gap, and a rewrite is under way"
+        offset = self._engine.effects.offset
+        if self._unguarded_from not in (None, offset):
+            self._promised = offset
+        unguarded = self._replication.is_replica or (not trouble and (stalled or not self._complete))
+        self._unguarded_from = offset if unguarded else None
         self._judge(trouble)
         writer.complete = self._complete and not trouble
         if self._awaited == "kept":  # also now: nobody may see what a loss of power could take back
@@ -495,6 +594,8 @@ class AppendLog:
             self._files.close(fd)
             raise
         self._other_bytes = self._size_bytes(writer)
+        if self._postponed is not None:
+            self._postponed.position = None  # the writer has a file that the manifest does not name
         self._begin(writer, fd)
         try:
             base_bytes = await self._write_file(
@@ -503,7 +604,8 @@ class AppendLog:
         finally:
             snapshot.close()
         await self._save(self.manifest.rebased(base, increment))
-        self._complete, self._owes = True, False
+        self._complete, self._owes, self._postponed = True, False, None
+        self._promised = min(self._promised, self._engine.effects.offset)  # a full sync may have lowered it
         self._other_bytes = base_bytes
         self._rewritten_bytes = self._size_bytes(writer)
         self._rewrites += 1

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 
 SYNC_BYTES: Final = 4 << 20  # so much at most waits in memory for the disk: the last fsync is short
 _VECTORS_MAX: Final = 512
+NO_ROOM: Final = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 
 
 class Blocking(Protocol):
@@ -117,6 +118,9 @@ class Files:
             while data := self.read(source, SYNC_BYTES):
                 self.write(into, [data])
             self.sync(into)
+        except OSError:
+            self.remove(target)
+            raise
         finally:
             self.close(source)
             self.close(into)
@@ -175,7 +179,13 @@ class FreshFile:
         self._files = files
         self._sync_often = sync_often
         self._unsynced_bytes = 0
-        self._fd = files.create(self.beside)
+        self._placed = False
+        try:
+            self._fd = files.create(self.beside)
+        except OSError:
+            with contextlib.suppress(OSError):  # an encrypted file may exist, without its header
+                files.remove(self.beside)
+            raise
 
     def write(self, pieces: Sequence[bytes]) -> None:
         """Adds to its end."""
@@ -193,6 +203,7 @@ class FreshFile:
         fd, self._fd = self._fd, -1
         self._files.close(fd)
         self._files.replace(self.beside, self.path)
+        self._placed = True
         self._files.sync_directory(self.path.parent)
 
     def discard(self) -> None:
@@ -201,4 +212,6 @@ class FreshFile:
             fd, self._fd = self._fd, -1
             with contextlib.suppress(OSError):  # it is in nobody's way
                 self._files.close(fd)
+        if not self._placed:
+            with contextlib.suppress(OSError):  # the next file of this name replaces it
                 self._files.remove(self.beside)

@@ -6,11 +6,16 @@ What ends in the midst of a command or a transaction is cut there: that is how a
 died leaves a file. Where the bytes are not those that were written, a mark tells, and the file is cut back to
 the last mark that is right. What is cut off stays beside, and the log says so. The rest of the stream goes
 through the ring as it did when it was new, so replicas go on from their offsets.
+
+Version 0.5.0 left holes of zeros after a full disk, with acknowledged writes behind them. A hole is passed
+over if the next mark proves that nothing is missing. Otherwise the start is refused: the other copies may
+have the same hole.
 """
 
 from __future__ import annotations
 
 import logging
+import re
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -21,7 +26,7 @@ from node.engine.data.rdb import SLOTS_ARRIVING
 from node.engine.files.log_scan import LogScan, find_mark
 from node.engine.requests.engine import Engine
 from node.engine.requests.session import Session
-from node.persistence.disk import Blocking, Files
+from node.persistence.disk import NO_ROOM, Blocking, Files
 from node.persistence.loading import READ_BYTES, Loader, LoadError
 from node.persistence.manifest import BYTES_MAX, BadLogManifest, LogFile, LogManifest
 from node.persistence.paced_snapshot import take_functions
@@ -32,6 +37,7 @@ from node.slots.databases import LOG_HEAD_BYTES, databases_in_head, databases_of
 log = logging.getLogger("grapevine.persistence")
 
 _MARK_BYTES: Final = 81
+_HOLE_END: Final = re.compile(rb"\0\0\0\0(?:\*\d+\r\n\$|#gv1 |#TS:)")
 _REPAIR: Final = "redis-check-aof --fix cuts it there"
 
 
@@ -41,7 +47,7 @@ class ScannedFile:
 
     Attributes:
         good_bytes: what of it is loaded. why: it is not all of it; '' when it is.
-        damaged: it was whole once.
+        damaged: it was whole once. hole: commands follow zeros that may stand for lost ones.
         standing: history, offset, the one before and where it was left, at good_bytes; None without marks.
     """
 
@@ -51,6 +57,7 @@ class ScannedFile:
     why: str
     standing: tuple[bytes, int, bytes, int] | None
     damaged: bool = False
+    hole: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,11 +65,15 @@ class LoadedLog:
     """Attributes:
     manifest: of what was loaded.
     standing: None: nobody else has a history of this data.
+    dropped_bytes: of the files, not loaded; a torn tail does not count.
+    torn: a torn tail is still there, for lack of room. No increment may follow it.
     """
 
     manifest: LogManifest
     total_bytes: int
     standing: Standing | None
+    dropped_bytes: int = 0
+    torn: bool = False
 
 
 def look_through(files: Files, path: Path, begin: int = 0) -> ScannedFile:
@@ -80,7 +91,13 @@ def look_through(files: Files, path: Path, begin: int = 0) -> ScannedFile:
     for piece in _pieces(files, path, begin):
         if not scan.feed(piece):
             break
-    whole = begin + scan.whole_bytes
+    whole, marked = begin + scan.whole_bytes, begin + scan.marked_bytes
+    for first, end in scan.holes:
+        if end > scan.marked_bytes and begin + end < size_bytes:
+            text = f"it has a hole of zeros at byte {begin + first}, and commands may be missing there"
+            if not scan.mark_count:
+                raise LoadError(f"cannot load {path}: {text}. {_REPAIR}")
+            return ScannedFile(scan, size_bytes, marked, text, scan.marked_standing, damaged=True, hole=True)
     if not scan.trouble and whole == size_bytes:
         return ScannedFile(scan, size_bytes, size_bytes, "", scan.standing)
     last = b""
@@ -89,13 +106,27 @@ def look_through(files: Files, path: Path, begin: int = 0) -> ScannedFile:
             last + piece
         ):  # it was whole once, so what stands before that mark is not what was written
             why = scan.trouble or "a length is wrong"
-            text = f"from byte {begin + scan.marked_bytes} on it is damaged ({why}, byte {whole})"
-            return ScannedFile(scan, size_bytes, begin + scan.marked_bytes, text, scan.marked_standing, True)
+            text = f"from byte {marked} on it is damaged ({why}, byte {whole})"
+            hole = _has_hole(files, path, whole)
+            return ScannedFile(scan, size_bytes, marked, text, scan.marked_standing, damaged=True, hole=hole)
         last = piece[-_MARK_BYTES:]
     if scan.trouble and not scan.mark_count:
         raise LoadError(f"cannot load {path}: byte {begin + scan.trouble_at}: {scan.trouble}. {_REPAIR}")
     text = f"it ends in the middle of a command or transaction that began at byte {whole}"
+    if scan.trouble and _has_hole(files, path, whole):
+        text = f"from byte {whole} on it is damaged ({scan.trouble})"
+        return ScannedFile(scan, size_bytes, whole, text, scan.standing, damaged=True, hole=True)
     return ScannedFile(scan, size_bytes, whole, text, scan.standing)
+
+
+def _has_hole(files: Files, path: Path, begin: int) -> bool:
+    """Whether zeros run into a command or a mark behind `begin`: a hole that begins inside a command."""
+    last = b""
+    for piece in _pieces(files, path, begin):
+        if _HOLE_END.search(last + piece):
+            return True
+        last = piece[-_MARK_BYTES:]
+    return False
 
 
 def _pieces(files: Files, path: Path, begin: int) -> Iterator[bytes]:
@@ -115,6 +146,7 @@ class LogLoader:
     Args:
         directory, name: of its files [appenddirname, appendfilename].
         truncated: whether a file that was cut off may be loaded [aof-load-truncated].
+        hole_tail_bytes: so much may be dropped at a hole [aof-load-corrupt-tail-max-size].
         now_s: Unix time, for the names of what is cut off.
     """
 
@@ -128,6 +160,7 @@ class LogLoader:
         files: Files,
         blocking: Blocking,
         truncated: bool,
+        hole_tail_bytes: int,
         now_s: int,
     ) -> None:
         self._engine = engine
@@ -137,6 +170,8 @@ class LogLoader:
         self._files = files
         self._blocking = blocking
         self._truncated = truncated
+        self._hole_tail_bytes = hole_tail_bytes
+        self._dropped_bytes = 0
         self._now_s = now_s
         self._total_bytes = 0
         self._found: list[ScannedFile] = []
@@ -171,9 +206,10 @@ class LogLoader:
         if manifest.base is not None:
             path = self._directory / manifest.base.name
             standing = await self._loader.peek(path) if await self._is_snapshot(path) else None
-        for found in self._found:
+        for at, found in enumerate(self._found):
             standing = _standing_after(found, standing, 0)
             if found.good_bytes < found.size_bytes:
+                self._check_hole(manifest.increments[at], found, self._lost_bytes(at))
                 break
         return standing
 
@@ -188,13 +224,15 @@ class LogLoader:
             if count := databases_in_head(await self._head(self._directory / file.name, LOG_HEAD_BYTES)):
                 self._databases[file.name] = count
         standing = await self._load_base(manifest.base)
+        torn = False
         for at, (file, each) in enumerate(zip(manifest.increments, self._found, strict=True)):
             standing = await self._apply(file, each, standing)
             if each.why and each.good_bytes < each.size_bytes:
-                manifest = await self._cut(manifest, at, each)
+                shorter = await self._cut(manifest, at, each)
+                manifest, torn = shorter or manifest, shorter is None
                 break
         self._check_databases()
-        return LoadedLog(manifest, self._total_bytes, standing)
+        return LoadedLog(manifest, self._total_bytes, standing, self._dropped_bytes, torn)
 
     async def load_single(self, path: Path) -> LoadedLog:
         """Loads the one file that Redis had before version 7, and takes it as the base of a new log."""
@@ -213,6 +251,20 @@ class LogLoader:
         if found.why and not self._truncated:
             raise LoadError(f"cannot load {path}: {found.why}. aof-load-truncated yes loads the intact part")
         return found
+
+    def _lost_bytes(self, at: int) -> int:
+        """What a cut in this increment drops, unless that is only a torn tail."""
+        found, *later = self._found[at:]
+        if not found.damaged and not any(each.scan.command_count for each in later):
+            return 0
+        return found.size_bytes - found.good_bytes + sum(each.size_bytes for each in later)
+
+    def _check_hole(self, file: LogFile, found: ScannedFile, lost_bytes: int) -> None:
+        if found.hole and lost_bytes > self._hole_tail_bytes:
+            raise LoadError(
+                f"cannot load {self._directory / file.name}: {found.why}. To load the part before it and lose"
+                f" the rest: --set aof-load-corrupt-tail-max-size={lost_bytes}"
+            )
 
     async def _load_base(self, base: LogFile | None) -> Standing | None:
         effects = self._engine.effects
@@ -237,6 +289,8 @@ class LogLoader:
             effects.reset(standing.offset)
         if begin < (await self._blocking(self._files.size, path) or 0):
             found = await self._look(base, begin)
+            if found.damaged or (found.why and any(each.scan.command_count for each in self._found)):
+                raise LoadError(f"cannot load {path}: {found.why}. {_REPAIR}")
             standing = await self._apply(base, found, standing, begin)
         return standing
 
@@ -292,7 +346,13 @@ class LogLoader:
             return not troubles and not session.applied_failure
 
         try:
-            await self._loader.read(path, take, begin=max(begin, scan.body_at), end=found.good_bytes)
+            at = max(begin, scan.body_at)
+            for first, end in scan.holes:
+                if at <= begin + first < found.good_bytes:
+                    log.warning("%s: skipped a hole of %d zeros; no command is missing", path, end - first)
+                    await self._loader.read(path, take, begin=at, end=begin + first)
+                    at = begin + end
+            await self._loader.read(path, take, begin=at, end=found.good_bytes)
         finally:
             engine.on_python_error = previous
             engine.log_databases = 0
@@ -307,9 +367,10 @@ class LogLoader:
             )
         return _standing_after(found, before, session.database)
 
-    async def _cut(self, manifest: LogManifest, at: int, found: ScannedFile) -> LogManifest:
+    async def _cut(self, manifest: LogManifest, at: int, found: ScannedFile) -> LogManifest | None:
         """What cannot be loaded, from the middle of an increment on, goes aside. If this ends early, the next
-        start finds the same."""
+        start finds the same. None: it is only a torn tail, and stays because the disk is full."""
+        self._dropped_bytes = self._lost_bytes(at)
         file, *later = manifest.increments[at:]
         rests = [self._beside(each) for each in (file, *later)]
         try:
@@ -324,9 +385,18 @@ class LogLoader:
             for each in later:
                 await self._blocking(self._files.remove, self._directory / each.name)
         except OSError as error:
+            if error.errno in NO_ROOM and not self._dropped_bytes:
+                log.warning("%s: %s. That part was not loaded", self._directory / file.name, found.why)
+                return None
             raise LoadError(
                 f"cannot set aside the damaged part of {self._directory / file.name}: {error.strerror}"
             ) from error
+        if self._dropped_bytes:
+            log.error(
+                "DATA LOSS: %d bytes of the log in %s cannot be loaded, and held acknowledged writes",
+                self._dropped_bytes,
+                self._directory,
+            )
         log.warning(
             "%s: %s. The last %d bytes were not loaded; they are in %s",
             self._directory / file.name,

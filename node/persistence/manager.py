@@ -12,7 +12,9 @@ yet.
 
 from __future__ import annotations
 
+import errno
 import logging
+import os
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -28,7 +30,7 @@ from node.engine.requests.reply import OK, CommandError, Failure, Reply, Status
 from node.engine.requests.session import Session
 from node.engine.sockets.pump import boottime_ms
 from node.persistence.append_log import AppendLog, EffectsWriter
-from node.persistence.disk import Blocking, Files
+from node.persistence.disk import NO_ROOM, Blocking, Files
 from node.persistence.loading import Loader, LoadError
 from node.persistence.log_loading import LogLoader, lacking
 from node.persistence.manifest import LogManifest
@@ -94,6 +96,7 @@ class _SaveStatus:
     failures: int = 0  # in a row
     loaded_keys: int = 0
     loaded_expired: int = 0
+    dropped_bytes: int = 0  # of a damaged log, at the start
 
 
 class Persistence:
@@ -144,7 +147,9 @@ class Persistence:
         self._save: _Save | None = None
         self._loading: _Loading | None = None
         self._whole = True  # what is in memory is all that we had
+        self._torn = False  # see LoadedLog
         self._ending = False
+        self._refused_to_end = False
         self._save_at_end: bool | None = None  # what SHUTDOWN said about it; None: the rules decide
         self._ends_anyway = False
         self._ender: Session | None = None  # who said SHUTDOWN
@@ -221,6 +226,8 @@ class Persistence:
         yield "rdb_last_load_keys_expired", status.loaded_expired
         yield "rdb_last_load_keys_loaded", status.loaded_keys
         yield from self.log.info_fields()
+        yield "grapevine_aof_dropped_bytes", status.dropped_bytes
+        yield "grapevine_shutdown", "saving" if self._ending else "refused" if self._refused_to_end else "no"
         yield "grapevine_encryption_key", self._files.key_name
         for name in ("module_fork_in_progress", "module_fork_last_cow_size"):
             yield name, 0
@@ -311,6 +318,7 @@ class Persistence:
             files=self._files,
             blocking=self._blocking,
             truncated=self._config.flag("aof-load-truncated"),
+            hole_tail_bytes=self._config.integer("aof-load-corrupt-tail-max-size"),
             now_s=loading.began_s,
         )
         self._manifest = self._single = None
@@ -356,17 +364,25 @@ class Persistence:
                 standing, keys = self._as_log(Standing.from_facts(decoder.aux)), decoder.key_count
         logged = self._config.flag("appendonly")
         try:
-            if logged:
-                if (
-                    found and not from_log
-                ):  # what is in memory is what the file has: the log goes on from there
-                    await self.log.adopt(self.path)
-                await self.log.prepare()
+            no_room = os.strerror(errno.ENOSPC) if self._torn else ""
+            appendable = False
+            try:
+                if logged and not no_room:
+                    if found and not from_log:  # memory has what the file has: the log goes on from there
+                        await self.log.adopt(self.path)
+                    appendable = True
+                    await self.log.prepare()
+            except OSError as error:
+                if error.errno not in NO_ROOM:
+                    raise
+                no_room = error.strerror or str(error)
             # In one moment: nothing may change between what was loaded and what is written.
             if found:
                 self._end_loading(standing, keys, began_ms)
             else:
                 self._replication.end_loading(None)
+            if no_room:
+                self.log.postpone(no_room, appendable=appendable)
             if logged:
                 self.log.open()
         except OSError as error:
@@ -438,16 +454,17 @@ class Persistence:
             while self._save is not None:
                 await self._jobs.pause(1)
         wanted = bool(self._rules) if self._save_at_end is None else self._save_at_end
-        if not wanted or not self._is_whole or not await self._write(self._begin(hurry=True)):
-            await self.log.close()
-            return True
-        if self._ends_anyway or self._save_at_end is False:  # given up meanwhile
+        saved = not wanted or not self._is_whole or not await self._write(self._begin(hurry=True))
+        # The next start loads the log and not the snapshot. A replica gets the rest from its primary.
+        if saved and self._is_whole and self._save_at_end is not False and not self._replication.is_replica:
+            saved = await self.log.catch_up(lambda: self._save_at_end is not False)
+        if saved or self._ends_anyway or self._save_at_end is False:  # the last: given up meanwhile
             await self.log.close()
             return True
         log.error(
             "cannot shut down: the data would be lost. Free disk space, or discard the data: SHUTDOWN NOSAVE"
         )
-        self._ending, self._save_at_end = False, None
+        self._ending, self._refused_to_end, self._save_at_end = False, True, None
         if self._ender is not None and self._ender.blocked:
             self._ender.unblock(NOT_ENDED)
         self._ender = None
@@ -588,6 +605,7 @@ class Persistence:
             began_ms = self._begin_loading(self.log.directory, sum(sizes))
             loaded = await self._log_loader.load(manifest)
         self.log.loaded(loaded.manifest, loaded.total_bytes)
+        self._status.dropped_bytes, self._torn = loaded.dropped_bytes, loaded.torn
         keys = sum(map(keyspace.size, range(keyspace.database_count)))
         base_only = manifest is not None and not manifest.increments
         return lacking(loaded.standing) if base_only else loaded.standing, keys, began_ms

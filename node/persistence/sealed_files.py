@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from gossip.sealing import key_id
-from node.engine.files.records import RecordOpener, RecordSealer, find_record, skip_records
+from node.engine.files.records import RecordOpener, RecordSealer, find_record, skip_records, skip_zeros
 from node.persistence.disk import SYNC_BYTES, Files, FreshFile
 from node.persistence.file_keys import HEAD_BYTES, MAGIC, FileKeys, SealError, altered
 
@@ -32,7 +32,8 @@ class _Reading:
         opened: not handed out yet.
         skip_bytes: of what comes, nobody wants so much.
         hole_bytes: so much cannot be opened, and something behind it can.
-        holes: such are read as zeros; otherwise they are an error.
+        holes: such are read as `filler`; otherwise they are an error.
+        filler: zero if the disk has zeros there, as in a plain file with a hole.
     """
 
     opener: RecordOpener
@@ -43,6 +44,7 @@ class _Reading:
     skip_bytes: int = 0
     hole_bytes: int = 0
     holes: bool = False
+    filler: bytes = b"\0"
 
 
 class SealedFiles(Files):
@@ -191,6 +193,13 @@ class SealedFiles(Files):
             reading.offset += len(content)
             if content or not data:
                 return content
+            # Version 0.5.0 left zeros after a full disk. The next offset proves that no record is missing.
+            behind = skip_zeros(fd, reading.at)
+            content, used_bytes = reading.opener.open(os.pread(fd, _READ_BYTES, behind), reading.offset)
+            if content:
+                reading.at = behind + used_bytes
+                reading.offset += len(content)
+                return content
             if not reading.holes:
                 error = altered(reading.at)
                 error.filename = str(reading.path)
@@ -200,7 +209,7 @@ class SealedFiles(Files):
         hole_bytes = min(reading.hole_bytes, _HOLE_BYTES)
         reading.hole_bytes -= hole_bytes
         reading.offset += hole_bytes
-        return bytes(hole_bytes)
+        return reading.filler * hole_bytes
 
     def _find_next(self, fd: int, reading: _Reading) -> bool:
         """Looks for a record that opens, behind one that does not."""
@@ -216,6 +225,7 @@ class SealedFiles(Files):
                 content, _ = reading.opener.open(os.pread(fd, _READ_BYTES, at), offset)
                 if content:
                     reading.at, reading.hole_bytes = at, offset - reading.offset
+                    reading.filler = b"\xff" if any(os.pread(fd, 4, at - 4)) else b"\0"
                     return True
             at += 1
         return False

@@ -22,6 +22,10 @@ class LogScan:
         """What is wrong at `trouble_at`; empty: nothing so far. A file that just ends is not wrong."""
 
     @property
+    def holes(self) -> list[tuple[int, int]]:
+        """(begin, end) of each run of zeros between commands. Those before `marked_bytes` hide nothing."""
+
+    @property
     def standing(self) -> tuple[bytes, int, bytes, int] | None:
         """(history, offset, history before it or b"", offset where that was left) at `whole_bytes`; None
         without marks."""

@@ -8,6 +8,9 @@ no memory. What is looked for:
     marks (marks.pyx): which are right, the history and offset that the last one tells
     what stands before the first one: a SELECT for a stream that goes on in another database than the first
 
+    holes: runs of zeros between two commands, which version 0.5.0 left after a full disk. They are passed over, so the
+        next mark proves whether anything is missing there
+
 Files that a redis-server wrote have no marks; then only the form of the commands can be wrong.
 """
 
@@ -30,6 +33,7 @@ from node.engine.files.marks cimport (
 cdef enum:
     LINE_ROOM = 128
     WORD_ROOM = 24
+    HOLES_MAX = 64
 
 cdef enum Trouble:
     NONE
@@ -102,6 +106,8 @@ cdef class LogScan:
     cdef uint64_t since_mark_bytes  # of the stream
     cdef uint8_t owner[LINE_BYTES_MAX]
     cdef size_t owner_bytes
+    cdef uint64_t hole[HOLES_MAX][2]  # begin and end
+    cdef int hole_count
 
     def __cinit__(self):
         frame_begin(&self.frame, self.id)
@@ -150,6 +156,13 @@ cdef class LogScan:
                         self._command_ends(base + <uint64_t> (at - start))
                 continue
             first = at
+            if at[0] == 0 and self.expecting == COMMAND and self.line_bytes == 0:
+                frame_add(&self.frame, summed, <size_t> (first - summed))
+                while at < end and at[0] == 0:
+                    at += 1
+                summed = at
+                self._note_hole(base + <uint64_t> (at - start))
+                continue
             after = <const uint8_t *> memchr(at, 10, min(<size_t> (end - at), LINE_ROOM - self.line_bytes))
             count = <size_t> ((end if after == NULL else after + 1) - at)
             if after == NULL and count + self.line_bytes >= LINE_ROOM:
@@ -176,6 +189,16 @@ cdef class LogScan:
         if self.trouble_kind == NONE:
             frame_add(&self.frame, summed, <size_t> (end - summed))
             self.read_bytes += len_bytes
+
+    cdef void _note_hole(self, uint64_t next_at) noexcept nogil:
+        if self.hole_count == 0 or self.hole[self.hole_count - 1][1] != self.command_at:
+            if self.hole_count == HOLES_MAX:
+                self._stop(BAD_LINE)
+                return
+            self.hole[self.hole_count][0] = self.command_at
+            self.hole_count += 1
+        self.hole[self.hole_count - 1][1] = next_at
+        self.command_at = next_at
 
     cdef void _keep_word(self, const uint8_t *at, size_t count) noexcept nogil:
         cdef int64_t which = self.arguments - self.arguments_left
@@ -277,6 +300,11 @@ cdef class LogScan:
     def trouble(self):
         """What is wrong at `trouble_at`; empty: nothing so far."""
         return TROUBLES.get(self.trouble_kind, "")
+
+    @property
+    def holes(self):
+        """(begin, end) of each run of zeros between two commands."""
+        return [(self.hole[index][0], self.hole[index][1]) for index in range(self.hole_count)]
 
     cdef tuple _standing(self, uint64_t offset):
         if self.mark_count == 0:

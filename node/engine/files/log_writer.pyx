@@ -85,7 +85,10 @@ cdef extern from "unistd.h" nogil:
     int close(int fd)
     int fdatasync(int fd)
     int ftruncate(int fd, long len_bytes)
+    long lseek(int fd, long at, int whence)
     int usleep(unsigned int us)
+    enum:
+        SEEK_END
 
 cdef extern from "stdio.h" nogil:
     int snprintf(char *into, size_t room, const char *form, ...)
@@ -95,6 +98,7 @@ cdef enum:
     FILE = 1  # another file begins; the piece holds the history's id and what stands before the first mark
     HISTORY = 2  # the stream goes on under the id that the piece holds
     NOTE = 3  # a line that begins with '#'
+    HEAD = 4  # a FILE piece whose file is open, and still empty
 
 cdef enum:
     SYNC_NEVER = 0
@@ -250,7 +254,8 @@ cdef int _write(Desk *desk, iovec *vectors, int count, uint64_t total_bytes) noe
         if trouble != 0:
             desk.sealing.offset = offset
     if trouble != 0:
-        if ftruncate(desk.fd, <long> desk.file_bytes) != 0:
+        # ftruncate leaves the position behind the short write, and the next write would leave a hole of zeros.
+        if ftruncate(desk.fd, <long> desk.file_bytes) != 0 or lseek(desk.fd, 0, SEEK_END) < 0:
             set_flag(&desk.broken, 1)
         return trouble
     set_number(&desk.file_bytes, desk.file_bytes + total_bytes)
@@ -269,10 +274,11 @@ cdef int _write_some(Desk *desk, bint close_it) noexcept nogil:
     cdef uint64_t total_bytes = 0
     cdef uint64_t end = desk.written
     cdef int64_t now_s = _clock_us(CLOCK_REALTIME) // 1000000 if desk.stamped else 0
-    cdef bint whole = True
+    cdef int64_t stamp_s = desk.stamp_s
+    cdef bint whole = desk.whole
     cdef int trouble
     while piece != NULL and piece.kind == DATA and count + 4 < VECTORS and lines_bytes + 256 < LINES_ROOM:
-        if now_s > desk.stamp_s and whole:
+        if now_s > stamp_s and whole:
             vectors[count].iov_base = lines + lines_bytes
             vectors[count].iov_len = <size_t> snprintf(
                 <char *> lines + lines_bytes, STAMP_BYTES_MAX, b"#TS:%lld\r\n", <long long> now_s
@@ -280,7 +286,7 @@ cdef int _write_some(Desk *desk, bint close_it) noexcept nogil:
             frame_add(&frame, lines + lines_bytes, vectors[count].iov_len)
             lines_bytes += vectors[count].iov_len
             total_bytes += vectors[count].iov_len
-            desk.stamp_s = now_s
+            stamp_s = now_s
             count += 1
         vectors[count].iov_base = _content(piece)
         vectors[count].iov_len = piece.len_bytes
@@ -302,6 +308,7 @@ cdef int _write_some(Desk *desk, bint close_it) noexcept nogil:
         return trouble
     desk.frame = frame
     desk.whole = whole
+    desk.stamp_s = stamp_s
     after = piece
     while desk.first != after:
         _drop_first(desk)
@@ -353,13 +360,15 @@ cdef int _obey(Desk *desk, Piece *piece) noexcept nogil:
     if piece.kind == FILE:
         _await_flusher(desk)
         if desk.fd >= 0:
-            if desk.frame.unmarked_bytes > 0 and not get_flag(&desk.broken):
+            if desk.frame.unmarked_bytes > 0 and desk.whole and not get_flag(&desk.broken):
                 trouble = _write_mark(desk)
                 if trouble != 0 and not get_flag(&desk.broken):
                     return trouble
             _sync(desk)
             close(desk.fd)
         desk.fd = piece.fd
+        if piece.whole and get_flag(&desk.broken):
+            return 0  # it would continue a file that has a gap, so it is broken too
         seal_free(desk.sealing)
         desk.sealing = piece.sealing
         piece.sealing = NULL
@@ -369,12 +378,13 @@ cdef int _obey(Desk *desk, Piece *piece) noexcept nogil:
         set_flag(&desk.broken, 0)
         set_flag(&desk.trouble, 0)
         set_number(&desk.written, piece.end)
-        frame_add(&desk.frame, _content(piece) + ID_BYTES, piece.len_bytes - ID_BYTES)
+        piece.kind = HEAD
+    if piece.kind == HEAD:
         trouble = _write_line(desk, _content(piece) + ID_BYTES, piece.len_bytes - ID_BYTES)
-        piece.kind = HISTORY  # if the mark fails the next try is for that alone
         if trouble != 0:
-            set_flag(&desk.broken, 1)
             return trouble
+        frame_add(&desk.frame, _content(piece) + ID_BYTES, piece.len_bytes - ID_BYTES)
+        piece.kind = HISTORY  # if the mark fails the next try is for that alone
         return _write_mark(desk)
     if piece.kind == HISTORY:
         trouble = _write_mark(desk)
@@ -413,7 +423,8 @@ cdef void *_writer(void *argument) noexcept nogil:
                 trouble = _obey(desk, desk.first)
                 if trouble == 0:
                     _drop_first(desk)
-            set_flag(&desk.trouble, trouble)
+            if trouble != 0 or not get_flag(&desk.broken):  # the error of a failed flush stays
+                set_flag(&desk.trouble, trouble)
             if trouble != 0:
                 if get_flag(&desk.ending):
                     break
@@ -429,7 +440,9 @@ cdef void *_writer(void *argument) noexcept nogil:
                 if get_flag(&desk.syncing):
                     desk.sync_ms = now_ms
                     add_number(&desk.delayed, 1)
-                elif desk.frame.unmarked_bytes == 0 or not desk.whole or _write_mark(desk) == 0:
+                else:
+                    if desk.frame.unmarked_bytes > 0 and desk.whole:
+                        _write_mark(desk)  # without room for the mark, the commands are flushed all the same
                     desk.sync_ms = now_ms
                     desk.sync_fd = desk.fd
                     desk.sync_offset = desk.written
@@ -596,6 +609,7 @@ cdef class LogWriter:
             piece.sealing = sealer.take()
         memcpy(_content(piece), <const uint8_t *> content, len(content))
         piece.fd = fd
+        piece.whole = self.complete and not self.lost  # here: the file continues the one before
         self.taken = effects.offset
         self.goal = effects.offset
         self.breaks = effects.breaks

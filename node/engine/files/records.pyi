@@ -32,6 +32,9 @@ class RecordOpener:
 def find_record(data: bytes) -> tuple[int, int] | None:
     """Where something begins that looks like a record, and what offset it tells."""
 
+def skip_zeros(fd: int, at: int) -> int:
+    """The first place from `at` on that holds no zero, or the end of the file."""
+
 def skip_records(fd: int, end: int, until: int) -> tuple[int, int]:
     """Passes over records, and opens none.
 

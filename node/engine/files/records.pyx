@@ -237,17 +237,42 @@ def find_record(data not None):
         PyBuffer_Release(&view)
 
 
+# The first place from `at` on that holds no zero, or the end of the file.
+cdef uint64_t _skip_zeros(int fd, uint64_t at) noexcept nogil:
+    cdef uint8_t page[4096]
+    cdef ssize_t count, index
+    while True:
+        count = pread(fd, page, sizeof(page), <long> at)
+        if count <= 0:
+            return at
+        for index in range(count):
+            if page[index] != 0:
+                return at + <uint64_t> index
+        at += <uint64_t> count
+
+
+def skip_zeros(int fd, uint64_t at):
+    with nogil:
+        at = _skip_zeros(fd, at)
+    return at
+
+
 def skip_records(int fd, uint64_t end, uint64_t until):
     cdef uint8_t head[RECORD_CONTENT_AT]
     cdef uint64_t at = HEAD_BYTES
     cdef uint64_t offset = 0
+    cdef uint64_t record_at = HEAD_BYTES
     cdef uint64_t found
     cdef size_t count
     with nogil:
-        while pread(fd, head, RECORD_CONTENT_AT, <long> at) == RECORD_CONTENT_AT:
+        while pread(fd, head, RECORD_CONTENT_AT, <long> record_at) == RECORD_CONTENT_AT:
+            if head[0] == 0:
+                record_at = _skip_zeros(fd, record_at + 1)
+                continue
             count = _content_bytes(head, RECORD_CONTENT_AT, &found)
-            if count == 0 or found != offset or offset + count > until or at + count + RECORD_EXTRA_BYTES > end:
+            if count == 0 or found != offset or offset + count > until or record_at + count + RECORD_EXTRA_BYTES > end:
                 break
-            at += count + RECORD_EXTRA_BYTES
+            record_at += count + RECORD_EXTRA_BYTES
+            at = record_at
             offset += count
     return at, offset
