@@ -172,6 +172,7 @@ def build_parser() -> Parser:
 
     down = commands.add_parser("down", help="stop a local cluster gracefully; its directory is kept")
     _add_directory(down)
+    down.add_argument("--force", action="store_true", help="also stop a primary that cannot save its data")
 
     enable = commands.add_parser(
         "enable-cluster",
@@ -561,7 +562,8 @@ def _command(options: argparse.Namespace) -> int:
     if options.command == "down":
         from deploy.commands.down import down
 
-        return _closing(Screen(), lambda screen: down(options.directory.absolute(), screen))
+        directory = options.directory.absolute()
+        return _closing(Screen(), lambda screen: down(directory, screen, force=options.force))
     if options.command == "enable-cluster":
         from deploy.commands.cluster_mode import enable_cluster
 

@@ -4,29 +4,39 @@ If the launcher has died, this command stops the processes in the same order. It
 cluster.json identifies by pid and start time, or that hold the lock of a node directory.
 """
 
+import contextlib
 import signal
 import time
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Final
 
 import trio
 
+from client.call import call
+from client.connection import NoAnswer
 from deploy.access import enter_own
-from deploy.local.adoption import find_running
-from deploy.local.launcher import Launcher
-from deploy.local.processes import ProcessKey, is_alive, send_signal
+from deploy.local.adoption import Adopted, find_running
+from deploy.local.launcher import Launcher, describe_refusal
+from deploy.local.plan import ClusterPlan, ProcessPlan
+from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import DirectoryLock, RecordError, read_record
 from deploy.local.report import Reporter
 from deploy.local.supervision import TERMINATE_MS
+from deploy.local.unsaved import Unsaved, find_unsaved, is_stopping
+from node.config.config import ConfigError
 
 # Three groups one after another, each of which may use its time up before it is killed.
-LAUNCHER_MS: Final = 3 * TERMINATE_MS + 5_000
-LOOK_S: Final = 0.02
+LAUNCHER_MS: Final = 3 * TERMINATE_MS + 12_000
+LOOK_S: Final = 1
 
 
-def down(directory: Path, reporter: Reporter) -> int:
-    """Returns 0 when nothing of this cluster runs any more."""
+def down(directory: Path, reporter: Reporter, *, force: bool = False) -> int:
+    """Returns 0 when nothing of this cluster runs any more.
+
+    Args:
+        force: also stop a primary that cannot save its data.
+    """
     try:
         record = read_record(directory)
     except RecordError as error:
@@ -35,14 +45,21 @@ def down(directory: Path, reporter: Reporter) -> int:
     if record is None:
         reporter.failed(f"there is no cluster in {directory}: pass its directory with --dir")
         return 1
+    try:
+        enter_own(directory, record.settings)
+    except (ConfigError, OSError) as error:  # signals need no login
+        reporter.note(f"cannot ask the nodes whether they save their data: {error}")
     began = time.monotonic()
     launcher = record.launcher
+    watch = _SaveWatch(record.plan(directory), force=force)
     if launcher is not None and is_alive(launcher):
         reporter.progress(f"waiting for the launcher (process {launcher.pid}) to stop the cluster")
-        send_signal(launcher, signal.SIGTERM)
-        if not _gone([launcher], LAUNCHER_MS):
+        if not is_stopping(directory):  # a second signal would make it kill the nodes
+            send_signal(launcher, signal.SIGTERM)
+        if not trio.run(watch.during, Adopted(launcher).wait):
             reporter.failed(
-                f"the launcher (process {launcher.pid}) has not exited after {LAUNCHER_MS // 1000} s: see"
+                watch.refusal
+                or f"the launcher (process {launcher.pid}) has not exited after {LAUNCHER_MS // 1000} s: see"
                 f" {directory / 'launcher.log'}"
             )
             return 1
@@ -55,24 +72,64 @@ def down(directory: Path, reporter: Reporter) -> int:
             reporter.failed(f"the cluster in {directory} is being started or stopped: try again")
             return 1
         reporter.note(f"{len(left)} processes of this cluster have no launcher; stopping them one by one")
-        enter_own(directory, record.settings)
-        trio.run(Launcher(plan, record, reporter, restart=False).end)
+        ended = trio.run(watch.during, Launcher(plan, record, reporter, restart=False).end)
         lock.release()
+        if not ended:
+            reporter.failed(watch.refusal or f"not all processes have exited: see {directory}/*/node.log")
+            return 1
     elif launcher is None:
         reporter.note(f"the cluster in {directory} is not running")
         return 0
-    reporter.note(f"stopped in {time.monotonic() - began:.1f} s; the data stays in {directory}")
+    data = f"the data stays in {directory}"
+    if watch.discarded:
+        data = f"the unsaved data of {', '.join(sorted(watch.discarded))} is lost"
+    reporter.note(f"stopped in {time.monotonic() - began:.1f} s; {data}")
     return 0
 
 
-def _gone(keys: Sequence[ProcessKey], timeout_ms: int) -> bool:
-    """Whether all have ended in time.
+class _SaveWatch:
+    """Watches the primaries' last saves while a cluster stops.
 
-    They are not our children, so there is nothing to wait on but the look.
+    Attributes:
+        refusal: about the primary that cannot save; '' if there is none.
+        discarded: the names of those that were stopped all the same.
     """
-    deadline = time.monotonic() + timeout_ms / 1000
-    while any(is_alive(key) for key in keys):
-        if time.monotonic() > deadline:
-            return False
-        time.sleep(LOOK_S)
-    return True
+
+    def __init__(self, plan: ClusterPlan, *, force: bool) -> None:
+        self.refusal = ""
+        self.discarded: set[str] = set()
+        self._plan = plan
+        self._force = force
+
+    async def during(self, stopping: Callable[[], Awaitable[object]]) -> bool:
+        """Whether `stopping` has ended in time. The time that a primary takes to save does not count."""
+        with trio.move_on_after(LAUNCHER_MS / 1000) as limit:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._watch, limit)
+                await stopping()
+                nursery.cancel_scope.cancel("the cluster has stopped")
+        return not limit.cancelled_caught
+
+    async def _watch(self, limit: trio.CancelScope) -> None:
+        while True:
+            await trio.sleep(LOOK_S)
+            async with trio.open_nursery() as nursery:
+                for process in self._plan.nodes():
+                    nursery.start_soon(self._look, process, limit)
+
+    async def _look(self, process: ProcessPlan, limit: trio.CancelScope) -> None:
+        address = self._plan.address_of(process.port)
+        unsaved = await find_unsaved(address)
+        if unsaved is Unsaved.REFUSED:  # the disk may have room by now
+            with contextlib.suppress(NoAnswer):
+                await call(address, "SHUTDOWN")
+            unsaved = await find_unsaved(address)
+        if unsaved is Unsaved.SAVING:
+            limit.deadline = trio.current_time() + LAUNCHER_MS / 1000
+        elif unsaved is Unsaved.REFUSED and self._force:
+            self.discarded.add(process.name)
+            with contextlib.suppress(NoAnswer):  # it exits without a reply
+                await call(address, "SHUTDOWN", "NOSAVE")
+        elif unsaved is Unsaved.REFUSED:
+            self.refusal = describe_refusal(self._plan, process)
+            limit.cancel("a primary cannot save")

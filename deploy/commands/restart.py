@@ -19,7 +19,7 @@ from client.connection import TIMEOUT_MS
 from client.errors import Failed
 from client.health import SPARES_ALLOWED, find_troubles
 from client.node_view import NodeView, observe_all
-from client.topology import Address, parse_info
+from client.topology import Address, BadView, parse_info
 from deploy.access import enter_own
 from deploy.commands.scale import scaling_alone
 from deploy.local.adoption import Adopted
@@ -30,6 +30,7 @@ from deploy.local.plan import MEMCACHED, OWN_TO_EACH, ProcessPlan
 from deploy.local.processes import ProcessKey, command_line, is_alive, send_signal
 from deploy.local.record import ClusterRecord, RecordError, WantedNodes, read_record, write_wanted
 from deploy.local.spawn import last_line
+from deploy.local.unsaved import Unsaved
 from node.config.config import Config, ConfigError
 from node.config.redis_conf import BY_ANY_NAME, EFFECTIVE_PARAMETERS
 from node.version import GRAPEVINE_VERSION
@@ -39,6 +40,7 @@ if TYPE_CHECKING:
 
 POLL_S: Final = 0.2
 HEALTHY_S: Final = 60.0  # for the cluster to recover; loading and copying data do not count
+REFUSAL_S: Final = 2.0  # between two questions whether a process has failed to save
 END_S: Final = 600.0  # for a process to save its data and end
 LAUNCHER_S: Final = 10.0
 ORDER: Final = ("replica", "primary", "router")
@@ -150,9 +152,15 @@ class RollingRestart:
         if key is None or key.pid != view.pid or not send_signal(key, signal.SIGTERM):
             raise Failed(f"{process.name} is not supervised by the launcher: restart it by hand")
         with trio.move_on_after(END_S):
-            await Adopted(key).wait()
+            while is_alive(key):
+                with trio.move_on_after(REFUSAL_S):
+                    await Adopted(key).wait()
+                if is_alive(key) and await _refuses_to_end(view.address):
+                    break
         if is_alive(key):
-            raise Failed(f"{process.name} does not exit: see {log_path(self._plan, process)}")
+            raise Failed(
+                f"{process.name} does not exit, or cannot save: see {log_path(self._plan, process)}"
+            )
         await self.wait_healthy((process, key))
         # A voter that has just started helps nobody take over until the leases it may have granted are over.
         await trio.sleep(int((await _parameters(view.address))["lease-ms"]) / 1000)
@@ -228,6 +236,14 @@ class RollingRestart:
                     f" kill -9 {self._launcher.pid}, then grapevine up --detach --dir {self._directory}"
                 )
             await trio.sleep(POLL_S / 4)
+
+
+async def _refuses_to_end(address: Address) -> bool:
+    try:
+        info = parse_info(await call_ok(address, "INFO", "persistence"), address)
+    except (Failed, BadView):  # it is exiting
+        return False
+    return info.get("grapevine_shutdown") == Unsaved.REFUSED.value
 
 
 async def _is_in_sync(replica: NodeView) -> bool:

@@ -20,6 +20,7 @@ The processes hold the data, so no launcher failure stops a formed cluster. The 
 disk, and a new launcher adopts the processes of a dead one.
 """
 
+import contextlib
 import math
 import os
 import shutil
@@ -76,6 +77,7 @@ from deploy.local.supervision import (
     Supervision,
 )
 from deploy.local.tls_files import process_settings
+from deploy.local.unsaved import Unsaved, find_unsaved, mark_stopping
 from gossip.pacing import pause_ms
 
 LOOK_MS: Final = 40  # between two looks at all processes while forming
@@ -92,6 +94,7 @@ FORM_MS: Final = 60_000
 FORM_PER_PROCESS_MS: Final = 1_000
 TAKE_OVER_MS: Final = 20_000  # to see a cluster whole that runs already; what is missing then is told
 RECORD_RETRY_S: Final = 1
+SAVE_RETRY_S: Final = 2  # between two attempts to stop a primary that cannot save
 ENABLE_CLUSTER: Final = signal.SIGUSR1  # from deploy/commands/cluster_mode.py
 RESIZE: Final = signal.SIGUSR2  # from deploy/commands/scale.py
 KEPT_FOLDER: Final = "backups"  # of a node that goes: its part of them is its shard's
@@ -144,6 +147,14 @@ def clear_directory(directory: Path) -> None:
 
 def log_path(plan: ClusterPlan, process: ProcessPlan) -> Path:
     return plan.process_directory(process) / "node.log"
+
+
+def describe_refusal(plan: ClusterPlan, process: ProcessPlan) -> str:
+    """The message about a primary that does not exit because it cannot save."""
+    return (
+        f"{process.name} cannot save its data and keeps running (log: {log_path(plan, process)}). Free disk"
+        f" space and run grapevine down --dir {plan.directory} again, or add --force to discard unsaved data"
+    )
 
 
 class Child:
@@ -249,7 +260,8 @@ class Launcher:
             elif self._stop.is_set():
                 self.reporter.note("stopped before it was ready")
             if not self._let_go:
-                await self._end_all(formed or self._taken_over)
+                with mark_stopping(self.plan.directory):
+                    await self._end_all(formed or self._taken_over)
                 nursery.cancel_scope.cancel("all processes have stopped")
         if self._let_go:
             self.reporter.note("interrupted: the processes keep running without supervision")
@@ -456,11 +468,37 @@ class Launcher:
         elif action is ProcessAction.TERMINATE and child.process is not None:
             child.process.terminate()
         elif action is ProcessAction.KILL and child.process is not None:
-            self.reporter.note(f"{child.plan.name} did not exit in time and was killed")
-            child.process.kill()
+            nursery.start_soon(self._kill, child, child.process)
         elif action is ProcessAction.GIVE_UP and not child.core.is_formed:
             self._failure = self._account(child)
             self._forming.cancel("a process exited during startup")
+
+    async def _kill(self, child: Child, process: Running) -> None:
+        """Kills a process that did not exit in time, unless it holds the last copy of unsaved data."""
+        with trio.CancelScope() as patience:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._cancel_in_hurry, patience)
+                if self._stopping:
+                    await self._wait_for_save(child)
+                patience.cancel("it saves nothing")
+        with trio.move_on_after(0 if self._hurry.is_set() else SAVE_RETRY_S):  # it may have just saved
+            await process.wait()
+            return
+        self.reporter.note(f"{child.plan.name} did not exit in time and was killed")
+        process.kill()
+
+    async def _wait_for_save(self, child: Child) -> None:
+        address = self.plan.address_of(child.plan.port)
+        reported = False
+        while (unsaved := await find_unsaved(address)) is not None:
+            if unsaved is Unsaved.REFUSED:
+                if not reported:
+                    self.reporter.note(describe_refusal(self.plan, child.plan))
+                reported = True
+                # A second SIGTERM could arrive during the save, and would cancel it.
+                with contextlib.suppress(NoAnswer):
+                    await call(address, "SHUTDOWN")
+            await trio.sleep(SAVE_RETRY_S)
 
     async def _spawn(self, child: Child, nursery: trio.Nursery) -> None:
         plan = child.plan
@@ -701,8 +739,7 @@ class Launcher:
                 await process.wait()
                 nursery.cancel_scope.cancel("it has ended")
         if limit.cancelled_caught:
-            self.reporter.note(f"{child.plan.name} did not exit in time and was killed")
-            process.kill()
+            await self._kill(child, process)
             await process.wait()
 
     async def _cancel_in_hurry(self, limit: trio.CancelScope) -> None:
