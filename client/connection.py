@@ -23,7 +23,7 @@ import trio
 
 from client.login import present_login
 from client.resp import ErrorReply, ProtocolError, Reply, ReplyParser, encode_command
-from client.tls import Stream, close_at_once, open_stream
+from client.tls import Stream, close_at_once, is_closed_by_peer, open_stream
 from client.topology import (
     Address,
     BadView,
@@ -188,6 +188,11 @@ class Connection:
         if not whole:
             raise ConnectionLost(f"{self.address} sent more replies than were asked for")
         return replies
+
+    @property
+    def closed_by_peer(self) -> bool:
+        """Whether the node ended the connection while it was idle."""
+        return is_closed_by_peer(self._stream)
 
     def abandon(self) -> None:
         """Closes at once, without waiting for anything."""

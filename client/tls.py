@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import select
 import ssl
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
@@ -118,7 +119,18 @@ async def open_stream(host: str, port: int) -> Stream:
 
 def close_at_once(stream: Stream) -> None:
     """Closes immediately, without a TLS close_notify."""
-    (stream.transport_stream if isinstance(stream, trio.SSLStream) else stream).socket.close()
+    _transport(stream).socket.close()
+
+
+def is_closed_by_peer(stream: Stream) -> bool:
+    """Whether the kernel has received the end of this open connection. Does not wait."""
+    poll = select.poll()
+    poll.register(_transport(stream).socket, select.POLLRDHUP)
+    return bool(poll.poll(0))
+
+
+def _transport(stream: Stream) -> trio.SocketStream:
+    return stream.transport_stream if isinstance(stream, trio.SSLStream) else stream
 
 
 def _reason(error: BaseException) -> str:

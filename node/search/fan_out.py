@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final, TypeVar, cast
 import msgspec
 import trio
 
-from client.connection import NoAnswer
+from client.connection import ConnectionLost, NoAnswer
 from client.resp import ErrorReply
 from gossip.slots import SLOT_COUNT
 from node.cluster.endpoints import member_address
@@ -180,6 +180,11 @@ class FanOut:
                 raise member_refusal(str(address), reply)
             return await self._compute(unpack(reply if isinstance(reply, bytes) else b""))
         except NoAnswer as error:
+            if isinstance(error, ConnectionLost) and request.action == "search":
+                raise CommandError(
+                    f"ERR the primary of shard {shard_id} failed before it answered ({error}). This query may"
+                    " have been the cause, so it is not sent to another copy"
+                ) from None
             raise CommandError(f"TRYAGAIN {error}") from None
         except msgspec.DecodeError as error:
             raise CommandError(f"ERR the answer of {address} cannot be read: {error}") from None

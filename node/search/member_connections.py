@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from client.connection import Connection, ConnectionLost
+from client.connection import Connection, ConnectionLost, NotConnected
 from client.login import Login, acting_as
 from client.resp import ErrorReply, Reply
 
@@ -37,7 +37,11 @@ class MemberConnections:
         self._pools: dict[Address, _Pool] = {}
 
     async def ask(self, address: Address, *words: bytes) -> Reply:
-        """Sends a command that is safe to repeat. The caller limits the time. Raises NoAnswer."""
+        """Sends a command, and repeats it only after a refused login. The caller limits the time.
+
+        Raises:
+            NotConnected: the member has not received it. ConnectionLost: it may have.
+        """
         pool = self._pools.get(address) or self._pools.setdefault(address, _Pool())
         pool.used_s = trio.current_time()
         with trio.CancelScope() as scope:
@@ -53,12 +57,12 @@ class MemberConnections:
         while True:
             kept = bool(pool.idle)
             connection = pool.idle.pop() if kept else await self._open(address)
-            try:
-                reply = await connection.request(*words, timeout_ms=float("inf"))
-            except ConnectionLost:
-                if kept:  # it may have ended while it was idle
+            if connection.closed_by_peer:
+                connection.abandon()
+                if kept:
                     continue
-                raise
+                raise NotConnected(f"{address} closed the connection")
+            reply = await connection.request(*words, timeout_ms=float("inf"))
             refused = isinstance(reply, ErrorReply) and reply.code in ("NOAUTH", "NOPERM")
             if refused or self._pools.get(address) is not pool:
                 connection.abandon()  # the next one uses the current credentials

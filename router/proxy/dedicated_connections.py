@@ -19,6 +19,7 @@ from router.proxy.fan_out import fewest
 from router.proxy.node_connections import BROKEN, Identity, LoginRefused, NodeConnections, asked
 from router.proxy.retries import REFUSALS, Broken, Retries, is_repeatable, refusal_among, timed_out
 from router.proxy.scripts import RUN_TEXTS
+from router.proxy.suspect_requests import suspect_error
 
 if TYPE_CHECKING:
     from node.engine.proxy.backends import Backend
@@ -231,6 +232,8 @@ class DedicatedConnections:
             links.pool.scripts.bring(watch.backend, b"".join(commands))
             replies = await asked(watch.backend, b"".join(commands), len(commands))
             if replies[-1] in BROKEN:
+                if error := suspect_error(queued):
+                    return error
                 raise Broken
             del self._watches[client]
             links.give_back(watch.backend)  # EXEC has ended the watch, whatever it said

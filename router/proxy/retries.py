@@ -1,13 +1,16 @@
 """Resends requests after a redirect, a refusal or a broken connection.
 
-What was refused has not been executed, and may be repeated whatever it is. Of what was sent over a
-connection that broke nobody knows, so only those go again that leave the same behind when executed twice.
-With any other the client's connection ends, as it would have without a router: the client knows what to do.
+A refused request was not executed, so it is always resent. After a broken connection, only idempotent
+requests are resent; any other ends the client's connection, as it would without a router.
+
+A request that may have caused the failure gets an error instead. That is a suspect (suspect_requests.py), or
+any request that was in flight on two connections that broke. Clients retry after a closed connection, but not
+after an error.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -17,6 +20,7 @@ from client.topology import Address, BadView, parse_address
 from node.commands import find_command
 from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT
 from router.proxy.node_connections import BROKEN, LoginRefused, NodeConnections, asked
+from router.proxy.suspect_requests import NOT_RESENT, suspect_error
 
 if TYPE_CHECKING:
     from node.engine.proxy.forwarding import Client
@@ -32,6 +36,7 @@ SILENCE: Final = (
     b"-ERR the node of slot %d did not answer within %d ms:"
     b" whether it has executed the command is unknown\r\n"
 )
+LOST_TWICE: Final = NOT_RESENT % b"this request, for the second time"
 ASKING: Final = encode_command("ASKING")
 CACHING: Final = b"*3\r\n$6\r\nCLIENT\r\n$7\r\nCACHING\r\n"  # Client.lead
 
@@ -41,16 +46,24 @@ REPEATABLE_LINES: Final = frozenset(b"get gets gat gats set touch delete mg me m
 UNREPEATABLE_LETTERS: Final = b"CEIMN"
 
 
-def words_of(request: bytes) -> list[bytes]:
-    """The words of one request, as `encode_command` writes it."""
-    words = []
-    at = request.index(b"\r\n") + 2
+def commands_of(request: bytes) -> Iterator[list[bytes]]:
+    """The words of each command in a request, as `encode_command` writes them."""
+    at = 0
     while at < len(request):
         end = request.index(b"\r\n", at)
-        length = int(request[at + 1 : end])
-        words.append(request[end + 2 : end + 2 + length])
-        at = end + 4 + length
-    return words
+        count, at = int(request[at + 1 : end]), end + 2
+        words = []
+        for _ in range(count):
+            end = request.index(b"\r\n", at)
+            length = int(request[at + 1 : end])
+            words.append(request[end + 2 : end + 2 + length])
+            at = end + 4 + length
+        yield words
+
+
+def words_of(request: bytes) -> list[bytes]:
+    """The words of a request's first command."""
+    return next(commands_of(request))
 
 
 def is_repeatable(words: list[bytes]) -> bool:
@@ -117,6 +130,7 @@ class Retries:
         """
         begun_ms = links.pool.engine.monotonic_now_ms
         why: bytes | None = b""
+        lost_before = False
         while True:
             backend = links.pool.backend(slot)
             if backend is not None:
@@ -130,27 +144,34 @@ class Retries:
                         there = await ask_there(links, why, request, replies)
                         if there is not None and not there.startswith((*REFUSALS, b"-EXECABORT")):
                             return there
-                elif not repeatable and got[-1] != UNSENT:
-                    raise Broken
+                elif got[-1] != UNSENT:
+                    if error := suspect_error(commands_of(request)):
+                        return error
+                    if not repeatable:
+                        raise Broken
+                    if got[-1] == UNKNOWN and lost_before:
+                        return LOST_TWICE
+                    lost_before = lost_before or got[-1] == UNKNOWN
             passed_ms = links.pool.engine.monotonic_now_ms - begun_ms
             if passed_ms > self.timeout_ms() or links.pool.excuse(slot):
                 return links.refusal or timed_out(slot, passed_ms, why or b"")
             await self._changed(min(max(PAUSE_MS, passed_ms / 4), PAUSE_MAX_MS) / 1000)
 
     async def _settle(self, client: Client, links: NodeConnections) -> None:
+        lost_before: set[int] = set()  # the numbers of the requests that were resent after a break
         try:
             while client.again and not client.closing:
                 self._back[client] = back = trio.Event()
-                await self._round(client, links)
+                await self._round(client, links, lost_before)
                 while client.again and client.in_flight and not client.closing and not back.is_set():
                     with trio.move_on_after(LOOK_S):  # nobody tells when the client has gone
                         await back.wait()
         finally:
             del self._back[client]
 
-    async def _round(self, client: Client, links: NodeConnections) -> None:
+    async def _round(self, client: Client, links: NodeConnections, lost_before: set[int]) -> None:
         passed_ms = client.engine.monotonic_now_ms - client.again_ms
-        if not self._answer_hopeless(client, links, passed_ms):
+        if not self._answer_hopeless(client, links, passed_ms, lost_before):
             return
         requests = client.to_send_again()
         if passed_ms > PAUSE_MAX_MS or not any(why in BROKEN for *_, why in requests):
@@ -163,14 +184,23 @@ class Retries:
             if not why.startswith(b"-ASK "):
                 links.pool.scripts.bring(links.pool.backend(slot, reads), request)
                 sent.append(client.send_again(number))
+                if sent[-1] and why == UNKNOWN:
+                    lost_before.add(number)
         if sent and not any(sent):  # there is no connection yet
             await self._changed(PAUSE_MS / 1000)
         if not sent:
             await self._ask_elsewhere(client, links, elsewhere)
 
-    def _answer_hopeless(self, client: Client, links: NodeConnections, passed_ms: int) -> bool:
+    def _answer_hopeless(
+        self, client: Client, links: NodeConnections, passed_ms: int, lost_before: set[int]
+    ) -> bool:
         """Answers what must not be sent twice, or has waited too long. Returns whether anything is left."""
         timeout_ms = self.timeout_ms()
+        for number, _, _, request, why in client.to_send_again():
+            if why in (UNKNOWN, SILENT) and (error := suspect_error(commands_of(request))):
+                client.answer(number, error)
+            elif why == UNKNOWN and number in lost_before:
+                client.answer(number, LOST_TWICE)
         for number, slot, reads, request, why in client.to_send_again():
             executed = why not in BROKEN and not why.startswith(
                 REFUSALS
@@ -221,7 +251,9 @@ async def ask_there(links: NodeConnections, why: bytes, request: bytes, replies:
         links.remember(address, backend)
     links.pool.scripts.bring(backend, request)
     reply = (await asked(backend, ASKING + request, replies + 1))[-1]
-    return None if reply in BROKEN else reply
+    if reply in (UNKNOWN, SILENT):
+        return suspect_error(commands_of(request))
+    return None if reply == UNSENT else reply
 
 
 def refusal_among(replies: Iterable[bytes]) -> bytes | None:

@@ -15,6 +15,7 @@ from node.engine.proxy.backends import UNSENT
 from router.proxy.dedicated_connections import AGAIN_S
 from router.proxy.node_connections import BROKEN, NodeConnections, asked
 from router.proxy.retries import LOOK_S, REFUSALS, Broken
+from router.proxy.suspect_requests import suspect_error
 
 if TYPE_CHECKING:
     from client.topology import Address
@@ -45,6 +46,8 @@ async def forward(
         if links.owners:
             reply = await _ask(pump, links, links.owners[turn % len(links.owners)], request)
             if reply in BROKEN:
+                if reply != UNSENT and (error := suspect_error([words])):
+                    return error
                 if writes and reply != UNSENT:
                     raise Broken
             elif reply.startswith(NOT_WRITTEN if writes else REFUSALS):
