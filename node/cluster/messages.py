@@ -41,8 +41,9 @@ _REFUSED: Final = (b"-NOAUTH", b"-WRONGPASS", b"-NOPERM")
 _NO_REPLIES: Final = b"CLIENT REPLY OFF\r\n"
 
 RELAY: Final = command(
-    "relay", -1, "pubsub noscript loading stale fast",
-    group="pubsub", since="7.0.0", arguments="[kind:string channel:string message:string]",
+    "relay", -1, "admin noscript loading stale",
+    group="pubsub", since="7.0.0", internal_flags="members_only",
+    arguments="[delivery=(kind:string channel:string message:string)]",
     complexity="O(N) in the number of subscribers of the channel",
     summary="Delivers a message that was published at another member.",
 )  # fmt: skip

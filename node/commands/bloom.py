@@ -52,6 +52,7 @@ COMMANDS = (
         "bf.loadpart", 4, "write denyoom",
         keys=(KeySpec("RW update"),), arguments="key:key place=(EMPTY | offset:integer) part:string",
         complexity="O(N) in the size of the part", event=NO_EVENT,
+        categories="bloom dangerous", internal_flags="members_only",
         summary="Internal: loads a part of a large Bloom filter whose slot is moving.",
     ),
     _read(

@@ -77,6 +77,7 @@ INTERNAL_FLAGS: Final = frozenset(
     {
         "may_replicate",  # CLIENT PAUSE WRITE holds it although it lacks the flag `write`
         "cluster_wide",  # any member accepts it and applies it on every primary
+        "members_only",  # members send it to each other; it is `admin` or in the category `dangerous`
         "on_router",  # it has no keys and a router runs it itself
         "sets_primary",  # refused in a replication group, where elections choose the primary
         "one_channel",  # for ACL: the first argument is a channel

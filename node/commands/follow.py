@@ -165,6 +165,7 @@ COMMANDS = (
             _follow(
                 "follow|ack", 3, f"{_ADMIN} allow_busy", handler=ack, arguments="offset:integer",
                 console="terminal",
+                internal_flags="members_only",
                 summary="Internal: reports the offset that a following shard has applied.",
             ),
             _follow(
@@ -191,6 +192,7 @@ COMMANDS = (
                 "follow|sync", 6, _ADMIN, handler=sync, console="terminal",
                 arguments="shard:string replicationid:string offset:integer encoding:string",
                 complexity="O(N) in the number of keys",
+                internal_flags="members_only",
                 summary="Internal: sends this primary's data and writes to a following shard.",
             ),
         ),

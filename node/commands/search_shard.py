@@ -22,7 +22,7 @@ def _shard(session: Session, args: list[bytes]) -> Reply:
 SEARCH_SHARD: Final = command(
     "ft._shard", -1, "admin noscript no_multi",
     group="search", categories="search", since="7.0.0", handler=_shard,
-    arguments="[request:string]",
+    arguments="[request:string]", internal_flags="members_only",
     complexity="As the command that it is part of",
     summary="Runs one shard's part of a search command for another member.",
 )  # fmt: skip

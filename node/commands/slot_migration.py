@@ -328,6 +328,7 @@ SUBCOMMANDS = (
     _cluster(
         "cluster|syncslots", -3, "admin stale noscript", handler=sync_slots, since="9.0.0",
         complexity="Depends on the subcommand", arguments="subcommand:string [argument:string...]",
+        internal_flags="members_only",
         summary="Internal: coordinates a slot migration between members.",
     ),
 )  # fmt: skip

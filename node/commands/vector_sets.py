@@ -44,6 +44,7 @@ COMMANDS = (
         keys=(KeySpec("RW insert"),),
         arguments="key:key element:string attributes:string vector:string details:string",
         event=KeyEvent("d", "vadd"), retry=False,
+        categories="dangerous", internal_flags="members_only",
         summary="Internal to slot migration: adds an element with its stored vector and its links.",
     ),
     _vectors(
