@@ -11,7 +11,7 @@ from node.engine.requests.session cimport Session
 
 cdef class Connections:
     cdef readonly Engine engine
-    cdef Poller poller
+    cdef readonly Poller poller
     cdef readonly dict sessions  # id -> Session
     cdef readonly Census census
     cdef Lingering _lingering

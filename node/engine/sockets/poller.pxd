@@ -47,7 +47,7 @@ cdef class Poller:
     cdef int _newcomers_fd  # of a second set, which this one watches; -1: nobody has needed it yet
     cdef int _spare_fd  # of no use but to be closed; -1: there was none left to set aside
     cdef double _ticks_per_us  # 0 until the counter's pace is known: no look
-    cdef int _credit  # more than 0: looking before sleeping was worth it lately
+    cdef public int credit  # more than 0: looking before sleeping was worth it lately
 
     cdef int add(self, int fd, uint64_t tag) except -1
     cdef int change(self, int fd, uint32_t events, uint64_t tag) except -1

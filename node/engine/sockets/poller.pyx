@@ -255,24 +255,26 @@ cdef class Poller:
                 served.sessions, <double> served.ticks / self._ticks_per_us, served.commands, served.answer_bytes
             )
             moment_us = min(moment_us, <double> self.look_us_max)
-        if self._credit > 0 and moment_us > 0:
+        if self.credit > 0 and moment_us > 0:
             look_ticks = <uint64_t> (moment_us * self._ticks_per_us)
             self.looks += 1
-            while processor_ticks() - begun < look_ticks:
+            while True:  # at least one poll, even if the process lost the processor before it
                 sched_yield()
                 count = epoll_wait(self.fd, into, room, 0)
                 if count != 0:
                     self.looked_ticks += min(processor_ticks() - begun, look_ticks)
                     self.finds += 1
-                    if self._credit < CREDIT_MAX:
-                        self._credit += 1
+                    if self.credit < CREDIT_MAX:
+                        self.credit += 1
                     return count
+                if processor_ticks() - begun >= look_ticks:
+                    break
             self.looked_ticks += look_ticks
-            self._credit -= 1
+            self.credit -= 1
             self.sleeps += 1
             return epoll_wait(self.fd, into, room, timeout_ms)
         self.sleeps += 1
         count = epoll_wait(self.fd, into, room, timeout_ms)
         if processor_ticks() - begun < (SHORT_SLEEP_US - SPIN_US + moment_us) * self._ticks_per_us:
-            self._credit = 1
+            self.credit = 1
         return count

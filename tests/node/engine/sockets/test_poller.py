@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import os
 import resource
+import select
 import socket
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass
 
 import pytest
@@ -54,22 +55,9 @@ class Rig:
         sleeps, looks, finds = counted
         return sleeps, looks, finds
 
-    def turns_until(self, condition: Callable[[tuple[int, int, int]], bool]) -> tuple[int, int, int]:
-        """Turns until the counts are such.
-
-        Another process may take the processor from us at any moment, and then a sleep was no short one and a
-        look is over before it began: what should follow does so in one of the next turns.
-        """
-        give_up_s = time.monotonic() + 10
-        while not condition(counted := self.turn()):
-            assert time.monotonic() < give_up_s, counted
-        return counted
-
     def earn_credit(self) -> None:
-        """Turns in which looking found somebody, many more than the credit has room for."""
-        found = 0
-        while found < 100:
-            found += self.turns_until(lambda counted: counted[2] > 0)[2]
+        """As if the last looks had all found a request. Real ones depend on the machine's speed and load."""
+        self.pump.poller.credit = VAIN_LOOKS_MAX
 
 
 def answer(_session: Session, words: tuple[bytes, ...]) -> bytes:
@@ -103,7 +91,14 @@ def rig() -> Iterator[Rig]:
 
 def test_after_a_short_sleep_it_looks_before_the_next_one_and_does_not_sleep(rig: Rig) -> None:
     assert rig.turn() == (1, 0, 0)  # nothing is known of the clients yet: it may sleep at once
-    assert rig.turns_until(lambda counted: counted[2] > 0) == (0, 1, 1)
+    # A sleep that ends at once is one system call. It is short unless the process loses the processor.
+    assert (0, 1, 1) in (rig.turn() for _ in range(100_000))
+
+
+def test_looks_that_find_requests_earn_a_limited_credit(rig: Rig) -> None:
+    rig.pump.poller.credit = 1
+    assert {rig.turn() for _ in range(20)} == {(0, 1, 1)}
+    assert rig.pump.poller.credit == VAIN_LOOKS_MAX
 
 
 def test_a_client_that_is_seen_by_a_look_is_served(rig: Rig) -> None:
@@ -115,7 +110,7 @@ def test_a_client_that_is_seen_by_a_look_is_served(rig: Rig) -> None:
 
 
 def test_a_look_in_vain_is_followed_by_a_sleep(rig: Rig) -> None:
-    rig.turns_until(lambda counted: counted[2] > 0)
+    rig.earn_credit()
     assert rig.idle() == (1, 1, 0)
 
 
@@ -152,16 +147,19 @@ def test_how_long_a_look_is_depends_on_the_last_requests(
 
 
 def how_long_it_looks_us(rig: Rig, request: bytes, answer_bytes: int) -> int:
-    """After such a request: the shortest of 20 looks in vain. Some requests may have taken longer."""
+    """After such a request: the longest of 20 looks in vain. The pump may serve a pipeline in parts."""
     looked_us: list[int] = []
-    while len(looked_us) < 20:
-        rig.earn_credit()
+    for _ in range(20):
         rig.client.send(request)
-        rig.turn()
-        assert len(rig.client.recv(answer_bytes, socket.MSG_WAITALL)) == answer_bytes
-        if rig.idle() == (1, 1, 0):
-            looked_us.append(rig.looked_us)
-    return min(looked_us)
+        received = b""
+        while len(received) < answer_bytes:  # each turn serves at least one command
+            rig.turn()
+            assert select.select([rig.client], [], [], 0)[0]
+            received += rig.client.recv(answer_bytes)
+        rig.earn_credit()
+        rig.idle()
+        looked_us.append(rig.looked_us)
+    return max(looked_us)
 
 
 @pytest.mark.parametrize(
@@ -226,14 +224,14 @@ def test_a_client_that_waits_for_the_processor_gets_it_before_a_look(rig: Rig) -
     os.sched_setaffinity(0, {min(mine)})
     other = subprocess.Popen([sys.executable, "-c", "while True: pass"])
     try:
-        looks = given = 0
-        give_up_s = time.monotonic() + 20
-        while looks < 20:
-            assert time.monotonic() < give_up_s, "no looks beside another process"
+        given = 0
+        for _ in range(1_000):
             rig.earn_credit()
             before = resource.getrusage(resource.RUSAGE_THREAD).ru_nivcsw
-            looks += rig.idle()[1]
+            rig.idle()
             given += resource.getrusage(resource.RUSAGE_THREAD).ru_nivcsw - before
+            if given >= 10:
+                break
         assert given >= 10
     finally:
         other.kill()

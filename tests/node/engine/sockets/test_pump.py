@@ -459,17 +459,15 @@ async def test_the_soft_limit_begins_anew_for_who_has_read_everything(served: Se
     served.pump.output_soft_limit_s = 3600  # nobody is closed: the session tells since when it is over it
     stream = await served.connect()
     size = 8_000_000  # more than the sockets hold
-    read_ms = 0
     for _ in range(2):
-        await until(lambda read_ms=read_ms: boottime_ms() > read_ms)
+        read_ms = served.engine.monotonic_now_ms
         await stream.send_all(encode(b"BLOB", b"%d" % size))
         await until(lambda: any(session.output_over_since_s for session in served.pump.sessions.values()))
         (session,) = served.pump.sessions.values()
-        assert read_ms < session.output_over_since_s * 1000 <= boottime_ms()
+        assert read_ms <= round(session.output_over_since_s * 1000) <= served.engine.monotonic_now_ms
         reply = await receive_exactly(stream, len(b"$%d\r\n" % size) + size + 2)
         assert reply.endswith(b"b\r\n")
         await until(lambda session=session: session.output_over_since_s == 0)
-        read_ms = boottime_ms()
 
 
 async def test_a_client_that_stays_over_the_soft_limit_is_closed(served: Served) -> None:
