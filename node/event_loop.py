@@ -11,14 +11,12 @@ pump looks after each turn, which takes 1 ms and what one command takes.
 
 What a task could do without any of that, because another one woke it, `RunnableTasks` knows.
 
-A client's script may take long, and the lease and gossip cannot wait for it. So the pump works on a stack of
-its own (`Turns`): after a few ms a script is left as it is, with the pump's turn around it, and trio goes on.
-Then it gets its next slice.
+A command or a script may take long, and the lease and gossip cannot wait for it. So it halts after a few ms,
+with the pump's turn around it, and trio goes on (engine/scripts/long_work.pyx).
 """
 
 from __future__ import annotations
 
-import contextvars
 import math
 import os
 import re
@@ -28,13 +26,11 @@ from typing import Final
 
 import trio
 import trio.lowlevel
-from greenlet import GreenletExit, getcurrent, greenlet  # type: ignore[import-untyped]
 
 from gossip.alarm import alarm_clock
 from node.commands.scripting import BUSY
-from node.engine.scripts.busy_clients import BusyClients
-from node.engine.scripts.scripts import scripts_in
-from node.engine.sockets.pump import Pump, boottime_ms
+from node.engine.scripts.long_work import LongWork
+from node.engine.sockets.pump import Pump
 
 # How long the pump works while a task waits for its turn. The turn in which that time runs out takes another
 # ms at most (TURN_US in sockets/pump.pyx), so a task waits for 2 ms. A round through trio costs about 60 us:
@@ -68,60 +64,11 @@ class RunnableTasks(trio.abc.Instrument):
         self._ready.discard(task)
 
 
-class Turns:
-    """The pump on a stack of its own, which a long script can leave for a while."""
-
-    def __init__(self, pump: Pump) -> None:
-        self._pump = pump
-        self._stack = greenlet(self._work)
-        self._stack.gr_context = contextvars.copy_context()
-        self._caller = getcurrent()
-        self._order = (0, 0)
-        self._busy_clients = BusyClients(pump)
-        self._scripts = scripts_in(pump.engine)
-        self._scripts.busy_row = BUSY
-        self._scripts.others = self._leave
-        self.halted = False  # a script stands still
-
-    def run(self, budget_us: int, sleep_us: int) -> None:
-        """As Pump.run. When it left a script as it is, the next call goes on with that."""
-        if self._scripts.is_busy(boottime_ms()):
-            self._busy_clients.serve(SHARED_US)
-        self._order = budget_us, sleep_us
-        self._caller = getcurrent()
-        self.halted = False
-        error = self._stack.switch()
-        if error is not None:
-            raise error
-
-    def end(self) -> None:
-        """Ends a script that stands still, and the stack."""
-        self._scripts.others = None
-        self._caller = getcurrent()
-        while not self._stack.dead:
-            self._stack.throw(GreenletExit)
-
-    def _work(self) -> None:
-        while True:
-            error = None
-            try:
-                self._pump.run(*self._order)
-            except BaseException as caught:  # noqa: BLE001 (it is raised where run was called)
-                error = caught
-            self._busy_clients.end()
-            self._caller.switch(error)
-
-    def _leave(self) -> int:
-        self.halted = True
-        self._caller.switch(None)
-        return boottime_ms()
-
-
 async def drive_pump(pump: Pump, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
     """Gives the pump the processor whenever a client wants something. Runs until cancelled."""
     bystanders = RunnableTasks(pump, trio.lowlevel.current_task())
     trio.lowlevel.add_instrument(bystanders)
-    turns = Turns(pump)
+    turns = LongWork(pump, BUSY)
     try:
         pump.watch_others(await epoll_of_trio())
         while not pump.measure_ticks():  # noqa: ASYNC110 (time itself is awaited)
@@ -138,7 +85,7 @@ async def drive_pump(pump: Pump, *, task_status: trio.TaskStatus[None] = trio.TA
                 alarms.ring_due()
                 await trio.lowlevel.checkpoint()
     finally:
-        turns.end()
+        turns.close()
         trio.lowlevel.remove_instrument(bystanders)
 
 

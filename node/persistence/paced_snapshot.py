@@ -151,6 +151,8 @@ class Paced:
         Raises:
             SnapshotError: too much was waiting, or an entry cannot be written. It is to be closed then.
         """
+        if scripts_in(self._engine).halted:  # a value may be half changed
+            return True
         began_us = self._work_us()
         more = True
         for want_bytes in range(SLICE_BYTES, self._most_bytes + 1, SLICE_BYTES):
@@ -239,4 +241,4 @@ class PacedSnapshot(Paced):
 def check_quiet(engine: Engine) -> None:
     """Raises SnapshotBusy while a moment would be in the middle of something."""
     if scripts_in(engine).halted:
-        raise SnapshotBusy("a script is paused in the middle of its changes, try again in a moment")
+        raise SnapshotBusy("a script or a command is paused in the middle of its changes, try again in a moment")

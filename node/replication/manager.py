@@ -24,6 +24,7 @@ import trio
 from gossip.alarm import Alarm
 from node.cluster.background_jobs import pause
 from node.config.config import Config
+from node.engine.memory.checkpoints import finish_halted
 from node.engine.commands.slot_writer import SlotWriter
 from node.engine.requests.engine import Engine
 from node.engine.requests.session import Session
@@ -332,6 +333,7 @@ class ReplicationManager:
         target = Target(host, port, epoch, member_id, shard_id, promote)
         if target == self._target and self._link.state is not LinkState.IDLE:
             return
+        finish_halted(writes_only=True)  # their effects belong to the stream that ends here
         effects = self._engine.effects
         if self._is_stranger(shard_id):
             self._presentable = False

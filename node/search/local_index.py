@@ -92,7 +92,8 @@ class LocalIndex:
     def _begin(self, query: Query, partial: bool) -> Search:
         load: tuple[bytes | PathReader, ...] = query.load or ()
         if self._json:
-            load = tuple(map(_reader, (b"$",) if query.load is None else query.load))
+            paths = (b"$",) if query.load is None else tuple(query.load)
+            load = tuple(map(_reader, paths))
         if query.limit < 0:
             raise CommandError("ERR the limit must not be negative")
         limit, nearest = query.limit, query.nearest
@@ -108,6 +109,8 @@ class LocalIndex:
                 if not (nearest.radius >= 0 and nearest.epsilon >= 0):
                     raise CommandError("ERR the radius and EPSILON must not be negative")
                 search.within(nearest.field, query.vector, nearest.radius, nearest.epsilon, RANGE_EF)
+        if self._json:
+            search.field_reader = _field_reader(paths)
         if query.sort_by is not None:
             search.sort_by(query.sort_by)
         return search
@@ -157,6 +160,13 @@ def _reader(path: bytes) -> PathReader:
     from node.engine.json.documents import PathReader  # noqa: PLC0415 - hashes do not need it
 
     return PathReader(path)
+
+
+@lru_cache(maxsize=16)
+def _field_reader(paths: tuple[bytes, ...]) -> object:
+    from node.engine.json.request import FieldReader  # noqa: PLC0415 - hashes do not need it
+
+    return FieldReader(paths)
 
 
 def _add_filter(search: Search, clause: Filter, depth: int) -> Iterator[None]:

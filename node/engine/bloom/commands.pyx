@@ -32,6 +32,7 @@ from node.engine.bloom.value_type cimport (
 )
 from node.engine.commands.stream_ids cimport close_array
 from node.engine.data.keyspace cimport EXPIRY_NONE, Edit, Key
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.entry cimport TYPE_BLOOM, Entry, entry_object, entry_type
 from node.engine.memory.scores cimport DOUBLE_TEXT_BYTES, double_to_bytes, span_to_double
 from node.engine.memory.span cimport Span, span_is, span_of, span_to_int64
@@ -245,6 +246,7 @@ cdef int _add_items(Session s, Creation creation, int first, bint as_array) exce
     elif entry_type(entry) != TYPE_BLOOM:
         return s.reply_wrong_type()
     while end < s.argc and _add_item(s, &key, entry, s.argv[end]):
+        checkpoint(LOOKUP_WORK)
         end += 1
     if as_array:
         close_array(s, mark, end - first + (end < s.argc), c'*')

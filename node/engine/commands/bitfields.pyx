@@ -13,6 +13,7 @@ from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint8_t, uint64_t
 from libc.string cimport memcpy, memset
 
 from node.engine.commands.bits cimport bit_offset, is_string, part_of, writable_bits
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.entry cimport Entry, entry_mutable_bytes, entry_string
 from node.engine.data.keyspace cimport Key
 from node.engine.requests.registry cimport Registry
@@ -225,6 +226,7 @@ cdef int _bitfield_over(Session s, bint only_reads) except -1:
     cdef uint8_t scratch[24]
     step.overflow = OVERFLOW_WRAP
     while True:
+        checkpoint(LOOKUP_WORK)
         outcome = _next_step(s, &index, &step)
         if outcome == STEP_REFUSED:
             return 0
@@ -249,6 +251,7 @@ cdef int _bitfield_over(Session s, bint only_reads) except -1:
     index = 2
     step.overflow = OVERFLOW_WRAP
     while _next_step(s, &index, &step) == STEP_FOUND:
+        checkpoint(LOOKUP_WORK)
         _run_step(s, &step, value, entry, grew, &changes)
     if grew and changes == 0:
         # All writes failed for overflow, but the string grew to have room for them. A real server tells

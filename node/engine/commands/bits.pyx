@@ -10,6 +10,7 @@ from libc.stdint cimport INT64_MAX, int64_t, uint8_t, uint64_t
 from libc.stdlib cimport free, malloc
 from libc.string cimport memcpy, memset
 
+from node.engine.memory.checkpoints cimport checkpoint_quietly
 from node.engine.memory.entry cimport (
     ENCODING_LARGE,
     ENCODING_RAW,
@@ -476,6 +477,7 @@ cdef void _select_block(int how, const Operand *operands, int count, uint8_t *in
     memset(into, 0, <size_t> size)
     memset(mask, 0, <size_t> size)
     for index in range(count):
+        checkpoint_quietly(size // 4)
         part = part_of(operands[index].value, at, size)
         if how == OP_ONE:
             bits_combine(OP_AND, common, into, part.at, <size_t> part.len_bytes)
@@ -503,6 +505,7 @@ cdef void _combine(
     cdef int index
     while at < len_bytes:
         size = min(<Py_ssize_t> BLOCK_BYTES, len_bytes - at)
+        checkpoint_quietly(size // 4)
         if in_place:
             work = beside
         else:
@@ -526,6 +529,7 @@ cdef void _combine(
                 done = left.len_bytes
         memset(work + done, 0, <size_t> (size - done))
         for index in range(2, count):
+            checkpoint_quietly(size // 8)
             right = part_of(operands[index].value, at, size)
             bits_combine(how, work, work, right.at, <size_t> right.len_bytes)
             if how == OP_AND:

@@ -21,6 +21,7 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
 from node.engine.data.contents cimport Contents, Element, contents_next, contents_open
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.crc64 cimport crc64_update
 from node.engine.memory.entry cimport TYPE_STRING, Entry, entry_type
 from node.engine.commands.hashes_expiry cimport begin_effects, effect_field_expiry, end_effects
@@ -60,6 +61,7 @@ cdef class _Payload(ValueReader):
         try:
             self.begin_value(value.at[0])
             while self._piece != PIECE_NONE:
+                checkpoint(LOOKUP_WORK)
                 self._cursor = self._at
                 if not self.value_piece():
                     return False

@@ -9,6 +9,7 @@ from libc.stdlib cimport free, malloc, qsort
 
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
 from node.engine.data.builder cimport Builder
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.entry cimport TYPE_ZSET
 from node.engine.structures.geohash cimport (
     CELLS_MAX,
@@ -192,6 +193,7 @@ cdef int _geoadd(Session s) except -1:
         raise MemoryError(f"no memory for {count} places")
     try:
         for index in range(count):
+            checkpoint(LOOKUP_WORK)
             if not _place_at(s, first + 3 * index, &place):
                 return 0
             scores[index] = <double> place_score(place)
@@ -225,6 +227,7 @@ cdef int _geopos(Session s) except -1:
         return 0
     s.reply_array(s.argc - 2)
     for index in range(2, s.argc):
+        checkpoint(LOOKUP_WORK)
         if sorted_score(&s.keyspace.store, &zset, s.argv[index], &score):
             _reply_place(s, score_place(score))
         else:
@@ -241,6 +244,7 @@ cdef int _geohash(Session s) except -1:
         return 0
     s.reply_array(s.argc - 2)
     for index in range(2, s.argc):
+        checkpoint(LOOKUP_WORK)
         if sorted_score(&s.keyspace.store, &zset, s.argv[index], &score):
             place_text(score_place(score), text)
             s.reply_bulk(span_of(text, 11))
@@ -369,6 +373,7 @@ cdef int64_t _find(const Search *search, const Sorted *zset, Buf *into) except -
             continue
         walk_begin(&walk, zset, first, False)
         while first < behind:
+            checkpoint(LOOKUP_WORK + 8 * search.shape.vertex_count)
             walk_next(&walk)
             first += 1
             if not shape_holds(&search.shape, score_place(walk.score), &found.distance):
@@ -429,6 +434,7 @@ cdef int _store_found(Session s, const Search *search, const Found *found, int64
         builder = Builder(s.keyspace)
         builder.begin(TYPE_ZSET)
         for at in range(count):
+            checkpoint(LOOKUP_WORK)
             score = found[at].distance / search.shape.unit if search.store_distance else found[at].score
             builder.add_scored(_name(&found[at]), score)
             if pairs is not None:  # copied, because the result may replace the set that holds the names

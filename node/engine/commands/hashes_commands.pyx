@@ -6,6 +6,7 @@ way of rounding. And except where a field may have expired (data/field_expiry.py
 
 from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint8_t
 
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.decimals cimport DECIMAL_BYTES_MAX, is_finite, parse_decimal, write_decimal
 from node.engine.memory.entry cimport (
     ENCODING_OBJECT,
@@ -101,6 +102,7 @@ cdef bint _set_pairs(Session s, const char *name, int64_t *created) except -1:
         hash_create(s.keyspace, s.database, &key, s.argv + 2, (s.argc - 2) // 2, created)
     else:
         for index in range(2, s.argc, 2):
+            checkpoint(LOOKUP_WORK)
             entry = hash_put(
                 s.keyspace, s.database, &key, entry, s.argv[index], s.argv[index + 1], FIELD_NO_EXPIRY, &one
             )
@@ -152,6 +154,7 @@ cdef int _hdel(Session s) except -1:
     if s.argc > 3 and _has_expiring_fields(entry):
         return s.reply_int64(delete_fields(s, &key, entry, 2, s.argc, 1))
     for index in range(2, s.argc):
+        checkpoint(LOOKUP_WORK)
         if entry == NULL:
             break
         entry = hash_remove(s.keyspace, s.database, &key, entry, s.argv[index], &removed)

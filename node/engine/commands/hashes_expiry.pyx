@@ -12,6 +12,7 @@ Sources: https://redis.io/docs/latest/commands/hexpire/ and the pages of the oth
 
 from libc.stdint cimport INT64_MAX, int64_t, uint8_t
 
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.requests.call cimport EFFECTS_PENDING, EFFECTS_SINGLE
 from node.engine.memory.entry cimport TYPE_HASH, Entry, entry_type
 from node.engine.data.hashes cimport (
@@ -242,6 +243,7 @@ cdef int _expire(Session s, int unit) except -1:
     if not _parse(s, 3, 1, IF_NX | IF_XX | IF_GT | IF_LT, &options):
         return 0
     for index in range(options.first, options.end):
+        checkpoint(LOOKUP_WORK)
         if entry == NULL or not hash_expiry(s.keyspace, entry, s.argv[index], &old_ms):
             results.append(NO_SUCH_FIELD)
         elif not _condition_met(options.flags, old_ms, when_ms):
@@ -251,6 +253,7 @@ cdef int _expire(Session s, int unit) except -1:
             changed += 1
     s.reply_array(options.end - options.first)
     for index in range(options.end - options.first):
+        checkpoint(LOOKUP_WORK)
         s.reply_int64(results[index])
     if changed > 0:
         s.changed(changed)
@@ -287,6 +290,7 @@ cdef int _hpersist(Session s) except -1:
         return 0
     s.reply_array(s.argc - 4)
     for index in range(4, s.argc):
+        checkpoint(LOOKUP_WORK)
         if entry == NULL or not hash_expiry(s.keyspace, entry, s.argv[index], &old_ms):
             results.append(NO_SUCH_FIELD)
         elif old_ms == FIELD_NO_EXPIRY:
@@ -369,6 +373,7 @@ cdef int _hgetdel(Session s) except -1:
         return 0
     s.reply_array(s.argc - 4)
     for index in range(4, s.argc):
+        checkpoint(LOOKUP_WORK)
         if not _reply_value(s, entry, s.argv[index]):
             results.append(NO_SUCH_FIELD)
             continue
@@ -395,6 +400,7 @@ cdef int _hgetex(Session s) except -1:
     cdef int first = options.first
     s.reply_array(options.end - first)
     for index in range(first, options.end):
+        checkpoint(LOOKUP_WORK)
         results.append(NO_SUCH_FIELD)
         if not _reply_value(s, entry, s.argv[index]):
             continue
@@ -443,6 +449,7 @@ cdef int _hsetex(Session s) except -1:
         return s.reply_int64(0)
     if flags & (ONLY_NEW | ONLY_OLD):
         for index in range(first, end, 2):
+            checkpoint(LOOKUP_WORK)
             there = entry != NULL and hash_expiry(s.keyspace, entry, s.argv[index], &old_ms)
             if there == (flags & ONLY_NEW != 0):
                 return s.reply_int64(0)
@@ -451,6 +458,7 @@ cdef int _hsetex(Session s) except -1:
             s.did_besides("hdel", key.name)
         return s.reply_int64(1)
     for index in range(first, end, 2):
+        checkpoint(LOOKUP_WORK)
         entry = hash_put(
             s.keyspace,
             s.database,
@@ -473,6 +481,7 @@ cdef int delete_fields(Session s, Key *key, Entry *entry, int first, int end, in
     cdef list gone = []
     cdef int index
     for index in range(first, end, step):
+        checkpoint(LOOKUP_WORK)
         removed = False
         if entry != NULL:
             entry = hash_remove(s.keyspace, s.database, key, entry, s.argv[index], &removed)

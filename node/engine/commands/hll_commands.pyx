@@ -3,6 +3,7 @@
 from libc.stdint cimport int64_t, uint8_t, uint64_t
 from libc.string cimport memcpy, memset
 
+from node.engine.memory.checkpoints cimport ITEM_WORK, checkpoint
 from node.engine.memory.entry cimport TYPE_STRING, Entry, entry_mutable_bytes, entry_string, entry_type
 from node.engine.structures.hll cimport (
     HLL_CHANGED,
@@ -77,6 +78,7 @@ cdef int _pfadd(Session s) except -1:
     if not _begin(&sketch, entry):
         return _damaged(s)
     for index in range(2, s.argc):
+        checkpoint(ITEM_WORK)
         value = hll_pattern(s.argv[index], &register)
         done = hll_raise(&sketch, register, value, s.keyspace.limits.sketch_sparse_bytes)
         if done == HLL_DAMAGED:
@@ -100,6 +102,7 @@ cdef int _pfcount(Session s) except -1:
     cdef int index
     memset(registers, 0, HLL_REGISTERS)
     for index in range(1, s.argc):
+        checkpoint(HLL_REGISTERS)
         key = s.key_at(index)
         entry = s.keyspace.look(s.database, &key) if s.no_touch else s.keyspace.read(s.database, &key)
         if not _is_sketch(s, entry):
@@ -136,6 +139,7 @@ cdef int _pfmerge(Session s) except -1:
     cdef int index
     memset(registers, 0, HLL_REGISTERS)
     for index in range(1, s.argc):
+        checkpoint(HLL_REGISTERS)
         key = s.key_at(index)
         # The target's use is the write.
         if index == 1 or s.no_touch:

@@ -2,6 +2,7 @@
 
 from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint8_t, uint32_t, uint64_t
 
+from node.engine.memory.checkpoints cimport CHECK_WORK, ITEM_WORK, LOOKUP_WORK, checkpoint
 from node.engine.memory.entry cimport (
     ENCODING_INT,
     ENCODING_ITEM,
@@ -22,7 +23,7 @@ from node.engine.memory.entry cimport (
     entry_type,
     is_module_type,
 )
-from node.engine.memory.glob cimport glob_matches
+from node.engine.memory.glob cimport glob_matches, glob_matches_long
 from node.engine.memory.hashing cimport SLOT_COUNT
 from node.engine.structures.recency cimport HEAT_FREQUENCY, HEAT_QUEUE, heat_frequency, heat_idle
 from node.engine.data.keyspace cimport EXPIRY_NONE, Key
@@ -30,7 +31,7 @@ from node.engine.data.labels cimport give_label, is_word, label_text
 from node.engine.data.lists cimport list_is_quicklist
 from node.engine.requests.leases cimport leases_of
 from node.engine.requests.registry cimport Registry
-from node.engine.commands.scan cimport SCANS_KEYS, Scan, scan_cursor, scan_done, scan_options, scan_reply, scan_wants
+from node.engine.commands.scan cimport SCANS_KEYS, Scan, scan_cursor, scan_done, scan_options, scan_reply
 from node.engine.requests.session cimport Session
 from node.engine.memory.span cimport Span, span_bytes, span_equal, span_is, span_of, span_to_int64
 from node.engine.memory.table cimport GATHER_MAX
@@ -423,6 +424,7 @@ cdef int _delete_own(Session s) except -1:
     _own_names(s, names)
     for begin in range(0, len(names), DELETED_TOGETHER):
         part = names[begin : begin + DELETED_TOGETHER]
+        checkpoint(LOOKUP_WORK * len(part))
         for name in part:
             key = s.keyspace.locate(span_of(<const char *> name, len(name)))
             s.keyspace.remove(s.database, &key)
@@ -479,23 +481,63 @@ cdef int64_t _own_names(Session s, list names) except -1:
                     names.append(span_bytes(entry_key(found[index])))
         if cursor == 0:
             return count
+        if names is not None:  # FLUSHDB holds all keys; DBSIZE does not, and might count one twice
+            checkpoint(LOOKUP_WORK)
+
+
+# Adds the names that match. `pattern` and `type` may be NULL. Other clients may change any key at a checkpoint, so the
+# entries are read before the first one.
+cdef int _collect(Session s, Entry **found, uint32_t count, const Span *pattern, const int *type, list names) except -1:
+    cdef int64_t work = ITEM_WORK
+    cdef list deferred = None
+    cdef bytes copy
+    cdef uint32_t index
+    cdef Span name
+    for index in range(count):
+        work += LOOKUP_WORK
+        if not _shown(s, found[index], &name) or (type != NULL and entry_type(found[index]) != type[0]):
+            continue
+        if pattern != NULL and pattern.len_bytes * name.len_bytes > CHECK_WORK:
+            deferred = deferred or []
+            deferred.append(span_bytes(name))
+            continue
+        work += name.len_bytes * (1 if pattern == NULL else pattern.len_bytes)
+        if pattern == NULL or glob_matches(pattern[0], name, False):
+            names.append(span_bytes(name))
+    if deferred is not None:
+        for copy in deferred:
+            if glob_matches_long(pattern[0], span_of(<const char *> copy, len(copy))):
+                names.append(copy)
+    return checkpoint(work)
+
+
+cdef list _without_repeats(list names):
+    cdef list seen = [set() for _ in range(1 + len(names) // 65536)]  # one set would pause for each resize
+    cdef list kept = []
+    cdef set part
+    for name in names:
+        checkpoint(2 * LOOKUP_WORK)
+        part = seen[(<size_t> hash(name) >> 32) % <size_t> len(seen)]
+        if name not in part:
+            part.add(name)
+            kept.append(name)
+    while seen:
+        checkpoint(ITEM_WORK * len(seen.pop()))
+    return kept
 
 
 cdef int _keys(Session s) except -1:
     cdef Entry *found[GATHER_MAX]
-    cdef uint64_t cursor = 0
-    cdef uint32_t count, index
+    cdef uint64_t cursor = 0, changes = s.keyspace.changes
     cdef Span pattern = s.argv[1]
-    cdef Span name
     cdef bint all_names = pattern.len_bytes == 1 and pattern.at[0] == 42
     names = []
     while True:
-        count = _walk(s, &cursor, found)
-        for index in range(count):
-            if _shown(s, found[index], &name) and (all_names or glob_matches(pattern, name, False)):
-                names.append(span_bytes(name))
+        _collect(s, found, _walk(s, &cursor, found), NULL if all_names else &pattern, NULL, names)
         if cursor == 0:
             break
+    if s.keyspace.changes != changes:  # a table may have shrunk while it was halted, and shown a key twice
+        names = _without_repeats(names)
     return _reply_names(s, names)
 
 
@@ -513,10 +555,9 @@ cdef int _write_names(Session s, list names) except -1:
 
 cdef int _scan(Session s) except -1:
     cdef Entry *found[GATHER_MAX]
-    cdef uint32_t gathered, which
+    cdef uint32_t gathered
     cdef int wanted_type = -1
     cdef Scan scan
-    cdef Span name
     if not scan_cursor(s, 1, &scan) or not scan_options(s, 2, SCANS_KEYS, &scan):
         return 0
     if not scan.any_type:
@@ -525,13 +566,7 @@ cdef int _scan(Session s) except -1:
     names = []
     while True:
         gathered = _walk(s, &scan.cursor, found)
-        for which in range(gathered):
-            if (
-                _shown(s, found[which], &name)
-                and scan_wants(&scan, name)
-                and (scan.any_type or entry_type(found[which]) == wanted_type)
-            ):
-                names.append(span_bytes(name))
+        _collect(s, found, gathered, NULL if scan.any_name else &scan.pattern, NULL if scan.any_type else &wanted_type, names)
         if scan_done(&scan, gathered):
             break
     scan_reply(s, &scan, len(names))

@@ -6,6 +6,7 @@ Each is propagated in its own words: what it does depends on nothing but the lis
 from libc.stdint cimport INT64_MAX, int64_t, uint8_t, uint16_t
 
 from node.engine.memory.buf cimport buf_append
+from node.engine.memory.checkpoints cimport ITEM_WORK, checkpoint
 from node.engine.structures.chunks cimport ListCursor, list_end, list_item, list_previous
 from node.engine.memory.entry cimport TYPE_LIST, Entry, entry_run, entry_type
 from node.engine.data.keyspace cimport Key
@@ -25,7 +26,6 @@ from node.engine.data.lists cimport (
     list_walk_next,
 )
 from node.engine.requests.registry cimport Registry
-from node.engine.requests.resp cimport resp_bulk
 from node.engine.memory.run cimport Item, item_equal, item_of, item_text, run_next, run_skip
 from node.engine.requests.session cimport Session
 from node.engine.memory.span cimport Span, span_is, span_to_int64
@@ -61,7 +61,7 @@ cdef int reply_elements(Session s, Entry *entry, int64_t first, int64_t count) e
     s.reply_array(count)
     list_walk_from(entry, first, &walk)
     while count > 0 and list_walk_next(&walk, &item):
-        resp_bulk(&s.out, item_text(&item, scratch))
+        s.reply_bulk(item_text(&item, scratch))
         count -= 1
     return 0
 
@@ -144,7 +144,7 @@ cdef int pop_elements(Session s, Key *key, Entry *entry, int64_t count, bint fro
     if front:
         list_walk_from(entry, 0, &walk)
         while left > 0 and list_walk_next(&walk, &item):
-            resp_bulk(&s.out, item_text(&item, scratch))
+            s.reply_bulk(item_text(&item, scratch))
             left -= 1
     elif list_is_run(entry):
         _reply_run_backwards(s, entry_run(entry), count)
@@ -152,7 +152,7 @@ cdef int pop_elements(Session s, Key *key, Entry *entry, int64_t count, bint fro
         list_end(entry_list(entry), False, &cursor)
         while True:
             list_item(entry_list(entry), &cursor, &item)
-            resp_bulk(&s.out, item_text(&item, scratch))
+            s.reply_bulk(item_text(&item, scratch))
             left -= 1
             if left == 0 or not list_previous(entry_list(entry), &cursor):
                 break
@@ -175,7 +175,7 @@ cdef int _reply_run_backwards(Session s, Span run, int64_t count) except -1:
         found -= 1
         count -= 1
         run_next(run.at + begins[found], end, &item)
-        resp_bulk(&s.out, item_text(&item, scratch))
+        s.reply_bulk(item_text(&item, scratch))
     return 0
 
 
@@ -331,6 +331,7 @@ cdef inline bint _look_at(Search *search, Session s, const Item *item, const Ite
     if search.left == 0:
         return False
     search.left -= 1
+    checkpoint(ITEM_WORK)
     if item_equal(item, wanted):
         if search.skip > 0:
             search.skip -= 1

@@ -8,6 +8,7 @@ from libc.stdint cimport INT64_MIN, uint8_t, uint32_t
 from libc.stdlib cimport free, malloc
 
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.entry cimport Entry, entry_key, entry_run
 from node.engine.structures.members cimport members_walk
 from node.engine.memory.run cimport Item, item_text, run_next, run_skip
@@ -27,6 +28,7 @@ cdef int reply_walked(Session s, Members *members, Scan *scan, bint with_values)
     cdef Buf buf = Buf(NULL, 0, 0)
     try:
         while True:
+            checkpoint(LOOKUP_WORK)
             count = members_walk(members, &scan.cursor, found)
             for which in range(count):
                 if scan_wants(scan, entry_key(found[which])) and not s.keyspace.is_expired(found[which]):

@@ -27,7 +27,7 @@ cdef bint scan_cursor(Session s, int index, Scan *scan) except -1
 # returned.
 cdef bint scan_options(Session s, int index, Scanned scanned, Scan *scan) except -1
 # Whether a name is wanted.
-cdef bint scan_wants(const Scan *scan, Span name) noexcept nogil
+cdef bint scan_wants(const Scan *scan, Span name) except -1
 # Counts elements that were looked at; 1: time to answer. The cursor says where the walk stands now.
 cdef bint scan_done(Scan *scan, int64_t seen) noexcept nogil
 # The head of the reply: the cursor, and an array of so many words that the caller writes.

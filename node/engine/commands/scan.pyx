@@ -6,7 +6,7 @@ while the table grows and shrinks.
 
 from libc.stdint cimport INT64_MAX
 
-from node.engine.memory.glob cimport glob_matches
+from node.engine.memory.glob cimport glob_matches_long
 from node.engine.memory.span cimport span_is, span_of
 
 cdef extern from "stdio.h" nogil:
@@ -91,8 +91,8 @@ cdef bint scan_options(Session s, int index, Scanned scanned, Scan *scan) except
     return True
 
 
-cdef bint scan_wants(const Scan *scan, Span name) noexcept nogil:
-    return scan.any_name or glob_matches(scan.pattern, name, False)
+cdef bint scan_wants(const Scan *scan, Span name) except -1:
+    return scan.any_name or glob_matches_long(scan.pattern, name)
 
 
 cdef bint scan_done(Scan *scan, int64_t seen) noexcept nogil:

@@ -9,6 +9,7 @@ from libc.stdint cimport INT64_MAX, int64_t
 from libc.stdlib cimport free, malloc, qsort
 
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint, checkpoint_draft
 from node.engine.memory.entry cimport TYPE_SET, Entry, entry_type
 from node.engine.data.keyspace cimport Key
 from node.engine.structures.members cimport Members, members_count, members_prefetch, members_remove
@@ -47,6 +48,7 @@ cdef struct Results:
 cdef int _add(Session s, Results *results, Span member) except -1:
     results.count += 1
     if results.buf != NULL:
+        checkpoint_draft(member.len_bytes, results.buf.used_bytes)
         return resp_bulk(results.buf, member)
     if results.members != NULL:
         return set_put(s.keyspace, results.members, member)
@@ -107,8 +109,10 @@ cdef int _intersect(Session s, Operand *operands, int count, Results *results) e
         return 0
     elements_begin(operands[0].entry, &elements)
     while results.count < results.limit and elements_next(&elements, &member):
+        checkpoint(LOOKUP_WORK)
         _look_ahead(s, &elements, operands, count)
         for other in range(1, count):
+            checkpoint(LOOKUP_WORK)
             if operands[other].entry != operands[0].entry and not set_has(s.keyspace, operands[other].entry, member):
                 break
         else:
@@ -132,6 +136,7 @@ cdef int _unite(Session s, Operand *operands, int count, Results *results) excep
                 continue
             elements_begin(operands[index].entry, &elements)
             while elements_next(&elements, &member):
+                checkpoint(LOOKUP_WORK)
                 if members != NULL:
                     set_put(s.keyspace, members, member)
                 else:
@@ -139,6 +144,7 @@ cdef int _unite(Session s, Operand *operands, int count, Results *results) excep
         if members != NULL and members != results.members:
             elements_begin_members(members, &elements)
             while elements_next(&elements, &member):
+                checkpoint(LOOKUP_WORK)
                 _add(s, results, member)
     finally:
         if members != NULL and members != results.members:
@@ -154,6 +160,7 @@ cdef int _subtract(Session s, Operand *operands, int count, Results *results) ex
     if operands[0].entry == NULL:
         return 0
     for other in range(1, count):
+        checkpoint(LOOKUP_WORK)
         if operands[other].entry == operands[0].entry:
             return 0
         total += operands[other].count
@@ -162,8 +169,10 @@ cdef int _subtract(Session s, Operand *operands, int count, Results *results) ex
         return _subtract_from_copy(s, operands, count, results)
     elements_begin(operands[0].entry, &elements)
     while elements_next(&elements, &member):
+        checkpoint(LOOKUP_WORK)
         _look_ahead(s, &elements, operands, count)
         for other in range(1, count):
+            checkpoint(LOOKUP_WORK)
             if operands[other].entry != NULL and set_has(s.keyspace, operands[other].entry, member):
                 break
         else:
@@ -177,12 +186,14 @@ cdef int _subtract_from_copy(Session s, Operand *operands, int count, Results *r
     cdef int other
     elements_begin(operands[0].entry, &elements)
     while elements_next(&elements, &member):
+        checkpoint(LOOKUP_WORK)
         set_put(s.keyspace, results.members, member)
     for other in range(1, count):
         if operands[other].entry == NULL:
             continue
         elements_begin(operands[other].entry, &elements)
         while elements_next(&elements, &member):
+            checkpoint(LOOKUP_WORK)
             members_remove(&s.keyspace.store, results.members, member)
     return 0
 

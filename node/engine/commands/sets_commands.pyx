@@ -6,6 +6,7 @@ or as DEL when it took everything.
 
 from libc.stdint cimport int64_t, uint8_t
 
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.entry cimport TYPE_SET, Entry, entry_key, entry_run, entry_type
 from node.engine.data.keyspace cimport Edit, Key
 from node.engine.structures.members cimport Members, members_random, members_remove
@@ -81,6 +82,7 @@ cdef int _srem(Session s) except -1:
     if not _find_set(s, &key, &entry):
         return 0
     for index in range(2, s.argc):
+        checkpoint(LOOKUP_WORK)
         if entry == NULL:
             break
         entry = set_remove(s.keyspace, s.database, &key, entry, s.argv[index], &removed)
@@ -249,6 +251,7 @@ cdef int _pop(Session s, Key *key, Entry *entry, int64_t count, int64_t wanted) 
         s.keyspace.begin_edit(s.database, key, entry, &edit)
         try:
             for index in range(wanted):
+                checkpoint(LOOKUP_WORK)
                 if index % POPPED_TOGETHER == 0:
                     _effect_srem(s, key, min(wanted - index, <int64_t> POPPED_TOGETHER))
                 member = entry_key(members_random(members, s.keyspace.random()))
@@ -259,6 +262,7 @@ cdef int _pop(Session s, Key *key, Entry *entry, int64_t count, int64_t wanted) 
             s.keyspace.end_edit(&edit)
         return 0
     for index in range(wanted):
+        checkpoint(LOOKUP_WORK)
         if index % POPPED_TOGETHER == 0:
             _effect_srem(s, key, min(wanted - index, <int64_t> POPPED_TOGETHER))
         if members != NULL:

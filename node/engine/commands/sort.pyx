@@ -13,6 +13,7 @@ from libc.string cimport memcpy
 
 from node.engine.data.builder cimport Builder
 from node.engine.data.contents cimport Contents, Element, contents_count, contents_next, contents_open
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.entry cimport (
     TYPE_HASH,
     TYPE_LIST,
@@ -35,6 +36,9 @@ from node.engine.structures.sorting cimport Sortable, key_of_double, sort_items
 
 cdef extern from "stdlib.h" nogil:
     double strtod(const char *text, char **end)
+
+cdef enum:
+    STORED_ITEM_BYTES = 2  # of an element in a list, beside its text
 
 
 cdef class _Sorting:
@@ -125,6 +129,7 @@ cdef bytes _look_up(Session s, bytes pattern, bytes element):
     cdef Entry *entry
     cdef Span value
     cdef bytes name, field = b""
+    checkpoint(4 * LOOKUP_WORK + len(pattern) + len(element))
     if pattern == b"#":
         return element
     before, star, behind = pattern.partition(b"*")
@@ -204,8 +209,10 @@ cdef class _Rows:
         contents_open(&contents, entry)
         element.score = 0
         while contents_next(&contents, &element):
+            checkpoint(LOOKUP_WORK)
             row.item = <void *> self.texts.used_bytes  # an offset, as long as the buffer may move
             text = self._keep(element.name)
+            checkpoint(text.len_bytes)
             number = 0
             if asked.unsorted:
                 number = element.score
@@ -252,16 +259,6 @@ cdef class _Rows:
         return _text_at(rows[index].item)
 
 
-def _reply_outcome(Session s, list rows):
-    cdef bytes value
-    s.reply_array(len(rows))
-    for value in rows:
-        if value is None:
-            s.reply_null()
-        else:
-            s.reply_bulk(_span(value))
-
-
 def _store(Session s, int index, list rows):
     """The result as a list under another key; an empty one deletes what was there."""
     cdef Key key = s.key_at(index)
@@ -272,6 +269,7 @@ def _store(Session s, int index, list rows):
         builder = Builder(s.keyspace)
         builder.begin(TYPE_LIST)
         for value in rows:
+            checkpoint(LOOKUP_WORK)
             builder.add_item(_span(value if value is not None else b""))
         builder.finish(s.database, &key, EXPIRY_NONE)
         s.changed(len(rows))
@@ -280,6 +278,7 @@ def _store(Session s, int index, list rows):
         s.effect_arg_word("DEL")
         s.effect_arg(key.name)
         for value in rows:
+            checkpoint(LOOKUP_WORK)
             s.effect(3)
             s.effect_arg_word("RPUSH")
             s.effect_arg(key.name)
@@ -297,7 +296,8 @@ cdef int _sort_generic(Session s, bint may_store) except -1:
     cdef Key key
     cdef Entry *entry
     cdef _Rows rows = _Rows()
-    cdef int64_t start, end, total, index
+    cdef int64_t start, end, total, index, stored_bytes = 0, limit_bytes = 0 if s.apply_stream else s.engine.evictor.limit_bytes
+    cdef bytes value
     if asked is None:
         return 0
     key = s.key_at(1)
@@ -321,13 +321,24 @@ cdef int _sort_generic(Session s, bint may_store) except -1:
         for index in range(start, end):
             s.reply_bulk(rows.element(index))
         return 0
-    elements = [span_bytes(rows.element(index)) for index in range(start, end)]
-    if asked.gets:
-        elements = [_look_up(s, pattern, element) for element in elements for pattern in asked.gets]
+    if asked.store_index == 0:
+        s.reply_array((end - start) * len(asked.gets))
+    values = []
+    for index in range(start, end):
+        element = span_bytes(rows.element(index))
+        for pattern in asked.gets or (b"#",):
+            value = _look_up(s, pattern, element)
+            if asked.store_index > 0:
+                values.append(value)
+                stored_bytes += STORED_ITEM_BYTES + (0 if value is None else len(value))
+                if 0 < limit_bytes < stored_bytes:
+                    return s.reply_error("OOM the result of SORT would exceed 'maxmemory'")
+            elif value is None:
+                s.reply_null()
+            else:
+                s.reply_bulk(_span(value))
     if asked.store_index > 0:
-        _store(s, asked.store_index, elements)
-    else:
-        _reply_outcome(s, elements)
+        _store(s, asked.store_index, values)
     return 0
 
 

@@ -6,6 +6,7 @@ What is claimed is sent to replicas entry by entry: XCLAIM with the time and the
 from libc.stdint cimport INT64_MAX, int64_t, uint8_t, uint32_t, uint64_t
 
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.entry cimport Entry
 from node.engine.structures.groups cimport (
     NOT_KNOWN,
@@ -168,10 +169,12 @@ cdef int _xack(Session s) except -1:
     if group == NULL:
         return s.reply_int64(0)
     for index in range(3, s.argc):  # all of them, before anything is removed
+        checkpoint(LOOKUP_WORK)
         if not id_at(s, index, 0, STRICT, &id):
             return 0
     s.keyspace.begin_edit(s.database, &key, entry, &edit)
     for index in range(3, s.argc):
+        checkpoint(LOOKUP_WORK)
         read_id(s.argv[index], 0, STRICT, &id, NULL)
         pending = group_pending(group, id)
         if pending != NULL:
@@ -251,6 +254,7 @@ cdef int _xpending(Session s) except -1:
     mark = s.out.used_bytes
     more = count > 0 and pending_seek(index, least, &cursor)
     while more and replied < count:
+        checkpoint(LOOKUP_WORK)
         pending = cursor_pending(&cursor)
         if id_compare(pending.id, most) > 0:
             break
@@ -411,6 +415,7 @@ cdef int _claim_ids(Session s, Key *key, Stream *stream, StreamGroup *group, int
         s.changed_unwatched(1)
         effect_group(s, key.name, group)
     for index in range(5, behind):
+        checkpoint(LOOKUP_WORK)
         read_id(s.argv[index], 0, STRICT, &id, NULL)
         pending = group_pending(group, id)
         if not stream_find(stream, id, &entry):
@@ -494,6 +499,7 @@ cdef int _claim_some(
     try:
         more = pending_seek(&group.pending, least, &cursor)
         while more and attempts > 0 and count > 0:
+            checkpoint(LOOKUP_WORK)
             attempts -= 1
             pending = cursor_pending(&cursor)
             if stream_find(stream, pending.id, &entry):

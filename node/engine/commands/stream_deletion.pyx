@@ -12,6 +12,7 @@ from node.engine.commands.stream_ids cimport ID_BYTES_MAX, STRICT, id_at, id_tex
 from node.engine.data.keyspace cimport Edit, Key
 from node.engine.data.stream_trim cimport stream_trim
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.directory cimport directory_at, word_count
 from node.engine.memory.entry cimport Entry
 from node.engine.memory.span cimport span_is, span_to_int64
@@ -137,6 +138,7 @@ cdef int _acknowledge_everywhere(Session s, Stream *stream, const Buf *ids) exce
     for which in range(stream.groups.count):
         found = False
         for index in range(_count(ids)):
+            checkpoint(LOOKUP_WORK)
             found |= _acknowledge(s, stream, stream_group_at(stream, which), _id(ids, index))
         if found:
             _effect_ids(s, stream_group_at(stream, which), ids)
@@ -191,6 +193,7 @@ cdef int _select(const Stream *stream, const Trim *trim, Selection *selection) e
         covered = id_compare(stream_node(stream, node).last, trim.least) < 0 if by_id else length - live >= trim.longest
         stream_walk_node(stream, node, &walk)
         while True:
+            checkpoint(LOOKUP_WORK)
             met = stream_walk_any(&walk)
             if met == 0:
                 break
@@ -221,6 +224,7 @@ cdef int _delete_holes(Session s, Stream *stream, const Buf *holes) except -1:
     cdef char text[ID_BYTES_MAX]
     cdef Py_ssize_t index
     for index in range(_count(holes)):
+        checkpoint(LOOKUP_WORK)
         stream_delete(s.keyspace.store.heap, stream, _id(holes, index))
     _effect_ids(s, NULL, holes)
     if s.apply_stream or _count(holes) == 0 or id_compare(_id(holes, _count(holes) - 1), stream.deleted_id) <= 0:
@@ -298,6 +302,7 @@ cdef int _xdel(Session s) except -1:
         return 0
     s.keyspace.begin_edit(s.database, &key, entry, &edit)
     for index in range(2, s.argc):
+        checkpoint(LOOKUP_WORK)
         read_id(s.argv[index], 0, STRICT, &id, NULL)
         removed += _delete(s, stream_of(entry), id)
     s.keyspace.end_edit(&edit)
@@ -336,6 +341,7 @@ cdef int _delete_ids(Session s, Stream *stream, StreamGroup *group, const Deleti
     cdef int index
     try:
         for index in range(deletion.first, deletion.end):
+            checkpoint(LOOKUP_WORK)
             read_id(s.argv[index], 0, STRICT, &id, NULL)
             if group != NULL and not _acknowledge(s, stream, group, id):
                 s.reply_int64(NOT_FOUND)

@@ -9,7 +9,6 @@ from libc.string cimport memchr, memcpy, memmove, strlen
 
 from node.engine.memory.buf cimport Buf, buf_append, buf_free, buf_reserve
 from node.engine.memory.entry cimport TYPE_STREAM, entry_object, entry_type
-from node.engine.requests.resp cimport resp_bulk
 from node.engine.memory.run cimport Item, item_text, run_next
 from node.engine.memory.span cimport int64_to_bytes, span_of, span_to_int64
 from node.engine.structures.stream cimport (
@@ -154,9 +153,9 @@ cdef int reply_id_and_fields(Session s, const StreamEntry *entry) except -1:
             names = run_next(names, entry.end, &item)
         else:
             at = run_next(at, entry.end, &item)
-        resp_bulk(&s.out, item_text(&item, scratch))
+        s.reply_bulk(item_text(&item, scratch))
         at = run_next(at, entry.end, &item)
-        resp_bulk(&s.out, item_text(&item, scratch))
+        s.reply_bulk(item_text(&item, scratch))
     return 0
 
 

@@ -8,6 +8,7 @@ CLAIM, once a pending entry may have been idle for long enough.
 from libc.stdint cimport INT64_MAX, UINT64_MAX, int64_t
 
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.entry cimport TYPE_STREAM, Entry
 from node.engine.structures.groups cimport (
     StreamConsumer,
@@ -283,6 +284,7 @@ cdef int64_t _claim(
     cdef bint more = ordered_at(&group.by_time, 0, &cursor)
     try:
         while more and (reading.count == 0 or replied < reading.count):
+            checkpoint(LOOKUP_WORK)
             pending = cursor_pending(&cursor)
             if _idle_ms(s, pending) < reading.min_idle_ms:
                 break

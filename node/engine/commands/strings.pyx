@@ -9,6 +9,7 @@ from libc.stdint cimport INT32_MAX, INT64_MAX, INT64_MIN, int64_t, uint8_t, uint
 from libc.stdlib cimport free, malloc
 from libc.string cimport memcpy, memset
 
+from node.engine.memory.checkpoints cimport checkpoint, checkpoint_quietly
 from node.engine.memory.decimals cimport DECIMAL_BYTES_MAX, is_finite, parse_decimal, write_decimal
 from node.engine.memory.entry cimport (
     ENCODING_INT,
@@ -693,6 +694,8 @@ cdef void _fill_lengths(Span left, Span right, uint32_t *lengths) noexcept nogil
         above = lengths + (row - 1) * width
         here = above + width
         here[0] = 0
+        if checkpoint_quietly(2 * width):
+            return
         for column in range(1, width):
             if left.at[row - 1] == right.at[column - 1]:
                 here[column] = above[column - 1] + 1
@@ -742,6 +745,7 @@ cdef int _lcs(Session s) except -1:
         return s.reply_error("ERR Insufficient memory, failed allocating transient memory for LCS")
     try:
         _fill_lengths(left, right, lengths)
+        checkpoint(0)
         if want_length:
             return s.reply_int64(lengths[table_bytes - 1])
         return _reply_lcs(s, left, right, lengths, want_indexes, want_match_lengths, shortest)

@@ -10,6 +10,7 @@ from libc.stdlib cimport calloc, free, qsort
 
 from node.engine.data.builder cimport Builder
 from node.engine.data.contents cimport Contents, Element, contents_count, contents_next, contents_open
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.entry cimport (
     ENCODING_INT,
     ENCODING_RAW,
@@ -213,6 +214,7 @@ cdef int _unite(Session s, const Merge *merge, Zset *result) except -1:
             continue
         _open(&contents, &merge.source[index], &element)
         while contents_next(&contents, &element):
+            checkpoint(LOOKUP_WORK)
             if contents.found_at == 1:  # the first member of a bucket
                 members_prefetch(&s.keyspace.store, &result.members, contents.found, contents.found_count)
             score = _weighed(&merge.source[index], element.score)
@@ -237,9 +239,11 @@ cdef int64_t _intersect(Session s, const Merge *merge, Zset *result) except -1:
         return 0
     _open(&contents, &merge.source[0], &element)
     while contents_next(&contents, &element):
+        checkpoint(LOOKUP_WORK)
         score = _weighed(&merge.source[0], element.score)
         common = True
         for index in range(1, merge.source_count):
+            checkpoint(LOOKUP_WORK)
             if not _find(s, &merge.source[index], element.name, &other):
                 common = False
                 break
@@ -269,9 +273,11 @@ cdef int _subtract(Session s, const Merge *merge, Zset *result) except -1:
         by_removing += merge.source[index].count
     _open(&contents, &merge.source[0], &element)
     while contents_next(&contents, &element):
+        checkpoint(LOOKUP_WORK)
         only = True
         if by_looking <= by_removing:
             for index in range(1, merge.source_count):
+                checkpoint(LOOKUP_WORK)
                 if _find(s, &merge.source[index], element.name, &score):
                     only = False
                     break
@@ -279,10 +285,12 @@ cdef int _subtract(Session s, const Merge *merge, Zset *result) except -1:
             _keep(s, result, element.name, element.score)
     if by_looking > by_removing:
         for index in range(1, merge.source_count):
+            checkpoint(LOOKUP_WORK)
             if merge.source[index].entry == NULL:
                 continue
             _open(&contents, &merge.source[index], &element)
             while contents_next(&contents, &element):
+                checkpoint(LOOKUP_WORK)
                 members_remove(&s.keyspace.store, &result.members, element.name)
     return 0
 
@@ -313,6 +321,7 @@ cdef int _store(Session s, Zset **made) except -1:
     builder.begin(TYPE_ZSET)
     walk_begin(&walk, &zset, 0, False)
     while walk_next(&walk):
+        checkpoint(LOOKUP_WORK)
         builder.add_scored(walk.member, walk.score)
     builder.finish(s.database, &target, EXPIRY_NONE)
     s.changed(count)

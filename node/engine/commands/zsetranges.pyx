@@ -6,6 +6,7 @@ Every range becomes a range of ranks first (zset.pyx), so the nine ways to ask f
 from libc.stdint cimport int64_t
 
 from node.engine.data.builder cimport Builder
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.entry cimport TYPE_ZSET
 from node.engine.data.keyspace cimport EXPIRY_NONE, Key
 from node.engine.requests.registry cimport Registry
@@ -218,6 +219,7 @@ cdef int _zrangestore(Session s) except -1:
     builder.begin(TYPE_ZSET)
     walk_begin(&walk, &zset, rank - count + 1 if wanted.back else rank, False)
     for _at in range(count):
+        checkpoint(LOOKUP_WORK)
         walk_next(&walk)
         builder.add_scored(walk.member, walk.score)
     # The target may be the source: nothing is read from it any more.

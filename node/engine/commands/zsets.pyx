@@ -6,6 +6,7 @@ from libc.math cimport isnan
 from libc.stdint cimport INT64_MAX, int64_t, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport free, malloc
 
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.entry cimport Entry, entry_key
 from node.engine.structures.members cimport members_walk
 from node.engine.commands.picks cimport picks_fit
@@ -89,6 +90,7 @@ cdef int _add(Session s, int flags) except -1:
     try:
         # All of them first: a command with a wrong one changes nothing.
         for index in range(count):
+            checkpoint(LOOKUP_WORK)
             if not double_at(s, first + 2 * index, &scores[index], "ERR value is not a valid float"):
                 return 0
         return add_scores(s, flags, first + 1, 2, count, scores)
@@ -110,6 +112,7 @@ cdef int add_scores(Session s, int flags, int member_index, int step, int count,
         return s.reply_null() if flags & ADD_UP else s.reply_int64(0)
     try:
         for index in range(count):
+            checkpoint(LOOKUP_WORK)
             member = s.argv[member_index + step * index]
             score = scores[index]
             is_new = not edit_score(s.keyspace, &editor, member, &old_score)
@@ -157,6 +160,7 @@ cdef int _zrem(Session s) except -1:
         return 0
     try:
         for index in range(2, s.argc):
+            checkpoint(LOOKUP_WORK)
             removed += edit_remove(s.keyspace, &editor, s.argv[index])
     finally:
         edit_close(s.keyspace, &editor)
@@ -192,6 +196,7 @@ cdef int _zmscore(Session s) except -1:
         return 0
     s.reply_array(s.argc - 2)
     for index in range(2, s.argc):
+        checkpoint(LOOKUP_WORK)
         if sorted_score(&s.keyspace.store, &zset, s.argv[index], &score):
             s.reply_double(score)
         else:
@@ -246,6 +251,7 @@ cdef int _reply_some(Session s, const Sorted *zset, int64_t count, bint with_sco
     cdef set picked = set()
     # The fewer ones are drawn: those to show or those to leave out.
     while len(picked) < (zset.count - count if leave_out else count):
+        checkpoint(LOOKUP_WORK)
         picked.add(<int64_t> (s.keyspace.random() % <uint64_t> zset.count))
     if leave_out:
         walk_begin(&walk, zset, 0, False)
@@ -259,6 +265,7 @@ cdef int _reply_some(Session s, const Sorted *zset, int64_t count, bint with_sco
             walk_begin(&walk, zset, rank, False)
             behind = rank
         while behind <= rank:
+            checkpoint(LOOKUP_WORK)
             walk_next(&walk)
             behind += 1
         reply_with_score(s, walk.member, walk.score, with_scores)
@@ -334,6 +341,7 @@ cdef int _zscan(Session s) except -1:
                 _note_scanned(found, walk.member, walk.score, True)
     else:
         while True:
+            checkpoint(LOOKUP_WORK)
             together = members_walk(&zset.large.members, &scan.cursor, gathered)
             for at in range(together):
                 if scan_wants(&scan, entry_key(gathered[at])):

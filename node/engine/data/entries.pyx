@@ -21,6 +21,7 @@ from libc.string cimport memcpy, memset
 from cpython.bytes cimport PyBytes_AS_STRING
 
 from node.engine.memory.alloc cimport SMALL_BYTES_MAX, heap_block_bytes, heap_delete, heap_new, heap_resize, heap_take
+from node.engine.memory.checkpoints cimport is_held
 from node.engine.structures.database cimport GROUP_SLOTS, database_forget_fields, database_new
 from node.engine.memory.entry cimport (
     ENCODING_INT,
@@ -225,7 +226,7 @@ cdef class Entries:
         if (word_has_expiry(word[0]) and self.is_expired(entry)) or (
             entry.flags & ENTRY_LABELLED and self.is_over(opened, entry)
         ):
-            if not self.follower and not (self.keeps_expired and self.is_expired(entry)):
+            if not self.follower and not (self.keeps_expired and self.is_expired(entry)) and not is_held(key.hash):
                 self.announce_expired(opened, entry)
                 self.drop(opened, key, word)
                 self.expired += 1

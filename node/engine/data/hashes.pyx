@@ -14,6 +14,7 @@ from libc.stdlib cimport free, malloc
 from libc.string cimport memmove
 
 from node.engine.memory.alloc cimport heap_give
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly
 from node.engine.structures.due cimport due_any, due_count
 from node.engine.memory.entry cimport (
     ENCODING_FIELD,
@@ -211,6 +212,7 @@ cdef Entry *hash_create(Keyspace keyspace, int database, Key *key, const Span *p
     members = _new_members(keyspace)
     try:
         for index in range(pair_count):
+            checkpoint_quietly(LOOKUP_WORK)
             _put_member(keyspace, members, pairs[2 * index], pairs[2 * index + 1], FIELD_NO_EXPIRY)
     except BaseException:
         _discard(keyspace, members)

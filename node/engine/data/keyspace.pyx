@@ -17,6 +17,7 @@ from libc.string cimport memset
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 
 from node.engine.memory.alloc cimport DIRTY_ARENAS_KEPT, heap_trim
+from node.engine.memory.checkpoints cimport finish_halted, is_held
 from node.engine.structures.database cimport SWEEP_SOON, database_forget_fields, database_note_fields, database_note_stream
 from node.engine.structures.due cimport due_bound
 from node.engine.memory.entry cimport (
@@ -94,6 +95,7 @@ cdef class Keyspace(Collections):
 
     cpdef int clear(self, int database) except -1:
         cdef int number
+        finish_halted()
         if database == -1:
             for number in range(self.database_count):
                 self._retire(number)
@@ -135,6 +137,7 @@ cdef class Keyspace(Collections):
 
     cpdef int set_aside(self) except -1:
         cdef int number
+        finish_halted()
         if self._is_aside():
             raise RuntimeError("databases are set aside already")
         for number in range(self.database_count):
@@ -394,6 +397,8 @@ cdef class Keyspace(Collections):
     def delete(self, int database, bytes name):
         cdef Key key = self._key(name)
         self.check_database(database)
+        if is_held(key.hash):
+            finish_halted()
         return self.remove(database, &key)
 
     def exists(self, int database, bytes name):
@@ -546,6 +551,7 @@ cdef class Keyspace(Collections):
         self.check_database(source)
         self.check_database(target)
         self.check_slot(slot)
+        finish_halted()
         here = self.databases[source]
         if source == target or here == NULL or here.table[slot].root.count == 0:
             return 0

@@ -12,6 +12,7 @@ call a quicklist is in chunks here, however small, for the entry of a run has no
 from libc.stdint cimport INT64_MAX
 from libc.string cimport memcpy, memmove
 
+from node.engine.memory.checkpoints cimport ITEM_WORK, checkpoint_quietly
 from node.engine.structures.chunks cimport (
     ListChunk,
     ListCursor,
@@ -252,11 +253,13 @@ cdef int64_t list_extend(Keyspace keyspace, int database, Key *key, Entry *entry
     cdef int index
     cdef bint done = True
     for index in range(count):
+        checkpoint_quietly(ITEM_WORK)
         _check_text(values[index])
         text_bytes += values[index].len_bytes
     if entry == NULL:
         list_making(&making, &keyspace.store)
         for index in range(count):
+            checkpoint_quietly(ITEM_WORK)
             item = item_of(values[index])
             list_making_add(&making, &item, front)
         entry = list_making_put(&making, keyspace, database, key, EXPIRY_NONE)
@@ -270,6 +273,7 @@ cdef int64_t list_extend(Keyspace keyspace, int database, Key *key, Entry *entry
     if list_is_run(entry):
         run = entry_run(entry)
         for index in range(count):
+            checkpoint_quietly(ITEM_WORK)
             item = item_of(values[index])
             more_bytes += item_bytes(&item)
         if (
@@ -283,6 +287,7 @@ cdef int64_t list_extend(Keyspace keyspace, int database, Key *key, Entry *entry
             else:
                 at += run.len_bytes
             for index in range(count):
+                checkpoint_quietly(ITEM_WORK)
                 item = item_of(values[count - 1 - index if front else index])
                 at = item_write(at, &item)
             return list_length(entry)
@@ -294,6 +299,7 @@ cdef int64_t list_extend(Keyspace keyspace, int database, Key *key, Entry *entry
             keyspace, LISTPACK_FRAME_BYTES + <int64_t> chunks.item_bytes + text_bytes, chunks.count + count, 1
         )
     for index in range(count):
+        checkpoint_quietly(ITEM_WORK)
         item = item_of(values[index])
         done = done and list_push(keyspace.store.heap, chunks, &item, front)
     keyspace.end_edit(&edit)
@@ -466,6 +472,7 @@ cdef int64_t list_put_beside(Keyspace keyspace, int database, Key *key, Entry *e
     chunks = entry_list(entry)
     list_end(chunks, True, &cursor)
     while True:
+        checkpoint_quietly(ITEM_WORK)
         list_item(chunks, &cursor, &found)
         if item_equal(&found, &wanted):
             break
@@ -540,6 +547,7 @@ cdef int64_t _remove_forwards(Keyspace keyspace, List *chunks, const Item *wante
     cdef uint32_t chunk
     cdef bint more = list_end(chunks, True, &cursor)
     while more and removed < most:
+        checkpoint_quietly(ITEM_WORK)
         chunk = cursor.chunk
         list_item(chunks, &cursor, &item)
         if item_equal(&item, wanted):
@@ -563,6 +571,7 @@ cdef int64_t _remove_backwards(Keyspace keyspace, List *chunks, const Item *want
     cdef uint32_t chunk
     cdef bint more = list_end(chunks, False, &cursor)
     while more and removed < most:
+        checkpoint_quietly(ITEM_WORK)
         chunk = cursor.chunk
         list_item(chunks, &cursor, &item)
         if not item_equal(&item, wanted):

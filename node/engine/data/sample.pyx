@@ -9,6 +9,7 @@ Source: Knuth, The Art of Computer Programming, volume 2, 3.4.2, algorithm S.
 from libc.stdint cimport uint32_t, uint64_t
 from libc.stdlib cimport calloc, free, malloc
 
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly
 from node.engine.structures.members cimport members_count, members_random, members_walk
 from node.engine.memory.table cimport GATHER_MAX
 
@@ -73,6 +74,7 @@ cdef int _pick(Keyspace keyspace, Members *members, int64_t count, Entry **chose
     if places == NULL:
         raise MemoryError(f"no memory to pick {count} members")
     while done < count:
+        checkpoint_quietly(LOOKUP_WORK)
         entry = sample_one(keyspace, members)
         if entry == NULL:
             break
@@ -95,6 +97,7 @@ cdef int _select(Keyspace keyspace, Members *members, int64_t live_count, int64_
     cdef uint32_t gathered, index
     cdef int64_t done = 0
     while done < count:
+        checkpoint_quietly(LOOKUP_WORK)
         gathered = members_walk(members, &cursor, found)
         for index in range(gathered):
             if done == count or keyspace.is_expired(found[index]):

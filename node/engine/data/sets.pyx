@@ -13,6 +13,7 @@ is 512 elements of a few bytes at most.
 from libc.stdlib cimport free, malloc, qsort
 
 from node.engine.memory.alloc cimport heap_give
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly
 from node.engine.memory.entry cimport (
     ENCODING_NONE,
     ENCODING_OBJECT,
@@ -202,6 +203,7 @@ cdef int64_t _add_to_members(
     keyspace.begin_edit(database, key, entry, &edit)
     try:
         for index in range(count):
+            checkpoint_quietly(LOOKUP_WORK)
             set_put(keyspace, members, wanted[index])
     finally:
         keyspace.end_edit(&edit)

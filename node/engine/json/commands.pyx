@@ -17,10 +17,12 @@ from node.engine.json.layout cimport (
 )
 from node.engine.json.paths cimport ABSENT, DELETE, READ, TRY_UPDATE, UPDATE, UPSERT, Match, match_at, values_equal
 from node.engine.json.request cimport (
-    NO_PATH, SYNTAX, Request, begin_get, get_in_steps, get_some, may_step, parsed_in_steps, refuse, set_limits, span_in,
+    NO_PATH, SYNTAX, Request, begin_get, get_in_steps, get_some, may_step, parsed_in_steps, print_value, refuse, set_limits,
+    span_in,
 )
 from node.engine.json.text cimport double_of, put_scalar, refuse_depth, refuse_size
 from node.engine.memory.buf cimport Buf, buf_append, buf_reserve
+from node.engine.memory.checkpoints cimport CHECK_WORK, ITEM_WORK, LOOKUP_WORK, checkpoint, checkpoint_quietly
 from node.engine.memory.entry cimport TYPE_JSON, entry_type
 from node.engine.memory.span cimport Span, int64_to_bytes, span_bytes, span_is, span_of, span_to_int64
 from node.engine.memory.table cimport __builtin_prefetch
@@ -36,6 +38,7 @@ cdef extern from *:
 cdef enum:
     STEPPED_TEXT_BYTES_MIN = 131072
     KEPT_BYTES_MAX = 262144  # of buffers, between commands
+    PARSED_BYTES_PER_STEP = 65536
     ANY_KIND = -1
 
 # With a legacy path, the reply is the first FINAL answer of an action, or else the last answer.
@@ -141,6 +144,7 @@ cdef bint _open_if_present(Session s, Request r, int index) except -1:
 cdef int _limit_walk(Request r) except -1:
     cdef Py_ssize_t index, total_bytes = 0
     for index in range(r.path.count):
+        checkpoint(ITEM_WORK)
         total_bytes += content_of(r.document + match_at(r.path, index).at).len_bytes
     return refuse("LIMIT The selected values exceed 512 MiB") if total_bytes > DOCUMENT_BYTES_MAX else 0
 
@@ -150,7 +154,10 @@ cdef int _parse(Session s, Request r, int first, int count) except -1:
     set_limits(s, r.parser)
     r.parser.out.used_bytes = r.depth = 0
     for index in range(first, first + count):
-        r.parser.parse(s.argv[index])
+        r.parser.begin(s.argv[index])
+        while r.parser.step(PARSED_BYTES_PER_STEP):
+            checkpoint(CHECK_WORK)
+        checkpoint(LOOKUP_WORK + s.argv[index].len_bytes)
         r.depth = max(r.depth, r.parser.depth)
     r.operand, r.value_count = r.parser.out.data, count
     return 0
@@ -188,6 +195,7 @@ cdef int _each(Session s, Request r, int kind, action_fn action) except -1:
     if not r.path.legacy:
         s.reply_array(r.path.count)
     for index in range(r.path.count):
+        checkpoint(ITEM_WORK)
         match = match_at(r.path, index)
         if kind != ANY_KIND and kind != kind_of(r.document + match.at):
             if not r.path.legacy:
@@ -232,7 +240,7 @@ cdef int _get(Session s, Request r) except -1:
 
 cdef int _reply_text(Session s, Request r, const uint8_t *value) except -1:
     r.printer.reset()
-    r.printer.write(value)
+    print_value(r.printer, value)
     return s.reply_bulk(_filled(&r.printer.out))
 
 
@@ -282,10 +290,12 @@ cdef int _upsert(Request r, bint merging) except -1:
         buf_append(&editor.data, r.operand, after(r.operand) - r.operand)
     member, value = editor.since(0), editor.since(mark)
     for index in range(r.path.count):
+        checkpoint(ITEM_WORK)
         match = match_at(r.path, index)
         _check_depth(r, match.depth)
         if match.at != ABSENT:
             if merging:
+                checkpoint(after(r.operand) - r.operand + content_of(r.document + match.at).len_bytes)
                 editor.merge(match, r.operand)
             else:
                 editor.replace(match, value)
@@ -353,11 +363,13 @@ cdef int _mset(Session s, Request r) except -1:
         _select(r, UPSERT)
         _upsert(r, False)
         if _plan(s, r):
+            checkpoint(r.editor.new_bytes)
             buf_reserve(&r.parser.out, r.editor.new_bytes)
             r.editor.apply(r.document, r.parser.out.data)
             copies[name] = span_bytes(span_of(r.parser.out.data, r.editor.new_bytes))
     s.reply_ok()
     for name, copy in copies.items():
+        checkpoint(LOOKUP_WORK)
         r.key = s.keyspace.locate(span_in(name))
         put_document(s.keyspace, s.database, &r.key, span_in(copy), expiries.get(name, EXPIRY_KEEP))
         s.changed(1)
@@ -410,6 +422,7 @@ cdef int _delete(Session s, Request r) except -1:
         s.reply_int64(1)
         return s.changed(s.keyspace.remove(s.database, &r.key))
     for index in range(r.path.count):
+        checkpoint(ITEM_WORK)
         if match_at(r.path, index).parent != ABSENT:  # a filter that matches the root does not delete the key
             r.editor.remove(match_at(r.path, index))
             count += 1
@@ -431,6 +444,7 @@ cdef int _clear(Session s, Request r) except -1:
     _check_arity(s, s.argc <= 3)
     _open(s, r, 2, UPDATE)
     for index in range(r.path.count):
+        checkpoint(ITEM_WORK)
         match = match_at(r.path, index)
         value = r.document + match.at
         if value[0] == TAG_TRUE:
@@ -485,6 +499,7 @@ cdef int _arithmetic(Session s, Request r) except -1:
         r.printer.open(c'[')
     result[0] = TAG_NULL
     for index in range(r.path.count):
+        checkpoint(ITEM_WORK)
         match = match_at(r.path, index)
         if kind_of(r.document + match.at) == NUMBER:
             write_head(result, NUMBER, <uint32_t> _calculate(r.document + match.at, r.operand, multiply, &result[1]), 0)
@@ -543,6 +558,7 @@ cdef int _strappend(Session s, Request r) except -1:
 # --- arrays ----------------------------------------------------------------------------------------------
 
 cdef const uint8_t *_element(const uint8_t *array, int64_t index) noexcept:
+    checkpoint_quietly(4 * index)
     return after(array) if index == count_of(array) else skip(content_of(array).at, index)
 
 
@@ -617,6 +633,7 @@ cdef int _index_one(Session s, Request r, const Match *match, const uint8_t *arr
     cdef int64_t index, count = count_of(array)
     cdef const uint8_t *element = content_of(array).at
     for index in range(count if r.stop == 0 or r.stop == -1 else min(r.stop, count)):
+        checkpoint(ITEM_WORK)
         if index >= r.start and values_equal(element, r.operand):
             return s.reply_int64(index)
         element = after(element)
@@ -710,6 +727,7 @@ cdef int64_t _measure(const uint8_t *value, bint depth) noexcept:
     cdef const uint8_t *at = content_of(value).at
     cdef int64_t inner, result = 0
     while kind_of(value) >= ARRAY and at < after(value):
+        checkpoint_quietly(ITEM_WORK)
         at = skip(at, kind_of(value) == OBJECT)
         inner = 1 + _measure(at, depth)
         result = max(result, inner) if depth else result + inner

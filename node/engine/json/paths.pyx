@@ -12,6 +12,7 @@ from libc.string cimport memcmp, memset
 from node.engine.json.layout cimport ARRAY, NUMBER, NUMBER_BYTES_MAX, OBJECT, STRING, TAG_ARRAY, after, content_of, count_of, kind_of, skip
 from node.engine.json.text cimport Names, double_of, names_of, put_scalar
 from node.engine.memory.buf cimport buf_append, buf_free, buf_reserve
+from node.engine.memory.checkpoints cimport ITEM_WORK, checkpoint, checkpoint_quietly
 from node.engine.memory.span cimport span_equal, span_of, span_to_int64
 
 from node.engine.requests.reply import CommandError
@@ -25,6 +26,7 @@ cdef enum:
     WORK_MIN = 4000000
     WORK_PER_BYTE = 32
     FRAME_WORK = 4
+    NS_PER_WORK = 4
     SKIPPED_MAX = 1024  # between two checks of the budget
     INDEX_MAX = 1 << 30  # beyond every array
     OMITTED = INDEX_MAX + 1  # a bound of a slice
@@ -349,6 +351,7 @@ cdef bint values_equal(const uint8_t *left, const uint8_t *right) except -1:
     if count_of(left) != count_of(right):
         return False
     while one < after(left):
+        checkpoint(ITEM_WORK)
         if kind == OBJECT:
             if names is None and not span_equal(content_of(one), content_of(other)):
                 if after(right) - right > (after(left) - left) * NUMBER_BYTES_MAX:  # bounds the time by `left`
@@ -410,6 +413,7 @@ cdef bint _holds(Path p, Op *op, int32_t current) except -1:
 # --- selecting -------------------------------------------------------------------------------------------
 
 cdef inline int _spend(Path p, int64_t work) except -1:
+    checkpoint(NS_PER_WORK * work)
     p.work_left -= work
     if p.work_left < 0:
         _refuse("LIMIT The path visits the same values too often: use fewer unions, filters or recursive descents")
@@ -460,6 +464,7 @@ cdef inline Match _take(Path p, Frame *frame, int kind) noexcept:
 cdef inline void _skip_to(Path p, Frame *frame, const uint8_t *at, int skipped) noexcept:
     p.work_left -= skipped + min((at - p.document - frame.at) >> 4, 16 * skipped)
     frame.at = <int32_t> (at - p.document)
+    checkpoint_quietly(NS_PER_WORK * skipped)
 
 
 cdef inline int _find_member(Path p, Frame *frame, Op *op) except -1:

@@ -60,6 +60,7 @@ cdef int refuse(const char *text) except -1  # raises CommandError
 cdef void set_limits(Session s, Parser parser) noexcept
 cdef int begin_get(Request r, const Span *words, Py_ssize_t count) except -1  # the options and paths of JSON.GET
 cdef bint get_some(Request r) except -1  # prints a part of the reply to r.printer. True: more follows
+cdef int print_value(Printer printer, const uint8_t *value) except -1  # Printer.write, with checkpoints
 cdef int get_in_steps(Session s, Entry *entry) except -1  # starts the running JSON.GET over, and blocks the session
 # The Request whose `result` is the value of the running JSON.SET. None: the session is blocked while the value is
 # parsed, and then the command runs again.

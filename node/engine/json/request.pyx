@@ -1,22 +1,28 @@
 """The state of a running JSON command, and the two that can run in steps between other clients: JSON.GET and JSON.SET."""
 
+from functools import partial
+
 cimport cython
 from libc.stdlib cimport realloc
 from libc.string cimport memcpy
 
 from node.engine.json.documents cimport block_of, document_of
-from node.engine.json.layout cimport DEPTH_MAX, DOCUMENT_BYTES_MAX
+from node.engine.json.layout cimport DEPTH_MAX, DOCUMENT_BYTES_MAX, STRING, content_of, kind_of
 from node.engine.json.paths cimport READ, Match, match_at
 from node.engine.memory.buf cimport Buf, buf_reserve
+from node.engine.memory.checkpoints cimport CHECK_WORK, ITEM_WORK, checkpoint, checkpoint_draft
 from node.engine.memory.span cimport span_bytes, span_is
+from node.engine.memory.table cimport table_find, word_entry
 from node.engine.memory.value cimport value_bytes, value_pin, value_span, value_unpin
 from node.engine.requests.registry cimport Command
 
+from node.engine.memory.checkpoints import in_steps
 from node.engine.requests.reply import BLOCKED, NO_REPLY, CommandError
 
 cdef enum:
     STEP_WORK = 49152  # bytes parsed or printed, or values skipped: 0.1 to 0.4 ms
     STEP_COPY_BYTES = 262144
+    QUICK_BYTES_MAX = 131072  # of a document, times the paths that are read from it
 
 NO_PATH = "NONEXISTENT JSON path does not exist"
 SYNTAX = "SYNTAXERR Command syntax error"
@@ -104,6 +110,7 @@ cdef int _next_path(Request r) except -1:
 cdef bint get_some(Request r) except -1:
     cdef int64_t budget = STEP_WORK
     while budget > 0:
+        checkpoint_draft(ITEM_WORK, r.printer.out.used_bytes)
         if r.printer.out.used_bytes > DOCUMENT_BYTES_MAX:
             refuse("LIMIT The reply would exceed 512 MiB")
         if r.printed < 0:
@@ -128,12 +135,24 @@ cdef bint get_some(Request r) except -1:
             r.printed = -1
             r.paths_done += 1
             if r.paths_done >= r.path_count:
+                checkpoint(STEP_WORK - budget)
                 return r.printer.close(c'}', False) if r.path_count > 1 else False
+    checkpoint_draft(CHECK_WORK, r.printer.out.used_bytes)
     return True
 
 
 cdef inline Py_ssize_t _buffered(Request r) noexcept:
     return <size_t> r.path.matches.used_bytes // sizeof(Match)
+
+
+cdef int print_value(Printer printer, const uint8_t *value) except -1:
+    cdef int64_t budget
+    printer.begin(value)
+    while printer.busy:
+        budget = STEP_WORK
+        printer.step(&budget)
+        checkpoint_draft(4 * (STEP_WORK - budget), printer.out.used_bytes)
+    return 0
 
 
 # --- commands in steps -----------------------------------------------------------------------------------
@@ -255,3 +274,52 @@ cdef Request parsed_in_steps(Session s):
     words = [b"" if index == 3 else span_bytes(s.argv[index]) for index in range(s.argc)]
     s.blocked = s.reply_in_steps(_set_steps(s, words, text, s.argv[3].len_bytes)) is BLOCKED
     return None
+
+
+# --- the fields of a search result -----------------------------------------------------------------------
+
+def _texts(Pin large, bytes small, tuple paths, int64_t room_bytes):
+    cdef Request r = Request()
+    cdef const uint8_t *document = span_in(small).at if large.block == NULL else value_bytes(large.block)
+    cdef const uint8_t *value
+    texts = []
+    for path in paths:
+        r.path.compile(span_in(path))
+        r.path.select(document, READ)
+        if r.path.count == 0 or room_bytes < 0:  # the caller refuses so much
+            texts.append(None)
+            continue
+        value = document + match_at(r.path, 0).at
+        r.printer.reset()
+        if kind_of(value) != STRING:
+            print_value(r.printer, value)
+        text = span_bytes(content_of(value) if kind_of(value) == STRING else span_of(r.printer.out.data, r.printer.out.used_bytes))
+        texts.append(text)
+        room_bytes -= len(text)
+        checkpoint(len(text) + len(path))
+    return texts
+
+
+cdef class FieldReader:
+    """Reads the RETURN paths of a search from a document in steps, if that may take long."""
+
+    cdef tuple paths
+    cdef bint are_costly  # even in a small document
+
+    def __cinit__(self, tuple paths not None):
+        self.paths = paths
+        self.are_costly = any(b"?" in path or b".." in path or b"," in path for path in paths)
+
+    def steps(self, Keyspace keyspace not None, int database, bytes name not None, int64_t room_bytes):
+        """A generator that returns what PathReader.text gives for each path; None if it is quick to ask that."""
+        cdef Key key = keyspace.locate(span_in(name))
+        cdef Entry *entry = word_entry(table_find(&keyspace.databases[database].table[key.slot], key.hash, key.name)[0])
+        cdef Pin large
+        if not self.are_costly and document_of(entry).len_bytes * len(self.paths) <= QUICK_BYTES_MAX:
+            return None
+        large = Pin()
+        large.keyspace, large.block = keyspace, block_of(entry)
+        if large.block != NULL:
+            value_pin(large.block)
+        small = span_bytes(document_of(entry)) if large.block == NULL else None
+        return in_steps(partial(_texts, large, small, self.paths, room_bytes))

@@ -48,6 +48,7 @@ from node.engine.memcached.conversation cimport (
 )
 from node.engine.memcached.words cimport word_is, word_to_uint64
 from node.engine.memory.buf cimport buf_append, buf_reserve
+from node.engine.memory.checkpoints cimport checkpoint_reply
 from node.engine.memory.entry cimport (
     ENCODING_ITEM,
     ENCODING_LARGE,
@@ -140,6 +141,8 @@ cdef int say_value(MemcachedSession s, const Entry *entry) except -1:
     cdef uint8_t scratch[24]
     cdef Span text = entry_string(entry, scratch)
     cdef Pin pin
+    if checkpoint_reply(text.len_bytes):
+        return 0
     if entry_encoding(entry) != ENCODING_LARGE:
         buf_reserve(&s.out, text.len_bytes + 2)
         memcpy(s.out.data + s.out.used_bytes, text.at, <size_t> text.len_bytes)

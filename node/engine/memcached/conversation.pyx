@@ -25,6 +25,7 @@ from libc.string cimport memchr, memset, strlen
 from node.engine.data.keyspace cimport EXPIRY_NONE
 from node.engine.memcached.words cimport KEY_BYTES_MAX, word_is, word_to_int32, word_to_uint32, word_to_uint64
 from node.engine.memory.buf cimport buf_append
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, begin_work, checkpoint, end_work, progress
 from node.engine.memory.span cimport span_bytes, span_of
 from node.engine.memory.value cimport value_bytes
 from node.engine.requests.resp cimport Arrived, parser_drop_arrived, parser_restart
@@ -97,7 +98,7 @@ cdef class Memcached:
     def look(self):
         """From time to time: a flush_all with a delay may be due."""
         cdef MemcachedSession session
-        if 0 < self.flush_due_ms <= self.engine.keyspace.now_ms and not self.engine.read_only:
+        if 0 < self.flush_due_ms <= self.engine.keyspace.now_ms and not self.engine.read_only and progress.halted == 0:
             session = self(self.engine)
             self.counters.connections -= 1
             session.flush()
@@ -448,7 +449,13 @@ cdef class MemcachedSession(Session):
             self.close_reason = "it said quit"
             return ANSWERED
         if request.verb == VERB_GAT or request.verb == VERB_GATS:
-            return self.run_each(request)
+            outermost = begin_work(<void *> self, self.out.used_bytes)
+            progress.any_key = True
+            try:
+                return self.run_each(request)
+            finally:
+                if outermost:
+                    end_work()
         if request.verb == VERB_FLUSH_ALL:
             self.shared.counters.cmd_flush += 1
             if request.exptime <= 0:
@@ -468,7 +475,7 @@ cdef class MemcachedSession(Session):
         cdef Span words[3]
         cdef Span *all_words = self.argv
         cdef int count = self.argc, index
-        cdef Py_ssize_t mark
+        cdef Py_ssize_t mark, first_mark = self.out.used_bytes
         cdef Command command = <Command> <PyObject *> self.shared.commands[<int> request.verb]
         words[0] = all_words[0]
         words[2] = all_words[1]
@@ -479,7 +486,9 @@ cdef class MemcachedSession(Session):
             self.first_key_index = 0
             mark = self.out.used_bytes
             if self.dispatch(command) == STALLED:
+                self.rewind(first_mark)  # the whole request runs again
                 return STALLED
+            checkpoint(4 * LOOKUP_WORK)
             if self.out.used_bytes > mark and self.out.data[mark] != 86:  # not VALUE but an error
                 return ANSWERED
         return self.say(b"END")

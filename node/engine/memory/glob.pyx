@@ -14,6 +14,7 @@ from libc.stdint cimport uint8_t
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 
+from node.engine.memory.checkpoints cimport checkpoint, checkpoint_quietly
 from node.engine.memory.span cimport span_of
 
 
@@ -63,8 +64,8 @@ cdef bint _match_byte(Span pattern, Py_ssize_t *at, uint8_t raw, bint ignore_cas
     return matched != negated
 
 
-cdef bint glob_matches(Span pattern, Span text, bint ignore_case) noexcept nogil:
-    cdef Py_ssize_t pattern_at = 0, text_at = 0
+cdef inline bint _matches(Span pattern, Span text, bint ignore_case, bint may_halt) noexcept nogil:
+    cdef Py_ssize_t pattern_at = 0, text_at = 0, before
     cdef Py_ssize_t star_at = -1  # behind the last star
     cdef Py_ssize_t star_text_at = 0  # where its part was last tried
     cdef bint matched
@@ -80,8 +81,11 @@ cdef bint glob_matches(Span pattern, Span text, bint ignore_case) noexcept nogil
             star_text_at = text_at
             continue
         matched = False
+        before = pattern_at
         if pattern_at < pattern.len_bytes:
             matched = _match_byte(pattern, &pattern_at, text.at[text_at], ignore_case)
+        if may_halt and checkpoint_quietly(2 + pattern_at - before):
+            return False
         if matched:
             text_at += 1
             continue
@@ -93,6 +97,16 @@ cdef bint glob_matches(Span pattern, Span text, bint ignore_case) noexcept nogil
     while pattern_at < pattern.len_bytes and pattern.at[pattern_at] == 42:
         pattern_at += 1
     return pattern_at == pattern.len_bytes
+
+
+cdef bint glob_matches(Span pattern, Span text, bint ignore_case) noexcept nogil:
+    return _matches(pattern, text, ignore_case, False)
+
+
+cdef bint glob_matches_long(Span pattern, Span text) except -1:
+    cdef bint matched = _matches(pattern, text, False, True)
+    checkpoint(pattern.len_bytes)
+    return matched
 
 
 def matches(bytes pattern, bytes text, *, bint ignore_case=False):

@@ -10,6 +10,7 @@ from libc.stdint cimport INT64_MAX, int64_t
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 
+from node.engine.memory.checkpoints cimport begin_work, end_work, progress
 from node.engine.memory.decimals cimport parse_decimal
 from node.engine.requests.authorization cimport forbids
 from node.engine.requests.engine cimport LEAVING, Engine
@@ -230,6 +231,8 @@ cdef class Blocking(Call):
         return BLOCKED
 
     cdef int take_step(self) except -1:
+        cdef bint outermost = begin_work(<void *> self, self.out.used_bytes)
+        progress.any_key = not self.command.name.startswith("json.")  # those work on pinned blocks
         try:
             next(self.steps)
         except StopIteration as end:
@@ -240,6 +243,9 @@ cdef class Blocking(Call):
             self.unblock(NO_REPLY)
         else:
             self.waker(self)
+        finally:
+            if outermost:
+                end_work()
         return 0
 
     def _go_on(self):

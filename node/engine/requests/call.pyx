@@ -17,6 +17,7 @@ from cpython.object cimport PyObject
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, begin_work, checkpoint_quietly, end_work, progress
 from node.engine.requests.engine cimport Engine
 from node.engine.memory.entry cimport TYPE_STREAM, Entry, entry_type
 from node.engine.structures.recency cimport heat_touch
@@ -28,6 +29,7 @@ from node.engine.requests.registry cimport (
 )
 from node.engine.memory.span cimport Span, span_bytes, span_of, span_to_int64
 
+from node.engine.memory.checkpoints import Stopped
 from node.engine.requests.reply import BLOCKED, NO_REPLY, NOTED, CommandError
 
 # What the slow log keeps of a command: Redis's limits.
@@ -136,6 +138,7 @@ cdef class Call(HeldReplies):
     cdef Key key_at(self, int index) noexcept:
         if index == self.first_key_index and index > 0:
             return self.first_key
+        checkpoint_quietly(LOOKUP_WORK + self.argv[index].len_bytes)
         return self.keyspace.locate(self.argv[index])
 
     cdef bint int64_at(self, int index, int64_t *value) except -1:
@@ -186,7 +189,7 @@ cdef class Call(HeldReplies):
         cdef bint brief = command.brief and self.argc <= BRIEF_ARGUMENTS_MAX
         cdef uint64_t begun_ticks
         cdef int64_t hits = self.keyspace.hits
-        cdef bint indexed = False
+        cdef bint indexed = False, outermost
         if not brief and engine.timed_count:
             self.timed(False)
         begun_ticks = engine.ticks_mark  # kept here, because EXEC calls others
@@ -197,19 +200,26 @@ cdef class Call(HeldReplies):
         engine.counters.commands += 1
         self.call_mark = self.out.used_bytes
         self.changes_mark = self.keyspace.changes
-        if command.flags & FLAG_DENYOOM and engine.evictor.limit_bytes > 0 and not self.apply_stream:
-            self._call_guarded(command)
-        elif engine.wraps_calls:
-            self._call_wrapped(command)
-        elif command.compiled != NULL:
-            (<command_fn> command.compiled)(self)
-        else:
-            self._call_python(command)
-        if self.dirty:
-            self._propagate()
-            indexed = self.keyspace.indexer is not None and self.keyspace.indexer.catch_up(not self.running_script_or_multi)
-        elif command.flags & FLAG_WRITE and self.keyspace.hits == hits:
-            _use_key(self, command)
+        outermost = begin_work(<void *> self, self.call_mark)
+        try:
+            if command.flags & FLAG_DENYOOM and engine.evictor.limit_bytes > 0 and not self.apply_stream:
+                self._call_guarded(command)
+            elif engine.wraps_calls:
+                self._call_wrapped(command)
+            elif command.compiled != NULL:
+                (<command_fn> command.compiled)(self)
+            else:
+                self._call_python(command)
+            if self.dirty:
+                self._propagate()
+                if self.keyspace.indexer is not None and progress.halted == 0:  # a halted write's value may be incomplete
+                    progress.any_key = True
+                    indexed = self.keyspace.indexer.catch_up(not self.running_script_or_multi)
+            elif command.flags & FLAG_WRITE and self.keyspace.hits == hits:
+                _use_key(self, command)
+        finally:
+            if outermost:
+                end_work()
         if engine.calls_observed:
             engine.observer.ran(self)
         self.changes_mark = NOTHING_RUNS
@@ -364,6 +374,9 @@ cdef class Call(HeldReplies):
         cdef Engine engine = self.engine
         name = b"?" if self.command is None else self.command.name.encode("ascii")
         self.rewind(self.call_mark)
+        if isinstance(error, Stopped):
+            self.changes_mark = NOTHING_RUNS
+            return 0 if self.closing else self.reply_error_bytes(error.args[0])
         engine.counters.unexpected_errors += 1
         if self.changes_mark != NOTHING_RUNS:
             if self.changes_mark != self.keyspace.changes and not self.apply_stream:

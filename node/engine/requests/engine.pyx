@@ -11,6 +11,7 @@ from libc.stdint cimport INT64_MIN, UINT64_MAX, int16_t, int64_t, uint64_t
 from libc.stdlib cimport calloc, free
 from libc.string cimport memset
 
+from node.engine.memory.checkpoints cimport finish_halted, progress
 from node.engine.requests.acl cimport User
 from node.engine.structures.database cimport Database
 from node.engine.structures.effects cimport Effects
@@ -208,6 +209,7 @@ cdef class Engine:
             until_ms: on the monotonic clock; who would wait longer hears TRYAGAIN.
         """
         cdef int slot, first, last
+        finish_halted(True)
         self.held_until_ms = until_ms
         for first, last in ranges:
             if not 0 <= first <= last < SLOT_COUNT:
@@ -266,6 +268,7 @@ cdef class Engine:
             owner: one of PAUSE_OWNERS_BY_NAME; each has a pause of its own, and the strictest of all counts.
         """
         cdef Pause *own = &self.pauses[PAUSE_OWNERS_BY_NAME.index(owner)]
+        finish_halted(True)  # the caller counts on it that no write follows
         self.review_pauses()
         own.mode = max(own.mode, PAUSE_ALL if all_commands else PAUSE_WRITE)
         own.until_ms = max(own.until_ms, until_ms)
@@ -408,7 +411,8 @@ cdef class Engine:
         cdef QueueNode after
         cdef Wait wait
         cdef int type
-        if self._serving_waiters:  # one that is served may change keys itself: the loop below comes to them
+        # One that is served may change keys itself: the loop below comes to them.
+        if self._serving_waiters or progress.halted > 0:
             return 0
         self._serving_waiters = True
         try:

@@ -20,10 +20,14 @@ from node.engine.data.items cimport is_note as is_note_text
 from node.engine.data.items cimport put_notes, read_notes
 from node.engine.data.keyspace cimport Key
 from node.engine.memory.buf cimport buf_append, buf_free
+from node.engine.memory.checkpoints cimport begin_work, checkpoint_quietly, end_work, progress
 from node.engine.memory.entry cimport TYPE_STRING, Entry, entry_type
 from node.engine.requests.call cimport Call
 from node.engine.requests.registry cimport Command
 from node.engine.memory.span cimport Span, span_is, span_of
+
+cdef enum:
+    COMMAND_WORK = 1024
 
 
 cdef class Applied:
@@ -72,10 +76,17 @@ cdef class Applied:
             self.pass_on(call, self.transaction_raw.data, self.transaction_raw.used_bytes)
         finally:
             buf_free(&self.transaction_raw)
-        for words in whole[1:len(whole) - 1]:
-            if self.failure:
-                break
-            call.run_arguments(words)
+        outermost = begin_work(<void *> call, call.out.used_bytes)
+        progress.any_key = True
+        try:
+            for words in whole[1:len(whole) - 1]:
+                if self.failure:
+                    break
+                call.run_arguments(words)
+                checkpoint_quietly(COMMAND_WORK)
+        finally:
+            if outermost:
+                end_work()
         return 0
 
     cdef int pass_on(self, Call call, const uint8_t *raw, Py_ssize_t len_bytes) except -1:

@@ -18,6 +18,7 @@ from libc.stdint cimport int64_t, uint8_t
 from libc.string cimport memmove, strlen
 
 from node.engine.memory.buf cimport buf_append, buf_drop_front, buf_free, buf_reserve
+from node.engine.memory.checkpoints cimport ITEM_WORK, LOOKUP_WORK, checkpoint, checkpoint_reply
 from node.engine.memory.entry cimport ENCODING_LARGE, Entry, entry_encoding, entry_string, entry_value
 from node.engine.requests.resp cimport resp_bulk, resp_double, resp_line, resp_prefixed
 from node.engine.memory.span cimport Span, span_of
@@ -184,6 +185,7 @@ cdef class Replies:
         return buf_append(&self.out, b"+OK\r\n", 5)
 
     cdef int reply_simple(self, const char *text) except -1:
+        checkpoint(ITEM_WORK)
         return resp_line(&self.out, 43, span_of(text, <Py_ssize_t> strlen(text)))
 
     cdef int reply_error(self, const char *text) except -1:
@@ -196,12 +198,14 @@ cdef class Replies:
         return resp_line(&self.out, 45, span_of(PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text)))
 
     cdef int reply_int64(self, int64_t value) except -1:
+        checkpoint(ITEM_WORK)
         return resp_prefixed(&self.out, 58, value)
 
     cdef int reply_bulk(self, Span value) except -1:
-        return resp_bulk(&self.out, value)
+        return 0 if checkpoint_reply(value.len_bytes) else resp_bulk(&self.out, value)
 
     cdef int reply_null(self) except -1:
+        checkpoint(ITEM_WORK)
         if self.resp >= 3:
             return buf_append(&self.out, b"_\r\n", 3)
         return buf_append(&self.out, b"$-1\r\n", 5)
@@ -223,6 +227,7 @@ cdef class Replies:
         return resp_prefixed(&self.out, 126 if self.resp >= 3 else 42, count)
 
     cdef int reply_double(self, double value) except -1:
+        checkpoint(LOOKUP_WORK)
         return resp_double(&self.out, self.resp, value)
 
     cdef int reply_bool(self, bint value) except -1:
@@ -234,17 +239,19 @@ cdef class Replies:
         cdef uint8_t scratch[24]
         if entry_encoding(entry) == ENCODING_LARGE:
             return self.reply_pinned(entry_value(entry), value_span(entry_value(entry)))
-        return resp_bulk(&self.out, entry_string(entry, scratch))
+        return Replies.reply_bulk(self, entry_string(entry, scratch))
 
     cdef int reply_entry_part(self, Entry *entry, Span part) except -1:
         if entry_encoding(entry) == ENCODING_LARGE:
             return self.reply_pinned(entry_value(entry), part)
-        return resp_bulk(&self.out, part)
+        return Replies.reply_bulk(self, part)
 
     cdef int reply_pinned(self, Value *value, Span part) except -1:
         cdef Pin pin
         if part.len_bytes < VALUE_BYTES_MIN:
-            return resp_bulk(&self.out, part)
+            return Replies.reply_bulk(self, part)
+        if checkpoint_reply(part.len_bytes):
+            return 0
         if self.pin_at >= PINS_BYTES_KEPT and self.pin_at * 2 >= self.pins.used_bytes:
             buf_drop_front(&self.pins, self.pin_at)
             self.pin_at = 0
@@ -277,7 +284,7 @@ cdef class Replies:
             return self.reply_bool(value)
         if isinstance(value, bytes):
             data = value
-            return resp_bulk(&self.out, span_of(PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data)))
+            return Replies.reply_bulk(self, span_of(PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data)))
         if isinstance(value, int):
             return resp_prefixed(&self.out, 58, value)
         if isinstance(value, Status):
@@ -315,6 +322,7 @@ cdef class Replies:
     def _reply_items(self, uint8_t prefix, items):
         resp_prefixed(&self.out, prefix, len(items))
         for item in items:
+            checkpoint(LOOKUP_WORK)
             self.reply_value(item)
 
     def _reply_verbatim(self, value):

@@ -17,6 +17,7 @@ from cpython.object cimport PyObject
 from libc.stdint cimport UINT64_MAX, int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy
 
+from node.engine.memory.checkpoints cimport admits, finish_halted, progress
 from node.engine.requests.acl cimport PERMITTED
 from node.engine.requests.replica_apply cimport Applied
 from node.engine.requests.authorization cimport forbids
@@ -156,6 +157,7 @@ cdef class Session(Blocking):
         cdef Py_buffer view
         cdef Py_ssize_t taken = 0
         cdef bint buffered = self.in_at != self.inbuf.used_bytes
+        finish_halted()
         PyObject_GetBuffer(data, &view, PyBUF_SIMPLE)
         try:
             self.input_bytes += view.len
@@ -442,6 +444,10 @@ cdef class Session(Blocking):
             self.argv = self.parser.argv + item.argv_base
             self.argc = item.argc
             if self.apply_stream:
+                if progress.halted > 0 and self.fd >= 0 and not admits(self, None if item.command == NULL else <object> item.command):
+                    consumed_bytes[0] = item.start_bytes
+                    self.stalled = True
+                    return 0
                 raw = self.input_at + item.start_bytes
                 if raw[0] == 35 and self.applied.from_file:  # a comment
                     continue
@@ -522,6 +528,8 @@ cdef class Session(Blocking):
         if self.apply_stream:
             self.applied.call(self, command)
             return DISPATCHED
+        if progress.halted > 0 and self.fd >= 0 and not self.running_script_or_multi and not admits(self, command):
+            return STALLED
 
         if self.user.limited or not self.authenticated:
             if not self.authenticated or self.user.denies(command, self.argv, self.argc, &where) != PERMITTED:

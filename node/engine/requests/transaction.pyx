@@ -5,12 +5,14 @@ Source: https://redis.io/docs/latest/develop/interact/transactions/
 
 from libc.stdint cimport uint32_t
 
+from node.engine.memory.checkpoints cimport checkpoint_quietly
 from node.engine.requests.call cimport EFFECTS_PENDING, Call
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.registry cimport FLAG_DENYOOM, FLAG_LOADING, FLAG_MAY_REPLICATE, FLAG_STALE, FLAG_WRITE, Command
 from node.engine.memory.span cimport Span
 
 cdef enum:
+    COMMAND_WORK = 1024
     FROM_ONE = FLAG_WRITE | FLAG_DENYOOM | FLAG_MAY_REPLICATE  # EXEC has these when one command has
     FROM_ALL = FLAG_STALE | FLAG_LOADING  # and these when all have
 
@@ -63,6 +65,7 @@ cdef class Transaction:
         call.reply_array(len(self.queued))
         try:
             for words in self.queued:
+                checkpoint_quietly(COMMAND_WORK)
                 mark = call.out.used_bytes
                 try:
                     call.run_arguments(words)

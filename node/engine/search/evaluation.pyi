@@ -14,6 +14,7 @@ class Search(Filter):
     """
 
     descending: bool
+    field_reader: object
     total: int
     hits: list[tuple[bytes, float, float | bytes | None, tuple[bytes | None, ...]]] | None
     """After the last step. None: the index was emptied or dropped meanwhile."""

@@ -16,6 +16,7 @@ from libc.stdlib cimport free, malloc
 from libc.string cimport memcmp, memcpy
 
 from node.engine.memory.buf cimport Buf, buf_free, buf_reserve
+from node.engine.memory.checkpoints cimport checkpoint
 from node.engine.search.documents cimport (
     FIELD_NUMERIC,
     FIELD_TAG,
@@ -106,6 +107,8 @@ cdef class Search(Filter):
     cdef public bint descending
     cdef tuple load
     cdef bint load_all
+    cdef public object field_reader  # a FieldReader for the paths in `load`; None for hashes
+    cdef object loading  # its steps for the last of `hits`; None: that one is complete
     cdef int64_t room_bytes  # the rest of COPIED_BYTES_MAX
     cdef Buf heap  # pointers to hits, with the worst at the root
     cdef Py_ssize_t count
@@ -169,10 +172,12 @@ cdef class Search(Filter):
         if self.index.documents is not self.documents:
             self.hits = None
             return False
+        if self.loading is not None and self.continue_loading():
+            return True
         if not self.index.make_current(self.partial, &budget_ns):
             return True
         self.begin_step(max(budget_ns, 1))
-        while self.budget_ns > 0 and self.phase != DONE:
+        while self.budget_ns > 0 and self.phase != DONE and self.loading is None:
             if self.phase == PLANNING:
                 self.plan()
             elif self.phase == SEARCHING_VECTORS:
@@ -429,6 +434,18 @@ cdef class Search(Filter):
         self.position += 1
         return 0
 
+    # True: there is more to do.
+    cdef bint continue_loading(self) except -1:
+        try:
+            next(self.loading)
+        except StopIteration as end:
+            self.loading = None
+            self.count_copy(sum([len(text) for text in end.value if text is not None]))
+            name, distance, value, head = self.hits.pop()
+            self.hits.append((name, distance, value, (*head, *end.value)))
+            return False
+        return True
+
     cdef tuple content(self, Span key, bytes name):
         cdef Entry *entry = self.index.stored(self.index.database, key)
         cdef list values = []
@@ -439,7 +456,8 @@ cdef class Search(Filter):
         if self.index.key_type == TYPE_JSON:
             if self.load_all:
                 values.append(b"$")
-            for reader in self.load:
+            self.loading = self.field_reader.steps(self.index.keyspace, self.index.database, name, self.room_bytes)
+            for reader in self.load if self.loading is None else ():
                 text = self.json_value(name, reader)
                 self.count_copy(0 if text is None else len(text))
                 values.append(text)
@@ -450,6 +468,7 @@ cdef class Search(Filter):
                 values.append(span_bytes(field))
                 values.append(span_bytes(value))
                 self.budget_ns -= VALUE_NS + value.len_bytes // 2
+                checkpoint(VALUE_NS + value.len_bytes)
         else:
             for identifier in self.load:
                 text = self.hash_value(entry, identifier)

@@ -30,6 +30,7 @@ from libc.errno cimport EINTR, errno
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 
 from node.engine.files.log_writer cimport PROMISE_KEPT
+from node.engine.memory.checkpoints cimport close_halted
 from node.engine.structures.effects cimport NOBODY_READS, READER_FEEDS
 from node.engine.requests.engine cimport Engine
 from node.engine.sockets.poller cimport (
@@ -74,6 +75,34 @@ cdef inline bint _has_work(Pump pump) except -1:
 cdef int _poll_failed() except -1:
     if errno != EINTR:
         raise OSError(errno, "epoll_wait: " + os.strerror(errno))
+    return 0
+
+
+# Feeds the log and the replicas, and then sends the replies.
+cdef int _send_all(Pump pump, bint lease_ran, bint whole) except -1:
+    cdef Engine engine = pump.engine
+    cdef Session session
+    if pump.log is not None:  # first: it writes while the replicas are fed
+        pump.log.take(engine.effects, whole)
+    if pump._feeds:
+        pump._send_feeds()
+    elif engine.effects.needed[READER_FEEDS] != NOBODY_READS:
+        engine.effects.keep(READER_FEEDS, NOBODY_READS)
+    if pump.log is not None:
+        engine.gate.note_logged(pump.log.safe())
+        if pump.link is not None and pump.link.fd >= 0:
+            pump.link.note_synced(pump.log.kept(), pump.log.promise == PROMISE_KEPT)
+    if engine.gate._released:
+        for session in engine.gate.take_released():
+            session.queued_at = 0
+            if session.fd >= 0:
+                pump._queue_replies(session)
+    if lease_ran and clock_us(CLOCK_BOOTTIME) // 1000 >= engine.lease_until_ms:
+        pump._drop_replies()
+    if engine.observer.due:
+        engine.observer.end_turn()
+    if pump._unsent:
+        pump._send_replies()
     return 0
 
 
@@ -193,7 +222,7 @@ cdef class Pump(Inflow):
         cdef int64_t python_calls = engine.python_calls
         cdef int handled
         cdef int timeout_ms
-        cdef bint nested = self._running  # a script stands still in the midst of the turn
+        cdef bint nested = self._running  # a command or a script has halted in the midst of a turn
         self._nested = nested
         self._running = True
         self._others_due = False
@@ -220,6 +249,17 @@ cdef class Pump(Inflow):
         finally:
             self._running = False
             self._nested = False
+
+    def send_replies(self):
+        """Sends the replies of a turn in which a script has halted."""
+        if self._unsent:
+            _send_all(self, self.engine.lease_until_ms > 1 and self.engine.monotonic_ms < self.engine.lease_until_ms, False)
+
+    def close(self, Session session not None, str reason="", bytes last_output=None):
+        """As Connections.close. The connection of a halted command is closed when that has ended."""
+        if session.fd < 0:
+            close_halted(session, reason)
+        Inflow.close(self, session, reason, last_output)
 
     @property
     def wake_fd(self):
@@ -265,7 +305,7 @@ cdef class Pump(Inflow):
         self._answer_bytes = engine.counters.net_output_bytes
         if count < 0:
             return _poll_failed()
-        if count == 0 and not _has_work(self) and not engine.observer.due:
+        if count == 0 and not _has_work(self) and not engine.observer.due and not self._unsent:
             return 0
         now_us = clock_us(CLOCK_BOOTTIME)
         engine.keyspace.set_clock_ms(self._steady.now_ms(clock_us(CLOCK_REALTIME) // 1000, now_us // 1000))
@@ -327,27 +367,7 @@ cdef class Pump(Inflow):
                 self._defer(session, events[index].events)
         if newcomers:
             self._shake_hands()
-        if self.log is not None:  # first: it writes while the replicas are fed
-            self.log.take(engine.effects, not self._nested)
-        if self._feeds:
-            self._send_feeds()
-        elif engine.effects.needed[READER_FEEDS] != NOBODY_READS:
-            engine.effects.keep(READER_FEEDS, NOBODY_READS)
-        if self.log is not None:
-            engine.gate.note_logged(self.log.safe())
-            if self.link is not None and self.link.fd >= 0:
-                self.link.note_synced(self.log.kept(), self.log.promise == PROMISE_KEPT)
-        if engine.gate._released:
-            for session in engine.gate.take_released():
-                session.queued_at = 0
-                if session.fd >= 0:
-                    self._queue_replies(session)
-        if lease_ran and clock_us(CLOCK_BOOTTIME) // 1000 >= engine.lease_until_ms:
-            self._drop_replies()
-        if engine.observer.due:
-            engine.observer.end_turn()
-        if self._unsent:
-            self._send_replies()
+        _send_all(self, lease_ran, not self._nested)
         if self._over_limit:
             self._limit_input()
         if self._weighs:

@@ -9,6 +9,7 @@ from libc.stdint cimport uint8_t
 from libc.stdlib cimport free, malloc
 from libc.string cimport memset
 
+from node.engine.memory.checkpoints cimport ITEM_WORK, checkpoint_quietly
 from node.engine.memory.table cimport __builtin_prefetch
 
 cdef enum:
@@ -39,6 +40,7 @@ cdef void _sort_by_key(Sortable *items, Sortable *spare, Py_ssize_t count) noexc
     if count <= INSERTION_MAX:
         _insertion_sort(items, count)
         return
+    checkpoint_quietly(8 * count)
     for index in range(count):
         differing |= items[index].key ^ items[0].key
     if differing == 0:
@@ -72,6 +74,7 @@ cdef bint _load_keys(Sortable *items, Py_ssize_t count, text_fn text_of, Py_ssiz
     for index in range(count):
         if index + PREFETCH_AHEAD < count:
             __builtin_prefetch(items[index + PREFETCH_AHEAD].item)
+        checkpoint_quietly(ITEM_WORK)
         text = text_of(items[index].item)
         taken = max(<Py_ssize_t> 0, min(text.len_bytes - offset, <Py_ssize_t> TEXT_BYTES))
         key = <uint64_t> taken

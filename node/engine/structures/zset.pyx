@@ -23,6 +23,7 @@ from libc.stdlib cimport free, malloc
 from libc.string cimport memcmp
 
 from node.engine.memory.alloc cimport heap_give
+from node.engine.memory.checkpoints cimport ITEM_WORK, LOOKUP_WORK, checkpoint_quietly
 from node.engine.memory.entry cimport (
     ENCODING_INT,
     ENCODING_RAW,
@@ -223,6 +224,7 @@ cdef int64_t zset_cut(Store *store, Zset *zset, int64_t rank, int64_t count) noe
         if taken == 0:
             break
         for index in range(taken):
+            checkpoint_quietly(LOOKUP_WORK)
             members_remove(store, &zset.members, entry_key(<Entry *> words[index]))
         total += taken
     return total
@@ -239,6 +241,7 @@ cdef Zset *zset_without(Store *store, Zset *zset, int64_t rank, int64_t count) e
     try:
         more = ordered_at(&zset.order, 0 if rank > 0 else <uint64_t> count, &cursor)
         while more:
+            checkpoint_quietly(LOOKUP_WORK)
             entry = <Entry *> ordered_word(&cursor)
             zset_append(store, rest, entry_key(entry), member_score(entry))
             at += 1
@@ -263,6 +266,7 @@ cdef bint zset_index(Store *store, Zset *zset) except -1:
         raise MemoryError(f"no memory to sort {total} members")
     try:
         while at < total:
+            checkpoint_quietly(LOOKUP_WORK)
             count = members_walk(&zset.members, &cursor, found)
             for index in range(count):
                 entries[at].item = found[index]
@@ -270,9 +274,11 @@ cdef bint zset_index(Store *store, Zset *zset) except -1:
             if cursor == 0:
                 break
         for total in range(at):
+            checkpoint_quietly(ITEM_WORK)
             entries[total].key = key_of_double(member_score(<Entry *> entries[total].item))
         sort_items(entries, at, _member_of)
         for total in range(at):
+            checkpoint_quietly(ITEM_WORK)
             ordered_append(store.heap, &zset.order, <uint64_t> entries[total].item)
     finally:
         _record(zset, before_bytes)

@@ -12,6 +12,7 @@ from node.engine.commands.picks cimport picks_fit
 from node.engine.data.keyspace cimport EXPIRY_NONE, Edit, Key
 from node.engine.data.sample cimport sample_below
 from node.engine.memory.buf cimport Buf, buf_append, buf_free, buf_reserve
+from node.engine.memory.checkpoints cimport checkpoint_draft
 from node.engine.memory.entry cimport TYPE_VECTOR_SET, Entry, entry_object, entry_type
 from node.engine.memory.scores cimport span_to_double
 from node.engine.memory.span cimport Span, span_is, span_of, span_to_int64
@@ -553,6 +554,7 @@ cdef class _Similar:
                 budget_ns -= self._write_result(element, self.search.hits.at[self.rank].distance)
             budget_ns -= RESULT_NS + self.search.query.filter_ns
             self.rank += 1
+        checkpoint_draft(SEARCH_STEP_NS - budget_ns, self.results.used_bytes)
         if state == SEARCH_NO_MEMORY or self.filter.no_memory:
             raise MemoryError("no memory to search a vector set")
         if not self.searched or self.rank < self.search.hits.count:

@@ -5,10 +5,12 @@ field that is missing or unreadable rejects the element. So `and` and `or` alway
 """
 
 from libc.math cimport fmod, pow
+from libc.stdint cimport int64_t
 from libc.stdlib cimport free, realloc, strtod
 from libc.string cimport memchr, memcmp, memcpy, memset, strlen
 
 from node.engine.memory.buf cimport buf_append, buf_append_span, buf_free, buf_reserve
+from node.engine.memory.checkpoints cimport ITEM_WORK, checkpoint_quietly
 from node.engine.memory.span cimport span_bytes, span_equal, span_of
 
 cdef extern from "<string.h>" nogil:
@@ -32,7 +34,7 @@ cdef enum:
 # An instruction or a value.
 cdef struct Cell:
     int kind
-    uint32_t item_count  # of a LIST
+    uint32_t item_count  # of a LIST. Of a SELECT: the number of its name
     double number
     Span text  # of a LIST on the stack: `at` is its first item
 
@@ -289,7 +291,6 @@ cdef bint _compile_operand(Filter *filter, Reader *reader, int depth) except -1:
         cell.kind = SELECT
         cell.text = span_of(reader.at + 1, end - reader.at - 1)
         reader.at = end
-        filter.selector_count += 1
     else:
         return _compile_literal(filter, reader)
     _emit(filter, &cell)
@@ -312,6 +313,18 @@ cdef bint _compile_expression(Filter *filter, Reader *reader, int precedence_min
         _emit(filter, &cell)
 
 
+# Numbers the distinct names in the order of their first use, so that each is read once from an element's attributes.
+cdef int _number_selectors(Filter *filter) except -1:
+    cdef Cell *cells = <Cell *> filter.program.data
+    cdef dict numbers = {}
+    cdef uint32_t at
+    for at in range(filter.instruction_count):
+        if cells[at].kind == SELECT:
+            cells[at].item_count = numbers.setdefault(span_bytes(cells[at].text), len(numbers))
+    filter.selector_count = len(numbers)
+    return 0
+
+
 cdef bytes filter_compile(Filter *filter, Span expression):
     cdef Reader reader
     cdef Py_ssize_t offset
@@ -321,7 +334,9 @@ cdef bytes filter_compile(Filter *filter, Span expression):
     buf_append_span(&filter.text, expression)
     reader = Reader(filter.text.data, filter.text.data + expression.len_bytes)
     if _compile_expression(filter, &reader, 0, 0) and _peek(&reader) < 0:
-        buf_reserve(&filter.stack, (DEPTH_MAX + 1) * sizeof(Cell))  # each depth holds one operand at most
+        _number_selectors(filter)
+        # Each depth holds one operand at most. The selected values lie behind the stack.
+        buf_reserve(&filter.stack, (DEPTH_MAX + 1 + filter.selector_count) * sizeof(Cell))
         return None
     offset = reader.at - filter.text.data
     rest = span_bytes(span_of(reader.at, min(reader.end - reader.at, <Py_ssize_t> QUOTED_BYTES_MAX)))
@@ -427,22 +442,35 @@ cdef double _apply(Filter *filter, int operator, Cell *left, Cell *right) noexce
     return pow(a, b)
 
 
+cdef inline int64_t _work(const Cell *value) noexcept nogil:
+    if value.kind == LIST:
+        return ITEM_WORK * value.item_count
+    return 0 if value.kind == NUMBER or value.kind == NULL_VALUE else 2 * value.text.len_bytes
+
+
 cdef bint filter_matches(Filter *filter, Span attributes) noexcept nogil:
     cdef const Cell *cell = <const Cell *> filter.program.data
     cdef const Cell *end = cell + filter.instruction_count
     cdef Cell *top = <Cell *> filter.stack.data  # the first free place
-    if attributes.len_bytes == 0:
+    cdef Cell *selected = top + DEPTH_MAX + 1
+    cdef uint32_t selected_count = 0
+    if attributes.len_bytes == 0 or checkpoint_quietly(8 * filter.instruction_count):
         return False
     while cell < end:
         if cell.kind == SELECT:
-            if not _select(attributes, cell.text, top):
-                return False
+            if cell.item_count == selected_count:
+                if checkpoint_quietly(attributes.len_bytes) or not _select(attributes, cell.text, selected + selected_count):
+                    return False
+                selected_count += 1
+            top[0] = selected[cell.item_count]
         elif cell.kind == NOT:
             top -= 1
             top.number = not _is_true(top)
             top.kind = NUMBER
         elif cell.kind > NOT:
             top -= 2
+            if checkpoint_quietly(_work(top) + _work(top + 1)):
+                return False
             top.number = _apply(filter, cell.kind, top, top + 1)
             top.kind = NUMBER
         else:

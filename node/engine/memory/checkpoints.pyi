@@ -1,0 +1,13 @@
+from collections.abc import Callable, Generator
+from typing import TypeVar
+
+_T = TypeVar("_T")
+
+class Stopped(Exception):  # noqa: N818 (it is no error of the node)
+    """Ends a command that has changed nothing. Its argument is the client's error, as bytes."""
+
+def finish_halted(writes_only: bool = False) -> int:
+    """Ends the halted commands now: a read fails, and a write runs to its end."""
+
+def in_steps(function: Callable[[], _T]) -> Generator[None, None, _T]:
+    """Runs the function, and yields at its checkpoints. It must read only copies and pinned values."""

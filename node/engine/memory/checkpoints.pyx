@@ -1,0 +1,117 @@
+"""Checkpoints in every loop whose length a client chooses.
+
+A checkpoint subtracts from a counter. A few times a millisecond the counter runs out, and the supervisor
+(scripts/long_work.pyx) looks at the clock and at the size of the reply. It may then
+
+    halt the command    its stack stays as it is, while the lease is renewed and other clients are served
+    stop it             the checkpoint raises Stopped
+
+A halted command keeps its pointers, because nothing touches its keys. Everything else may change, so a checkpoint must not
+stand where a slot's table or a buffer that commands share is in use.
+
+Without a supervisor, as in the simulator, checkpoints do nothing.
+"""
+
+from greenlet import GreenletExit, getcurrent, greenlet
+
+cdef Supervisor supervisor = None
+
+
+class Stopped(Exception):
+    """Ends a command that has changed nothing. Its argument is the client's error, as bytes."""
+
+
+cdef class Supervisor:
+    """The interface, with the behaviour of a supervisor that never interferes."""
+
+    cdef int check(self, Py_ssize_t pending_bytes) except -1:
+        """Returns 1 if the reply is dropped."""
+        return 0
+
+    cdef int end(self) except -1:
+        return 0
+
+    cdef bint admits(self, object session, object command) except -1:
+        return True
+
+    cdef bint holds(self, uint64_t key_hash) noexcept:
+        return False
+
+    cdef int finish(self, bint writes_only) except -1:
+        return 0
+
+    cdef int close_halted(self, object session, str reason) except -1:
+        return 0
+
+
+cdef void supervise(Supervisor chosen) noexcept:
+    global supervisor
+    supervisor = chosen
+
+
+class _Stepping(greenlet):
+    """The stack of a function that `in_steps` runs."""
+
+
+cdef int look(Py_ssize_t pending_bytes) except -1:
+    progress.work_left = CHECK_WORK
+    current = getcurrent()
+    if type(current) is _Stepping:
+        current.parent.switch()
+        return 0
+    if supervisor is None or progress.session == NULL:
+        return 0
+    return supervisor.check(pending_bytes)
+
+
+cdef bint look_quietly() noexcept nogil:
+    with gil:
+        try:
+            look(0)
+        except (Stopped, GreenletExit):
+            progress.work_left = -1
+            return True
+    return False
+
+
+cdef int report_end() except -1:
+    progress.noted = False
+    try:
+        return 0 if supervisor is None else supervisor.end()
+    finally:
+        progress.session = NULL
+
+
+cdef bint admits(object session, object command) except -1:
+    return supervisor is None or supervisor.admits(session, command)
+
+
+cdef bint is_held(uint64_t key_hash) noexcept:
+    return progress.halted > 0 and supervisor is not None and supervisor.holds(key_hash)
+
+
+cdef int close_halted(object session, str reason) except -1:
+    return supervisor.close_halted(session, reason) if progress.halted > 0 and supervisor is not None else 0
+
+
+cpdef int finish_halted(bint writes_only=False) except -1:
+    return supervisor.finish(writes_only) if progress.halted > 0 and supervisor is not None else 0
+
+
+def in_steps(function):
+    """A generator that runs `function()`, yields at its checkpoints, and returns its result.
+
+    Any key may change between two steps, so the function must read only copies and pinned values.
+    """
+    stack = _Stepping(function)
+    try:
+        while True:
+            stack.parent = getcurrent()
+            result = stack.switch()
+            if stack.dead:
+                return result
+            yield
+    finally:
+        if stack:
+            stack.parent = getcurrent()
+            stack.throw(GreenletExit)

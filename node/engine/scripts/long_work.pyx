@@ -1,0 +1,547 @@
+"""Halts long commands and scripts, and serves others meanwhile.
+
+The pump runs on a stack of its own (a greenlet). A command that is still running after its first slice halts at a checkpoint
+(memory/checkpoints.pyx), and so does a script: the stack stays as it is, with the pump's turn on it. Trio goes on and renews the
+lease. The pump serves other clients on a second stack, and then the command gets its next slice.
+
+    halted              served meanwhile
+    a command           commands on other keys, and those in HARMLESS. They may halt too
+    a transaction       those in HARMLESS
+    a script            nobody until `busy-reply-threshold`; then everybody, mostly with BUSY
+
+A command that is not admitted stays in its client's input, as during CLIENT PAUSE. Commands on different keys commute, so each
+stays atomic. While anything is halted, no key is evicted, no blocked client is woken, no snapshot begins and background work
+rests (`Scripts.halted`). Code that cannot wait calls `finish_halted`.
+
+Rejected: to refuse long commands, which Redis serves; and to write each command as a generator, which slows the short ones.
+"""
+
+import contextvars
+import select
+from collections import deque
+
+cimport cython
+from cpython.object cimport PyObject
+from greenlet import GreenletExit, getcurrent, greenlet
+from libc.stdint cimport int64_t, uint8_t, uint64_t
+from libc.stdlib cimport calloc, free, malloc
+from libc.string cimport memcmp
+
+from node.engine.memory.checkpoints cimport Progress, Supervisor, progress, supervise
+from node.engine.memory.span cimport Span, span_bytes, span_is, span_of
+from node.engine.requests.call cimport NOTHING_RUNS
+from node.engine.requests.engine cimport Engine
+from node.engine.requests.registry cimport (
+    FLAG_ALLOW_BUSY,
+    FLAG_DENYOOM,
+    FLAG_MOVABLEKEYS,
+    FLAG_READONLY,
+    FLAG_WRITE,
+    Command,
+)
+from node.engine.requests.session cimport Session
+from node.engine.scripts.scripts cimport Scripts, scripts_of
+from node.engine.sockets.pump cimport Pump
+
+from node.engine.memory.checkpoints import Stopped
+from node.engine.sockets.pump import boottime_ms
+
+cdef enum:
+    READ_BYTES = 65536  # as the pump's own buffer
+    FIRST_SLICE_US = 20000  # nearly all commands end within it
+    SLICE_US = 5000
+    OTHERS_US = 1000  # between two slices
+    HALTED_MAX = 16  # with so many, only HARMLESS commands begin
+    BITS_PER_KEY = 256  # so a command on another key waits by mistake once in 256 times at most
+    KEY_BITS_MIN = 1 << 16
+    KEY_BITS_MAX = 1 << 26
+    HELD_KEYS_MAX = 2000000  # to hash more would itself take too long: such a command holds all keys
+    OVERDRAFT_SHARE = 32  # without eviction, writes may exceed maxmemory by this part of it
+
+# These touch no key. A container's name stands for all its subcommands.
+HARMLESS = frozenset(
+    (
+        "acl|whoami", "asking", "busy", "client", "cluster|info", "cluster|keyslot", "cluster|myid", "cluster|nodes",
+        "cluster|shards", "cluster|slots", "command", "config|get", "echo", "info", "lastsave", "latency", "ping", "psubscribe",
+        "punsubscribe", "readonly", "readwrite", "role", "select", "slowlog", "ssubscribe", "subscribe", "sunsubscribe", "time",
+        "unsubscribe", "wait", "waitaof",
+    )
+)
+# These hold no key, but a transaction that is half done must not be visible to them.
+cdef frozenset KEYLESS = frozenset(("dbsize", "keys", "publish", "scan", "spublish"))
+cdef frozenset SCRIPTS = frozenset(("eval", "eval_ro", "evalsha", "evalsha_ro", "fcall", "fcall_ro"))
+cdef bytes CANNOT_WAIT = b"TRYAGAIN the command was stopped: it ran for long, and the node's keys or role had to change"
+cdef bytes CLIENT_LEFT = b"ERR the command was stopped: its connection is closed"
+
+
+cdef bint _is_harmless(Command command) except -1:
+    if command.flags & FLAG_ALLOW_BUSY:
+        return command.first_key <= 0
+    return command.name != "client|pause" and (command.name in HARMLESS or command.name.partition("|")[0] in HARMLESS)
+
+
+# Whether the command touches only keys that are among its arguments. SORT also reads those of its patterns.
+cdef bint _names_its_keys(Command command) except -1:
+    if command.name in SCRIPTS or command.name == "migrate":
+        return False
+    return command.first_key > 0 or command.flags & FLAG_MOVABLEKEYS or command.name in KEYLESS
+
+
+# The arguments that may be keys: all of them, unless their places are fixed.
+cdef void _key_range(Command command, int argc, int *first, int *end, int *step) noexcept:
+    first[0], end[0], step[0] = 1, argc, 1
+    if command.flags & FLAG_MOVABLEKEYS or command.get_keys is not None or command.key_run_count > 2:
+        return
+    if command.first_key <= 0:
+        end[0] = 0
+    else:
+        first[0], step[0] = command.first_key, max(command.key_step, 1)
+        end[0] = min(command.last_key + 1 if command.last_key >= 0 else argc + command.last_key + 1, argc)
+
+
+# What the names begin with that SORT's patterns lead to.
+cdef list _pattern_prefixes(Command command, const Span *argv, int argc):
+    cdef int index
+    if command.name != "sort" and command.name != "sort_ro":
+        return []
+    words = [span_bytes(argv[index + 1]) for index in range(2, argc - 1) if span_is(argv[index], "BY") or span_is(argv[index], "GET")]
+    return list({word.partition(b"*")[0] for word in words if b"*" in word})
+
+
+@cython.final
+cdef class Stack:
+    """One run of the pump, and the command that is long in it."""
+
+    cdef object greenlet
+    cdef uint8_t *readbuf  # owned; it may hold the rest of a pipeline
+    cdef list kept  # closed sessions that the events of its turn may still name
+    cdef Session session  # None: its command has not halted
+    cdef int fd  # the session's, which is -1 during a halt: the pump neither closes it nor sends half of a reply
+    cdef int64_t began_ms
+    cdef bint is_script
+    cdef bint in_command  # False: a script between two of its commands, which holds no pointers
+    cdef bint in_step  # it halted first in a step, which may go on to run a command
+    cdef bint writes
+    cdef bint holds_all
+    cdef uint8_t *key_bits  # owned; a bit for the hash of each held key
+    cdef uint64_t key_mask
+    cdef list prefixes  # it reads keys that begin with one of these
+    cdef object engine_module  # of its command
+    cdef bytes stop  # the error that ends it as soon as it may
+    cdef str dropped  # why its reply is dropped
+    cdef str closed  # why its connection is to be closed
+
+    def __cinit__(self):
+        self.readbuf = <uint8_t *> malloc(READ_BYTES)
+        if self.readbuf == NULL:
+            raise MemoryError("no memory for a read buffer")
+
+    def __dealloc__(self):
+        free(self.readbuf)
+        free(self.key_bits)
+
+    cdef int hold_keys(self, Session session) except -1:
+        cdef Command command = session.command
+        cdef uint64_t key_hash, bit_count = KEY_BITS_MIN
+        cdef int index, first, end, step
+        self.prefixes = []
+        self.engine_module = command.spec.engine_module
+        if progress.any_key or session.running_script_or_multi or session.engine._serving_waiters:
+            self.holds_all = True
+            return 0
+        _key_range(command, session.argc, &first, &end, &step)
+        if session.changes_mark == NOTHING_RUNS:  # a step of JSON.GET or JSON.SET, which works on a pinned block
+            end = 0
+        self.holds_all = not _names_its_keys(command) or (end - first) // step > HELD_KEYS_MAX
+        if self.holds_all:
+            return 0
+        while bit_count < KEY_BITS_MAX and bit_count < <uint64_t> max(end - first, 0) * BITS_PER_KEY:
+            bit_count *= 2
+        self.key_bits = <uint8_t *> calloc(bit_count // 8, 1)
+        self.key_mask = bit_count - 1
+        self.holds_all = self.key_bits == NULL
+        index = first
+        while index < end and not self.holds_all:
+            key_hash = session.keyspace.locate(session.argv[index]).hash & self.key_mask
+            self.key_bits[key_hash >> 3] |= 1 << (key_hash & 7)
+            index += step
+        self.prefixes = _pattern_prefixes(command, session.argv, session.argc)
+        return 0
+
+    cdef bint holds(self, uint64_t key_hash) noexcept:
+        key_hash &= self.key_mask
+        return self.holds_all or self.key_bits[key_hash >> 3] >> (key_hash & 7) & 1
+
+    cdef bint conflicts(self, Session session, Command command, const Span *argv, int argc) except -1:
+        cdef int index, end, step
+        cdef bytes prefix
+        if self.holds_all or _pattern_prefixes(command, argv, argc):
+            return True
+        if command.spec.engine_module == self.engine_module and "vector_sets" in (self.engine_module or ""):
+            return True  # all vector sets share one queue of elements to link
+        _key_range(command, argc, &index, &end, &step)
+        while index < end:
+            if self.holds(session.keyspace.locate(argv[index]).hash):
+                return True
+            if command.flags & FLAG_WRITE:
+                for prefix in self.prefixes:
+                    if argv[index].len_bytes >= len(prefix) and memcmp(argv[index].at, <const char *> prefix, len(prefix)) == 0:
+                        return True
+            index += step
+        return False
+
+    cdef void forget_command(self) noexcept:
+        free(self.key_bits)
+        self.key_bits = NULL
+        self.session = self.stop = self.dropped = self.closed = None
+        self.holds_all = self.is_script = False
+
+
+@cython.final
+cdef class LongWork(Supervisor):
+    """For one pump.
+
+    Args:
+        busy_row: the command that clients find in the place of others while a script keeps them waiting.
+    """
+
+    cdef Pump pump
+    cdef Engine engine
+    cdef Scripts scripts
+    cdef public int64_t first_slice_us
+    cdef list idle  # stacks without a run
+    cdef object waiting  # halted stacks, in the order in which they go on
+    cdef Stack current  # None: trio runs
+    cdef object caller  # the greenlet that has switched to it
+    cdef tuple order  # the arguments of the next Pump.run
+    cdef bint finishing  # nothing halts, and no command begins
+    cdef bint in_command  # of the script's next halt
+    cdef int64_t memory_limit_bytes  # maxmemory, while the evictor must not know it
+
+    def __cinit__(self, Pump pump not None, busy_row):
+        self.pump = pump
+        self.engine = pump.engine
+        self.scripts = scripts_of(pump.engine)
+        self.scripts.busy_row = busy_row
+        self.scripts.others = self._halt_script
+        self.first_slice_us = FIRST_SLICE_US
+        self.idle = []
+        self.waiting = deque()
+
+    @property
+    def halted(self):
+        return len(self.waiting) > 0
+
+    # ---------------------------------------------------------------------------------------------- stacks
+
+    def run(self, int64_t budget_us, int64_t sleep_us):
+        cdef Stack first
+        if not self.waiting:
+            self._begin_run(budget_us, sleep_us)
+            return
+        first = self.waiting[0]
+        if not first.is_script:
+            self._begin_run(OTHERS_US, 0)
+        elif self.scripts.is_busy(boottime_ms()):
+            self.scripts.refuse_others(True)
+            try:
+                self._begin_run(OTHERS_US, 0)
+            finally:
+                self.scripts.refuse_others(False)
+        else:
+            self.pump.send_replies()  # of the commands that ran before the script in its turn
+        if self.waiting:
+            self._resume(self.waiting[0])
+
+    def close(self):
+        cdef Stack stack
+        self.finish(False)
+        self.scripts.others = None
+        for stack in [*self.waiting, *self.idle]:
+            self.caller, self.current = getcurrent(), stack
+            while stack.greenlet:
+                stack.greenlet.throw(GreenletExit)
+        self.current = None
+        supervise(None)
+
+    cdef int _begin_run(self, int64_t budget_us, int64_t sleep_us) except -1:
+        cdef Stack stack
+        if self.idle:
+            stack = self.idle.pop()
+        else:
+            stack = Stack()
+            stack.greenlet = greenlet(self._work)
+            stack.greenlet.gr_context = contextvars.copy_context()
+        self.order = budget_us, sleep_us
+        return self._switch(stack)
+
+    cdef int _resume(self, Stack stack) except -1:
+        self.pump._running = self.pump._others_due = True
+        self.pump._nested = len(self.waiting) > 1
+        return self._switch(stack)
+
+    cdef int _switch(self, Stack stack) except -1:
+        cdef Pump pump = self.pump
+        cdef Stack before = self.current
+        cdef uint8_t *readbuf = pump._readbuf
+        cdef bint hides_limit = len(self.waiting) > (1 if stack.session is not None else 0) and before is None
+        caller = self.caller
+        supervise(self)
+        if hides_limit:
+            self.memory_limit_bytes, self.engine.evictor.limit_bytes = self.engine.evictor.limit_bytes, 0
+        self.caller, self.current, pump._readbuf = getcurrent(), stack, stack.readbuf
+        try:
+            error = stack.greenlet.switch()
+        finally:
+            self.caller, self.current, pump._readbuf = caller, before, readbuf
+            pump._running = len(self.waiting) > 0 or before is not None
+            if hides_limit:
+                self.engine.evictor.limit_bytes = self.memory_limit_bytes
+        if error is not None:
+            raise error
+        return 0
+
+    def _work(self):
+        cdef Stack stack = self.current
+        while True:
+            error = None
+            try:
+                self.pump.run(*self.order)
+            except BaseException as caught:  # it is raised where the stack was entered
+                error = caught
+            stack.kept = None
+            self.idle.append(stack)
+            self.caller.switch(error)
+
+    # --------------------------------------------------------------------------------------------- halting
+
+    cdef int _leave(self, Stack stack) except -1:
+        """Returns when the stack gets its next slice."""
+        cdef Progress own = progress
+        cdef bint applying = self.engine.keyspace.applying
+        if stack.kept is None:
+            stack.kept = [*self.pump.sessions.values(), *self.pump._graveyard]
+        self.waiting.append(stack)
+        progress.halted += 1
+        progress.session, progress.noted = NULL, False
+        self.engine.keyspace.applying = False
+        try:
+            self.caller.switch(None)
+        finally:
+            self.waiting.remove(stack)
+            progress.halted -= 1
+            progress.session, progress.reply_mark, progress.any_key, progress.noted = own.session, own.reply_mark, own.any_key, True
+            progress.due_ticks = self.engine.tick_source() + <uint64_t> (SLICE_US * self.engine.ticks_per_us)
+            self.engine.keyspace.applying = applying
+        return 0
+
+    def _halt_script(self):
+        """Scripts.breathe calls this. Returns the monotonic clock's ms."""
+        cdef Stack stack = self.current
+        if stack is not None and getcurrent() is stack.greenlet:
+            stack.session = <Session> <PyObject *> progress.session
+            stack.is_script = stack.holds_all = stack.writes = True
+            stack.in_command = self.in_command
+            try:
+                self._leave(stack)
+            finally:
+                stack.is_script = False  # its transaction may go on
+        return boottime_ms()
+
+    cdef int _halt_command(self, Stack stack, Session session) except -1:
+        cdef Engine engine = self.engine
+        cdef int64_t now_ms = session.keyspace.now_ms
+        cdef uint64_t changes = session.keyspace.changes, ticks_mark = engine.ticks_mark
+        cdef object changer = engine.changer
+        cdef bint in_transaction = session.running_script_or_multi
+        if stack.session is None:
+            stack.session, stack.began_ms = session, engine.monotonic_ms
+            stack.writes = session.running_script_or_multi or not session.command.flags & FLAG_READONLY
+            stack.in_step = session.changes_mark == NOTHING_RUNS
+            stack.hold_keys(session)
+        stack.holds_all |= progress.any_key or (stack.in_step and session.changes_mark != NOTHING_RUNS)
+        stack.in_command = True
+        stack.fd, session.fd = session.fd, -1
+        session.running_script_or_multi = True  # messages wait for the end of its reply
+        engine.changer = None
+        self.scripts.halted = True
+        try:
+            self._leave(stack)
+        finally:
+            self.scripts.halted = len(self.waiting) > 0
+            session.fd, session.running_script_or_multi = stack.fd, in_transaction
+            session.keyspace.set_clock_ms(now_ms)  # none of its keys expires while it runs
+            if session.changes_mark != NOTHING_RUNS:
+                session.changes_mark += session.keyspace.changes - changes
+            engine.changer, engine.ticks_mark, engine.timed_count = changer, ticks_mark, 0
+            engine.monotonic_ms = boottime_ms()
+        if not stack.writes and 0 < self.scripts.busy_after_ms <= engine.monotonic_ms - stack.began_ms and _has_left(session):
+            stack.stop = CLIENT_LEFT
+        return 0
+
+    cdef int check(self, Py_ssize_t pending_bytes) except -1:
+        cdef Stack stack = self.current
+        cdef Engine engine = self.engine
+        cdef Scripts scripts = self.scripts
+        cdef Session session = <Session> <PyObject *> progress.session, inner = session
+        cdef uint64_t ticks
+        if stack is None or getcurrent() is not stack.greenlet or session.engine is not engine:
+            return 0
+        if scripts.running is not None and scripts.frame.session.changes_mark != NOTHING_RUNS:
+            inner = scripts.frame.session
+        if engine.tick_source != NULL and engine.effects._owed == 0 and not self.finishing:
+            ticks = engine.tick_source()
+            if progress.due_ticks == 0:
+                progress.due_ticks = ticks + <uint64_t> (self.first_slice_us * engine.ticks_per_us)
+            if ticks >= progress.due_ticks and scripts.running is None:
+                self._halt_command(stack, session)
+            elif ticks >= progress.due_ticks:
+                self.in_command = inner is not session
+                try:
+                    scripts.breathe()
+                finally:
+                    self.in_command = False
+        stop = stack.stop
+        pending_bytes += inner.out.used_bytes - inner.out_sent + inner.pinned_bytes
+        if inner is not session:
+            if scripts.verdict is not None:
+                stop = scripts.verdict
+            elif <size_t> pending_bytes > scripts.machine.limit_bytes:
+                stop = b"ERR the reply exceeds script-memory-limit (%d bytes)" % scripts.machine.limit_bytes
+        elif stack.dropped is None and session.fd >= 0:
+            stack.dropped = self.pump.reply_refusal(session, pending_bytes)
+        if stop is None and inner is session and stack.dropped is not None:
+            stop = CLIENT_LEFT
+        if stop is None:
+            return 0
+        progress.noted = True
+        if stack.dropped is not None or _may_stop(inner):
+            progress.work_left = -1  # every checkpoint comes here
+        if _may_stop(inner):
+            raise Stopped(stop)
+        return inner is session and stack.dropped is not None
+
+    cdef int end(self) except -1:
+        cdef Stack stack = self.current
+        cdef Session session = <Session> <PyObject *> progress.session
+        if stack is None or getcurrent() is not stack.greenlet:
+            return 0
+        if stack.dropped is not None:
+            session.rewind(progress.reply_mark)
+            session.call_mark = progress.reply_mark
+            session.flooded = stack.closed is None
+            session.close_after_reply(stack.dropped)
+        if stack.session is not None:
+            self.pump.resume_stalled()
+        stack.forget_command()
+        return 0
+
+    # ---------------------------------------------------------------------------------------------- others
+
+    cdef bint admits(self, object client, object asked) except -1:
+        cdef Session session = client
+        cdef Command command = asked
+        if session.engine is not self.engine:
+            return True
+        if self.finishing or command is None:
+            return False
+        if session.apply_stream and (session.applied.transaction is not None or command.name in ("multi", "busy")):
+            return False
+        if _is_harmless(command):
+            return True
+        if session.transaction is not None:
+            return command.name != "exec" or self._admits_transaction(session)
+        return self._admits_words(session, command, session.argv, session.argc)
+
+    cdef bint _admits_words(self, Session session, Command command, const Span *argv, int argc) except -1:
+        cdef Stack stack
+        cdef uint64_t limit_bytes = <uint64_t> self.memory_limit_bytes
+        if len(self.waiting) >= HALTED_MAX or not _names_its_keys(command):
+            return False
+        if command.flags & FLAG_DENYOOM and 0 < limit_bytes and not session.apply_stream:
+            if session.keyspace.used_bytes() > limit_bytes + limit_bytes // OVERDRAFT_SHARE:
+                return False
+        for stack in self.waiting:
+            if stack.conflicts(session, command, argv, argc):
+                return False
+        return True
+
+    cdef bint _admits_transaction(self, Session session) except -1:
+        cdef Command command
+        cdef bytearray spans
+        cdef Span *argv
+        cdef bytes word
+        cdef list words
+        cdef int index
+        if session.watching is not None:
+            for _, word in session.watching.places:
+                if self.holds(session.keyspace.locate(span_of(<const char *> word, len(word))).hash):
+                    return False
+        for words in session.transaction.queued:
+            spans = bytearray(len(words) * sizeof(Span))
+            argv = <Span *> <char *> spans
+            for index, word in enumerate(words):
+                argv[index] = span_of(<const char *> word, len(word))
+            command = <Command> <PyObject *> self.engine.registry.find(argv[0])
+            if command.children is not None or not self._admits_words(session, command, argv, len(words)):
+                return False
+        return True
+
+    cdef bint holds(self, uint64_t key_hash) noexcept:
+        cdef Stack stack
+        for stack in self.waiting:
+            if stack.in_command and stack.holds(key_hash):
+                return True
+        return False
+
+    cdef int finish(self, bint writes_only) except -1:
+        cdef Stack stack
+        cdef Progress own = progress
+        if self.finishing:
+            return 0
+        self.finishing = True
+        progress.halted += 1  # the rest of each turn asks `admits`
+        progress.session, progress.noted = NULL, False
+        try:
+            for stack in list(self.waiting):
+                if stack.in_command and (stack.writes or not writes_only):
+                    if not stack.writes or stack.is_script:
+                        stack.stop = CANNOT_WAIT
+                    self._resume(stack)
+                    if stack.stop is CANNOT_WAIT:  # a script goes on with its next command
+                        stack.stop = None
+        finally:
+            self.finishing = False
+            own.halted = progress.halted - 1
+            (&progress)[0] = own
+        self.pump.resume_stalled()
+        return 0
+
+    cdef int close_halted(self, object client, str reason) except -1:
+        cdef Session session = client
+        cdef Stack stack
+        for stack in list(self.waiting):
+            if stack.session is session and session.apply_stream:
+                self.finish(False)  # its offset counts the command already
+            elif stack.session is session:
+                stack.dropped = stack.closed = reason or "closed"
+        return 0
+
+
+cdef bint _may_stop(Session session) except -1:
+    if session.apply_stream:
+        return False
+    if session.changes_mark == NOTHING_RUNS:  # a step, or a transaction between two commands
+        return not session.running_script_or_multi
+    if session.command.flags & FLAG_READONLY or session.command.name in SCRIPTS:
+        return True
+    if session.command.name == "exec" or session.dirty != 0 or session.effect_written:
+        return False
+    return session.changes_mark == session.keyspace.changes
+
+
+cdef bint _has_left(Session session) except -1:
+    poll = select.poll()
+    if session.fd >= 0:
+        poll.register(session.fd, select.POLLRDHUP)
+    return len(poll.poll(0)) > 0
