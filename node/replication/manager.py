@@ -24,8 +24,8 @@ import trio
 from gossip.alarm import Alarm
 from node.cluster.background_jobs import pause
 from node.config.config import Config
-from node.engine.memory.checkpoints import finish_halted
 from node.engine.commands.slot_writer import SlotWriter
+from node.engine.memory.checkpoints import finish_halted
 from node.engine.requests.engine import Engine
 from node.engine.requests.session import Session
 from node.engine.sockets.pump import boottime_ms

@@ -1,4 +1,3 @@
-
 from collections.abc import Generator
 
 from node.engine.data.keyspace import Keyspace
