@@ -26,6 +26,7 @@ from tests.fuzz.memcached import Memcached
 from tests.fuzz.mutation import mutate
 from tests.fuzz.peers import Bus, Replica, Sketch
 from tests.fuzz.proxy import Proxy
+from tests.fuzz.scripts import Lua
 from tests.fuzz.search_catalog import SearchCatalog
 from tests.fuzz.search_language import SearchLanguage
 from tests.fuzz.state import State
@@ -439,6 +440,6 @@ TARGETS: dict[str, type[Target]] = {
     target.name: target
     for target in (
         *(Codec, Commands, Rdb, Restore, Replica, Sketch, Bus, Log, Lzf, State, Memcached, Proxy, Followed),
-        *(Json, SearchCatalog, SearchLanguage, VectorFilter, VectorSet),
+        *(Json, SearchCatalog, SearchLanguage, VectorFilter, VectorSet, Lua),
     )
 }

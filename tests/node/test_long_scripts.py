@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import platform
 import socket
 import time
 from collections.abc import AsyncIterator
@@ -10,6 +11,7 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
+from node.engine.scripts.functions import library_codes
 from node.engine.scripts.scripts import scripts_in
 from node.event_loop import drive_pump
 from node.persistence.paced_snapshot import take_functions
@@ -280,3 +282,87 @@ async def test_only_clients_have_to_load_functions_quickly(served: Served) -> No
     stream.feed(request([b"FUNCTION", b"LOAD", code.encode()]))
     assert await client.ask("FCALL", "f", "0") == b":1\r\n"
     assert take_functions(served.ours.engine, [code.encode()]) == []
+
+
+SPARSE = "local t = loadstring('return {' .. (function(s) for i = 0, 30 do s = s .. '[' .. 2^i .. ']=1,' end return s end)('') .. '}')() "
+SHARED = "local t = {} for i = 1, 15 do t = {t, t, t, t, t, t, t, t} end "
+# Each of these is one call, or a few instructions, that would take seconds or years.
+LONG_CALLS = {
+    "trim": "string.gsub((' '):rep(400000) .. 'x', '%s+$', '')",
+    "backtracking": "string.find(('a'):rep(60), ('a?'):rep(60) .. ('a'):rep(60) .. 'b')",
+    "lazy": "string.match(('a'):rep(5000), '.-.-.-.-b')",
+    "balance": "for _ in string.gmatch(('('):rep(3e6), '%b()') do end",
+    "set": "string.find(('a'):rep(1e6), '[' .. ('b'):rep(1e6) .. 'a]*c')",
+    "template": "string.gsub(('a'):rep(1e5), '', ('%0'):rep(1e6))",
+    "sort": "local t, s = {}, ('x'):rep(2e7) for i = 1, 1e5 do t[i] = s end table.sort(t)",
+    "insert": "table.insert({}, -2^31, 1)",
+    "remove": SPARSE + "table.remove(t, 1)",
+    "foreachi": SPARSE + "table.foreachi(t, redis.debug)",
+    "compare": "local s = ('x'):rep(3e7) while s <= s do end",
+    "coroutine": "local s = ('x'):rep(3e7) coroutine.wrap(function() while s <= s do end end)()",
+    "concat": "local t = {} for i = 1, 1e5 do t[i] = i / 7 end while true do table.concat(t) end",
+    "format": "local s = ('\\0'):rep(1e7) while true do string.format('%q', s) end",
+    "cjson": SHARED + "cjson.encode(t)",
+    "cmsgpack": SHARED + "cmsgpack.pack(t)",
+    "decode": "local s = '[' .. ('1e-300,'):rep(3e6) .. '1]' while true do cjson.decode(s) end",
+    "struct": "local s = (' '):rep(3e7) while true do struct.size(s) end",
+    "compile": "loadstring('local a return a' .. (' and a'):rep(100000))",
+    "collect": "local t = {} for i = 1, 1e5 do t[i] = {} end while true do collectgarbage() end",
+    "reply": SHARED + "return t",
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", LONG_CALLS)
+async def test_a_long_library_call_lets_tasks_live_and_can_be_killed(served: Served, name: str) -> None:
+    one = await served.connect()
+    await one.send("EVAL", LONG_CALLS[name], "0")
+    await served.wait_halted()
+    began_s = last_s = time.thread_time()
+    while last_s < began_s + 0.15:
+        await trio.lowlevel.checkpoint()
+        assert time.thread_time() - last_s < 0.25
+        last_s = time.thread_time()
+    served.scripts.kill(function=False)
+    assert (await one.hear())[0].startswith(KILLED[:-9])
+    assert time.thread_time() - last_s < 0.5
+    assert await one.ask("EVAL", "return 1", "0") == b":1\r\n"
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(platform.machine() not in ("x86_64", "aarch64"), reason="needs the interrupted address")
+async def test_tasks_live_during_one_long_instruction(served: Served) -> None:
+    """These numbers collide in a table of 16,384 places, so the last assignment moves them in quadratic time."""
+    script = (
+        "local t = {} for i = 1, 8192 do t[2^52 + i * 16383] = 1 end"
+        " redis.call('SET', 'at', 'before') t[0.5] = 1 redis.call('SET', 'at', 'after')"
+    )
+    one = await served.connect()
+    await one.send("EVAL", script, "0")
+    await served.wait_halted()
+    turns = 0
+    while served.scripts.halted:
+        turns += served.ours.engine.keyspace.changes == 1
+        await trio.lowlevel.checkpoint()
+    assert await one.hear() == [b"$-1\r\n"]
+    assert turns > 4
+
+
+@pytest.mark.slow
+async def test_a_full_sync_may_replace_the_function_that_runs(served: Served) -> None:
+    """CVE-2026-23631."""
+    library = "#!lua name=a\nredis.register_function('f', function() %s end)"
+    one = await served.connect()
+    await one.ask("FUNCTION", "LOAD", library % ("local t = {'old'} " + SPIN % 0.1 + " collectgarbage() return t[1]"))
+    await one.send("FCALL", "f", "0")
+    await served.wait_halted()
+    new = (library % "return 'new'").encode()
+    assert take_functions(served.ours.engine, [new]) == []
+    assert library_codes(served.ours.engine) == [new]
+    assert await one.hear() == [b"$3\r\nold\r\n"]
+    assert await one.ask("FCALL", "f", "0") == b"$3\r\nnew\r\n"
+
+
+def test_a_reply_of_repeated_strings_has_a_limit(ours: Ours) -> None:
+    script = b"local t, s = {}, ('x'):rep(1e7) for i = 1, 1e5 do t[i] = s end return t"
+    assert b"reply is larger than" in ours.call(b"EVAL", script, b"0")

@@ -1,13 +1,42 @@
 # ruff: noqa: E501 (each script stands in one line)
 """What the libraries of scripts make of values: the same bytes as a real redis-server's."""
 
+import random
+
 import pytest
 
+from tests.fuzz.scripts import pattern_call
 from tests.oracle import Ours, Wire
 
 pytestmark = pytest.mark.oracle
 
 SCRIPTS = r"""
+return {unpack({1,2,3}, 2), unpack({1,2,3}, -1, 1), unpack({}, 3, 2)}
+return {unpack({1,2,3}, 1, 8000)}
+return unpack()
+return unpack({}, 'x')
+local t = {1,2,3} table.insert(t, 4) table.insert(t, 1, 0) table.insert(t, 9, 9) table.insert(t, -1, 7) return cjson.encode(t)
+return table.insert({})
+return table.insert({}, 1, 2, 3)
+return table.insert(nil, 1)
+local t = {1,2,3,4} return {table.remove(t), table.remove(t, 1), select('#', table.remove(t, 7)), select('#', table.remove({})), t}
+local t = {'b', 'a', 'C', ''} table.sort(t) return t
+return table.sort({1, 'a', 2})
+return table.sort({1, 2}, 5)
+local n = 0 return {table.foreach({a=1, b=2}, function(k, v) n = n + v end) or n, table.foreachi({5, 6}, function(i, v) if i == 2 then return v end end)}
+return table.foreach({}, 1)
+local c = coroutine.create(function(a) return coroutine.yield(a, 2) end) return {{coroutine.resume(c, 1)}, {coroutine.resume(c, 3)}, {coroutine.resume(c)}}
+local c c = coroutine.create(function() return {coroutine.resume(c)}, coroutine.wrap(function() return {coroutine.resume(c)} end)() end) return {coroutine.resume(c)}
+local c = coroutine.wrap(function() error('x') end) return {{pcall(c)}, {pcall(c)}}
+return coroutine.wrap(function() error(7) end)()
+return coroutine.resume(1)
+return coroutine.wrap(type)
+return {coroutine.resume(coroutine.create(function() return pcall(coroutine.yield) end))}
+return {select(2, loadstring('x x')), select(2, loadstring('(', '=name')), loadstring('return 1')()}
+return {string.find(12345, 34), string.gsub(123, 9, 1), string.gfind('ab', '.')()}
+return string.gsub('a')
+return string.find()
+local t = {} for i = 1, 20 do t[('k'):rep(50) .. i] = i end return cjson.encode(t)
 return cmsgpack.unpack('')
 return {cmsgpack.unpack(cmsgpack.pack(1,2,'a',{1,2},{a=1},true,nil,5))}
 return cmsgpack.pack()
@@ -290,3 +319,20 @@ def test_a_script_cannot_change_the_libraries_of_others(ours: Ours) -> None:
     ours.call(b"EVAL", b"cjson.encode_number_precision(3) cjson.decode_max_depth(1)", b"0")
     assert ours.value(b"EVAL", b"return cjson.encode(1/3)", b"0") == b"0.33333333333333"
     assert ours.value(b"EVAL", b"return cjson.decode('[[5]]')[1][1]", b"0") == 5
+
+
+def test_patterns_match_as_a_real_servers(ours: Ours, theirs: Wire) -> None:
+    chance = random.Random(1)
+    for _ in range(3000):
+        command = [b"EVAL", f"return {{pcall(function() return {{{pattern_call(chance)}}} end)}}".encode(), b"0"]
+        assert ours.call(*command) == theirs.call(*command), command
+
+
+@pytest.mark.parametrize("order", ["a[1] < b[1]", "a[1] <= b[1]", "true", "#seen % 3 == 0"])
+def test_sort_compares_in_a_real_servers_order(ours: Ours, theirs: Wire, order: str) -> None:
+    chance = random.Random(order)
+    for count in [*range(12), 50, 300]:
+        items = ", ".join(f"{{{chance.randrange(5)}, {number}}}" for number in range(count))
+        script = f"local t, seen = {{{items}}}, {{}} return {{t, seen, pcall(table.sort, t, function(a, b) seen[#seen + 1] = {{a, b}} return {order} end)}}"
+        command = [b"EVAL", script.encode(), b"0"]
+        assert ours.call(*command) == theirs.call(*command), script

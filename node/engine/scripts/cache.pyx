@@ -12,7 +12,7 @@ from node.engine.scripts.shebang cimport SCRIPT_PLAIN, read_script_head
 from node.engine.scripts.job cimport job_of
 from node.engine.scripts.lua cimport LUA_ERRMEM, LUA_REGISTRYINDEX, LuaApi, lua_load, lua_State
 from node.engine.scripts.lua_run cimport AT_COMPILE, BOTTOM
-from node.engine.scripts.lua_sandbox cimport machine_must_tidy, machine_note_garbage, machine_tidy
+from node.engine.scripts.lua_sandbox cimport machine_begin, machine_end, machine_must_tidy, machine_note_garbage, machine_tidy
 
 from node.engine.requests.reply import CommandError
 
@@ -35,6 +35,7 @@ cdef class ScriptCache:
     def __cinit__(self):
         self.by_name = {}
         self.evaled = {}
+        self.released = []
 
     cdef Script script_of(self, Span body):
         """The script with this text; compiled, if it is new.
@@ -107,7 +108,9 @@ cdef class ScriptCache:
         return script
 
     cdef int release(self, Script script) except -1:
-        lua.unref(self.machine.L, LUA_REGISTRYINDEX, script.reference)
+        self.released.append(script.reference)
+        while self.released and not self.machine.running:
+            lua.unref(self.machine.L, LUA_REGISTRYINDEX, self.released.pop())
         return 0
 
     cdef int forget(self, Script script) except -1:
@@ -129,15 +132,18 @@ cdef class ScriptCache:
         cdef int status
         cdef size_t len_bytes = 0
         cdef const char *text
-        if code.startswith(b"\x1b"):  # compiled code: so it is a text with a mistake
-            code = b" " + code
-            code_span = span_of(PyBytes_AS_STRING(code), PyBytes_GET_SIZE(code))
+        if self.machine.running:
+            raise CommandError("BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.")
         while machine_must_tidy(self.machine):
             machine_tidy(self.machine)
+        self.machine.ticks = NULL
+        machine_begin(self.machine)
         lua.pushvalue(L, AT_COMPILE)
         lua.pushlightuserdata(L, &code_span)
         lua.pushlightuserdata(L, &source_span)
         status = lua.pcall(L, 2, 0, 0)
+        machine_end(self.machine)
+        self.machine.killed = self.machine.over_limit = False
         if status == LUA_ERRMEM:
             machine_note_garbage(self.machine)
         if status != 0:

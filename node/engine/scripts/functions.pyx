@@ -7,6 +7,9 @@ told of each change in the command's own words, and a snapshot has the code of a
     F5 code ... version crc64       FUNCTION DUMP: the end is that of DUMP (dump.pyx)
 """
 
+import logging
+from functools import partial
+
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.registry cimport Registry
 from node.engine.scripts.cache cimport Script
@@ -25,6 +28,8 @@ cdef enum:
     OPCODE = 0xF5
     DUMP_VERSION = 10  # the first that knows functions
     FOOTER_BYTES = 10
+
+log = logging.getLogger("grapevine.scripts")
 
 cdef str _DAMAGED = "ERR DUMP payload version or checksum are wrong"
 
@@ -59,6 +64,13 @@ def load_library(Engine engine not None, bytes code not None, bint replace, bint
     old = scripts.libraries.get(name)
     if old is not None and not replace:
         raise CommandError(b"ERR Library '%b' already exists" % name)
+    if scripts.machine.running and not limited:
+        # A full sync has ended while a script is halted in the interpreter. Snapshots have the code from now on.
+        if old is not None:
+            delete_library(engine, name)
+        scripts.libraries[name] = Library(name, code, [])
+        scripts.postponed.append(partial(_load_postponed, engine, scripts.libraries[name]))
+        return name
     scripts.cache.compile(whole, body, b"@user_function")
     try:
         functions = scripts.load(whole, limited)
@@ -79,6 +91,16 @@ def load_library(Engine engine not None, bytes code not None, bint replace, bint
     for function in functions:
         scripts.functions[function.name.lower()] = function
     return name
+
+
+def _load_postponed(Engine engine, Library library):
+    if scripts_of(engine).libraries.get(library.name) is not library:
+        return
+    try:
+        load_library(engine, library.code, True, limited=False)
+    except CommandError as error:
+        delete_library(engine, library.name)
+        log.warning("skipped the function library %r: %s", library.name.decode(), error.text.decode("utf-8", "replace"))
 
 
 def delete_library(Engine engine not None, bytes name not None):
@@ -227,7 +249,9 @@ def restore_libraries(Engine engine not None, list codes not None, str policy no
 cdef int _call(Session s, bint read_only) except -1:
     cdef Scripts scripts = scripts_of(s.engine)
     cdef int key_count = 0
-    cdef Script function = scripts.functions.get(span_bytes(s.argv[1]).lower())
+    cdef Script function
+    scripts.catch_up()
+    function = scripts.functions.get(span_bytes(s.argv[1]).lower())
     if function is None:
         return s.reply_error("ERR Function not found")
     if not key_count_at(s, 2, &key_count, b"ERR Bad number of keys provided"):

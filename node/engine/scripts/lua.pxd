@@ -25,6 +25,9 @@ cdef extern from *:
         char short_src[1024];
     } lua_Debug;
     typedef void (*lua_Hook)(lua_State *, lua_Debug *);
+    typedef const char *(*lua_Reader)(lua_State *, void *, size_t *);
+    /* lauxlib.h's luaL_Buffer, with room for the largest BUFSIZ of the C libraries. */
+    typedef struct luaL_Buffer { char *at; int pieces; lua_State *L; char room[8192]; } luaL_Buffer;
     """
     ctypedef struct lua_State:
         pass
@@ -36,6 +39,9 @@ cdef extern from *:
     ctypedef int (*lua_CFunction)(lua_State *) noexcept
     ctypedef void *(*lua_Alloc)(void *, void *, size_t, size_t) noexcept
     ctypedef void (*lua_Hook)(lua_State *, lua_Debug *) noexcept
+    ctypedef const char *(*lua_Reader)(lua_State *, void *, size_t *) noexcept
+    ctypedef struct luaL_Buffer:
+        pass
 
 cdef enum:
     LUA_REGISTRYINDEX = -10000
@@ -53,10 +59,10 @@ cdef enum:
     LUA_TUSERDATA = 7
     LUA_TTHREAD = 8
 
+    LUA_YIELD = 1
     LUA_ERRMEM = 4
     LUA_ERRERR = 5
 
-    LUA_MASKLINE = 4
     LUA_MASKCOUNT = 8
 
     LUA_GCSTOP = 0
@@ -123,6 +129,25 @@ cdef struct LuaApi:
     void *(*newuserdata)(lua_State *, size_t) noexcept  # (e)
     void (*concat)(lua_State *, int) noexcept  # (e)
     lua_State *(*tothread)(lua_State *, int) noexcept
+    int (*load)(lua_State *, lua_Reader, void *, const char *) noexcept
+    void (*pushstring)(lua_State *, const char *) noexcept  # (e)
+    const char *(*pushfstring)(lua_State *, const char *, ...) noexcept  # (e)
+    void (*gettable)(lua_State *, int) noexcept  # (e)
+    int (*lessthan)(lua_State *, int, int) noexcept  # (e)
+    int (*iscfunction)(lua_State *, int) noexcept
+    const char *(*type_name)(lua_State *, int) noexcept
+    lua_State *(*newthread)(lua_State *) noexcept  # (e)
+    int (*resume)(lua_State *, int) noexcept
+    int (*status)(lua_State *) noexcept
+    void (*xmove)(lua_State *, lua_State *, int) noexcept
+    void (*setlevel)(lua_State *, lua_State *) noexcept
+    void (*checktype)(lua_State *, int, int) noexcept  # (e)
+    Py_ssize_t (*checkinteger)(lua_State *, int) noexcept  # (e)
+    Py_ssize_t (*optinteger)(lua_State *, int, Py_ssize_t) noexcept  # (e)
+    void (*buffinit)(lua_State *, luaL_Buffer *) noexcept
+    void (*addlstring)(luaL_Buffer *, const char *, size_t) noexcept  # (e)
+    void (*addvalue)(luaL_Buffer *) noexcept  # (e)
+    void (*pushresult)(luaL_Buffer *) noexcept  # (e)
     lua_CFunction open_base
     lua_CFunction open_table
     lua_CFunction open_string

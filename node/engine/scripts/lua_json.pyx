@@ -23,8 +23,8 @@ from node.engine.scripts.lua cimport (
     lua_load,
     lua_State,
 )
-from node.engine.scripts.lua_sandbox cimport JsonRules, Text, machine_of
-from node.engine.scripts.lua_text cimport raise_here, text_begin, text_push, text_put, text_put_byte
+from node.engine.scripts.lua_sandbox cimport JsonRules, Text, machine_of, machine_poll
+from node.engine.scripts.lua_text cimport raise_here, set_function, text_begin, text_push, text_put, text_put_byte
 
 cdef extern from "strings.h":
     int strncasecmp(const char *left, const char *right, size_t len_bytes) noexcept
@@ -72,6 +72,7 @@ cdef int _put_string(lua_State *L, Text *text) noexcept:
         byte = at[index]
         if byte >= 32 and byte != 34 and byte != 47 and byte != 92 and byte != 127:
             continue
+        machine_poll(machine_of(L), L)
         text_put(L, text, at + begun, index - begun)
         begun = index + 1
         short_form = 0
@@ -133,7 +134,7 @@ cdef int _array_length(lua_State *L, const JsonRules *rules) noexcept:
 
 cdef int _put_table(lua_State *L, Text *text, const JsonRules *rules, int depth) noexcept:
     cdef int length
-    cdef int index
+    cdef long long index  # the length may be INT_MAX
     cdef int type
     cdef char said[64]
     if depth > rules.encode_depth_max or not lua.checkstack(L, 6):
@@ -142,10 +143,10 @@ cdef int _put_table(lua_State *L, Text *text, const JsonRules *rules, int depth)
     length = _array_length(L, rules)
     if length > 0:
         text_put_byte(L, text, 91)
-        for index in range(1, length + 1):
+        for index in range(1, <long long> length + 1):
             if index > 1:
                 text_put_byte(L, text, 44)
-            lua.rawgeti(L, -1, index)
+            lua.rawgeti(L, -1, <int> index)
             _put(L, text, rules, depth)
             lua.settop(L, -2)
         return text_put_byte(L, text, 93)
@@ -176,6 +177,7 @@ cdef int _put_table(lua_State *L, Text *text, const JsonRules *rules, int depth)
 cdef int _put(lua_State *L, Text *text, const JsonRules *rules, int depth) noexcept:
     """The value on top, which stays."""
     cdef int type = lua.type(L, -1)
+    machine_poll(machine_of(L), L)
     if type == LUA_TSTRING:
         return _put_string(L, text)
     if type == LUA_TNUMBER:
@@ -291,6 +293,7 @@ cdef int _read_string(lua_State *L, Reader *reader) noexcept:
         if at[0] == 34:
             reader.at = at + 1
             return 0
+        machine_poll(machine_of(L), L)
         byte = at[1]
         if byte == 117:  # u
             code = _hex(at + 2)
@@ -456,6 +459,7 @@ cdef int _push_array(lua_State *L, Reader *reader) noexcept:
 
 cdef int _push(lua_State *L, Reader *reader) noexcept:
     """The value that begins with the token read last."""
+    machine_poll(machine_of(L), L)
     if reader.token == T_STRING:
         lua.pushlstring(L, <const char *> reader.text.at, reader.text.used_bytes)
     elif reader.token == T_NUMBER:
@@ -576,24 +580,18 @@ cdef int _decode_invalid_numbers(lua_State *L) noexcept:
     return _push_choice(L, rules.decode_invalid)
 
 
-cdef int _set(lua_State *L, const char *name, int (*function)(lua_State *) noexcept) noexcept:
-    lua.pushcclosure(L, function, 0)
-    lua.setfield(L, -2, name)
-    return 0
-
-
 cdef int open_cjson(lua_State *L) noexcept:
     lua.createtable(L, 0, 16)
-    _set(L, b"encode", _encode)
-    _set(L, b"decode", _decode)
-    _set(L, b"encode_sparse_array", _encode_sparse_array)
-    _set(L, b"encode_max_depth", _encode_max_depth)
-    _set(L, b"decode_max_depth", _decode_max_depth)
-    _set(L, b"encode_number_precision", _encode_number_precision)
-    _set(L, b"encode_keep_buffer", _encode_keep_buffer)
-    _set(L, b"encode_invalid_numbers", _encode_invalid_numbers)
-    _set(L, b"decode_invalid_numbers", _decode_invalid_numbers)
-    _set(L, b"new", open_cjson)
+    set_function(L, b"encode", _encode)
+    set_function(L, b"decode", _decode)
+    set_function(L, b"encode_sparse_array", _encode_sparse_array)
+    set_function(L, b"encode_max_depth", _encode_max_depth)
+    set_function(L, b"decode_max_depth", _decode_max_depth)
+    set_function(L, b"encode_number_precision", _encode_number_precision)
+    set_function(L, b"encode_keep_buffer", _encode_keep_buffer)
+    set_function(L, b"encode_invalid_numbers", _encode_invalid_numbers)
+    set_function(L, b"decode_invalid_numbers", _decode_invalid_numbers)
+    set_function(L, b"new", open_cjson)
     lua.pushlightuserdata(L, NULL)
     lua.setfield(L, -2, b"null")
     lua.pushlstring(L, b"cjson", 5)

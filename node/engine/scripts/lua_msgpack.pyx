@@ -17,7 +17,7 @@ from node.engine.scripts.lua cimport (
     lua_load,
     lua_State,
 )
-from node.engine.scripts.lua_sandbox cimport Text
+from node.engine.scripts.lua_sandbox cimport Text, machine_of, machine_poll
 from node.engine.scripts.lua_text cimport raise_here, text_begin, text_push, text_put, text_put_byte
 
 cdef enum:
@@ -115,6 +115,7 @@ cdef int _put(lua_State *L, Text *text, int depth) noexcept:
     cdef int64_t count
     cdef int64_t index
     cdef bint is_list = False
+    machine_poll(machine_of(L), L)
     if type == LUA_TNUMBER:
         return _put_number(L, text, lua.tonumber(L, -1))
     if type == LUA_TSTRING:
@@ -210,6 +211,7 @@ cdef int _push(lua_State *L, Source *source) noexcept:
     cdef uint32_t small_bits
     cdef float small = 0
     cdef double number = 0
+    machine_poll(machine_of(L), L)
     if head <= 0x7F:
         lua.pushnumber(L, head)
     elif head <= 0x8F:

@@ -33,11 +33,16 @@ from node.engine.scripts.lua cimport (
     lua_State,
 )
 from node.engine.scripts.lua_bits cimport open_bit
+from node.engine.scripts.lua_compiler cimport keep_function, open_compiler
+from node.engine.scripts.lua_coroutines cimport open_coroutines
 from node.engine.scripts.lua_json cimport open_cjson
 from node.engine.scripts.lua_msgpack cimport open_cmsgpack
+from node.engine.scripts.lua_patterns cimport open_patterns
 from node.engine.scripts.lua_replies cimport lua_push_error, lua_push_reply
-from node.engine.scripts.lua_sandbox cimport Machine, machine_break, machine_look, machine_of
+from node.engine.scripts.lua_sandbox cimport Machine, machine_break, machine_of, machine_poll
 from node.engine.scripts.lua_struct cimport open_struct
+from node.engine.scripts.lua_tables cimport open_tables
+from node.engine.scripts.lua_text cimport set_function
 
 from node.engine.redis_version import REDIS_VERSION
 
@@ -106,8 +111,7 @@ cdef int _command(lua_State *L, bint raises) noexcept:
     cdef Job *job = <Job *> machine.owner
     cdef int argc = lua.gettop(L)
     cdef const char *wrong = b"-ERR redis.call can only be called inside a script invocation"
-    if machine.killed or (machine.ticks != NULL and _last_ticks(job) >= machine.slice_end):
-        machine_look(machine, L, machine.ticks() if machine.ticks != NULL else 0)
+    machine_poll(machine, L)
     if job.runs:
         wrong = _take_words(L, job, argc)
     if wrong == BROKE:
@@ -118,11 +122,11 @@ cdef int _command(lua_State *L, bint raises) noexcept:
     if (<perform_fn> _perform)(job, argc) == -1:
         return machine_break(machine, L)
     if job.reader.at[0] == 45:  # '-'
-        lua_push_reply(L, &job.reader)
+        lua_push_reply(machine, L, &job.reader)
         lua.pushboolean(L, 1)
         lua.setfield(L, -2, b"ignore_error_stats_update")
         return lua.error(L) if raises else 1
-    lua_push_reply(L, &job.reader)
+    lua_push_reply(machine, L, &job.reader)
     return 1
 
 
@@ -178,10 +182,11 @@ cdef int _log(lua_State *L) noexcept:
         return _raise(L, b"-ERR redis.log() requires two arguments or more.")
     if lua.type(L, 1) != LUA_TNUMBER:
         return _raise(L, b"-ERR First argument must be a number (log level).")
-    level = <int> <int64_t> lua.tonumber(L, 1)
-    if not 0 <= level <= LOG_LEVEL_MAX:
+    if not -1 < lua.tonumber(L, 1) < LOG_LEVEL_MAX + 1:
         return _raise(L, b"-ERR Invalid debug level.")
+    level = <int> lua.tonumber(L, 1)
     for index in range(2, count + 1):
+        machine_poll(machine_of(L), L)
         text = lua.tolstring(L, index, &len_bytes)
         if text != NULL and (<log_fn> _log_line)(level, span_of(text, <Py_ssize_t> len_bytes)) == -1:
             return machine_break(machine_of(L), L)
@@ -254,13 +259,15 @@ cdef int _register(lua_State *L) noexcept:
         len_bytes = 0
         words[index].at = <const uint8_t *> lua.tolstring(L, index + 2, &len_bytes)
         words[index].len_bytes = <Py_ssize_t> len_bytes
+    if job.registered == NULL:
+        return _raise(L, b"-ERR redis.register_function can only be called on FUNCTION LOAD command")
     lua.pushvalue(L, 1)
-    job.reference = lua.ref(L, LUA_REGISTRYINDEX)
+    job.reference = keep_function(L)
     outcome = (<register_fn> _note_function)(job, words)
     if outcome == -1:
         return machine_break(machine, L)
-    if outcome == 1:
-        return _raise(L, b"-ERR redis.register_function can only be called on FUNCTION LOAD command")
+    if outcome != 0:
+        lua.unref(L, LUA_REGISTRYINDEX, job.reference)
     if outcome == 2:
         return _raise(
             L,
@@ -274,12 +281,6 @@ cdef int _register(lua_State *L) noexcept:
     return 0
 
 
-cdef int _set_function(lua_State *L, const char *name, int (*function)(lua_State *) noexcept) noexcept:
-    lua.pushcclosure(L, function, 0)
-    lua.setfield(L, -2, name)
-    return 0
-
-
 cdef int _set_number(lua_State *L, const char *name, double value) noexcept:
     lua.pushnumber(L, value)
     lua.setfield(L, -2, name)
@@ -288,6 +289,10 @@ cdef int _set_number(lua_State *L, const char *name, double value) noexcept:
 
 cdef int make_redis(lua_State *L) noexcept:
     """The table `redis`; the libraries beside it become global variables."""
+    open_compiler(L)
+    open_coroutines(L)
+    open_patterns(L)
+    open_tables(L)
     open_cjson(L)
     lua.setfield(L, LUA_GLOBALSINDEX, b"cjson")
     open_cmsgpack(L)
@@ -297,19 +302,19 @@ cdef int make_redis(lua_State *L) noexcept:
     open_bit(L)
     lua.setfield(L, LUA_GLOBALSINDEX, b"bit")
     lua.createtable(L, 0, 24)
-    _set_function(L, b"call", _redis_call)
-    _set_function(L, b"pcall", _redis_pcall)
-    _set_function(L, b"error_reply", _error_reply)
-    _set_function(L, b"status_reply", _status_reply)
-    _set_function(L, b"sha1hex", _sha1hex)
-    _set_function(L, b"log", _log)
-    _set_function(L, b"setresp", _setresp)
-    _set_function(L, b"set_repl", _set_repl)
-    _set_function(L, b"replicate_commands", _replicate_commands)
-    _set_function(L, b"breakpoint", _breakpoint)
-    _set_function(L, b"debug", _debug)
-    _set_function(L, b"acl_check_cmd", _acl_check_cmd)
-    _set_function(L, b"register", _register)  # for the prelude
+    set_function(L, b"call", _redis_call)
+    set_function(L, b"pcall", _redis_pcall)
+    set_function(L, b"error_reply", _error_reply)
+    set_function(L, b"status_reply", _status_reply)
+    set_function(L, b"sha1hex", _sha1hex)
+    set_function(L, b"log", _log)
+    set_function(L, b"setresp", _setresp)
+    set_function(L, b"set_repl", _set_repl)
+    set_function(L, b"replicate_commands", _replicate_commands)
+    set_function(L, b"breakpoint", _breakpoint)
+    set_function(L, b"debug", _debug)
+    set_function(L, b"acl_check_cmd", _acl_check_cmd)
+    set_function(L, b"register", _register)  # for the prelude
     _set_number(L, b"LOG_DEBUG", 0)
     _set_number(L, b"LOG_VERBOSE", 1)
     _set_number(L, b"LOG_NOTICE", 2)
@@ -332,11 +337,6 @@ cdef int VERSION_NUMBER = int.from_bytes(bytes(int(part) for part in REDIS_VERSI
 
 
 # ------------------------------------------------------------------------------- Python, called from there
-
-cdef unsigned long long _last_ticks(Job *job) noexcept:
-    """The counter as it was read last, some commands ago at most."""
-    return (<Frame> job.frame).session.engine.ticks_mark
-
 
 cdef int _make_room(Job *job, int argc) except -1:
     buf_reserve(&job.called, argc * sizeof(Span))
@@ -368,8 +368,6 @@ cdef int _note_function(Job *job, const Span *words) except -1:
     """0, or the number of what is wrong."""
     cdef list registered
     cdef Script function
-    if job.registered == NULL:
-        return 1
     registered = <list> <PyObject *> job.registered
     function = Script()
     function.name = span_bytes(words[0])

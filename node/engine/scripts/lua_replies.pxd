@@ -2,6 +2,7 @@
 from node.engine.memory.buf cimport Buf
 from node.engine.requests.frame cimport ReplyReader
 from node.engine.scripts.lua cimport lua_State
+from node.engine.scripts.lua_sandbox cimport Machine
 
 cdef enum:
     WRITTEN = 0
@@ -26,12 +27,13 @@ cdef const char **field_names() noexcept
 
 
 # Pushes the next reply. Lua may raise.
-cdef int lua_push_reply(lua_State *L, ReplyReader *reader) noexcept
+cdef int lua_push_reply(Machine *machine, lua_State *L, ReplyReader *reader) noexcept
 # Pushes {err = text}, with a code in front if the text has none.
 cdef int lua_push_error(lua_State *L, const char *text, Py_ssize_t len_bytes) noexcept
 
 # How a value on the stack is to be written.
 cdef struct ReplyWriter:
+    Machine *machine
     Buf *out
     int resp  # the client's
     int script_resp  # what the script said with redis.setresp

@@ -32,6 +32,8 @@ from node.engine.scripts.lua cimport (
     lua_load,
     lua_State,
 )
+from node.engine.scripts.lua_sandbox cimport Machine, machine_poll
+from node.engine.scripts.lua_text cimport raise_here
 from node.engine.requests.resp cimport resp_bulk, resp_double, resp_line, resp_prefixed
 from node.engine.memory.span cimport Span, span_of
 
@@ -68,11 +70,16 @@ cdef int lua_push_error(lua_State *L, const char *text, Py_ssize_t len_bytes) no
     return 0
 
 
-cdef int lua_push_reply(lua_State *L, ReplyReader *reader) noexcept:
+cdef inline int _descend(lua_State *L) noexcept:
+    return 0 if lua.checkstack(L, 8) else raise_here(L, b"reached lua stack limit")
+
+
+cdef int lua_push_reply(Machine *machine, lua_State *L, ReplyReader *reader) noexcept:
     cdef uint8_t kind = reader.at[0]
     cdef Span line = reader_line(reader)
     cdef int64_t count
     cdef int64_t index, _index
+    machine_poll(machine, L)
     if kind == 36:  # '$'
         count = reader_int64(line)
         if count < 0:
@@ -92,28 +99,28 @@ cdef int lua_push_reply(lua_State *L, ReplyReader *reader) noexcept:
         if count < 0:
             lua.pushboolean(L, 0)
             return 0
-        lua.checkstack(L, 8)
+        _descend(L)
         lua.createtable(L, <int> count, 0)
         for index in range(1, count + 1):
-            lua_push_reply(L, reader)
+            lua_push_reply(machine, L, reader)
             lua.rawseti(L, -2, <int> index)
     elif kind == 37:  # '%'
         count = reader_int64(line)
-        lua.checkstack(L, 8)
+        _descend(L)
         lua.createtable(L, 0, 1)
         lua.createtable(L, 0, <int> count)
         for _index in range(count):
-            lua_push_reply(L, reader)
-            lua_push_reply(L, reader)
+            lua_push_reply(machine, L, reader)
+            lua_push_reply(machine, L, reader)
             lua.rawset(L, -3)
         lua.setfield(L, -2, b"map")
     elif kind == 126:  # '~'
         count = reader_int64(line)
-        lua.checkstack(L, 8)
+        _descend(L)
         lua.createtable(L, 0, 1)
         lua.createtable(L, 0, <int> count)
         for _index in range(count):
-            lua_push_reply(L, reader)
+            lua_push_reply(machine, L, reader)
             lua.pushboolean(L, 1)
             lua.rawset(L, -3)
         lua.setfield(L, -2, b"set")
@@ -169,6 +176,9 @@ cdef int64_t _whole(double value) noexcept:
 
 cdef int lua_write_reply(lua_State *L, ReplyWriter *writer) except -1:
     cdef int type = lua.type(L, -1)
+    machine_poll(writer.machine, L)
+    if writer.out.used_bytes > writer.end_bytes:
+        return TOO_LARGE
     if type == LUA_TSTRING:
         return resp_bulk(writer.out, _text(L))
     if type == LUA_TNUMBER:
@@ -184,8 +194,6 @@ cdef int lua_write_reply(lua_State *L, ReplyWriter *writer) except -1:
     if type == LUA_TTABLE:
         if not lua.checkstack(L, 6):
             return TOO_DEEP
-        if writer.out.used_bytes > writer.end_bytes:
-            return TOO_LARGE
         return _write_table(L, writer)
     return _write_null(writer)
 

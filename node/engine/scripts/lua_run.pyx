@@ -9,6 +9,7 @@ from libc.string cimport strlen
 from node.engine.memory.span cimport Span
 from node.engine.scripts.job cimport Job, job_of
 from node.engine.scripts.lua cimport LUA_REGISTRYINDEX, LuaApi, lua_load, lua_State, lua_upvalue
+from node.engine.scripts.lua_compiler cimport compile_text, keep_function
 from node.engine.scripts.lua_replies cimport FIELDS, ReplyWriter, field_names, lua_write_reply
 from node.engine.scripts.lua_sandbox cimport Machine, machine_look, machine_must_tidy, machine_note_place, machine_of, machine_tidy
 
@@ -47,7 +48,7 @@ cdef int _run(lua_State *L) noexcept:
     cdef Job *job = <Job *> machine.owner
     cdef ReplyWriter writer
     while machine_must_tidy(machine) and machine_tidy(machine):
-        machine_look(machine, L, machine.ticks() if machine.ticks != NULL else 0)
+        machine_look(machine, L)
     if job.with_arguments:
         lua.pushvalue(L, lua_upvalue(UP_ALL))  # what the script before it was given is nothing to a function
         lua.pushvalue(L, lua_upvalue(UP_KEYS))
@@ -70,6 +71,7 @@ cdef int _run(lua_State *L) noexcept:
         lua.rawset(L, -3)
         lua.rawgeti(L, LUA_REGISTRYINDEX, job.reference)
         lua.call(L, 0, 1)
+    writer.machine = machine
     writer.out = job.out
     writer.resp = job.resp
     writer.script_resp = job.script_resp
@@ -84,9 +86,9 @@ cdef int _compile(lua_State *L) noexcept:
     """(code, source) as light userdata to Spans: leaves the function in the registry."""
     cdef const Span *code = <const Span *> lua.touserdata(L, 1)
     cdef const Span *source = <const Span *> lua.touserdata(L, 2)
-    if lua.loadbuffer(L, <const char *> code.at, <size_t> code.len_bytes, <const char *> source.at) != 0:
+    if compile_text(L, <const char *> code.at, <size_t> code.len_bytes, <const char *> source.at) != 0:
         return lua.error(L)
-    job_of(L).reference = lua.ref(L, LUA_REGISTRYINDEX)
+    job_of(L).reference = keep_function(L)
     return 0
 
 

@@ -1,4 +1,5 @@
 # An interpreter that harms nobody: its memory, its time, and what scripts see in it.
+from libc.signal cimport sig_atomic_t
 from libc.stdint cimport uint8_t, uint64_t
 
 from node.engine.scripts.lua cimport lua_CFunction, lua_State
@@ -26,14 +27,14 @@ cdef struct JsonRules:
 # What belongs to one interpreter; Lua carries it about for us (machine_of).
 cdef struct Machine:
     lua_State *L  # owned
+    lua_State *current  # the coroutine that runs, or L
     void *owner  # the Python object that runs scripts in it, borrowed
     size_t used_bytes
     size_t limit_bytes
-    size_t churned_bytes  # taken since the time was looked at
     int cycles_due  # of the collector, until all that earlier scripts left behind is freed
     bint cycle_watched  # a finalizer will count the end of the cycle
-    bint collecting  # within machine_tidy, which gets the little memory that it needs
-    bint running  # a script or a library's code runs: the memory limit ends it
+    bint unlimited  # Lua could not recover from a refusal here, so it gets the little memory that it needs
+    bint running  # between machine_begin and machine_end: the memory limit applies
     bint over_limit  # that is why it is killed
     bint killed  # nothing runs on: each line raises, and so does whatever needs memory
     uint64_t random  # 48 bits
@@ -42,6 +43,7 @@ cdef struct Machine:
     # Time. Whoever runs the script is asked to let others live when the counter has come to slice_end.
     uint64_t (*ticks)() noexcept nogil  # NULL: nobody else wants the processor
     uint64_t slice_end
+    volatile sig_atomic_t due  # the timer or the allocator asks for machine_look
     int (*breathe)(Machine *machine) noexcept  # -1: Python has raised
     bint broke  # Python has raised, and still does: the pcall is to return at once
     # Where the error was raised that ended the script.
@@ -50,8 +52,12 @@ cdef struct Machine:
 
 
 cdef Machine *machine_of(lua_State *L) noexcept
-# Raises in Lua when the script was killed; otherwise lets others live if it is time to.
-cdef int machine_look(Machine *machine, lua_State *L, uint64_t now) noexcept
+# Bracket the pcall that compiles or runs a client's code. With `ticks`, a timer interrupts it. Raises OSError without one.
+cdef int machine_begin(Machine *machine) except -1
+cdef void machine_end(Machine *machine) noexcept
+# Leaves to the rest of the process if the slice is over. Raises in Lua if the script was killed.
+cdef int machine_look(Machine *machine, lua_State *L) noexcept
+cdef void machine_switch(Machine *machine, lua_State *L) noexcept  # another coroutine runs from now on
 cdef int machine_break(Machine *machine, lua_State *L) noexcept  # Python has raised: does not return
 cdef int machine_note_place(Machine *machine, lua_State *L) noexcept  # where the running function raises
 
@@ -65,5 +71,11 @@ cdef bint machine_tidy(Machine *machine) noexcept
 # Makes the interpreter. `natives` is called as a C function in it, under a pcall, and returns the table `redis`.
 cdef int machine_open(Machine *machine, lua_CFunction natives) except -1
 cdef int machine_seed(Machine *machine, unsigned int seed) noexcept  # of math.random
-cdef int machine_watch(Machine *machine) noexcept  # after a script that was killed
+cdef void machine_release_text(Machine *machine) noexcept  # frees most of a large `text`
 cdef int machine_close(Machine *machine) noexcept
+
+
+# Every loop of a library function whose length a script chooses calls this.
+cdef inline void machine_poll(Machine *machine, lua_State *L) noexcept:
+    if machine.due:
+        machine_look(machine, L)

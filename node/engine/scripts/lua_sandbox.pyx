@@ -12,9 +12,16 @@ Memory is counted, and a script that passes the limit is ended. Its garbage is c
 Lua 5.1 cannot collect within an allocation, so until then allocations may pass the limit: small scripts run at once, and one
 that passes it by more than a sixteenth collects at its next instruction.
 
-Time is watched by a hook that Lua calls
-every HOOK_EVERY instructions, and sooner when they move much memory. One that is to end a script raises an error again
-at each line, and no memory is given any more: neither `pcall` in a loop nor new coroutines keep it alive.
+A timer (lua_timer.pyx) watches the time, because a count of instructions says little: one may compare 100 MB. It sets
+`due`, and the script then leaves to the rest of the process at the first of these places:
+
+    the next instruction       through a hook; a killed script ends here
+    machine_poll               in the loops of library functions; a killed script ends here
+    the allocator              a killed script gets no more memory
+    the timer's next signal    if it interrupts Lua's own code, which holds no lock: a collection, a table that is resized
+
+In the last two places Lua is in the middle of a change, so nothing may touch the interpreter while a script is halted.
+The hook of a killed script raises at every instruction: neither `pcall` in a loop nor new coroutines keep it alive.
 """
 
 from libc.math cimport floor, trunc
@@ -27,7 +34,6 @@ from node.engine.scripts.lua cimport (
     LUA_GCRESTART,
     LUA_GLOBALSINDEX,
     LUA_MASKCOUNT,
-    LUA_MASKLINE,
     LUA_MULTRET,
     LUA_TNIL,
     LUA_TSTRING,
@@ -39,10 +45,11 @@ from node.engine.scripts.lua cimport (
     lua_State,
     lua_upvalue,
 )
+from node.engine.scripts.lua_image cimport is_lua_code, prepare_image
+from node.engine.scripts.lua_timer cimport timer_start, timer_stop
 
 cdef enum:
-    HOOK_EVERY = 1000  # instructions: some 5 us
-    CHURNED_MAX = 4194304  # bytes: one instruction may copy millions, so the time is looked at after so many, too
+    TEXT_KEPT_BYTES = 65536
     TIDY_STEPS = 4  # of the collector in one slice; each frees some 200 objects
 
 cdef uint64_t RANDOM_MULTIPLIER = 0x5DEECE66D
@@ -56,9 +63,12 @@ cdef bytes PRELUDE = rb"""
 local redis, natives = ...
 local all = _G
 local error, getmetatable, newproxy, setmetatable = error, getmetatable, newproxy, setmetatable
-local tostring, type, byte, concat = tostring, type, string.byte, table.concat
+local tostring, type, concat = tostring, type, table.concat
 local ipairs, pairs, select = ipairs, pairs, select
 local collect, compile, clock = collectgarbage, loadstring, os.clock
+
+-- Lua makes these texts where no pcall catches a lack of memory. Strings that exist already need none.
+natives.texts = {"error in error handling", "C stack overflow", "cannot resume non-suspended coroutine"}
 
 local function refuse()
   error("Attempt to modify a readonly table", 2)
@@ -139,13 +149,6 @@ function all.collectgarbage(wanted, argument)
   return 0
 end
 
-function all.loadstring(text, name)
-  if type(text) == "string" and byte(text, 1) == 27 then
-    text = " " .. text  -- compiled code: so it is a text with a mistake
-  end
-  return compile(text, name)
-end
-
 function all.load(read, name)
   local parts = {}
   while true do
@@ -155,7 +158,7 @@ function all.load(read, name)
     end
     parts[#parts + 1] = part
   end
-  return all.loadstring(concat(parts), name or "=(load)")
+  return compile(concat(parts), name or "=(load)")
 end
 
 local libraries = {}
@@ -188,27 +191,28 @@ cdef inline size_t _tolerated_bytes(const Machine *machine) noexcept:
 cdef void _end_over_limit(Machine *machine) noexcept:
     machine.over_limit = True
     machine.killed = True
-    lua.sethook(machine.L, _hook, LUA_MASKCOUNT, 1)
+    _interrupt(machine)
 
 
 cdef bint _may_exceed(Machine *machine, size_t more_bytes) noexcept:
     cdef size_t wanted_bytes = machine.used_bytes + more_bytes
-    if machine.collecting:  # it replaces its table of strings with a smaller one
+    if machine.unlimited or not machine.running:  # outside a pcall, Lua would answer a refusal with exit()
         return True
     if machine.killed:
         return False
     if machine.cycles_due > 0 and more_bytes < machine.limit_bytes and wanted_bytes // 2 <= _tolerated_bytes(machine):
         if wanted_bytes > _tolerated_bytes(machine):
-            machine.churned_bytes += CHURNED_MAX  # calls the hook
+            _interrupt(machine)  # the hook collects
         return True
-    if machine.running:
-        _end_over_limit(machine)
+    _end_over_limit(machine)
     return False
 
 
 cdef void *_allocate(void *owner, void *block, size_t old_bytes, size_t new_bytes) noexcept:
     cdef Machine *machine = <Machine *> owner
     cdef void *moved
+    if machine.due and machine.running:
+        _leave_if_late(machine)
     if new_bytes == 0:
         free(block)
         machine.used_bytes -= old_bytes
@@ -220,9 +224,6 @@ cdef void *_allocate(void *owner, void *block, size_t old_bytes, size_t new_byte
     if moved == NULL:
         return block if new_bytes <= old_bytes else NULL  # Lua takes it for granted that less is always there
     machine.used_bytes += new_bytes - old_bytes
-    machine.churned_bytes += new_bytes
-    if machine.churned_bytes > CHURNED_MAX and machine.L != NULL:
-        lua.sethook(machine.L, _hook, LUA_MASKCOUNT, 1)
     return moved
 
 
@@ -234,28 +235,67 @@ cdef Machine *machine_of(lua_State *L) noexcept:
 
 # -------------------------------------------------------------------------------------------------- time
 
+cdef void _interrupt(Machine *machine) noexcept:
+    """Safe in a signal handler, as lua_sethook is."""
+    machine.due = True
+    lua.sethook(machine.current, _hook, LUA_MASKCOUNT, 1)
+
+
+cdef void _leave_if_late(Machine *machine) noexcept:
+    if machine.ticks == NULL or machine.broke or machine.ticks() < machine.slice_end:
+        return
+    if machine.breathe(machine) == -1:
+        machine.broke = True
+        machine.killed = True
+    if machine.killed:
+        _interrupt(machine)
+
+
+cdef void _on_timer(void *owner, const void *instruction) noexcept:
+    """Runs in a signal handler."""
+    cdef Machine *machine = <Machine *> owner
+    if machine.due and is_lua_code(instruction):
+        _leave_if_late(machine)
+    _interrupt(machine)
+
+
+cdef int machine_begin(Machine *machine) except -1:
+    if machine.ticks != NULL:
+        timer_start(_on_timer, machine)
+    machine.running = True
+    return 0
+
+
+cdef void machine_end(Machine *machine) noexcept:
+    timer_stop(machine)
+    machine.running = False
+    machine_release_text(machine)
+
+
+cdef void machine_switch(Machine *machine, lua_State *L) noexcept:
+    machine.current = L
+    if machine.due or machine.killed:
+        _interrupt(machine)
+
+
 cdef void _hook(lua_State *L, lua_Debug *_where) noexcept:
     cdef Machine *machine = machine_of(L)
-    if machine.churned_bytes > CHURNED_MAX:
-        machine.churned_bytes = 0
-        machine_watch(machine)
     while machine_must_tidy(machine):
-        machine_look(machine, L, machine.ticks() if machine.ticks != NULL else 0)
+        machine_look(machine, L)
         if not _collect(machine, L) and machine.used_bytes > machine.limit_bytes:
             _end_over_limit(machine)
-    machine_look(machine, L, machine.ticks() if machine.ticks != NULL else 0)
+    lua.sethook(L, NULL, 0, 0)  # any hook slows every instruction down
+    machine_look(machine, L)
 
 
-cdef int machine_look(Machine *machine, lua_State *L, uint64_t now) noexcept:
-    if machine.slice_end <= now and machine.ticks != NULL and not machine.killed:
-        if machine.breathe(machine) == -1:
-            machine.broke = True
-            machine.killed = True
+cdef int machine_look(Machine *machine, lua_State *L) noexcept:
+    machine.due = False
+    if not machine.killed:
+        _leave_if_late(machine)
     if machine.killed:
         if machine.line == 0:
             machine_note_place(machine, L)
-        lua.sethook(L, _hook, LUA_MASKCOUNT | LUA_MASKLINE, 1)
-        lua.sethook(machine.L, _hook, LUA_MASKCOUNT | LUA_MASKLINE, 1)
+        _interrupt(machine)
         lua.pushlightuserdata(L, machine)  # what needs no memory
         lua.error(L)
     return 0
@@ -264,7 +304,7 @@ cdef int machine_look(Machine *machine, lua_State *L, uint64_t now) noexcept:
 cdef int machine_break(Machine *machine, lua_State *L) noexcept:
     machine.broke = True
     machine.killed = True
-    return machine_look(machine, L, 0)
+    return machine_look(machine, L)
 
 
 cdef int machine_note_place(Machine *machine, lua_State *L) noexcept:
@@ -538,7 +578,8 @@ cdef size_t PRELUDE_BYTES = len(PRELUDE)
 
 
 cdef int machine_open(Machine *machine, lua_CFunction natives) except -1:
-    machine.L = lua.newstate(_allocate, machine)
+    prepare_image()
+    machine.L = machine.current = lua.newstate(_allocate, machine)
     if machine.L == NULL:
         raise MemoryError("no memory for an interpreter of scripts")
     if lua.cpcall(machine.L, _open, &natives) != 0:
@@ -546,14 +587,14 @@ cdef int machine_open(Machine *machine, lua_CFunction natives) except -1:
         machine_close(machine)
         raise RuntimeError(f"cannot open the interpreter of scripts: {text[:200] if text != NULL else b'?'}")
     lua.settop(machine.L, 0)
-    machine_watch(machine)
     return 0
 
 
-cdef int machine_watch(Machine *machine) noexcept:
-    """Before each script, or after one that was killed."""
-    lua.sethook(machine.L, _hook, LUA_MASKCOUNT, HOOK_EVERY)
-    return 0
+cdef void machine_release_text(Machine *machine) noexcept:
+    if machine.text.room_bytes > TEXT_KEPT_BYTES:
+        free(machine.text.at)
+        machine.text.at = NULL
+        machine.text.room_bytes = 0
 
 
 # ----------------------------------------------------------------------------------------------- garbage
@@ -592,11 +633,11 @@ cdef int _collect_steps(lua_State *L) noexcept:
 
 
 cdef bint _collect(Machine *machine, lua_State *L) noexcept:
-    machine.collecting = True
+    machine.unlimited = True  # the collector replaces its table of strings with a smaller one
     if lua.cpcall(L, _collect_steps, NULL) != 0:  # no memory or stack for it: the end of the next script asks again
         lua.settop(L, -2)
         machine.cycles_due = 0
-    machine.collecting = False
+    machine.unlimited = False
     return machine.cycles_due > 0
 
 

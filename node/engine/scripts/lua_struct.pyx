@@ -13,7 +13,7 @@ from libc.stdio cimport snprintf
 from libc.string cimport memchr, memcpy
 
 from node.engine.scripts.lua cimport LUA_TNUMBER, LuaApi, lua_load, lua_State
-from node.engine.scripts.lua_sandbox cimport Text
+from node.engine.scripts.lua_sandbox cimport Text, machine_of, machine_poll
 from node.engine.scripts.lua_text cimport raise_here, text_begin, text_push, text_put, text_put_byte
 
 cdef enum:
@@ -52,6 +52,7 @@ cdef bint _next(lua_State *L, Layout *layout) noexcept:
     cdef char said[64]
     cdef char option
     while layout.at[0]:
+        machine_poll(machine_of(L), L)
         option = layout.at[0]
         layout.at += 1
         layout.option = option

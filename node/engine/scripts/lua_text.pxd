@@ -2,7 +2,7 @@
 from libc.stdint cimport uint8_t
 from libc.string cimport memcpy
 
-from node.engine.scripts.lua cimport lua_State
+from node.engine.scripts.lua cimport lua_CFunction, lua_State
 from node.engine.scripts.lua_sandbox cimport Text
 
 
@@ -16,10 +16,12 @@ cdef int text_push(lua_State *L, Text *text) noexcept
 
 # Raises in Lua: "place: words".
 cdef int raise_here(lua_State *L, const char *words) noexcept
+# Adds a function to the table on top of the stack.
+cdef int set_function(lua_State *L, const char *name, lua_CFunction function) noexcept
 
 
 cdef inline int text_put(lua_State *L, Text *text, const void *data, size_t len_bytes) noexcept:
-    if text.room_bytes - text.used_bytes < len_bytes:
+    if text.room_bytes - text.used_bytes <= len_bytes:  # also gives an empty text an address
         text_grow(L, text, len_bytes)
     memcpy(text.at + text.used_bytes, data, len_bytes)
     text.used_bytes += len_bytes

@@ -2,12 +2,11 @@ from libc.stdint cimport uint8_t
 from libc.stdlib cimport realloc
 from libc.string cimport strlen
 
-from node.engine.scripts.lua cimport LuaApi, lua_load, lua_State
-from node.engine.scripts.lua_sandbox cimport Machine, Text, machine_of
+from node.engine.scripts.lua cimport LuaApi, lua_CFunction, lua_load, lua_State
+from node.engine.scripts.lua_sandbox cimport Machine, Text, machine_of, machine_release_text
 
 cdef enum:
     ROOM_MIN = 256
-    ROOM_KEPT = 65536
 
 cdef LuaApi lua
 lua_load(&lua)
@@ -34,10 +33,8 @@ cdef int text_grow(lua_State *L, Text *text, size_t more_bytes) noexcept:
 
 
 cdef int text_push(lua_State *L, Text *text) noexcept:
-    lua.pushlstring(L, <const char *> text.at, text.used_bytes)
-    if text.room_bytes > ROOM_KEPT:
-        text.at = <uint8_t *> realloc(text.at, ROOM_KEPT)  # it only shrinks
-        text.room_bytes = ROOM_KEPT
+    lua.pushlstring(L, <const char *> text.at if text.used_bytes else <const char *> b"", text.used_bytes)
+    machine_release_text(machine_of(L))
     return 0
 
 
@@ -46,3 +43,9 @@ cdef int raise_here(lua_State *L, const char *words) noexcept:
     lua.pushlstring(L, words, strlen(words))
     lua.concat(L, 2)
     return lua.error(L)
+
+
+cdef int set_function(lua_State *L, const char *name, lua_CFunction function) noexcept:
+    lua.pushcclosure(L, function, 0)
+    lua.setfield(L, -2, name)
+    return 0

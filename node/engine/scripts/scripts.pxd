@@ -18,6 +18,7 @@ cdef class Scripts:
     cdef readonly ScriptCache cache
     cdef readonly dict functions  # lower-case name -> Script (functions.pyx)
     cdef readonly dict libraries  # name -> Library
+    cdef list postponed  # callables that need the interpreter, for when the halted script has ended
     cdef readonly Script running  # None: none
     # Time. Without `others` (tests, the simulator) a script runs to its end.
     # callable(): lets the rest of the process live, and returns when the script may go on: the monotonic clock's ms
@@ -33,6 +34,7 @@ cdef class Scripts:
 
     cdef int open(self) except -1
     cdef int breathe(self) except -1
+    cdef int catch_up(self) except -1
     cdef int _revive(self) except -1
     cdef int refuse_others(self, bint refused) except -1
     # Runs a compiled library once, for it to register its functions: Scripts without a library.

@@ -44,12 +44,13 @@ from node.engine.scripts.lua_replies cimport TOO_DEEP, WRITTEN
 from node.engine.scripts.lua_run cimport AT_ERR, AT_HANDLER, AT_RUN, BOTTOM, REPLY_BYTES_MAX, make_bottom
 from node.engine.scripts.lua_sandbox cimport (
     Machine,
+    machine_begin,
     machine_close,
+    machine_end,
     machine_note_garbage,
     machine_open,
     machine_seed,
     machine_tidy,
-    machine_watch,
 )
 
 from node.engine.requests.reply import NO_DATA, CommandError
@@ -75,9 +76,9 @@ cdef inline int _call_limited(Scripts scripts) except -1:
     """Calls the function on top of the stack; returns Lua's status."""
     cdef Machine *machine = &scripts.machine
     cdef int status
-    machine.running = True
+    machine_begin(machine)
     status = lua.pcall(machine.L, 0, 0, AT_HANDLER)
-    machine.running = False
+    machine_end(machine)
     if machine.used_bytes > min(<size_t> LITTER_BYTES, machine.limit_bytes // 4):
         machine_note_garbage(machine)
     if machine.over_limit:
@@ -96,6 +97,7 @@ cdef class Scripts:
         self.cache.machine = &self.machine
         self.functions = {}
         self.libraries = {}
+        self.postponed = []
         self.replaced = {}
         self.job.scripts = <void *> <PyObject *> self
         self.job.frame = <void *> <PyObject *> self.frame
@@ -226,7 +228,7 @@ cdef class Scripts:
         cdef bytes refusal = None
         cdef Engine engine = self.engine
         cdef int status
-        if script.flags != SCRIPT_PLAIN or self.running is not None:
+        if script.flags != SCRIPT_PLAIN or self.machine.running:
             refusal = self._refusal(script, read_only)
             if refusal is not None:
                 return caller.reply_error_bytes(refusal)
@@ -284,11 +286,18 @@ cdef class Scripts:
         self.machine.killed = False
         self.verdict = None
         lua.settop(self.machine.L, BOTTOM)
-        return machine_watch(&self.machine)
+        return 0
+
+    cdef int catch_up(self) except -1:
+        """Does what had to wait for the end of a halted script."""
+        while self.postponed and not self.machine.running:
+            self.postponed.pop(0)()
+        return 0
 
     def tidy(self):
         """Collects some of what scripts have left behind; True: there may be more."""
-        return self.machine.L != NULL and self.running is None and machine_tidy(&self.machine)
+        self.catch_up()
+        return self.machine.L != NULL and not self.machine.running and machine_tidy(&self.machine)
 
     # ------------------------------------------------------------------------------------ while it runs
 
@@ -418,7 +427,7 @@ cdef class Scripts:
         """Why a script with flags may not begin (scriptPrepareForRun in Redis's script.c); None: it may."""
         cdef Engine engine = self.engine
         cdef int flags = script.flags
-        if self.running is not None:
+        if self.machine.running:
             return b"ERR a script is running"
         if flags & SCRIPT_NO_CLUSTER and engine.cluster:
             return b"ERR Can not run script on cluster, 'no-cluster' flag is set."

@@ -1,0 +1,4 @@
+from node.engine.scripts.lua cimport lua_State
+
+# Replaces the stock functions in the global libraries.
+cdef int open_patterns(lua_State *L) noexcept
