@@ -20,7 +20,7 @@ from node.engine.scripts.functions import (
     read_dump,
     restore_libraries,
 )
-from node.engine.scripts.scripts import scripts_in
+from node.engine.scripts.scripts import Compiling, scripts_in
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session
@@ -28,7 +28,8 @@ if TYPE_CHECKING:
 
 def load(session: Session, args: list[bytes]) -> Reply:
     """SCRIPT LOAD text: its digest."""
-    return scripts_in(session.engine).keep(args[2])
+    with Compiling(session, function=False):
+        return scripts_in(session.engine).keep(args[2])
 
 
 def exists(session: Session, args: list[bytes]) -> Reply:
@@ -76,7 +77,8 @@ def load_function(session: Session, args: list[bytes]) -> Reply:
         if word.lower() != b"replace":
             raise CommandError(f"ERR Unknown option given: {shown(word)}")
         replace = True
-    name = load_library(session.engine, args[-1], replace, limited=not session.apply_stream)
+    with Compiling(session, function=True):
+        name = load_library(session.engine, args[-1], replace, limited=not session.apply_stream)
     session.mark_changed()
     return name
 
@@ -166,7 +168,8 @@ def restore_functions(session: Session, args: list[bytes]) -> Reply:
     if policy not in (b"flush", b"append", b"replace"):
         raise CommandError("ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.")
     codes = read_dump(args[2])
-    restore_libraries(session.engine, codes, policy.decode(), limited=not session.apply_stream)
+    with Compiling(session, function=True):
+        restore_libraries(session.engine, codes, policy.decode(), limited=not session.apply_stream)
     session.propagate([*args[:2], dump_codes(codes), *args[3:]])  # in the version that every replica reads
     return OK
 

@@ -284,7 +284,7 @@ async def test_only_clients_have_to_load_functions_quickly(served: Served) -> No
     assert take_functions(served.ours.engine, [code.encode()]) == []
 
 
-SPARSE = "local t = loadstring('return {' .. (function(s) for i = 0, 30 do s = s .. '[' .. 2^i .. ']=1,' end return s end)('') .. '}')() "
+SPARSE = "local t = {" + ", ".join(f"[{2**power}] = 1" for power in range(30)) + "} "  # its length is 2^29
 SHARED = "local t = {} for i = 1, 15 do t = {t, t, t, t, t, t, t, t} end "
 # Each of these is one call, or a few instructions, that would take seconds or years.
 LONG_CALLS = {
@@ -324,7 +324,7 @@ async def test_a_long_library_call_lets_tasks_live_and_can_be_killed(served: Ser
         assert time.thread_time() - last_s < 0.25
         last_s = time.thread_time()
     served.scripts.kill(function=False)
-    assert (await one.hear())[0].startswith(KILLED[:-9])
+    assert (await one.hear())[0].startswith(KILLED)
     assert time.thread_time() - last_s < 0.5
     assert await one.ask("EVAL", "return 1", "0") == b":1\r\n"
 
@@ -332,7 +332,7 @@ async def test_a_long_library_call_lets_tasks_live_and_can_be_killed(served: Ser
 @pytest.mark.slow
 @pytest.mark.skipif(platform.machine() not in ("x86_64", "aarch64"), reason="needs the interrupted address")
 async def test_tasks_live_during_one_long_instruction(served: Served) -> None:
-    """These numbers collide in a table of 16,384 places, so the last assignment moves them in quadratic time."""
+    """These numbers collide in a table of 16,384 places, so growing to that size takes quadratic time."""
     script = (
         "local t = {} for i = 1, 8192 do t[2^52 + i * 16383] = 1 end"
         " redis.call('SET', 'at', 'before') t[0.5] = 1 redis.call('SET', 'at', 'after')"
@@ -353,7 +353,9 @@ async def test_a_full_sync_may_replace_the_function_that_runs(served: Served) ->
     """CVE-2026-23631."""
     library = "#!lua name=a\nredis.register_function('f', function() %s end)"
     one = await served.connect()
-    await one.ask("FUNCTION", "LOAD", library % ("local t = {'old'} " + SPIN % 0.1 + " collectgarbage() return t[1]"))
+    await one.ask(
+        "FUNCTION", "LOAD", library % ("local t = {'old'} " + SPIN % 0.1 + " collectgarbage() return t[1]")
+    )
     await one.send("FCALL", "f", "0")
     await served.wait_halted()
     new = (library % "return 'new'").encode()
@@ -361,6 +363,21 @@ async def test_a_full_sync_may_replace_the_function_that_runs(served: Served) ->
     assert library_codes(served.ours.engine) == [new]
     assert await one.hear() == [b"$3\r\nold\r\n"]
     assert await one.ask("FCALL", "f", "0") == b"$3\r\nnew\r\n"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("command", ["EVAL", "SCRIPT LOAD", "FUNCTION LOAD"])
+async def test_a_long_compilation_can_be_killed(served: Served, command: str) -> None:
+    served.scripts.busy_after_ms = 20
+    one, other = await served.connect(), await served.connect()
+    kind = "FUNCTION" if command == "FUNCTION LOAD" else "SCRIPT"
+    code = ("#!lua name=a\n" if kind == "FUNCTION" else "") + "local a return a" + " and a" * 100_000
+    await one.send(*command.split(), code, *(["0"] if command == "EVAL" else []))
+    await served.wait_halted()
+    assert (await other.ask("PING")).startswith(b"-BUSY")
+    assert await other.ask(kind, "KILL") == b"+OK\r\n"
+    assert b"killed by user" in (await one.hear())[0]
+    assert await one.ask("EVAL", "return 1", "0") == b":1\r\n"
 
 
 def test_a_reply_of_repeated_strings_has_a_limit(ours: Ours) -> None:

@@ -324,7 +324,11 @@ def test_a_script_cannot_change_the_libraries_of_others(ours: Ours) -> None:
 def test_patterns_match_as_a_real_servers(ours: Ours, theirs: Wire) -> None:
     chance = random.Random(1)
     for _ in range(3000):
-        command = [b"EVAL", f"return {{pcall(function() return {{{pattern_call(chance)}}} end)}}".encode(), b"0"]
+        command = [
+            b"EVAL",
+            f"return {{pcall(function() return {{{pattern_call(chance)}}} end)}}".encode(),
+            b"0",
+        ]
         assert ours.call(*command) == theirs.call(*command), command
 
 

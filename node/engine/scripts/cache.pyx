@@ -136,14 +136,21 @@ cdef class ScriptCache:
             raise CommandError("BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.")
         while machine_must_tidy(self.machine):
             machine_tidy(self.machine)
-        self.machine.ticks = NULL
         machine_begin(self.machine)
         lua.pushvalue(L, AT_COMPILE)
         lua.pushlightuserdata(L, &code_span)
         lua.pushlightuserdata(L, &source_span)
         status = lua.pcall(L, 2, 0, 0)
         machine_end(self.machine)
+        if status == 0 and self.machine.killed:  # after the parser's last allocation
+            lua.unref(L, LUA_REGISTRYINDEX, job_of(L).reference)
+            status = LUA_ERRMEM
         self.machine.killed = self.machine.over_limit = False
+        self.machine.line = 0
+        if self.machine.broke:  # Python has raised, and still does
+            self.machine.broke = False
+            lua.settop(L, BOTTOM)
+            return -1
         if status == LUA_ERRMEM:
             machine_note_garbage(self.machine)
         if status != 0:

@@ -240,6 +240,8 @@ def restore_libraries(Engine engine not None, list codes not None, str policy no
                 raise CommandError(b"ERR Library %b already exists" % name)
             load_library(engine, code, policy == "replace", limited)
     except CommandError:
+        scripts_of(engine).verdict = None  # the old libraries must come back even after FUNCTION KILL
+        scripts_of(engine).frame.wrote = True
         load_codes(engine, before)
         raise
 

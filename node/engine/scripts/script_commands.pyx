@@ -9,6 +9,10 @@ from node.engine.scripts.cache cimport DIGEST_CHARS, Script
 from node.engine.scripts.scripts cimport Scripts, scripts_of, scripts_opened
 
 from node.engine.requests.reply import CommandError
+from node.engine.scripts.scripts import Compiling
+
+cdef enum:
+    QUICK_TEXT_BYTES = 8192  # any such text compiles within a slice
 
 cdef const char *NOT_A_COUNT = b"ERR value is not an integer or out of range"
 
@@ -35,7 +39,11 @@ cdef int _eval_text(Session s, bint read_only) except -1:
     if not key_count_at(s, 2, &key_count, NOT_A_COUNT):
         return 0
     try:
-        script = scripts.cache.script_of(s.argv[1])
+        if s.argv[1].len_bytes <= QUICK_TEXT_BYTES:
+            script = scripts.cache.script_of(s.argv[1])
+        else:
+            with Compiling(s, False):
+                script = scripts.cache.script_of(s.argv[1])
     except CommandError as error:
         return s.reply_value(error.failure)
     return scripts.run(s, script, 3, key_count, read_only)

@@ -1,5 +1,5 @@
 # The Lua interpreter that scripts share, and the running script.
-from libc.stdint cimport int64_t
+from libc.stdint cimport int64_t, uint64_t
 
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.frame cimport Frame
@@ -26,6 +26,7 @@ cdef class Scripts:
     cdef public int64_t slice_us  # how long a script runs in one piece
     cdef public int64_t busy_after_ms  # busy-reply-threshold: then others are answered with BUSY; 0: never
     cdef readonly int64_t began_ms  # on the monotonic clock
+    cdef uint64_t load_end_ticks  # while a library's code runs: when its time is up
     cdef readonly bint halted  # the script stands still: others live
     cdef bytes verdict  # it is to end, with this error; None: it is not
     cdef dict replaced  # while others are refused: container -> its own subcommands

@@ -62,7 +62,7 @@ MEMORY_LIMIT_BYTES = 256 << 20
 cdef bytes OUT_OF_MEMORY = b"ERR not enough memory for the script: it may use %d bytes"
 SLICE_US = 5_000
 BUSY_AFTER_MS = 5_000
-cdef int LOAD_MS = 500  # a library has so long to register its functions: nobody else lives meanwhile
+cdef int LOAD_MS = 500  # a library has so long to register its functions
 
 cdef LuaApi lua
 lua_load(&lua)
@@ -87,6 +87,52 @@ cdef inline int _call_limited(Scripts scripts) except -1:
             scripts.verdict = OUT_OF_MEMORY % machine.limit_bytes
         return LUA_ERRMEM  # even if the script caught the error
     return status
+
+
+cdef inline void _begin_slice(Scripts scripts) noexcept:
+    cdef Engine engine = scripts.engine
+    if scripts.others is not None and engine.tick_source != NULL:
+        scripts.began_ms = engine.monotonic_ms
+        scripts.machine.ticks = engine.tick_source
+        scripts.machine.slice_end = engine.ticks_mark + <uint64_t> (scripts.slice_us * engine.ticks_per_us)
+
+
+cdef class Compiling:
+    """A block in which a client's code is compiled or loaded. It counts as a running script: it halts, and can be killed.
+
+    Args:
+        function: FUNCTION KILL ends it, not SCRIPT KILL.
+    """
+
+    cdef Scripts scripts
+    cdef Session caller
+    cdef bint function
+
+    def __cinit__(self, Session caller not None, bint function):
+        self.scripts = scripts_of(caller.engine)
+        self.caller = caller
+        self.function = function
+
+    def __enter__(self):
+        cdef Scripts scripts = self.scripts
+        if scripts.running is not None or self.caller.apply_stream:
+            self.caller = None
+            return
+        scripts.running = Script()
+        scripts.running.name = b""
+        scripts.frame.caller = self.caller
+        scripts.frame.wrote = False
+        scripts.job.with_arguments = self.function
+        _begin_slice(scripts)
+
+    def __exit__(self, _kind, error, _traceback):
+        cdef Scripts scripts = self.scripts
+        cdef bytes verdict = scripts.verdict
+        if self.caller is None:
+            return
+        scripts.running = scripts.frame.caller = scripts.verdict = None
+        if verdict is not None and isinstance(error, CommandError):
+            raise CommandError(verdict) from None
 
 
 cdef class Scripts:
@@ -137,13 +183,11 @@ cdef class Scripts:
         cdef lua_State *L = self.machine.L
         cdef list found = []
         cdef int status
-        if self.engine.tick_source != NULL:
+        self.load_end_ticks = ~<uint64_t> 0
+        if limited and self.engine.tick_source != NULL:
             self.machine.ticks = self.engine.tick_source
-            self.machine.slice_end = ~<uint64_t> 0
-            if limited:
-                self.machine.slice_end = (
-                    self.engine.tick_source() + <uint64_t> (LOAD_MS * 1000 * self.engine.ticks_per_us)
-                )
+            self.machine.slice_end = 0
+            self.load_end_ticks = self.engine.tick_source() + <uint64_t> (LOAD_MS * 1000 * self.engine.ticks_per_us)
         self.job.registered = <void *> <PyObject *> found
         lua.rawgeti(L, LUA_REGISTRYINDEX, code.reference)
         status = _call_limited(self)
@@ -155,7 +199,7 @@ cdef class Scripts:
                 _raise_pending()
             finally:
                 self._revive()
-        if status == 0:
+        if status == 0 and not self.machine.killed:
             lua.settop(L, BOTTOM)
             return found
         if self.machine.killed:
@@ -226,7 +270,6 @@ cdef class Scripts:
         cdef Frame frame = self.frame
         cdef Py_ssize_t mark = caller.out.used_bytes
         cdef bytes refusal = None
-        cdef Engine engine = self.engine
         cdef int status
         if script.flags != SCRIPT_PLAIN or self.machine.running:
             refusal = self._refusal(script, read_only)
@@ -251,10 +294,7 @@ cdef class Scripts:
         job.outcome = WRITTEN
         job.runs = True
         json_rules_begin(&self.machine.json)
-        if self.others is not None and engine.tick_source != NULL:
-            self.began_ms = engine.monotonic_ms
-            self.machine.ticks = engine.tick_source
-            self.machine.slice_end = engine.ticks_mark + <uint64_t> (self.slice_us * engine.ticks_per_us)
+        _begin_slice(self)
         lua.pushvalue(L, AT_RUN)
         status = _call_limited(self)
         job.runs = False
@@ -312,9 +352,12 @@ cdef class Scripts:
         cdef bint follower = keyspace.follower
         cdef bint sweeping = keyspace.sweeping
         cdef int epoch = keyspace.epoch
-        if self.job.registered != NULL:
+        if self.job.registered != NULL and engine.tick_source() >= self.load_end_ticks:
             self.verdict = b"ERR FUNCTION LOAD timeout"
             self.machine.killed = True
+            return 0
+        if self.running is None or self.others is None:  # code from a file or a primary
+            self.machine.slice_end = engine.tick_source() + <uint64_t> (self.slice_us * engine.ticks_per_us)
             return 0
         fd = caller.fd
         self.halted = True
@@ -393,12 +436,14 @@ cdef class Scripts:
             lua.settop(L, BOTTOM)
             if outcome == TOO_DEEP:
                 return caller.reply_error("ERR reached lua stack limit")
-            return caller.reply_error("ERR the script's reply is larger than %d bytes" % REPLY_BYTES_MAX)
+            return caller.reply_error_bytes(b"ERR the script's reply is larger than %d bytes" % REPLY_BYTES_MAX)
         else:
             said = self._error(status)
         lua.settop(L, BOTTOM)
         if self.machine.line > 0:
             said += b" script: %b, on %b:%d." % (script.name, self.machine.source, self.machine.line)
+        elif self.machine.killed:  # in an allocation, which leaves no place
+            said += b" script: %b." % script.name
         self.machine.line = 0
         return caller.reply_error_bytes(said)
 
