@@ -25,7 +25,8 @@ from tests.fuzz.guide import Guide
 
 # Of all inputs, by target. A program of `state` is some sixty changes, so few of them are much.
 SHARES: Mapping[str, float] = {
-    "commands": 0.27,
+    "commands": 0.25,
+    "lua": 0.02,
     "followed": 0.03,
     "codec": 0.09,
     "search_catalog": 0.01,

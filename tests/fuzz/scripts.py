@@ -1,3 +1,4 @@
+# ruff: noqa: E501 (tables of Lua text)
 """Fuzzes Lua scripts: the parser, and every library function with awkward arguments."""
 
 from __future__ import annotations
@@ -98,7 +99,9 @@ class Lua(Target):
     """An input is a script. It runs with little memory, and is killed if it takes long."""
 
     name = "lua"
-    words = tuple(word.encode() for word in (*NUMBERS, *OTHERS, *FUNCTIONS, " end ", "...", "[==[", "--[[", "\n"))
+    words = tuple(
+        word.encode() for word in (*NUMBERS, *OTHERS, *FUNCTIONS, " end ", "...", "[==[", "--[[", "\n")
+    )
 
     def __init__(self) -> None:
         self.renew()

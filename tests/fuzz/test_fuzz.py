@@ -24,6 +24,7 @@ INPUTS = {
     "followed": 500,
     "json": 1000,
     "log": 1000,
+    "lua": 300,
     "lzf": 5000,
     "memcached": 1000,
     "proxy": 2000,
