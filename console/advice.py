@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Final, Literal
 
 from client.cluster_view import Row
+from client.crashes import recent_crash
 from client.health import MEMBER_STATES, Problem, follow_error, judge
 from client.node_view import NodeView, Views
 from client.problems import ProblemKind
@@ -56,6 +57,11 @@ def advise(members: Views, rows: Sequence[Row]) -> list[Advice]:
     for row in rows:
         if row.address in views:
             found += _certificate_reminders(row.node, views[row.address])
+            if crash := recent_crash(views[row.address]):
+                remedy = (
+                    "Send us the report: it has no keys or values. Delete the file to clear this message."
+                )
+                found.append(Advice("warn", f"{row.node} {crash}.", remedy))
     return sorted(found, key=lambda each: each.level)
 
 

@@ -202,10 +202,12 @@ class Screen:
         endpoints: Mapping[Address, EndpointPorts],
         shape: ShapeView | None,
         follow: Sequence[Mapping[str, object]],
+        crashes: Sequence[str] = (),
     ) -> None:
         document = {
             "healthy": not troubles,
             "troubles": troubles,
+            "crashes": crashes,
             "launcher_died": launcher_died,
             "cluster_mode": "disabled" if plain else "enabled",
             "endpoints": [{"host": where.host, **asdict(each)} for where, each in endpoints.items()],

@@ -54,11 +54,13 @@ from node.engine.files.log_writer import LogWriter
 from node.engine.memory.alloc import keep_pages
 from node.engine.requests.reply import CommandError
 from node.engine.requests.session import Session
+from node.engine.sockets.fatal_signals import report_clients_of
 from node.engine.sockets.pump import Pump, boottime_ms
 from node.engine_factory import assemble_engine, observe
 from node.event_loop import drive_pump
 from node.follow.manager import FollowManager
 from node.follow.sockets import SourceSockets
+from node.lifecycle.crash_report import crash_fields
 from node.lifecycle.daemon import log_to_stderr, settled
 from node.lifecycle.graceful_shutdown import depart
 from node.lifecycle.housekeeping import Housekeeping
@@ -171,7 +173,7 @@ class Node:
         self.memory = MemoryKeeper(config, self.pump, self.replication)
         self.info_sections: Mapping[str, InfoSection] = {
             "memory": self.memory.info_fields,
-            "server": self._certificates.info_fields,
+            "server": lambda: (*self._certificates.info_fields(), *crash_fields()),
             "replication": lambda: report.info_fields(self.replication, boottime_ms()),
             "syncs": lambda: report.sync_fields(self.replication),
             "persistence": self.persistence.info_fields,
@@ -486,6 +488,7 @@ def _address(text: str, flag: str) -> tuple[str, int]:
 
 async def serve(node: Node) -> None:
     """Runs a node until a signal or SHUTDOWN stops it."""
+    report_clients_of(node.pump)
     async with trio.open_nursery() as nursery:
         await nursery.start(stop_on_signals, lambda hurry: node.stop(now=hurry))
         port = await nursery.start(_run_and_cancel, node, nursery.cancel_scope)

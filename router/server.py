@@ -44,9 +44,11 @@ from node.config.config import Config, ConfigError, StartError
 from node.config.key_file import load_keyring
 from node.context import InfoSection
 from node.engine.proxy.pump import ProxyPump
+from node.engine.sockets.fatal_signals import report_clients_of
 from node.engine.sockets.pump import boottime_ms
 from node.engine_factory import assemble_engine, observe
 from node.event_loop import drive_pump
+from node.lifecycle.crash_report import crash_fields
 from node.lifecycle.daemon import log_to_stderr, settled
 from node.lifecycle.log_format import set_log_format
 from node.lifecycle.signals import run_to_end, stop_on_signals
@@ -116,7 +118,7 @@ class Router:
         self.memory = MemoryKeeper(config, self.pump, None)
         self.info_sections: dict[str, InfoSection] = {
             "memory": self.memory.info_fields,
-            "server": self._certificates.info_fields,
+            "server": lambda: (*self._certificates.info_fields(), *crash_fields()),
             "replication": self._info_replication,
             "cluster": self._info_cluster,
         }
@@ -188,6 +190,7 @@ class Router:
             OSError: the bus port cannot be bound.
             StateError: the state file cannot be written.
         """
+        report_clients_of(self.pump)
         carries = self.config.text("router-mode") == "proxy"
         reader_port = "router-reader-port"
         memcached = MemcachedListeners(self.config, self.pump, self.ports)
@@ -321,9 +324,8 @@ def make_router(options: argparse.Namespace, start_console: StartConsole | None 
     """
     if not 0 < options.port <= PORT_MAX:
         raise ConfigError(f"--port {options.port}: choose 1 to {PORT_MAX}")
-    config = Config.load(
-        options.config, [f"port={options.port}", f"bind={options.bind}", "cluster-enabled=yes", *options.set]
-    )
+    settings = [f"port={options.port}", f"bind={options.bind}", f"dir={options.dir}", "cluster-enabled=yes"]
+    config = Config.load(options.config, [*settings, *options.set])
     set_log_format(config.text("log-format"))  # the service may log before `settled`
     me = announced(config, "router")
     rng = random.Random(secrets.randbits(64))

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from client.cluster_view import build_rows
+from client.crashes import recent_crash
 from client.discovery import BUSY_TIMEOUT_MS, discover, explain_no_answer
 from client.errors import Failed
 from client.failover_history import collect
@@ -64,6 +65,7 @@ def status(address: Address, screen: Screen, *, as_json: bool) -> int:
         return 1
     rows = build_rows(seen)
     heard = {where: each for where, each in seen.items() if isinstance(each, NodeView)}
+    crashes = [f"{where} {crash}" for where, each in heard.items() if (crash := recent_crash(each))]
     plain = any(each.plain for each in heard.values())
     endpoints = {where: each.endpoints for where, each in heard.items() if any(each.endpoints.ports())}
     troubles = find_troubles(seen, STATUS | {ProblemKind.BEHIND_SOURCE}, plain=plain)
@@ -78,7 +80,7 @@ def status(address: Address, screen: Screen, *, as_json: bool) -> int:
         shards = {} if progress is None else progress.shards
         screen.json(
             rows, troubles, launcher_died=bool(orphaned), plain=plain, endpoints=endpoints, shape=view.shape,
-            follow=[{"address": str(at), **asdict(each)} for at, each in shards.items()],
+            follow=[{"address": str(at), **asdict(each)} for at, each in shards.items()], crashes=crashes,
         )  # fmt: skip
     else:
         screen.table(rows, plain=plain)
@@ -91,7 +93,7 @@ def status(address: Address, screen: Screen, *, as_json: bool) -> int:
         if view.shape is not None and view.shape.to_do:
             shape = Shape(view.shape.shards, view.shape.replicas)
             screen.note(f"scaling to {shape}: {view.shape.to_do}")
-        for text in troubles:
+        for text in (*crashes, *troubles):
             screen.note(text)
         if orphaned:
             screen.note(

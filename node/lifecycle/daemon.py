@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 from node.config.config import ConfigError
 from node.config.parameters import LOG_LEVELS
+from node.lifecycle.crash_report import report_crashes, report_exception
 from node.lifecycle.log_format import LEGACY, set_log_format
 
 if TYPE_CHECKING:
@@ -36,12 +37,15 @@ def settled(config: Config) -> Iterator[None]:
     background = config.flag("daemonize")
     if background:
         _go_to_background()
+    report_crashes(config)
     path = Path(config.text("pidfile")).absolute() if config.text("pidfile") else None
     try:
         if path is not None:
             _write_number(path)
         yield
     except Exception as error:
+        if isinstance(error, ExceptionGroup):  # from trio; `run_to_end` unwraps what a user can mend
+            report_exception(error)
         if background or config.text("logfile"):
             log.error("%s", error)  # nobody reads what the command says
         raise

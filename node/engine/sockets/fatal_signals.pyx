@@ -1,0 +1,242 @@
+"""Writes a report when a fatal signal ends the process. node/lifecycle/crash_report.py sets it up.
+
+The handler allocates nothing and takes no lock. It costs commands nothing: it looks for the sessions that are inside one.
+"""
+
+from cpython.dict cimport PyDict_Next
+from cpython.object cimport PyObject
+from libc.signal cimport SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV
+from libc.stdint cimport int64_t
+from libc.stdlib cimport malloc
+from libc.string cimport memset, strlen
+from posix.fcntl cimport O_APPEND, O_CLOEXEC, O_CREAT, O_TRUNC, O_WRONLY, open as open_file
+from posix.signal cimport SA_ONSTACK, SA_RESETHAND, sigaction, sigaction_t, sigaltstack, stack_t
+from posix.time cimport CLOCK_REALTIME, clock_gettime, timespec
+from posix.unistd cimport alarm, close, pread, write
+
+from node.engine.requests.call cimport NOTHING_RUNS
+from node.engine.requests.session cimport Session
+from node.engine.sockets.pump cimport Pump
+
+cdef extern from *:
+    """
+    #if __has_include(<execinfo.h>)
+    #include <execinfo.h>
+    #else
+    #define backtrace(frames, count) 0
+    #define backtrace_symbols_fd(frames, count, fd)
+    #endif
+    #define ascii_of(text) (PyUnicode_Check(text) && PyUnicode_IS_ASCII(text) ? (const char *) PyUnicode_DATA(text) : "?")
+    """
+    int backtrace(void **frames, int count) noexcept
+    void backtrace_symbols_fd(void **frames, int count, int fd) noexcept
+    const char *ascii_of(PyObject *text) noexcept
+    int raise_signal "raise"(int number) noexcept
+
+cdef enum:
+    STACK_BYTES = 262144  # the handler's own, because the signal may mean that the stack is full
+    REPORT_BYTES = 32768
+    FRAMES_MAX = 64
+    COMMANDS_MAX = 8  # halted commands are running too
+    NAME_BYTES_MAX = 64
+    PATIENCE_S = 5  # then SIGALRM ends a handler that hangs
+
+cdef struct Writer:
+    char *at
+    char *end
+
+cdef char report[REPORT_BYTES]
+cdef char line[3 * REPORT_BYTES]
+cdef int scratch = -1
+cdef bytes report_path = b""
+cdef bytes process_name = b""
+cdef bytes log_path = b""
+cdef bytes log_before_time = b""
+cdef bytes log_after_time = b" "
+cdef bytes log_end = b""
+cdef bint log_quoted = False
+cdef dict sessions = None
+cdef bint reporting = False
+
+
+cdef inline void _put_byte(Writer *writer, char byte) noexcept:
+    if writer.at < writer.end:
+        writer.at[0] = byte
+        writer.at += 1
+
+
+cdef void _put(Writer *writer, const char *text) noexcept:
+    cdef size_t index
+    for index in range(strlen(text)):
+        _put_byte(writer, text[index])
+
+
+cdef void _put_number(Writer *writer, int64_t number, int digits_min) noexcept:
+    if number >= 10 or digits_min > 1:
+        _put_number(writer, number // 10, digits_min - 1)
+    _put_byte(writer, <char> (c'0' + number % 10))
+
+
+cdef void _put_time(Writer *writer, int64_t now_s) noexcept:
+    """ISO 8601 in UTC. The C library's functions take a lock."""
+    cdef int64_t day = now_s // 86400
+    cdef int year = 1970
+    cdef int month = 1
+    cdef int length
+    while True:
+        if month == 2:
+            length = 28 + (year % 4 == 0 and (year % 100 != 0 or year % 400 == 0))
+        else:
+            length = 30 if month in (4, 6, 9, 11) else 31
+        if day < length:
+            break
+        day -= length
+        year += month // 12
+        month = month % 12 + 1
+    _put_number(writer, year, 4)
+    _put_byte(writer, c'-')
+    _put_number(writer, month, 2)
+    _put_byte(writer, c'-')
+    _put_number(writer, day + 1, 2)
+    _put_byte(writer, c'T')
+    _put_number(writer, now_s // 3600 % 24, 2)
+    _put_byte(writer, c':')
+    _put_number(writer, now_s // 60 % 60, 2)
+    _put_byte(writer, c':')
+    _put_number(writer, now_s % 60, 2)
+    _put(writer, b"+00:00")
+
+
+cdef void _put_commands(Writer *writer) noexcept:
+    cdef Py_ssize_t position = 0
+    cdef PyObject *session = NULL
+    cdef const char *name
+    cdef size_t index
+    cdef int count = 0
+    while sessions is not None and count < COMMANDS_MAX and PyDict_Next(sessions, &position, NULL, &session):
+        if (<Session> session).changes_mark == NOTHING_RUNS or (<Session> session).command is None:
+            continue
+        count += 1
+        _put(writer, b"command: ")
+        _put(writer, ascii_of(<PyObject *> (<Session> session).command.name))
+        _put(writer, b"\nclient: id=")
+        _put_number(writer, (<Session> session).id, 1)
+        _put(writer, b" addr=")
+        _put(writer, ascii_of(<PyObject *> (<Session> session).address))
+        if (<Session> session).name is not None:
+            _put(writer, b" name=")
+            name = (<Session> session).name
+            for index in range(min(strlen(name), <size_t> NAME_BYTES_MAX)):
+                _put_byte(writer, name[index])
+        _put_byte(writer, c'\n')
+    if count == 0:
+        _put(writer, b"command: none\n")
+
+
+cdef void _write_file(const char *path, int flags, const char *text, const char *end) noexcept:
+    """Without a path, to standard error. A failure leaves nothing else to try."""
+    cdef int fd = open_file(path, flags | O_WRONLY | O_CREAT | O_CLOEXEC, 0o600) if path[0] else 2
+    if fd >= 0:
+        write(fd, text, <size_t> (end - text))
+    if fd > 2:
+        close(fd)
+
+
+cdef void _write_log(const char *end, int64_t now_s) noexcept:
+    cdef Writer writer = Writer(&line[0], &line[0] + sizeof(line))
+    cdef const char *at = report
+    _put(&writer, log_before_time)
+    _put_time(&writer, now_s)
+    _put(&writer, log_after_time)
+    while at < end:
+        if log_quoted and at[0] in (c'\n', c'"', c'\\'):
+            _put_byte(&writer, c'\\')
+            _put_byte(&writer, c'n' if at[0] == c'\n' else at[0])
+        else:
+            _put_byte(&writer, at[0] if at[0] == c'\n' or 32 <= at[0] < 127 else c'?')
+        at += 1
+    _put(&writer, log_end)
+    _write_file(log_path, O_APPEND, line, writer.at)
+
+
+cdef const char *_signal_name(int number) noexcept:
+    if number == SIGSEGV:
+        return b"SIGSEGV"
+    if number == SIGBUS:
+        return b"SIGBUS"
+    if number == SIGFPE:
+        return b"SIGFPE"
+    if number == SIGILL:
+        return b"SIGILL"
+    return b"SIGABRT"
+
+
+cdef void _on_signal(int number) noexcept:
+    global reporting
+    cdef Writer writer = Writer(&report[0], &report[0] + REPORT_BYTES)
+    cdef void *frames[FRAMES_MAX]
+    cdef timespec now
+    if not reporting:
+        reporting = True
+        alarm(PATIENCE_S)
+        close(0)  # frees a descriptor, in case all are in use
+        clock_gettime(CLOCK_REALTIME, &now)
+        _put(&writer, b"the process has crashed\ncause: ")
+        _put(&writer, _signal_name(number))
+        _put(&writer, b"\ntime: ")
+        _put_time(&writer, now.tv_sec)
+        _put(&writer, b"\nprocess: ")
+        _put(&writer, process_name)
+        _put_byte(&writer, c'\n')
+        _put_commands(&writer)
+        _write_file(report_path, O_TRUNC, report, writer.at)  # walking a damaged stack may fault again
+        write(scratch, <const char *> b"\nNative stack:\n", 15)
+        backtrace_symbols_fd(frames, backtrace(frames, FRAMES_MAX), scratch)
+        writer.at += max(pread(scratch, writer.at, <size_t> (writer.end - writer.at), 0), 0)
+        _write_log(writer.at, now.tv_sec)
+        _write_file(report_path, O_TRUNC, report, writer.at)
+    raise_signal(number)  # the default action is back: the exit status and the core file are the signal's
+
+
+def catch_fatal_signals(int scratch_fd, bytes path not None, bytes process not None):
+    """Installs the handler, once for a process.
+
+    Args:
+        scratch_fd: an empty file for the stacks. An earlier handler of the same signal may write to it.
+        path: the report's file.
+        process: the version and the process id.
+    """
+    global scratch, report_path, process_name
+    cdef sigaction_t action
+    cdef void *frame
+    cdef int number
+    scratch, report_path, process_name = scratch_fd, path, process
+    backtrace(&frame, 1)  # the first call loads a library
+    memset(&action, 0, sizeof(action))
+    action.sa_handler = <void (*)(int) noexcept nogil> _on_signal
+    action.sa_flags = SA_ONSTACK | SA_RESETHAND
+    for number in (SIGSEGV, SIGBUS, SIGFPE, SIGILL, SIGABRT):
+        sigaction(number, &action, NULL)
+
+
+def give_handlers_a_stack():
+    """Replaces this thread's stack for signal handlers with one that holds two nested handlers."""
+    cdef stack_t stack
+    stack.ss_sp = malloc(STACK_BYTES)
+    if stack.ss_sp == NULL:
+        raise MemoryError("no memory for the stack of signal handlers")
+    stack.ss_size = STACK_BYTES
+    stack.ss_flags = 0
+    sigaltstack(&stack, NULL)
+
+
+def set_crash_log(bytes path not None, bytes before_time not None, bytes after_time not None, bytes end not None, *, bint quoted):
+    """Where and how the report is logged. `path`: empty for standard error. `quoted`: as a JSON string, on one line."""
+    global log_path, log_before_time, log_after_time, log_end, log_quoted
+    log_path, log_before_time, log_after_time, log_end, log_quoted = path, before_time, after_time, end, quoted
+
+
+def report_clients_of(Pump pump):
+    """The report names the commands that this pump's clients are running."""
+    global sessions
+    sessions = None if pump is None else pump.sessions

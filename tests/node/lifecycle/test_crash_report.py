@@ -1,0 +1,129 @@
+"""A process that crashes says why, and its successor shows it."""
+
+from __future__ import annotations
+
+import json
+import os
+import resource
+import signal
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from datetime import datetime
+from pathlib import Path
+
+import pytest
+import redis
+import trio
+
+from client.cluster_view import build_rows
+from client.node_view import observe_all
+from client.ports import free_port
+from client.topology import Address
+from console.advice import advise
+from tests.protocol import request
+
+pytestmark = pytest.mark.slow
+
+GRAPEVINE = str(Path(sys.executable).with_name("grapevine"))
+
+
+@contextmanager
+def running(directory: Path, port: int, *words: str) -> Iterator[subprocess.Popen[bytes]]:
+    with (directory / "stderr").open("ab") as log:
+        command = [GRAPEVINE, *words, "--port", str(port), "--dir", str(directory)]
+        process = subprocess.Popen(command, stderr=log)
+    try:
+        resource.prlimit(process.pid, resource.RLIMIT_CORE, (0, 0))
+        while process.poll() is None:
+            try:
+                with redis.Redis(port=port) as client:
+                    client.ping()
+                break
+            except redis.ConnectionError:
+                time.sleep(0.05)
+        yield process
+    finally:
+        process.kill()
+        process.wait()
+
+
+def test_the_report_names_the_command_and_status_shows_it(tmp_path: Path) -> None:
+    port = free_port()
+    with (
+        running(tmp_path, port, "node", "--set", "busy-reply-threshold=1") as process,
+        socket.create_connection(("127.0.0.1", port)) as client,
+        redis.Redis(port=port) as other,
+    ):
+        assert "grapevine_crash_time" not in other.info("server")
+        client.sendall(request([b"CLIENT", b"SETNAME", b"billing"]))
+        client.recv(100)
+        client.sendall(request([b"EVAL", b"while 'secret' do end", b"1", b"secret", b"secret"]))
+        with pytest.raises(redis.ResponseError, match="BUSY"):  # noqa: PT012
+            while True:
+                other.ping()
+        os.kill(process.pid, signal.SIGSEGV)
+        assert process.wait() == -signal.SIGSEGV
+        address = f"addr=127.0.0.1:{client.getsockname()[1]} name=billing"
+    report = (tmp_path / f"crash-{port}.log").read_text()
+    assert report in (tmp_path / "stderr").read_text()
+    for part in ("cause: SIGSEGV\n", "command: eval\n", address, "event_loop.py", "Native stack:"):
+        assert part in report
+    assert "secret" not in report
+
+    with running(tmp_path, port, "node"):
+        status = [GRAPEVINE, "status", "--port", str(port)]
+        shown = subprocess.run(status, capture_output=True, text=True, check=False)
+        assert "SIGSEGV in EVAL" in shown.stdout + shown.stderr
+        document = json.loads(subprocess.run([*status, "--json"], capture_output=True, check=False).stdout)
+        assert f"crash-{port}.log" in document["crashes"][0]
+
+        def advice() -> str:
+            views = trio.run(observe_all, [Address("127.0.0.1", port)], 20_000)
+            return " ".join(each.what for each in advise(views, build_rows(views)))
+
+        assert "SIGSEGV in EVAL" in advice()
+        os.utime(tmp_path / f"crash-{port}.log", (1, time.time() - 8 * 86_400))
+        assert "SIGSEGV" not in advice()
+
+
+def test_a_structured_log_gets_the_report_as_one_record(tmp_path: Path) -> None:
+    log, port = tmp_path / "log", free_port()
+    with running(tmp_path, port, "node", "--set", f"logfile={log}") as process:
+        with redis.Redis(port=port) as client:
+            client.config_set("log-format", "json")
+        os.kill(process.pid, signal.SIGABRT)
+        assert process.wait() == -signal.SIGABRT
+    record = json.loads(log.read_text().splitlines()[-1])
+    assert (record["level"], record["pid"]) == ("critical", process.pid)
+    assert record["message"] == (tmp_path / f"crash-{port}.log").read_text()
+    assert "cause: SIGABRT\n" in record["message"]
+    assert abs(datetime.fromisoformat(record["timestamp"]).timestamp() - time.time()) < 600
+
+
+@pytest.mark.parametrize(
+    ("fault", "cause", "frame"),
+    [
+        ("faulthandler._stack_overflow()", "SIGSEGV", "Native stack:"),
+        ("raise ExceptionGroup('', [KeyError('sec' + 'ret')])", "KeyError", ""),
+    ],
+)
+def test_a_full_stack_and_an_exception_are_reported(
+    tmp_path: Path, fault: str, cause: str, frame: str
+) -> None:
+    program = f"""
+import faulthandler, resource
+from node.config.config import Config
+from node.lifecycle.daemon import settled
+resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+with settled(Config.load(None, ["dir={tmp_path}", "port=1"])):
+    {fault}
+"""
+    assert subprocess.run([sys.executable, "-c", program], capture_output=True, check=False).returncode != 0
+    report = (tmp_path / "crash-1.log").read_text()
+    assert f"cause: {cause}\n" in report
+    assert frame in report
+    assert "secret" not in report
