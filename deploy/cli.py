@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from deploy.access import add_access, enter, port
-from deploy.following.options import add_follow_options
+from deploy.following.options import add_follow_options, add_skip_types
 from node.config.argument_parser import Parser
 
 if TYPE_CHECKING:
@@ -310,6 +310,7 @@ def build_parser() -> Parser:
         " distribution of slots.",
     )
     add_access(load)
+    add_skip_types(load)
     load.add_argument(
         "--from", type=Path, nargs="+", required=True, metavar="DIR", dest="sources",
         help="the backup's directory, snapshot files, or logs (appendonlydir)",
@@ -648,8 +649,8 @@ def _save_or_load(options: argparse.Namespace, address: Address) -> int:
         def load(screen: Screen) -> int:
             keys = find_key_file_if_here(address) if key_file is None else key_file
             if options.verify:
-                return verify(paths, options.until, screen, keys)
-            return restore(address, paths, options.until, screen, keys)
+                return verify(paths, options.until, screen, keys, skip_types=options.skip_types)
+            return restore(address, paths, options.until, screen, keys, skip_types=options.skip_types)
 
         return _closing(Screen(), load)
     if options.no_encryption:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections import deque
 from dataclasses import replace
+from typing import Final
 
 import trio
 
@@ -13,15 +15,20 @@ from client.tls import trusting
 from client.topology import BadView
 from deploy.commands.rebalance import see
 from deploy.following.check import check
+from deploy.following.findings import accepting
 from deploy.following.follower import promote, read_progress, start
+from deploy.following.left_behind import list_left_behind
 from deploy.following.side import Layout, Side, survey
 from deploy.following.switch import Undecided, switch
 from deploy.local.plan import ClusterPlan
 from deploy.local.reshaping import nodes_of
 from deploy.local.tls_files import ca_file
+from manage.following import ACCEPT_TAG
 from manage.observed_group import ObservedGroup
 from manage.steps import CheckSource, Follow, FollowStep, Rebalance, Source, StepOutcome, Switch, TakeWrites
 from node.slots.slot_balance import plan_moves
+
+LEFT_BEHIND_EVENTS_MAX: Final = 50  # the last lines, which end with the count
 
 
 def _side(source: Source) -> Side:
@@ -50,7 +57,13 @@ async def perform_follow_step(step: FollowStep, reporter: Progress) -> StepOutco
             return await _check(group, step)
         case Follow():
             try:
-                await start(group, await survey(_side(step.source)), replace=step.replace)
+                await start(
+                    group,
+                    await survey(_side(step.source)),
+                    replace=step.replace,
+                    accepted=step.accept,
+                    skip_types=step.skip_types,
+                )
             except Failed as error:  # a primary group will return, and an outside server may not
                 return StepOutcome(str(error), final=isinstance(step.source, tuple))
         case Switch():
@@ -68,13 +81,18 @@ async def perform_follow_step(step: FollowStep, reporter: Progress) -> StepOutco
 
 async def _check(group: Layout, step: CheckSource) -> StepOutcome:
     try:
+        source = await survey(_side(step.source))
         findings = await check(
-            group, await survey(_side(step.source)), replace=step.replace, way_back=False, users=False
+            group, source, replace=step.replace, way_back=False, users=False, skip_types=step.skip_types
         )
     except (Failed, BadView) as error:
         return StepOutcome(str(error), final=True)
-    warnings = tuple(f"Warning: {each.text}" for each in findings if not each.blocks)
-    return StepOutcome("; ".join(each.text for each in findings if each.blocks), final=True, notes=warnings)
+    findings, lines = accepting(findings, step.accept), deque[str](maxlen=LEFT_BEHIND_EVENTS_MAX)
+    await list_left_behind(source, step.skip_types, lines.append)
+    notes = (*(f"Warning: {each.text}" for each in findings if not each.blocks), *lines)
+    problems = "; ".join(f"{each.text} [{each.name}]" for each in findings if each.blocks)
+    hint = f". To go on regardless, put the names in brackets into the group's tag {ACCEPT_TAG}"
+    return StepOutcome(problems and problems + hint, final=True, notes=notes)
 
 
 async def _switch(group: Layout, step: Switch) -> StepOutcome:

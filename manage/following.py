@@ -18,6 +18,9 @@ from manage.steps import CheckSource, Follow, FollowStep, Rebalance, StepOutcome
 # Values of Group.follows besides a group's id.
 OUTSIDE: Final = "(migration)"
 UNKNOWN: Final = "(unknown)"  # an interrupted step may have left it following or fenced
+# Tags of a replication group that stand for --accept and --skip-types in its migration.
+ACCEPT_TAG: Final = "grapevine:accept"
+SKIP_TYPES_TAG: Final = "grapevine:skip-types"
 
 
 def members_of_datastore(state: ManagerState, datastore_id: str) -> list[Group]:
@@ -33,11 +36,11 @@ def next_follow_step(state: ManagerState, group: Group, settings: ManagerSetting
         source = tuple(Address(*each) for each in migration.endpoints)
         match migration.stage:
             case "testing" | "checking":
-                return CheckSource(plan, source, migration.replace)
+                return CheckSource(plan, source, migration.replace, migration.accept, migration.skip_types)
             case "starting":
-                return Follow(plan, source, migration.replace)
+                return Follow(plan, source, migration.replace, migration.accept, migration.skip_types)
             case "completing":
-                return Switch(plan, source)
+                return Switch(plan, source, migration.accept)
         return None
     datastore = state.datastores.get(group.datastore)
     if datastore is None or datastore.primary == group.id:

@@ -51,12 +51,17 @@ class Restart:
 
 @dataclass(slots=True)
 class Migration:
-    """A migration from an outside server. `replace`: the group's keys may be discarded."""
+    """A migration from an outside server. `replace`: the group's keys may be discarded.
+
+    `accept`, `skip_types`: as the options of `grapevine follow`.
+    """
 
     endpoints: list[tuple[str, int]]
     stage: Literal["testing", "checking", "starting", "syncing", "completing"]
     replace: bool = False
     auto_cutover: bool = False
+    accept: tuple[str, ...] = ()
+    skip_types: tuple[str, ...] = ()
 
 
 @dataclass(slots=True)

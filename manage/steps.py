@@ -107,6 +107,8 @@ class CheckSource:
     plan: ClusterPlan
     source: Source
     replace: bool
+    accept: tuple[str, ...] = ()
+    skip_types: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,14 +118,17 @@ class Follow:
     plan: ClusterPlan
     source: Source
     replace: bool
+    accept: tuple[str, ...] = ()
+    skip_types: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class Switch:
-    """Take over the writes from the source; none is lost."""
+    """Take over the writes from the source; none is lost. `accept`: problems that do not stop it."""
 
     plan: ClusterPlan
     source: Source
+    accept: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,12 +12,13 @@ The last kind is made of commands whose answer would have to come from every pri
 A client that knows the cluster asks them itself; for one that does not router/proxy does, where it is wanted.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from gossip.slots import slot_of
 from node.cluster.endpoints import redirection
+from node.commands.secret_arguments import all_from
 from node.commands.table import CommandSpec
 from node.context import process_of
 from node.engine.requests.reply import CommandError, Reply
@@ -33,9 +34,15 @@ def router_commands(specs: Iterable[CommandSpec]) -> Iterator[CommandSpec]:
     """The rows of a router's table, from those of a node's."""
     for spec in specs:
         if spec.group == "search":
-            yield replace(spec, handler=redirect, subcommands=())
+            yield _answered_by(redirect, spec)
         else:
-            yield spec if stays(spec) else replace(spec, handler=refuse, subcommands=())
+            yield spec if stays(spec) else _answered_by(refuse, spec)
+
+
+def _answered_by(handler: "Callable[[Session, list[bytes]], Reply]", spec: CommandSpec) -> CommandSpec:
+    """The row loses its subcommands. If one of them takes a password, no argument may be logged."""
+    secrets = all_from(1) if any(each.secrets for each in spec.subcommands) else spec.secrets
+    return replace(spec, handler=handler, subcommands=(), secrets=secrets)
 
 
 def stays(spec: CommandSpec) -> bool:

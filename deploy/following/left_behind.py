@@ -1,8 +1,9 @@
-"""Lists the source's keys of the data types that are not copied."""
+"""Finds the keys of data types that the other side cannot hold."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Collection
+from collections.abc import AsyncGenerator, Callable, Collection
+from contextlib import aclosing
 from typing import Final
 
 from client.errors import Failed
@@ -32,7 +33,22 @@ async def list_left_behind(source: Layout, types: Collection[str], say: Callable
             say(f"{count} keys of type {type_name} stay only at {source.side}")
 
 
-async def _scan(side: Side, node: NodeView, database: int, type_name: str) -> AsyncIterator[bytes]:
+async def require_loadable(old: Layout, new: Layout) -> None:
+    """Raises Failed if `old` is Redis and `new` has a Bloom filter.
+
+    Redis cannot read our filters, even those that were its own. It would drop its data for a snapshot that
+    it then fails to load.
+    """
+    if old.primaries[0].version or "valkey_version" in old.primaries[0].info:
+        return
+    for node in new.primaries:
+        for database in databases(node):
+            async with aclosing(_scan(new.side, node, database, "bloomfltr")) as names:
+                async for _ in names:
+                    raise Failed(f"{old.side} cannot load the Bloom filters of {new.side}")
+
+
+async def _scan(side: Side, node: NodeView, database: int, type_name: str) -> AsyncGenerator[bytes, None]:
     cursor, select = b"0", [("SELECT", database)] if database else []
     while True:
         scan = ("SCAN", cursor, "COUNT", SCAN_KEYS, "TYPE", type_name)

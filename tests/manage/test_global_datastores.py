@@ -11,6 +11,7 @@ from manage.settings import ManagerSettings
 from manage.wire.faults import Fault
 from tests.manage.local import PATIENCE_S, running_manager, wait_status
 from tests.manage.world import Driver, World
+from tests.node.follow.clusters import Peer
 from tests.oracle import RedisServer
 from tests.peers import needs
 from tests.waiting import wait_until
@@ -148,6 +149,37 @@ def test_a_migration_moves_a_redis_server_into_a_group(manager):
         with pytest.raises(redis.ResponseError, match="NOREPLICAS"):
             old.set("late", 1)
         assert "cmdstat_auth" not in old.info("commandstats")  # the manager's password stays at home
+
+
+@pytest.mark.slow
+@needs("redis-8.8")
+def test_a_migration_accepts_the_problems_that_a_tag_names(manager):
+    api, target = manager.client(), {"ReplicationGroupId": "tagged"}
+    api.create_replication_group(**FIRST | target)
+    arn = wait_status(api, "tagged", "available")["ARN"]
+
+    def expect(text):
+        wait_until(lambda: text in events(api), text, describe=lambda: events(api))
+
+    def tag(name, value):
+        api.add_tags_to_resource(ResourceName=arn, Tags=[{"Key": f"grapevine:{name}", "Value": value}])
+
+    with (
+        Peer("redis-8.8") as server,
+        redis.Redis("127.0.0.1", server.port) as old,
+    ):
+        source = target | {"CustomerNodeEndpointList": [{"Address": "127.0.0.1", "Port": server.port}]}
+        old.execute_command("INCREX", "n")
+        old.execute_command("ARSET", "a", 1, "x")
+        api.start_migration(**source)
+        expect("[command:increx]")
+        tag("accept", "command:increx")
+        tag("skip-types", "array")
+        api.start_migration(**source)
+        expect("tagged is in sync")
+        expect("left behind: 'a'")
+        api.complete_migration(**target)
+        wait_status(api, "tagged", "available")
 
 
 def two_regions(**crash):

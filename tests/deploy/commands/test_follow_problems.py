@@ -1,14 +1,17 @@
 """What is wrong with a source reaches the person, the switch and the monitoring."""
 
 import subprocess
+from dataclasses import replace
 
 import pytest
 import redis
 import trio
 
 from client.discovery import discover
+from client.errors import Failed
 from console.page_state import build_state
 from deploy.cli import main
+from deploy.following.left_behind import require_loadable
 from deploy.following.sample import choose, differences
 from deploy.following.side import Side, survey
 from tests.cluster.local import running_cluster
@@ -65,7 +68,9 @@ def test_a_user_that_is_not_copied_whole_stops_the_switch(new, follow):
 @needs("redis-8.8")
 def test_problems_are_accepted_one_by_one_and_named_types_stay_behind(new, follow):
     def pending(port):
-        return [row[:2] + row[3:] for row in ask(port, "XPENDING s g - + 9")]
+        with redis.Redis(port=port) as client:
+            rows = client.xpending_range("s", "g", "-", "+", 9)
+        return [(row["message_id"], row["consumer"], row["times_delivered"]) for row in rows]
 
     with Peer(name="redis-8.8") as old:
         ask(old.port, "XADD s 1-1 a b; XADD s 1-2 a b; XGROUP CREATE s g 0; XREADGROUP GROUP g c STREAMS s >")
@@ -88,6 +93,20 @@ def test_problems_are_accepted_one_by_one_and_named_types_stay_behind(new, follo
         assert '"full_syncs": 1' in ask(new, "FOLLOW STATUS").decode()
         assert "left behind: 'late' (array" in follow(new, "--finish")
         assert ask(old.port, "ROLE")[0] == b"master"  # the way back would delete the arrays
+
+
+@needs("redis-8")
+def test_no_way_back_is_opened_that_the_source_could_not_load(new):
+    with Peer(name="redis-8") as old:
+        ask(old.port, "SET kept 1")
+
+        async def check():
+            await require_loadable(*[await survey(Side((at(port),))) for port in (old.port, new)])
+
+        trio.run(check)
+        ask(new, "BF.ADD filter item")
+        with pytest.raises(Failed, match="Bloom filters"):
+            trio.run(check)
 
 
 @needs("redis-8.8")
@@ -134,7 +153,8 @@ def test_equal_vector_sets_compare_equal_and_attributes_count(option):
 
 def test_status_and_console_give_one_verdict(new, follow, tmp_path, capsys):
     def verdicts():
-        state = build_state(trio.run(discover, at(new))[1], {})
+        views = trio.run(discover, at(new))[1]
+        state = build_state({key: replace(view, extra=(b"", [], [])) for key, view in views.items()}, {})
         return (
             main(["status", "--port", str(new)]),
             state["level"],
@@ -143,7 +163,8 @@ def test_status_and_console_give_one_verdict(new, follow, tmp_path, capsys):
         )
 
     (tmp_path / "password").write_text("p@ss/w\n")
-    with NodeServer("--set", "requirepass=p@ss/w") as old:
+    with NodeServer() as old:
+        ask(old.port, "CONFIG SET requirepass p@ss/w")
         follow(new, url(old.port), "--source-password-file", str(tmp_path / "password"))
         status, level, *texts = verdicts()
         assert (status, level) == (0, "good")
