@@ -1,7 +1,7 @@
 # Every target prepares .venv first (deploy/prepare.sh: quick when nothing changed).
 # Options for a target's command go into ARGS: make test ARGS="-k router -x"
 .DEFAULT_GOAL := help
-.PHONY: help up manage test quick peers frameworks awsclients console sanitize mutants kubernetes partitions site image build wheel bench lint clean
+.PHONY: help up manage test quick peers frameworks awsclients console sanitize mutants kubernetes partitions lifecycle site image build wheel bench lint clean
 ARGS ?=
 BIN := .venv/bin
 export PATH := $(PATH):$(CURDIR)/.venv/peers/bin
@@ -66,6 +66,11 @@ kubernetes: ## test the manifests on a real Kubernetes (yours, or a local one), 
 partitions: ## cut the network between real processes in namespaces, and time the outages
 	$(PREPARE) test
 	@$(BIN)/python -m pytest -m partitions $(or $(ARGS),tests/partitions)
+
+# It needs util-linux, iproute2 and iptables, and root or user namespaces. ARGS="--minutes 60" runs longer.
+lifecycle: ## take every kind of data through every event, from an upgrade of the last release on
+	$(PREPARE) run
+	@released="$$(sh tests/build_released.sh)" && $(BIN)/grapevine chaos lifecycle $${released:+--released "$$released"} $(ARGS)
 
 site: ## build the documentation as a searchable site in build/site
 	@sh deploy/prepare.sh site

@@ -22,6 +22,7 @@ import trio
 from rich.console import Console
 
 from chaos.faults.processes import Refused, is_loopback
+from chaos.lifecycle.cli import main as lifecycle
 from chaos.peers import PeerMissing, PeerOptions, redis_cluster
 from chaos.report import as_json, print_stutter, print_table, stutter_json
 from chaos.scenarios import hurt_primary, stutter
@@ -42,6 +43,9 @@ def build_parser() -> argparse.ArgumentParser:
     scenarios = parser.add_subparsers(dest="scenario", required=True, metavar="SCENARIO")
     scenarios.add_parser(
         "sim", help="simulate clusters in virtual time, reproducibly by seed (see sim --help)"
+    )
+    scenarios.add_parser(
+        "lifecycle", help="take every kind of data through every event of a cluster (see lifecycle --help)"
     )
     about_report = (
         "Reports the longest gap without an acknowledged write, in the victim's slots and elsewhere, and the "
@@ -151,6 +155,8 @@ def main(argv: Sequence[str]) -> int:
     """Runs `grapevine chaos` with the words after `chaos`; returns the exit status."""
     if argv and argv[0] == "sim":
         return simulate(argv[1:])
+    if argv and argv[0] == "lifecycle":
+        return lifecycle(argv[1:])
     options = build_parser().parse_args(argv)
     progress = Console(stderr=options.json, highlight=False)
     if options.port is not None and not 0 < options.port < 65_536:

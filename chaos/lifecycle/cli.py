@@ -1,0 +1,192 @@
+"""`grapevine chaos lifecycle`: takes every kind of state through every event, and checks every copy.
+
+Exit status: 0: all checks passed. 1: one failed. 2: the test could not run.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import random
+import shlex
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import asdict, replace
+from pathlib import Path
+
+from chaos.lifecycle import machine
+from chaos.lifecycle.events import EVENTS, Upgrade
+from chaos.lifecycle.run import Plan, Result
+from deploy.local.spawn import grapevine_argv
+
+INNER = (
+    "import pathlib, sys; sys.path.insert(0, sys.argv[1]); from chaos.lifecycle.run import main;"
+    " main(pathlib.Path(sys.argv[2]))"
+)
+
+
+def _events(text: str) -> list[str]:
+    events = [each.strip() for each in text.split(",")]
+    for event in events:
+        if event.partition(":")[0] not in EVENTS:
+            raise argparse.ArgumentTypeError(f"{event!r} is none of {', '.join(EVENTS)}")
+    return events
+
+
+def _program(text: str) -> list[str]:
+    found = shutil.which(text)
+    if found is None:
+        raise argparse.ArgumentTypeError(f"{text} is not a program")
+    return [str(Path(found).absolute())]
+
+
+def _setting(text: str) -> str:
+    name, equals, value = text.partition("=")
+    if not (name and equals):
+        raise argparse.ArgumentTypeError(f"write {text!r} as NAME=VALUE")
+    if (name, value) == ("write-durability", "async"):
+        raise argparse.ArgumentTypeError("async may lose acknowledged writes, so no model can judge it")
+    return text
+
+
+def build_parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(
+        prog="grapevine chaos lifecycle",
+        description="Starts a cluster with passwords, TLS and an AOF in private namespaces, and causes"
+        " events in random order while clients write. After each, it compares every copy with the"
+        " acknowledged writes.",
+    )
+    add = parser.add_argument
+    add("--seed", type=int, metavar="N", help="chooses the events and the writes (default: random)")
+    length = parser.add_mutually_exclusive_group().add_argument
+    length("--minutes", type=float, metavar="M", help="run for this long (default: every event once)")
+    length("--events", type=_events, metavar="A,B,...", help=f"run these events: {', '.join(EVENTS)}")
+    add(
+        "--released",
+        type=_program,
+        default=[],
+        metavar="PROGRAM",
+        help="start with this grapevine and upgrade",
+    )
+    add("--program", type=_program, metavar="PROGRAM", help="test this grapevine (default: the running one)")
+    add("--set", type=_setting, action="append", default=[], metavar="NAME=VALUE", help="set a parameter")
+    add(
+        "--shrink-minutes",
+        type=float,
+        default=10,
+        metavar="M",
+        help="to shorten a failing list (%(default)s)",
+    )
+    return parser
+
+
+def shuffled(seed: int, passes: int) -> list[str]:
+    """Every event `passes` times. The upgrade comes first: the released program's faults must not count."""
+    rng = random.Random(seed)
+    names = [name for _ in range(passes) for name in rng.sample(list(EVENTS), len(EVENTS))]
+    names.remove(Upgrade.name)
+    return [f"{name}:{at}" for at, name in enumerate([Upgrade.name, *names])]
+
+
+def shrink(events: list[str], fails: Callable[[list[str]], int], has_time: Callable[[], bool]) -> list[str]:
+    """Removes events while the rest still fails, large groups first.
+
+    Args:
+        fails: runs a list; returns how many events began before it failed, or 0 if it passed.
+    """
+    size = len(events) - 1
+    while size >= 1:
+        at = 0
+        while at < len(events) - 1 and has_time():
+            shorter = events[:at] + events[min(at + size, len(events) - 1) :]
+            if begun := fails(shorter):
+                events = shorter[:begun]
+            else:
+                at += size
+        size = 0 if size == 1 else (size + 1) // 2
+    return events
+
+
+def _say(text: str) -> None:
+    sys.stdout.write(text + "\n")
+    sys.stdout.flush()
+
+
+def _run(plan: Plan) -> Result:
+    """Raises machine.Unavailable if the run ends without a result."""
+    directory = Path(tempfile.mkdtemp(prefix="grapevine-lifecycle-"))
+    result = Result()
+    try:
+        (directory / "plan.json").write_text(json.dumps(asdict(plan)))
+        root = Path(__file__).resolve().parents[2]
+        words = machine.private([sys.executable, "-P", "-c", INNER, str(root), str(directory)])
+        if subprocess.run(words, check=False).returncode:
+            raise machine.Unavailable("the run ended without a result")
+        result = Result(**json.loads((directory / "result.json").read_text()))
+    finally:
+        for each in directory.iterdir() if result.failure else [directory]:
+            if each.is_dir():
+                shutil.rmtree(each)
+    if result.failure:
+        where = plan.events[result.begun - 1] if result.begun else "the start"
+        _say(f"FAILED at {where}: {result.failure}\n  logs: {directory}")
+    return result
+
+
+def _report_failure(plan: Plan, begun: int, options: argparse.Namespace) -> None:
+    def fails(events: list[str]) -> int:
+        _say(f"trying {','.join(events)}")
+        result = _run(replace(plan, events=events, until_s=float("inf")))
+        return result.begun if result.failure else 0
+
+    deadline_s = time.monotonic() + options.shrink_minutes * 60
+    events = shrink(plan.events[: max(1, begun)], fails, lambda: time.monotonic() < deadline_s)
+    words = ["--seed", str(plan.seed), "--events", ",".join(events)]
+    for option, values in (
+        ("--program", options.program),
+        ("--released", plan.released),
+        ("--set", plan.settings),
+    ):
+        words += [word for value in values or () for word in (option, value)]
+    _say(f"shortest failing list found:\n  grapevine chaos lifecycle {shlex.join(words)}")
+
+
+def main(argv: Sequence[str]) -> int:
+    """Runs the command with the words after `lifecycle`; returns the exit status."""
+    parser = build_parser()
+    options = parser.parse_args(argv)
+    if options.minutes is not None and not options.minutes > 0:
+        parser.error("--minutes must be above 0")
+    seed = random.SystemRandom().getrandbits(24) if options.seed is None else options.seed
+    began_s, program = time.time(), options.program or grapevine_argv([])
+    until_s = began_s + 60 * (options.minutes or float("inf"))
+    total = Result()
+    try:
+        machine.check_available()
+        while True:
+            _say(f"seed {seed}")
+            events = options.events or shuffled(seed, 2 if options.minutes else 1)
+            plan = Plan(seed, events, program, options.released, options.set, until_s)
+            result = _run(plan)
+            total.begun += result.begun
+            total.acknowledged += result.acknowledged
+            total.unknown += result.unknown
+            if result.failure or not options.minutes or time.time() > until_s:
+                break
+            seed += 1
+        _say(
+            f"{total.begun} events in {(time.time() - began_s) / 60:.1f} minutes: {total.acknowledged} writes"
+            f" acknowledged, {total.unknown} with unknown outcome"
+        )
+        if result.failure:
+            _report_failure(plan, result.begun, options)
+    except machine.Unavailable as error:
+        sys.stderr.write(f"grapevine chaos lifecycle: {error}\n")
+        return 2
+    except KeyboardInterrupt:
+        return 130
+    return 1 if result.failure else 0

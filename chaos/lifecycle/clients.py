@@ -1,0 +1,211 @@
+"""The clients that write all the time, and report each outcome to the model."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import AsyncIterator, Iterable
+from contextlib import asynccontextmanager
+from random import Random
+from typing import Final
+
+import trio
+
+from chaos.lifecycle.kinds import KINDS, now_ms
+from chaos.lifecycle.model import Failure, Item, Model, Write
+from chaos.lifecycle.region import APP, PATIENCE_S, POLL_S, Region, until
+from client.connection import REFUSALS, Connection, ConnectionLost, NotConnected, WriteOutcome
+from client.resp import ErrorReply, Reply
+from client.tls import Stream, close_at_once, open_stream
+from client.topology import Address, moved_target
+from gossip.slots import slot_of
+
+WRITERS: Final = 4
+REST_S: Final = 0.01
+TEMPORARY: Final = REFUSALS - {"WRONGTYPE", "CROSSSLOT", "NOPERM", "NOAUTH"}
+ALREADY_DONE: Final = ("already exists", "not found", "no such index", "unknown index")
+
+
+async def memcached(region: Region, request: bytes, end: bytes = b"\r\n") -> bytes:
+    """The reply to one request at the router's memcached port. Raises NoAnswer."""
+
+    async def exchange(stream: Stream, data: bytes, last: bytes) -> bytes:
+        await stream.send_all(data)
+        reply = b""
+        while not reply.endswith(last) and not (b"ERROR" in reply and reply.endswith(b"\r\n")):
+            if not (more := await stream.receive_some()):
+                raise ConnectionLost(f"{region.memcached} closed the connection")
+            reply += more
+        return reply
+
+    try:
+        with region.entered():
+            stream = await open_stream(*region.memcached)
+    except OSError as error:
+        raise NotConnected(f"{region.memcached}: {error}") from None
+    login = f"{APP.user} {APP.password}".encode()
+    try:
+        with trio.fail_after(PATIENCE_S):
+            if (
+                await exchange(stream, b"set login 0 0 %d\r\n%b\r\n" % (len(login), login), b"\r\n")
+                != b"STORED\r\n"
+            ):
+                raise NotConnected(f"{region.memcached} refuses the login")
+            return await exchange(stream, request, end)
+    except (trio.BrokenResourceError, trio.TooSlowError) as error:
+        raise ConnectionLost(f"{region.memcached}: {error!r}") from None
+    finally:
+        close_at_once(stream)
+
+
+class Client:
+    """One writer's connections. It waits as long as a reply may take, so no write is applied late."""
+
+    def __init__(self, model: Model, rng: Random) -> None:
+        self._model, self._rng = model, rng
+        self._connections: dict[tuple[Address, int], Connection] = {}
+        self._moved: dict[tuple[int, int], Address] = {}
+
+    async def send(self, region: Region, write: Write) -> str:
+        """Sends a write once. Returns why it was not acknowledged, or ''."""
+        sent_ms, item = now_ms(), write.items[0]
+        try:
+            outcome, reply = await self._attempt(region, write)
+        except NotConnected as error:
+            outcome, reply = WriteOutcome.NOT_APPLIED, ErrorReply(str(error))
+        except ConnectionLost as error:
+            outcome, reply = WriteOutcome.UNKNOWN, ErrorReply(str(error))
+        if outcome is WriteOutcome.ACKNOWLEDGED:
+            self._model.acknowledged(write, reply, sent_ms, now_ms())
+            return ""
+        self._moved.pop((region.port, slot_of(item.name.encode())), None)
+        if outcome is WriteOutcome.UNKNOWN:
+            self._model.unknown(write, sent_ms, now_ms())
+        return f"{item}: {write.words[0]!s} is not acknowledged: {reply!r}"
+
+    async def _attempt(self, region: Region, write: Write) -> tuple[WriteOutcome, Reply]:
+        item = write.items[0]
+        if item.kind == "memcached":
+            *head, text = write.words
+            assert isinstance(text, bytes)
+            stored = await memcached(region, b"%b\r\n%b\r\n" % (" ".join(map(str, head)).encode(), text))
+            return WriteOutcome.ACKNOWLEDGED if stored == b"STORED\r\n" else WriteOutcome.UNKNOWN, stored
+        reply: Reply = None
+        if KINDS[item.kind].scope == "shard":
+            for primary in region.primaries:
+                reply = await self._request(region, primary.address, write)
+                if isinstance(reply, ErrorReply):
+                    await region.healthy()
+                    break
+        else:
+            reply = await self._follow_redirects(region, write)
+        if not isinstance(reply, ErrorReply):
+            return WriteOutcome.ACKNOWLEDGED, reply
+        if write.idempotent:
+            done = any(text in reply.text.lower() for text in ALREADY_DONE)
+            return WriteOutcome.ACKNOWLEDGED if done else WriteOutcome.UNKNOWN, reply
+        if reply.code == "UNKNOWN":
+            return WriteOutcome.UNKNOWN, reply
+        if reply.code not in TEMPORARY:
+            raise Failure(f"{item}: {write.words[0]!s} answered {reply.text}")
+        return WriteOutcome.NOT_APPLIED, reply
+
+    async def _follow_redirects(self, region: Region, write: Write) -> Reply:
+        slot = slot_of(write.items[0].name.encode())
+        owners = (each for each in region.nodes if any(first <= slot <= last for first, last in each.owned))
+        address = self._moved.get((region.port, slot)) or next(owners).address
+        for _ in range(4):
+            try:
+                reply = await self._request(region, address, write)
+            except NotConnected as error:
+                reply, address = ErrorReply(f"TRYAGAIN {error}"), self._rng.choice(region.nodes).address
+                continue
+            if not (isinstance(reply, ErrorReply) and reply.code == "MOVED"):
+                break
+            address = self._moved[region.port, slot] = moved_target(reply.text, address)[1]
+        return reply
+
+    async def _request(self, region: Region, address: Address, write: Write) -> Reply:
+        database = write.items[0].database
+        connection = self._connections.get((address, database))
+        if connection is None or not connection.usable:
+            connection = await region.connect(address, APP)
+            if isinstance(refusal := await connection.request("SELECT", database), ErrorReply):
+                connection.abandon()
+                raise NotConnected(refusal.text)
+            self._connections[address, database] = connection
+        return await connection.request(*write.words)
+
+    def close(self) -> None:
+        """Ends the connections; the next write makes new ones."""
+        for connection in self._connections.values():
+            connection.abandon()
+
+
+class Writers:
+    """Attributes:
+    region: where they write.
+    """
+
+    def __init__(self, model: Model, region: Region, seed: int) -> None:
+        self.region = region
+        self._model, self._rng = model, Random(seed)
+        self._clients = [Client(model, self._rng) for _ in range(WRITERS + 1)]
+        self._busy: set[Item] = set()
+        self._holds = Counter[str]()  # by scope
+
+    async def run(self) -> None:
+        """Writes until cancelled."""
+        async with trio.open_nursery() as nursery:
+            for client in self._clients[1:]:
+                nursery.start_soon(self._keep_writing, client)
+
+    async def _keep_writing(self, client: Client) -> None:
+        kinds = [kind for kind in KINDS.values() if kind.scope != "shard"]
+        weights = [1 if kind.scope == "cluster" else 8 + kind.count for kind in kinds]
+        while True:
+            await trio.sleep(REST_S)
+            (kind,) = self._rng.choices(kinds, weights)
+            write = kind.write(self._rng, self._rng.choice(kind.items()))
+            free = self._busy.isdisjoint(write.items) and self._model.uncertain.isdisjoint(write.items)
+            if free and not self._holds[kind.scope] and await self._send(client, write):
+                await trio.sleep(POLL_S)
+
+    async def _send(self, client: Client, write: Write) -> str:
+        self._busy.update(write.items)
+        trouble = ""
+        if write.idempotent:
+            await until(lambda: client.send(self.region, write))
+        else:
+            trouble = await client.send(self.region, write)
+        self._busy.difference_update(write.items)
+        return trouble
+
+    async def write(self, writes: Iterable[Write]) -> None:
+        """Sends an event's own writes, during `held`."""
+        assert self._holds["key"]
+        for write in writes:
+            await self._send(self._clients[0], write)
+
+    @asynccontextmanager
+    async def held(self, scopes: tuple[str, ...] = ("key", "cluster")) -> AsyncIterator[None]:
+        """No random write to items of these scopes is on its way during the block."""
+        self._holds.update(scopes)
+        while any(KINDS[each.kind].scope in scopes for each in self._busy):  # noqa: ASYNC110  a few ms, mostly
+            await trio.sleep(REST_S)
+        yield
+        self._holds.subtract(scopes)
+
+    def reconnect(self) -> None:
+        """During `held`: drops the connections, which an event may have broken unnoticed."""
+        for client in self._clients:
+            client.close()
+
+    async def progress(self, count: int) -> None:
+        """Waits until this many more writes are acknowledged."""
+        wanted = self._model.acknowledged_count + count
+
+        async def lacking() -> str:
+            await trio.lowlevel.checkpoint()
+            return "too few writes are acknowledged" * (self._model.acknowledged_count < wanted)
+
+        await until(lacking)

@@ -1,0 +1,420 @@
+"""The events in a cluster's life. Each starts on a healthy cluster, while the writers write.
+
+To cover a new event, add a class and a row of EVENTS. The run checks every copy after each.
+"""
+
+from __future__ import annotations
+
+import shutil
+import signal
+import tempfile
+from abc import ABC, abstractmethod
+from pathlib import Path
+from random import Random
+from typing import ClassVar, Final
+
+import trio
+
+from chaos.lifecycle import machine
+from chaos.lifecycle.check import check, replicated
+from chaos.lifecycle.kinds import (
+    HOURS_MS,
+    KINDS,
+    TAGS,
+    ExpiringFields,
+    String,
+    Tagged,
+    expire,
+    items_of,
+    now_ms,
+)
+from chaos.lifecycle.model import Failure
+from chaos.lifecycle.region import Region, until
+from chaos.lifecycle.world import World
+from client.node_view import NodeView
+from client.ports import BUS_OFFSET
+from client.topology import parse_info
+from deploy.local.processes import ProcessKey, is_alive, send_signal
+from deploy.local.tls_files import ca_file
+
+PORTS: Final = 20  # of a region's nodes, from its first one
+
+
+class Event(ABC):
+    name: ClassVar[str]
+
+    @abstractmethod
+    async def happen(self, world: World, rng: Random) -> None:
+        """Causes the event, and tells the model what it may change. All choices come from `rng`."""
+
+
+async def _field(region: Region, node: NodeView, name: str) -> str:
+    return parse_info(await region.call(node, "INFO"), node.address).get(name, "")
+
+
+async def _until_field(region: Region, node: NodeView, name: str, value: str) -> None:
+    async def differs() -> str:
+        return f"{name} of {node.address} is not {value}" * (await _field(region, node, name) != value)
+
+    await until(differs)
+
+
+async def _kill(*keys: ProcessKey | None) -> None:
+    """SIGKILL; returns when the processes are gone."""
+    chosen = [key for key in keys if key is not None]
+    for key in chosen:
+        send_signal(key, signal.SIGKILL)
+
+    async def alive() -> list[ProcessKey]:
+        await trio.lowlevel.checkpoint()
+        return list(filter(is_alive, chosen))
+
+    await until(alive)
+
+
+def _process(region: Region, node: NodeView) -> ProcessKey:
+    return next(each.key for each in region.record.started if each.port == node.address.port)
+
+
+def _replica(region: Region, rng: Random) -> NodeView:
+    return rng.choice(region.replicas_of(rng.choice(region.primaries)))
+
+
+async def _sleep_past(when_ms: int) -> None:
+    await trio.sleep(max(0, when_ms - now_ms()) / 1000)
+
+
+class PlannedFailover(Event):
+    name = "failover"
+
+    async def happen(self, world: World, rng: Random) -> None:
+        region, replica = world.region, _replica(world.region, rng)
+
+        async def not_promoted() -> str:
+            if await _field(region, replica, "role") == "master":
+                return ""
+            reply = await region.call(replica, "CLUSTER", "FAILOVER")
+            await trio.sleep(0.3)
+            return f"{replica.address} does not take over: {reply!r}"
+
+        await until(not_promoted)
+
+
+class KillPrimary(Event):
+    name = "kill-primary"
+
+    async def happen(self, world: World, rng: Random) -> None:
+        await _kill(_process(world.region, rng.choice(world.region.primaries)))
+
+
+class KillReplica(Event):
+    name = "kill-replica"
+
+    async def happen(self, world: World, rng: Random) -> None:
+        await _kill(_process(world.region, _replica(world.region, rng)))
+
+
+class KillAll(Event):
+    """Every process dies at once, and restarts from its AOF."""
+
+    name = "kill-all"
+
+    async def happen(self, world: World, _rng: Random) -> None:
+        region = world.region
+        # With everysec, a starved disk thread may be overtaken by acknowledgements.
+        await region.tell(region.nodes, "CONFIG", "SET", "appendfsync", "always")
+        await world.writers.progress(50)
+        await _kill(region.record.launcher, *(each.key for each in region.record.started))
+        await region.up()
+
+
+class RestartFromLog(Event):
+    name = "restart-aof"
+
+    async def happen(self, world: World, _rng: Random) -> None:
+        await world.region.down()
+        await world.region.up()
+
+
+class RestartFromSnapshot(Event):
+    name = "restart-snapshot"
+
+    async def happen(self, world: World, _rng: Random) -> None:
+        await world.region.down()
+        for node in world.region.nodes:
+            shutil.rmtree(world.region.directory_of(node) / "appendonlydir")
+        await world.region.up()
+
+
+class Rewrite(Event):
+    name = "rewrite"
+
+    async def happen(self, world: World, _rng: Random) -> None:
+        region = world.region
+        await region.tell(region.nodes, "BGREWRITEAOF")
+        await region.tell(region.nodes, "BGSAVE", "SCHEDULE")
+        for node in region.nodes:
+            await _until_field(region, node, "aof_rewrite_in_progress", "0")
+
+
+class CutLinks(Event):
+    """Replicas do not learn that TTLs were extended until the old ones have passed."""
+
+    name = "cut-links"
+
+    async def happen(self, world: World, _rng: Random) -> None:
+        region, fields = world.region, ExpiringFields()
+        keys, hashes = String().items(), fields.items()[:20]
+        ports = f"{region.port}:{region.port + PORTS}"
+        async with world.writers.held():
+            old_ms = now_ms() + 3_000
+            await world.writers.write(expire(item, old_ms) for item in keys)
+            await world.writers.write(fields.put(item, b"a", b"kept", old_ms) for item in hashes)
+            await replicated(region)
+            with machine.dropping(f"-p tcp -d 127.0.0.1 --sport {ports}"):
+                await world.writers.write(expire(item, old_ms + HOURS_MS) for item in keys)
+                await world.writers.write(fields.expire(item, b"a", old_ms + HOURS_MS) for item in hashes)
+                await _sleep_past(old_ms + 500)
+
+
+class Partition(Event):
+    """A primary reaches only its clients, until a replica has replaced it."""
+
+    name = "partition"
+
+    async def happen(self, world: World, rng: Random) -> None:
+        region, primary = world.region, rng.choice(world.region.primaries)
+        port, bus = primary.address.port, primary.address.port + BUS_OFFSET
+        rules = [f"-p {protocol} --{end} {bus}" for protocol in ("udp", "tcp") for end in ("sport", "dport")]
+
+        async def not_replaced() -> str:
+            roles = [await _field(region, each, "role") for each in region.replicas_of(primary)]
+            return f"no replica replaces {primary.address}" * ("master" not in roles)
+
+        # The replica may leave the in-sync set first, and then must not be elected: the wait has an end.
+        with machine.dropping(*rules, f"-p tcp -d 127.0.0.1 --sport {port}"), trio.move_on_after(5):
+            await until(not_replaced)
+
+
+class SlowFullSync(Event):
+    """A replica loses its data files, and copies its primary over a slow link."""
+
+    name = "slow-sync"
+
+    async def happen(self, world: World, rng: Random) -> None:
+        region, replica = world.region, _replica(world.region, rng)
+        await world.add_ballast(rng, 2 << 20)
+        shutil.rmtree(region.directory_of(replica) / "appendonlydir")
+        (region.directory_of(replica) / "dump.rdb").unlink(missing_ok=True)
+        await _kill(_process(region, replica))
+        with machine.slow_links(region.port, region.port + PORTS, 2_000_000):
+            await region.healthy()
+
+
+class ScaleOut(Event):
+    name = "scale-out"
+
+    async def happen(self, world: World, _rng: Random) -> None:
+        await self.scale(world.region, "--shards", min(4, len(world.region.primaries) + 1))
+
+    async def scale(self, region: Region, option: str, count: int) -> None:
+        """Runs grapevine scale."""
+        await region.command("scale", "--dir", region.directory, option, count)
+
+
+class ScaleIn(ScaleOut):
+    name = "scale-in"
+
+    async def happen(self, world: World, _rng: Random) -> None:
+        await self.scale(world.region, "--shards", max(1, len(world.region.primaries) - 1))
+
+
+class Backup(Event):
+    """Over a slow link, so that keys change and fields expire while the snapshots are written."""
+
+    name = "backup"
+
+    async def happen(self, world: World, rng: Random) -> None:
+        region, fields = world.region, ExpiringFields()
+        target = Path(tempfile.mkdtemp(dir=world.directory)) / "backup"
+        await world.add_ballast(rng, 6 << 20)
+        async with world.writers.held():
+            await world.writers.write(
+                fields.put(item, b"b", b"long", now_ms() + HOURS_MS) for item in fields.items()
+            )
+            await world.writers.write(
+                fields.put(item, b"a", b"short", now_ms() + rng.randrange(500, 5_000))
+                for item in fields.items()
+            )
+            with world.model.recording() as states:
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(self._write_meanwhile, world, rng)
+                    with machine.slow_links(region.port, region.port + PORTS, 2_000_000):
+                        await region.command("backup", *region.access, "--to", target)
+        world.backup = (target, states)
+
+    async def _write_meanwhile(self, world: World, rng: Random) -> None:
+        for _ in range(3):
+            await trio.sleep(0.7)
+            await world.writers.write(
+                KINDS[item.kind].write(rng, item) for item in items_of("key") if item.kind != "fields"
+            )
+
+
+class Restore(Event):
+    name = "restore"
+
+    async def happen(self, world: World, rng: Random) -> None:
+        if world.backup is None:
+            await Backup().happen(world, rng)
+        assert world.backup is not None
+        async with world.writers.held():
+            await world.region.healthy()
+            await world.restore(world.backup[1], world.backup[0])
+            await world.check()
+
+
+class RestoreFromLogs(Event):
+    name = "restore-aof"
+
+    async def happen(self, world: World, _rng: Random) -> None:
+        region, target = world.region, Path(tempfile.mkdtemp(dir=world.directory))
+        async with world.writers.held():
+            await world.check()
+            for primary in region.primaries:
+                await _until_field(region, primary, "aof_rewrite_in_progress", "0")
+                await _until_field(region, primary, "aof_buffer_length", "0")
+                shutil.copytree(
+                    region.directory_of(primary) / "appendonlydir", target / primary.id / "appendonlydir"
+                )
+            await world.restore(
+                dict(world.model.states), *(target / each.id / "appendonlydir" for each in region.primaries)
+            )
+            await world.check()
+
+
+class Flush(Event):
+    name = "flush"
+
+    async def happen(self, world: World, rng: Random) -> None:
+        async with world.writers.held():
+            everything = rng.random() < 0.5
+            await world.region.tell(world.region.primaries, "FLUSHALL" if everything else "FLUSHDB")
+            world.model.remove(item for item in items_of("key") if everything or item.database == 0)
+            await world.check()
+        await world.fill(rng, "key")
+
+
+class Eviction(Event):
+    name = "eviction"
+
+    async def happen(self, world: World, rng: Random) -> None:
+        region = world.region
+        policy = rng.choice(["allkeys-s3fifo", "allkeys-lru", "allkeys-lfu", "allkeys-random"])
+        with world.model.evictions(set(items_of("key")).__contains__):
+            for node in region.nodes:
+                limit_bytes = int(await _field(region, node, "used_memory")) + 200_000
+                await region.tell(
+                    [node], "CONFIG", "SET", "maxmemory-policy", policy, "maxmemory", limit_bytes
+                )
+            for total_bytes in (2 << 20, 8 << 20, 24 << 20):
+                await world.add_ballast(rng, total_bytes)
+                if any([await _field(region, each, "evicted_keys") != "0" for each in region.primaries]):
+                    break
+            else:
+                raise Failure("no primary evicts beyond maxmemory")
+            await world.writers.progress(50)
+            await region.tell(region.nodes, "CONFIG", "SET", "maxmemory", 0)
+        await world.check()
+        await world.fill(rng, "key")
+
+
+class FullDisk(Event):
+    name = "full-disk"
+
+    async def happen(self, world: World, _rng: Random) -> None:
+        region = world.region
+
+        async def still_writing() -> str:
+            states = [await _field(region, each, "aof_last_write_status") for each in region.nodes]
+            return "no node reports the full disk" * ("err" not in states)
+
+        with machine.full(world.disk):
+            await until(still_writing)
+            await trio.sleep(1)
+        for node in region.nodes:
+            await _until_field(region, node, "aof_last_write_status", "ok")
+
+
+class Promote(Event):
+    """The spare region follows, and is promoted. The old one takes writes that vanish at its return."""
+
+    name = "promote"
+
+    async def follow(self, world: World) -> tuple[str | Path, ...]:
+        """Makes the spare region follow; returns the words that name both sides."""
+        source, spare = world.region, world.spare
+        await spare.up()
+        await source.healthy()
+        sides = (source.url, "--source-cacert", ca_file(source.directory), *spare.access)
+        await spare.command("follow", *sides, "--replace")
+        await world.writers.progress(100)
+        return sides
+
+    async def happen(self, world: World, _rng: Random) -> None:
+        await self.follow(world)
+        source, spare = world.region, world.spare
+
+        async def differs() -> str:
+            try:
+                await check(spare, world.model)
+            except Failure as failure:
+                return f"the following region: {failure}"
+            return ""
+
+        async with world.writers.held():
+            await world.check()
+            await until(differs, 20)
+            await spare.command("follow", "--promote", "--force", *spare.access)
+            for tag in range(TAGS):
+                await source.tell(source.nodes[:1], *Tagged().invalidate(tag).words)
+            await source.down()
+            world.swap_regions()
+
+
+class Switch(Promote):
+    """A planned switch to the spare region, while the writers write."""
+
+    name = "switch"
+
+    async def happen(self, world: World, _rng: Random) -> None:
+        sides = await self.follow(world)
+        async with world.writers.held(("cluster",)):  # a fence stops writes to keys, not changes of users
+            await world.spare.command("follow", *sides, "--finish", "--no-way-back", "--timeout", 60)
+            world.swap_regions()
+        async with world.writers.held():
+            await world.spare.down()
+
+
+class Upgrade(Event):
+    """A rolling restart. If the cluster runs the released program, a new launcher adopts it first."""
+
+    name = "upgrade"
+
+    async def happen(self, world: World, _rng: Random) -> None:
+        region = world.region
+        for each in (region, world.spare):
+            each.program, each.settings = world.program, world.settings
+        await _kill(region.record.launcher)
+        await region.up()
+        await region.command("restart", "--dir", region.directory, *region.options())
+
+
+EVENTS: Final[dict[str, Event]] = {
+    event.name: event
+    for event in (
+        Upgrade(), PlannedFailover(), KillPrimary(), KillReplica(), KillAll(), RestartFromLog(),
+        RestartFromSnapshot(), Rewrite(), CutLinks(), Partition(), SlowFullSync(), ScaleOut(), ScaleIn(),
+        Backup(), Restore(), RestoreFromLogs(), Flush(), Eviction(), FullDisk(), Promote(), Switch(),
+    )
+}  # fmt: skip

@@ -1,0 +1,499 @@
+"""The kinds of state: how each is written, what a write does to it, and how a client reads it.
+
+To cover a new kind, add a class and a row of KINDS.
+"""
+
+from __future__ import annotations
+
+import json
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from random import Random
+from typing import Any, ClassVar, Final, Literal
+
+from chaos.lifecycle.model import Item, Model, State, Value, Words, Write, with_fields
+from client.resp import ErrorReply
+
+DATABASES: Final = 3
+HOURS_MS: Final = 9_000_000  # outlives every run
+LARGE_COUNT: Final = 900  # elements; beyond every compact encoding
+TAGS: Final = 4
+
+Change = tuple[Words, Callable[[Any], Any]]
+"""A command, and the content after it as a function of the content before (None: no key)."""
+
+
+def now_ms() -> int:
+    """Unix time, which the nodes share with this process."""
+    return time.time_ns() // 1_000_000
+
+
+def _deadline_ms(rng: Random) -> int:
+    return now_ms() // 100 * 100 + (rng.randrange(2, 80) * 100 if rng.random() < 0.3 else HOURS_MS)
+
+
+def _text(rng: Random) -> bytes:
+    return b"%x" % rng.getrandbits(48)
+
+
+def _number(item: Item) -> int:
+    return int(item.name.rpartition(":")[2])
+
+
+def _members(rng: Random, item: Item) -> list[bytes]:
+    """A few members; the first item of each kind grows large."""
+    count, among = (LARGE_COUNT // 4, LARGE_COUNT) if _number(item) == 0 else (rng.randint(1, 3), 12)
+    return [b"m%d" % each for each in rng.sample(range(among), count)]
+
+
+def _pairs(flat: Sequence[Any]) -> frozenset[Any]:
+    return frozenset(zip(flat[::2], flat[1::2], strict=True))
+
+
+def _merged(pairs: frozenset[Any] | None, new: dict[Any, Any]) -> frozenset[Any]:
+    return frozenset((dict(pairs or ()) | new).items())
+
+
+def _without(pairs: frozenset[Any] | None, names: Sequence[Any]) -> frozenset[Any]:
+    gone = set(names)
+    return frozenset(each for each in pairs or () if each[0] not in gone)
+
+
+class Kind(ABC):
+    """Attributes:
+    scope: `key`: on the shard of its slot. `shard`: written to every primary, between events. `cluster`:
+        written to any member, from which it spreads.
+    in_backups: a restore brings back its state at the time of the backup.
+    """
+
+    name: ClassVar[str]
+    scope: ClassVar[Literal["key", "shard", "cluster"]] = "key"
+    in_backups: ClassVar[bool] = True
+    count: ClassVar[int] = 12
+    databases: ClassVar[int] = 1
+
+    def items(self) -> list[Item]:
+        """All items of this kind. They share names across databases."""
+        return [
+            Item(self.name, f"{self.name}:{at // self.databases}", at % self.databases)
+            for at in range(self.count)
+        ]
+
+    @abstractmethod
+    def write(self, rng: Random, item: Item) -> Write:
+        """A random write that is valid in every state."""
+
+    @abstractmethod
+    def reads(self, item: Item) -> list[Words]:
+        """The commands that show the item's whole state."""
+
+    @abstractmethod
+    def parse(self, item: Item, replies: list[Any], model: Model) -> State:
+        """The state that the replies to `reads` show."""
+
+
+class Key(Kind):
+    """A data type. It also gets DEL, PEXPIREAT and PERSIST."""
+
+    databases = DATABASES
+
+    @abstractmethod
+    def change(self, rng: Random, item: Item) -> Change:
+        """A random change that keeps the key's TTL. Empty content means that the key is gone."""
+
+    @abstractmethod
+    def read(self, key: str) -> Words:
+        """The command that shows the content."""
+
+    def content(self, reply: Any) -> Any:
+        """The content that the reply to `read` shows."""
+        return reply
+
+    def write(self, rng: Random, item: Item) -> Write:
+        roll = rng.random()
+        if roll < 0.04:
+            return Write((item,), ("DEL", item.name), lambda _state: None)
+        if roll < 0.12:
+            return expire(item, _deadline_ms(rng))
+        if roll < 0.15:
+            return Write((item,), ("PERSIST", item.name), lambda old: old and replace(old, expires_ms=-1))
+        return self.changing(rng, item)
+
+    def changing(self, rng: Random, item: Item) -> Write:
+        """`change` as a write."""
+        words, change = self.change(rng, item)
+
+        def apply(old: State) -> State:
+            data = change(old and old.data)
+            return Value(data, old.expires_ms if old else -1) if data else None
+
+        return Write((item,), words, apply)
+
+    def reads(self, item: Item) -> list[Words]:
+        return [("PEXPIRETIME", item.name), self.read(item.name)]
+
+    def parse(self, _item: Item, replies: list[Any], _model: Model) -> State:
+        return None if replies[0] == -2 else Value(self.content(replies[1]), replies[0])
+
+
+def expire(item: Item, when_ms: int) -> Write:
+    """Sets a key's TTL. The reply tells whether the key existed."""
+    words = ("PEXPIREAT", item.name, when_ms)
+    return Write(
+        (item,), words, lambda old: old and replace(old, expires_ms=when_ms), lambda old: int(bool(old))
+    )
+
+
+class String(Key):
+    name, count = "string", 60
+
+    def change(self, rng: Random, item: Item) -> Change:
+        text = _text(rng) * (4_000 if _number(item) == 0 else 1)
+        if rng.random() < 0.4:
+            return ("APPEND", item.name, text[:9]), lambda old: (old or b"") + text[:9]
+        return ("SET", item.name, text, "KEEPTTL"), lambda _old: text
+
+    def read(self, key: str) -> Words:
+        return ("GET", key)
+
+
+class Counter(String):
+    """Shows writes that are lost or applied twice, through the replies too."""
+
+    name, count = "counter", 24
+
+    def change(self, rng: Random, item: Item) -> Change:
+        script = ("EVAL", "return redis.call('INCR', KEYS[1])", 1, item.name)
+        return rng.choice([("INCR", item.name), script]), lambda old: b"%d" % (int(old or 0) + 1)
+
+    def changing(self, rng: Random, item: Item) -> Write:
+        return replace(super().changing(rng, item), reply=lambda old: int(old.data) + 1 if old else 1)
+
+
+class HyperLogLog(Key):
+    name = "hyperloglog"
+
+    def change(self, rng: Random, item: Item) -> Change:
+        count = rng.randint(1, 12)
+        return ("PFADD", item.name, *range(count)), lambda old: max(old or 0, count)
+
+    def read(self, key: str) -> Words:
+        return ("PFCOUNT", key)
+
+
+class List(Key):
+    name = "list"
+
+    def change(self, rng: Random, item: Item) -> Change:
+        new = tuple(_members(rng, item))
+        if rng.random() < 0.3:
+            return ("LTRIM", item.name, -LARGE_COUNT, -2), lambda old: (old or ())[-LARGE_COUNT:-1]
+        return ("RPUSH", item.name, *new), lambda old: (old or ()) + new
+
+    def read(self, key: str) -> Words:
+        return ("LRANGE", key, 0, -1)
+
+    def content(self, reply: Any) -> Any:
+        return tuple(reply)
+
+
+class Set(Key):
+    name = "set"
+
+    def change(self, rng: Random, item: Item) -> Change:
+        members = _members(rng, item)
+        if rng.random() < 0.3:
+            return ("SREM", item.name, *members), lambda old: (old or frozenset()).difference(members)
+        return ("SADD", item.name, *members), lambda old: (old or frozenset()).union(members)
+
+    def read(self, key: str) -> Words:
+        return ("SMEMBERS", key)
+
+    def content(self, reply: Any) -> Any:
+        return frozenset(reply)
+
+
+class SortedSet(Key):
+    name = "zset"
+
+    def change(self, rng: Random, item: Item) -> Change:
+        new = {each: b"%d" % rng.randrange(1_000) for each in _members(rng, item)}
+        if rng.random() < 0.3:
+            return ("ZREM", item.name, *new), lambda old: _without(old, list(new))
+        words = (word for member, score in new.items() for word in (score, member))
+        return ("ZADD", item.name, *words), lambda old: _merged(old, new)
+
+    def read(self, key: str) -> Words:
+        return ("ZRANGE", key, 0, -1, "WITHSCORES")
+
+    def content(self, reply: Any) -> Any:
+        return _pairs(reply)
+
+
+class Hash(Key):
+    name = "hash"
+
+    def change(self, rng: Random, item: Item) -> Change:
+        new = {each: _text(rng) for each in _members(rng, item)}
+        if rng.random() < 0.3:
+            return ("HDEL", item.name, *new), lambda old: _without(old, list(new))
+        return ("HSET", item.name, *(word for pair in new.items() for word in pair)), lambda old: _merged(
+            old, new
+        )
+
+    def read(self, key: str) -> Words:
+        return ("HGETALL", key)
+
+    def content(self, reply: Any) -> Any:
+        return _pairs(reply)
+
+
+class ExpiringFields(Kind):
+    name, count, databases = "fields", 90, DATABASES
+    FIELDS: Final = (b"a", b"b", b"c", b"d")
+
+    def write(self, rng: Random, item: Item) -> Write:
+        field, when_ms = rng.choice(self.FIELDS), _deadline_ms(rng)
+        if rng.random() < 0.3:
+            return self.expire(item, field, when_ms)
+        return self.put(item, field, _text(rng), when_ms)
+
+    def put(self, item: Item, field: bytes, text: bytes, when_ms: int) -> Write:
+        """Sets a field with its TTL."""
+        return Write(
+            (item,),
+            ("HSETEX", item.name, "PXAT", when_ms, "FIELDS", 1, field, text),
+            lambda old: with_fields(old, {*_without(old and old.data, [field]), (field, text, when_ms)}),
+        )
+
+    def expire(self, item: Item, field: bytes, when_ms: int) -> Write:
+        """Changes a field's TTL, if the field exists."""
+
+        def apply(old: State) -> State:
+            fields = old.data if old else ()
+            return with_fields(old, ((*each[:2], when_ms) if each[0] == field else each for each in fields))
+
+        return Write((item,), ("HPEXPIREAT", item.name, when_ms, "FIELDS", 1, field), apply)
+
+    def reads(self, item: Item) -> list[Words]:
+        return [("HGETALL", item.name), ("HPEXPIRETIME", item.name, "FIELDS", len(self.FIELDS), *self.FIELDS)]
+
+    def parse(self, _item: Item, replies: list[Any], _model: Model) -> State:
+        deadlines = dict(zip(self.FIELDS, replies[1], strict=True))
+        return with_fields(
+            None, ((field, text, deadlines.get(field, -1)) for field, text in _pairs(replies[0]))
+        )
+
+
+class Stream(Key):
+    name = "stream"
+
+    def change(self, rng: Random, item: Item) -> Change:
+        entry = (b"%d-0" % (time.time_ns() // 1_000), _text(rng))
+        words = ("XADD", item.name, "MAXLEN", 20, entry[0], "f", entry[1])
+        return words, lambda old: (*(old or ()), entry)[-20:]
+
+    def read(self, key: str) -> Words:
+        return ("XRANGE", key, "-", "+")
+
+    def content(self, reply: Any) -> Any:
+        return tuple((entry_id, fields[1]) for entry_id, fields in reply)
+
+
+class ConsumerGroup(Key):
+    """The content is a group's pending entries."""
+
+    name = "group"
+    DELIVER: Final = """
+        redis.pcall('XGROUP', 'CREATE', KEYS[1], 'g', '0', 'MKSTREAM')
+        redis.call('XADD', KEYS[1], ARGV[1], 'f', 'v')
+        redis.call('XREADGROUP', 'GROUP', 'g', 'c', 'STREAMS', KEYS[1], '>')
+        local pending = redis.call('XPENDING', KEYS[1], 'g')
+        return pending[1] > 5 and redis.call('XACK', KEYS[1], 'g', pending[2]) or 0"""
+
+    def change(self, _rng: Random, item: Item) -> Change:
+        entry_id = b"%d-0" % (time.time_ns() // 1_000)
+        return ("EVAL", self.DELIVER, 1, item.name, entry_id), lambda old: (*(old or ()), entry_id)[-5:]
+
+    def read(self, key: str) -> Words:
+        return ("XPENDING", key, "g", "-", "+", 100)
+
+    def content(self, reply: Any) -> Any:
+        return reply if isinstance(reply, ErrorReply) else tuple(each[0] for each in reply)
+
+
+class Json(Key):
+    name = "json"
+
+    def change(self, rng: Random, item: Item) -> Change:
+        new = {each.decode(): _text(rng).decode() for each in _members(rng, item)}
+        return ("JSON.MERGE", item.name, "$", json.dumps(new)), lambda old: _merged(old, new)
+
+    def read(self, key: str) -> Words:
+        return ("JSON.GET", key)
+
+    def content(self, reply: Any) -> Any:
+        return frozenset(json.loads(reply).items())
+
+
+class BloomFilter(Key):
+    name = "bloom"
+
+    def change(self, rng: Random, item: Item) -> Change:
+        added = rng.randrange(40)
+        words = ("BF.INSERT", item.name, "CAPACITY", 8, "ERROR", "0.000000000001", "ITEMS", added)
+        return words, lambda old: (old or frozenset()) | {added}
+
+    def read(self, key: str) -> Words:
+        return ("BF.MEXISTS", key, *range(40))
+
+    def content(self, reply: Any) -> Any:
+        return frozenset(at for at, found in enumerate(reply) if found)
+
+
+class VectorSet(Set):
+    name = "vectors"
+
+    def change(self, rng: Random, item: Item) -> Change:
+        number = rng.randrange(30)
+        member = b"m%d" % number
+        if rng.random() < 0.3:
+            return ("VREM", item.name, member), lambda old: (old or frozenset()) - {member}
+        return (
+            "VADD",
+            item.name,
+            "VALUES",
+            2,
+            number,
+            7,
+            member,
+        ), lambda old: (old or frozenset()) | {member}
+
+    def read(self, key: str) -> Words:
+        return ("VRANGE", key, "-", "+")
+
+
+class MemcachedItem(Kind):
+    """Written through a router's memcached port. The flags are the value's first word, and are compared
+    there, because nodes of a cluster have no memcached port."""
+
+    name = "memcached"
+
+    def write(self, rng: Random, item: Item) -> Write:
+        flags = rng.getrandbits(32)
+        text = b"%d %b" % (flags, _text(rng))
+        return Write((item,), ("set", item.name, flags, 0, len(text), text), lambda _old: Value(text))
+
+    def reads(self, item: Item) -> list[Words]:
+        return [("GET", item.name)]
+
+    def parse(self, _item: Item, replies: list[Any], _model: Model) -> State:
+        return None if replies[0] is None else Value(replies[0])
+
+
+class Tagged(MemcachedItem):
+    name, count, databases = "tagged", 48, DATABASES
+
+    def write(self, rng: Random, item: Item) -> Write:
+        tag, text = _number(item) % TAGS, _text(rng)
+        if rng.random() < 0.04:
+            return self.invalidate(tag)
+        return Write((item,), ("SET", item.name, text, "TAGS", 1, f"tag{tag}"), lambda _old: Value(text))
+
+    def invalidate(self, tag: int) -> Write:
+        """Removes the keys of one tag."""
+        items = tuple(each for each in self.items() if _number(each) % TAGS == tag)
+        return Write(items, ("INVALIDATE", "GONE", f"tag{tag}"), lambda _old: None, idempotent=True)
+
+
+class Document(MemcachedItem):
+    """A hash that the indexes cover."""
+
+    name, count = "document", 24
+
+    def write(self, rng: Random, item: Item) -> Write:
+        color = rng.choice([b"red", b"blue"])
+        if rng.random() < 0.2:
+            return Write((item,), ("DEL", item.name), lambda _old: None)
+        return Write((item,), ("HSET", item.name, "color", color), lambda _old: Value(color))
+
+    def reads(self, item: Item) -> list[Words]:
+        return [("HGET", item.name, "color")]
+
+
+class Index(Kind):
+    name, scope, count = "index", "cluster", 2
+
+    def write(self, rng: Random, item: Item) -> Write:
+        if rng.random() < 0.2:
+            return self.drop(item)
+        words = ("FT.CREATE", item.name, "PREFIX", 1, "document:", "SCHEMA", "color", "TAG")
+        return Write((item,), words, lambda _old: Value("finds the red documents"), idempotent=True)
+
+    def drop(self, item: Item) -> Write:
+        """Drops the index and keeps the documents."""
+        return Write((item,), ("FT.DROPINDEX", item.name), lambda _old: None, idempotent=True)
+
+    def reads(self, item: Item) -> list[Words]:
+        return [("FT._LIST",), ("FT.SEARCH", item.name, "@color:{red}", "NOCONTENT", "LIMIT", 0, 100)]
+
+    def parse(self, item: Item, replies: list[Any], model: Model) -> State:
+        if item.name.encode() not in replies[0]:
+            return None
+        red = {each.name.encode() for each in Document().items() if Value(b"red") in model.states[each]}
+        right = isinstance(replies[1], list) and sorted(replies[1][1:]) == sorted(red)
+        return Value("finds the red documents" if right else f"finds {replies[1]}")
+
+
+class Function(Kind):
+    name, scope, count = "function", "shard", 2
+
+    def write(self, rng: Random, item: Item) -> Write:
+        text, name = _text(rng), item.name.replace(":", "")
+        code = (
+            f"#!lua name={name}\nredis.register_function{{function_name='{name}', flags={{'no-writes'}},"
+            f" callback=function() return '{text.decode()}' end}}"
+        )
+        return Write(
+            (item,), ("FUNCTION", "LOAD", "REPLACE", code), lambda _old: Value(text), idempotent=True
+        )
+
+    def reads(self, item: Item) -> list[Words]:
+        return [("FCALL_RO", item.name.replace(":", ""), 0)]
+
+    def parse(self, _item: Item, replies: list[Any], _model: Model) -> State:
+        return None if replies[0] == ErrorReply("ERR Function not found") else Value(replies[0])
+
+
+class User(Kind):
+    name, scope, count, in_backups = "user", "cluster", 3, False
+
+    def write(self, rng: Random, item: Item) -> Write:
+        if rng.random() < 0.2:
+            return Write((item,), ("ACL", "DELUSER", item.name), lambda _old: None, idempotent=True)
+        pattern = b"~" + _text(rng)
+        words = ("ACL", "SETUSER", item.name, "reset", "on", b">" + _text(rng), "+get", pattern)
+        return Write((item,), words, lambda _old: Value(pattern), idempotent=True)
+
+    def reads(self, item: Item) -> list[Words]:
+        return [("ACL", "GETUSER", item.name)]
+
+    def parse(self, _item: Item, replies: list[Any], _model: Model) -> State:
+        return None if replies[0] is None else Value(replies[0][replies[0].index(b"keys") + 1])
+
+
+KINDS: Final[dict[str, Kind]] = {
+    kind.name: kind
+    for kind in (
+        String(), Counter(), HyperLogLog(), List(), Set(), SortedSet(), Hash(), ExpiringFields(), Stream(),
+        ConsumerGroup(), Json(), BloomFilter(), VectorSet(), MemcachedItem(), Tagged(), Document(), Index(),
+        Function(), User(),
+    )
+}  # fmt: skip
+
+
+def items_of(*scopes: str) -> list[Item]:
+    """The items of all kinds with one of these scopes."""
+    return [item for kind in KINDS.values() if kind.scope in scopes for item in kind.items()]

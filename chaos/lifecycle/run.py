@@ -1,0 +1,104 @@
+"""Runs one list of events on a new cluster. cli.py starts this module in namespaces of its own."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import sys
+import time
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from random import Random
+
+import trio
+
+from chaos.lifecycle import machine
+from chaos.lifecycle.clients import Writers
+from chaos.lifecycle.events import EVENTS, Upgrade
+from chaos.lifecycle.kinds import items_of
+from chaos.lifecycle.model import Failure, Model
+from chaos.lifecycle.region import Region
+from chaos.lifecycle.world import World
+from client.connection import NoAnswer
+from client.tls import take_detour
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """Attributes:
+    events: each as `name:number`; the number seeds the event's choices.
+    released: the program that runs until the first upgrade, if the events have one.
+    until_s: Unix time after which no event starts.
+    """
+
+    seed: int
+    events: list[str]
+    program: list[str]
+    released: list[str]
+    settings: list[str]
+    until_s: float = float("inf")
+
+
+@dataclass(slots=True)
+class Result:
+    """Attributes:
+    begun: how many events began.
+    failure: empty if all checks passed.
+    """
+
+    begun: int = 0
+    failure: str = ""
+    acknowledged: int = 0
+    unknown: int = 0
+
+
+def _world(plan: Plan, directory: Path) -> World:
+    durability = [f"write-durability={'fsync' if plan.seed % 2 else 'quorum'}"]
+    settings = [*durability, *plan.settings]
+    upgrades = plan.released and any(each.partition(":")[0] == Upgrade.name for each in plan.events)
+    first = (plan.released, durability) if upgrades else (plan.program, settings)
+    disk, model = directory / "disk", Model(items_of("key", "shard", "cluster"))
+    writers = Writers(model, Region(disk / "east", 7000, *first), plan.seed)
+    return World(directory, disk, model, writers, Region(disk / "west", 8000, *first), plan.program, settings)
+
+
+async def _live(world: World, plan: Plan, result: Result) -> None:
+    await world.region.up()
+    await world.fill(Random(plan.seed), "key", "cluster", "shard")
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(world.writers.run)
+        await world.check()
+        for event in plan.events:
+            if time.time() > plan.until_s:
+                break
+            name, _, number = event.partition(":")
+            rng, began_s = Random(f"{plan.seed} {number}"), time.monotonic()
+            result.begun += 1
+            await world.fill(rng, "shard")
+            await world.writers.progress(100)
+            await EVENTS[name].happen(world, rng)
+            await world.region.healthy()
+            await world.check()
+            took_s, count = time.monotonic() - began_s, world.model.acknowledged_count
+            sys.stdout.write(f"  {event:22} {took_s:5.1f} s {count:8} writes acknowledged\n")
+            sys.stdout.flush()
+        nursery.cancel_scope.cancel()
+
+
+def main(directory: Path) -> None:
+    """Reads plan.json in the directory. Writes result.json, and after a failure the clusters' logs."""
+    plan, result = Plan(**json.loads((directory / "plan.json").read_text())), Result()
+    world = _world(plan, directory)
+    machine.prepare(world.disk)
+    take_detour(machine.connect_as_client)
+    try:
+        trio.run(_live, world, plan, result)
+    except* (Failure, NoAnswer) as group:
+        error: BaseException = group
+        while isinstance(error, BaseExceptionGroup):
+            error = error.exceptions[0]
+        result.failure = str(error)
+        for log in world.disk.rglob("*.log"):
+            shutil.copy(log, directory / "-".join(log.relative_to(world.disk).parts))
+    result.acknowledged, result.unknown = world.model.acknowledged_count, world.model.unknown_count
+    (directory / "result.json").write_text(json.dumps(asdict(result)))

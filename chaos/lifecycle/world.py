@@ -1,0 +1,79 @@
+"""What events act on: two regions, the writers, the model and the last backup."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+from random import Random
+
+from chaos.lifecycle.check import BALLAST, check
+from chaos.lifecycle.clients import Writers
+from chaos.lifecycle.kinds import KINDS, TAGS, Index, Tagged, items_of
+from chaos.lifecycle.model import Failure, Model, States
+from chaos.lifecycle.region import Region
+from client.resp import encode_command
+from gossip.slots import slot_of
+
+
+@dataclass(slots=True)
+class World:
+    """Attributes:
+    spare: the region that takes no writes; it runs only during an event.
+    program, settings: what an upgrade leads to.
+    backup: its directory, and what it may hold.
+    """
+
+    directory: Path
+    disk: Path
+    model: Model
+    writers: Writers
+    spare: Region
+    program: list[str]
+    settings: list[str]
+    backup: tuple[Path, States] | None = None
+
+    @property
+    def region(self) -> Region:
+        """The region that takes the writes."""
+        return self.writers.region
+
+    def swap_regions(self) -> None:
+        """The spare region takes the writes from now on."""
+        self.writers.region, self.spare = self.spare, self.writers.region
+
+    async def check(self) -> None:
+        """Holds the writers and compares every copy with the model. Raises Failure."""
+        async with self.writers.held():
+            self.writers.reconnect()
+            await check(self.region, self.model)
+        if crashes := self.region.crashes() + self.spare.crashes():
+            raise Failure(crashes[0])
+
+    async def fill(self, rng: Random, *scopes: str) -> None:
+        """Writes each item of these scopes once."""
+        async with self.writers.held():
+            await self.writers.write(KINDS[item.kind].write(rng, item) for item in items_of(*scopes))
+
+    async def add_ballast(self, rng: Random, total_bytes: int) -> None:
+        """Writes keys that the model ignores, to use memory and to make snapshots take time."""
+        names = [b"%b%d" % (BALLAST, at) for at in range(total_bytes // 8_192)]
+        for primary in self.region.primaries:
+            own = [
+                name for name in names if any(first <= slot_of(name) <= last for first, last in primary.owned)
+            ]
+            connection = await self.region.connect(primary.address)
+            await connection.pipeline([encode_command("SET", name, rng.randbytes(8_192)) for name in own])
+            connection.abandon()
+
+    async def empty(self) -> None:
+        """During `held`: removes all that a backup holds. The invalidations must not outlive a restore."""
+        await self.writers.write(Tagged().invalidate(tag) for tag in range(TAGS))
+        await self.writers.write(Index().drop(item) for item in Index().items())
+        await self.region.tell(self.region.primaries, "FLUSHALL")
+        await self.region.tell(self.region.primaries, "FUNCTION", "FLUSH")
+
+    async def restore(self, states: States, *sources: Path) -> None:
+        """During `held`: replaces the data with that of the files, which hold `states`."""
+        await self.empty()
+        await self.region.command("restore", *self.region.access, "--from", *sources)
+        self.model.states.update({item: each for item, each in states.items() if KINDS[item.kind].in_backups})

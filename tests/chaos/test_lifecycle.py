@@ -1,0 +1,88 @@
+"""The lifecycle test's model and shrinking, and one short run. `make lifecycle` runs all events."""
+
+import subprocess
+from random import Random
+
+import pytest
+
+from chaos.lifecycle import machine
+from chaos.lifecycle.cli import main, shrink, shuffled
+from chaos.lifecycle.events import EVENTS
+from chaos.lifecycle.kinds import Counter, ExpiringFields, expire
+from chaos.lifecycle.model import STALE_CLOCK_MS, Failure, Model, Value
+from deploy.local.spawn import grapevine_argv
+
+ITEM = Counter().items()[0]
+INCR = Counter().changing(Random(0), ITEM)
+
+
+def test_a_lost_or_repeated_write_is_noticed():
+    model = Model([ITEM])
+    model.acknowledged(INCR, 1, 0, 0)
+    for wrong in (None, Value(b"2"), Value(b"1", 5)):
+        with pytest.raises(Failure):
+            model.observe(ITEM, wrong, 0, 0, "a copy")
+    with pytest.raises(Failure, match="answered 3"):
+        model.acknowledged(INCR, 3, 0, 0)
+
+
+@pytest.mark.parametrize(("first", "second"), [(None, Value(b"1")), (Value(b"1"), None)])
+def test_copies_must_agree_on_an_unknown_outcome(first, second):
+    model = Model([ITEM])
+    model.unknown(INCR, 0, 0)
+    model.observe(ITEM, first, 0, 0, "the primary")
+    with pytest.raises(Failure, match="the replica"):
+        model.observe(ITEM, second, 0, 0, "the replica")
+
+
+def test_a_key_must_live_until_its_deadline_and_not_much_longer():
+    model, deadline_ms = Model([ITEM]), 100_000
+    model.acknowledged(INCR, 1, 0, 0)
+    model.acknowledged(expire(ITEM, deadline_ms), 1, 0, 0)
+    late_ms = deadline_ms + STALE_CLOCK_MS + 1
+    for seen, at_ms in ((None, deadline_ms - 1), (Value(b"1", deadline_ms), late_ms)):
+        with pytest.raises(Failure):
+            model.observe(ITEM, seen, at_ms, at_ms, "a copy")
+    model.observe(ITEM, None, late_ms, late_ms, "a copy")
+
+
+def test_a_revived_field_is_noticed():
+    fields = ExpiringFields()
+    item = fields.items()[0]
+    model = Model([item])
+    model.acknowledged(fields.put(item, b"a", b"x", 10), 1, 0, 0)
+    revived = fields.parse(item, [[b"a", b"x"], [99_000, -2, -2, -2]], model)
+    with pytest.raises(Failure):
+        model.observe(item, revived, 50_000, 50_000, "a copy")
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_shrinking_keeps_only_the_events_that_matter(seed):
+    events = shuffled(seed, 1)
+    assert sorted(each.partition(":")[0] for each in events) == sorted(EVENTS)
+    needed = sorted(Random(seed).sample(events, 1 + seed % 3), key=events.index)
+
+    def fails(shorter):
+        return shorter.index(needed[-1]) + 1 if set(needed) <= set(shorter) else 0
+
+    assert shrink(events[: fails(events)], fails, lambda: True) == needed
+
+
+@pytest.mark.parametrize(
+    "words", ["--events nap", "--set x", "--set write-durability=async", "--minutes 0", "--released /nowhere"]
+)
+def test_bad_options_start_nothing(words):
+    with pytest.raises(SystemExit, match="2"):
+        main(words.split())
+
+
+@pytest.mark.slow
+def test_a_restarted_replica_with_a_cut_link_keeps_every_kind_of_state():
+    try:
+        machine.check_available()
+    except machine.Unavailable as reason:
+        pytest.skip(str(reason))
+    words = "chaos lifecycle --seed 1 --events kill-replica,cut-links --shrink-minutes 0"
+    done = subprocess.run(grapevine_argv(words.split()), capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "2 events in" in done.stdout
