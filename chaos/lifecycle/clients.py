@@ -162,10 +162,11 @@ class Writers:
     async def _keep_writing(self, client: Client) -> None:
         kinds = [kind for kind in KINDS.values() if kind.scope != "shard"]
         weights = [1 if kind.scope == "cluster" else 8 + kind.count for kind in kinds]
+        items = {kind: kind.items() for kind in kinds}
         while True:
             await trio.sleep(REST_S)
             (kind,) = self._rng.choices(kinds, weights)
-            write = kind.write(self._rng, self._rng.choice(kind.items()))
+            write = kind.write(self._rng, self._rng.choice(items[kind]))
             free = self._busy.isdisjoint(write.items) and self._model.uncertain.isdisjoint(write.items)
             if free and not self._holds[kind.scope] and await self._send(client, write):
                 await trio.sleep(POLL_S)

@@ -242,23 +242,32 @@ class Backup(Event):
             await world.writers.write(
                 fields.put(item, b"b", b"long", now_ms() + HOURS_MS) for item in fields.items()
             )
-            await world.writers.write(
-                fields.put(item, b"a", b"short", now_ms() + rng.randrange(500, 5_000))
-                for item in fields.items()
-            )
             with world.model.recording() as states:
                 async with trio.open_nursery() as nursery:
-                    nursery.start_soon(self._write_meanwhile, world, rng)
-                    with machine.slow_links(region.port, region.port + PORTS, 2_000_000):
+                    ended = trio.Event()
+                    nursery.start_soon(self._write_meanwhile, world, rng, target.parent, ended)
+                    with machine.slow_links(region.port, region.port + PORTS, 1_500_000):
                         await region.command("backup", *region.access, "--to", target)
+                    ended.set()
         world.backup = (target, states)
 
-    async def _write_meanwhile(self, world: World, rng: Random) -> None:
-        for _ in range(3):
-            await trio.sleep(0.7)
-            await world.writers.write(
-                KINDS[item.kind].write(rng, item) for item in items_of("key") if item.kind != "fields"
-            )
+    async def _write_meanwhile(self, world: World, rng: Random, folder: Path, ended: trio.Event) -> None:
+        """Renews short TTLs of fields until the snapshots have begun, and then changes the other keys."""
+        fields = ExpiringFields()
+        while not ended.is_set() and not await trio.to_thread.run_sync(_has_data, folder):
+            item = rng.choice(fields.items())
+            await world.writers.write([fields.put(item, b"a", b"short", now_ms() // 100 * 100 + 900)])
+            await trio.sleep(0.005)
+        # An invalidation now would let the model accept a backup without tagged keys.
+        others = [item for item in items_of("key") if item.kind not in ("fields", "tagged")]
+        await world.writers.write(KINDS[item.kind].write(rng, item) for item in others)
+
+
+def _has_data(folder: Path) -> bool:
+    try:
+        return any(each.stat().st_size for each in folder.glob("*/*.rdb"))
+    except FileNotFoundError:  # the finished backup was renamed
+        return True
 
 
 class Restore(Event):

@@ -265,7 +265,9 @@ class ExpiringFields(Kind):
         return Write(
             (item,),
             ("HSETEX", item.name, "PXAT", when_ms, "FIELDS", 1, field, text),
-            lambda old: with_fields(old, {*_without(old and old.data, [field]), (field, text, when_ms)}),
+            lambda old: with_fields(
+                old, {*_without(old.data if old else None, [field]), (field, text, when_ms)}
+            ),
         )
 
     def expire(self, item: Item, field: bytes, when_ms: int) -> Write:
@@ -273,7 +275,9 @@ class ExpiringFields(Kind):
 
         def apply(old: State) -> State:
             fields = old.data if old else ()
-            return with_fields(old, ((*each[:2], when_ms) if each[0] == field else each for each in fields))
+            return with_fields(
+                old, ((field, each[1], when_ms) if each[0] == field else each for each in fields)
+            )
 
         return Write((item,), ("HPEXPIREAT", item.name, when_ms, "FIELDS", 1, field), apply)
 

@@ -145,7 +145,7 @@ class Region:
     async def up(self) -> None:
         """Starts the cluster, or adopts its processes; the first start creates it."""
         new = read_record(self.directory) is None
-        first = (
+        first: tuple[str | int, ...] = (
             "--shards", 2, "--port", self.port, "--router-port", self.port - 1, "--auth", "--tls",
             "--memcached-port", self.memcached.port, *self.options(),
         )  # fmt: skip
