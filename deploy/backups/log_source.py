@@ -19,7 +19,9 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from client.errors import Failed, NotYet
+from client.login import Login, acting_as
 from client.ports import LOCAL_HOST, free_port
+from client.tls import using_tls
 from client.topology import Address, parse_info
 from deploy.backups.backup_files import BackupSource, files_with, find_source
 from deploy.backups.receiver import Receiver
@@ -214,7 +216,8 @@ async def _save(
                 )
             primaries: list[Primary] = []
             try:
-                primaries = await open_all([Address(LOCAL_HOST, port)])
+                with using_tls(None), acting_as(Login()):  # the cluster's settings are not this node's
+                    primaries = await open_all([Address(LOCAL_HOST, port)])
                 await _check_whole(primaries[0], source)
                 await _drop_hidden(primaries[0], hidden, source)
                 await take_moment(primaries, HOLD_MS)
