@@ -24,6 +24,7 @@ from chaos.lifecycle.kinds import (
     ExpiringFields,
     String,
     Tagged,
+    User,
     expire,
     items_of,
     now_ms,
@@ -365,6 +366,8 @@ class Promote(Event):
         source, spare = world.region, world.spare
         await spare.up()
         await source.healthy()
+        # A follower keeps the users that it had before, even if the source has deleted them meanwhile.
+        await spare.tell(spare.nodes[:1], "ACL", "DELUSER", *(each.name for each in User().items()))
         sides = (source.url, "--source-cacert", ca_file(source.directory), *spare.access)
         await spare.command("follow", *sides, "--replace")
         await world.writers.progress(100)
