@@ -146,6 +146,7 @@ def _server(node: ProcessContext) -> Fields:
     yield "monotonic_clock", "POSIX clock_gettime"
     yield "multiplexing_api", "epoll"
     yield "python_version", platform.python_version()
+    yield "grapevine_python_blocks", sys.getallocatedblocks()
     yield "process_id", os.getpid()
     yield "process_supervised", node.config.text("supervised")
     yield "run_id", node.run_id

@@ -1,0 +1,1 @@
+"""`grapevine chaos soak`: runs a cluster under a steady load and finds what grows."""
