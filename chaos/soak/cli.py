@@ -109,7 +109,9 @@ async def _soak(directory: Path, addresses: list[Address], options: argparse.Nam
     enter_own(directory, record.settings)
     duration_s = options.minutes * 60
     members, scraped = addresses[: NODES + 1], addresses[NODES + 1 :]
-    load = SoakLoad(members[-1], members, scraped, rate=options.rate, duration_s=duration_s, seed=options.seed)
+    load = SoakLoad(
+        members[-1], members, scraped, rate=options.rate, duration_s=duration_s, seed=options.seed
+    )
     sampler = Sampler(directory, record)
     _say(f"running for {options.minutes:g} minutes; the plot is {directory.parent / 'soak.svg'}")
     failures: list[str] = []

@@ -97,7 +97,7 @@ def test_damage_is_told_with_its_place(tmp_path: Path) -> None:
         where.allow_holes(fd)
         found = b"".join(iter(lambda: where.read(fd, 1000), b""))  # noqa: B023  (called at once)
         where.close(fd)
-        assert found == b"a" * 100 + bytes(100) + b"c" * 100
+        assert found == b"a" * 100 + b"\xff" * 100 + b"c" * 100
     path.write_bytes(good[:20])
     with pytest.raises(SealError, match="at byte 0"):
         read(files(OLD), path)

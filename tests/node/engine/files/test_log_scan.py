@@ -124,7 +124,8 @@ def test_a_log_without_marks() -> None:
         (b"*1\r\n:4\r\n", "a length makes no sense there"),
         (b"*1\r\n$-1\r\n", "a length makes no sense there"),
         (b"*1\r\n$4\r\nPINGS\r\n", "an argument is longer or shorter than it says"),
-        (b"\0" * 500, "no command begins there"),
     ):
         scan = scanned(log + bad)
         assert (scan.trouble, scan.trouble_at, scan.whole_bytes) == (trouble, len(log), len(log))
+    scan = scanned(log + bytes(500))
+    assert (scan.trouble, scan.holes, scan.whole_bytes) == ("", [(len(log), len(log) + 500)], len(log))
