@@ -28,6 +28,7 @@ from chaos.report import as_json, print_stutter, print_table, stutter_json
 from chaos.scenarios import hurt_primary, stutter
 from chaos.scenarios.watch import CannotBegin, NotWhole, Timeouts
 from chaos.sim.cli import main as simulate
+from chaos.soak.cli import main as soak
 from chaos.workloads.writers import Load
 from client.connection import ConnectionLost, NotConnected
 from client.topology import Address, BadView
@@ -47,6 +48,7 @@ def build_parser() -> argparse.ArgumentParser:
     scenarios.add_parser(
         "lifecycle", help="take every kind of data through every event of a cluster (see lifecycle --help)"
     )
+    scenarios.add_parser("soak", help="run a cluster for a long time and report what grows (see soak --help)")
     about_report = (
         "Reports the longest gap without an acknowledged write, in the victim's slots and elsewhere, and the "
         "acknowledged writes that are missing afterwards. Only nodes on this machine's loopback addresses "
@@ -157,6 +159,8 @@ def main(argv: Sequence[str]) -> int:
         return simulate(argv[1:])
     if argv and argv[0] == "lifecycle":
         return lifecycle(argv[1:])
+    if argv and argv[0] == "soak":
+        return soak(argv[1:])
     options = build_parser().parse_args(argv)
     progress = Console(stderr=options.json, highlight=False)
     if options.port is not None and not 0 < options.port < 65_536:
