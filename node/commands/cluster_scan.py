@@ -26,6 +26,7 @@ from node.engine.requests.reply import CommandError, Reply
 if TYPE_CHECKING:
     from node.engine.requests.session import Session
 
+_COUNT_MAX: Final = 20_000  # COUNT is a hint, and other clients wait for one call
 _POSITION_BITS: Final = 32  # a cursor of Keyspace.scan has the slot above these
 _CURSOR: Final = re.compile(rb"([^{]*)-\{[^}]*\}-([0-9]{1,20})")
 _WILDCARD: Final = re.compile(rb"[*?\[\\]")
@@ -63,12 +64,12 @@ def cluster_scan(session: Session, args: list[bytes]) -> Reply:
     keyspace, process = session.engine.keyspace, process_of(session).run_id[:8].encode()
     position = int(cursor[2]) % (1 << _POSITION_BITS) if cursor[1] == process else 0
     end = min(last, next((high for low, high, _ in topology.ranges() if low <= slot <= high), slot))
-    following, names = keyspace.scan(session.database, slot << _POSITION_BITS | position, options.count)
+    following, names = keyspace.scan(session.database, slot << _POSITION_BITS | position, min(options.count, _COUNT_MAX))
     found: list[Reply] = [
         name
         for name in names
         if keyspace.slot_of(name) <= end
-        and (options.pattern == b"*" or matches(options.pattern, name))
+        and (options.pattern == b"*" or matches(options.pattern, name, may_halt=True))
         and (not options.type or keyspace.type(session.database, name) == options.type)
     ]
     slot, position = divmod(following, 1 << _POSITION_BITS)

@@ -9,6 +9,7 @@ from node.commands import syntax
 from node.commands.help import answer_help
 from node.commands.secret_arguments import all_from
 from node.commands.table import CommandSpec, KeySpec, command
+from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.memory.glob import matches
 from node.engine.requests.reply import CommandError, Reply, SetReply, Status
 from node.engine.structures.module_types import MODULES
@@ -31,17 +32,22 @@ def count(session: Session, _args: list[bytes]) -> Reply:
 def info(session: Session, args: list[bytes]) -> Reply:
     """COMMAND INFO: the named rows, null for a name we do not know; without names every row."""
     found: Sequence[CommandSpec | None] = (
-        _rows(session) if len(args) == 2 else [_row(session, name) for name in args[2:]]
+        _rows(session) if len(args) == 2 else [_row(session, name) for name in with_checkpoints(args[2:])]
     )
-    return [None if spec is None else describe(spec) for spec in found]
+    rows = {name: describe(spec) for name, spec in _by_name(found).items()}
+    return [None if spec is None else rows[spec.name] for spec in found]
 
 
 def docs(session: Session, args: list[bytes]) -> Reply:
     """COMMAND DOCS: as a map by name; names we do not know are left out."""
     found: Sequence[CommandSpec | None] = (
-        _rows(session) if len(args) == 2 else [_row(session, name) for name in args[2:]]
+        _rows(session) if len(args) == 2 else [_row(session, name) for name in with_checkpoints(args[2:])]
     )
-    return {spec.name.encode(): document(spec) for spec in found if spec is not None}
+    return {name.encode(): document(spec) for name, spec in _by_name(found).items()}
+
+
+def _by_name(specs: Sequence[CommandSpec | None]) -> dict[str, CommandSpec]:
+    return {spec.name: spec for spec in specs if spec is not None}
 
 
 def listing(session: Session, args: list[bytes]) -> Reply:
@@ -74,7 +80,7 @@ def getkeysandflags(session: Session, args: list[bytes]) -> Reply:
     words = args[2:]
     return [
         [words[at], SetReply([Status(word.encode()) for word in access.split()])]
-        for at, access in _keys_of(session, words)
+        for at, access in with_checkpoints(_keys_of(session, words))
     ]
 
 

@@ -11,6 +11,7 @@ from node.commands.secret_arguments import secret_parameters
 from node.commands.table import command
 from node.config.config import ConfigError, SetError
 from node.context import node_of, process_of
+from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.memory.glob import matches
 from node.engine.requests.reply import OK, CommandError, Reply
 from node.replication.report import reset_syncs
@@ -23,7 +24,7 @@ def get(session: Session, args: list[bytes]) -> Reply:
     """CONFIG GET pattern ...: every parameter that fits one of the patterns."""
     values = process_of(session).config.shown()
     found: dict[bytes, Reply] = {}
-    for pattern in args[2:]:
+    for pattern in with_checkpoints(args[2:], 200 * len(values)):
         if any(byte in b"*?[" for byte in pattern):
             for name, value in values.items():
                 if matches(pattern, name.encode(), ignore_case=True):

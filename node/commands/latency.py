@@ -11,6 +11,7 @@ from node.commands.arguments import shown
 from node.commands.help import answer_help
 from node.commands.table import command
 from node.context import process_of
+from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.requests.reply import CommandError, Reply, Verbatim
 from node.monitoring.slow_log import SAMPLES_KEPT, LatencyMonitor, Series, histogram_us
 
@@ -59,7 +60,7 @@ def histogram(session: Session, args: list[bytes]) -> Reply:
     """LATENCY HISTOGRAM [command ...]: counts by duration, of those that were called."""
     engine = session.engine
     if len(args) > 2:
-        named = [engine.registry.get(shown(name)) for name in args[2:]]
+        named = dict.fromkeys(engine.registry.get(shown(name)) for name in with_checkpoints(args[2:]))
         wanted = chain.from_iterable(_family(each) for each in named if each is not None)
     else:
         wanted = chain.from_iterable(_family(each) for each in engine.registry.commands())

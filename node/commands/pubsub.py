@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 from node.commands.arguments import wrong_subcommand
 from node.commands.help import answer_help
 from node.commands.table import Handler, KeySpec, command
+from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.requests.pubsub import BY_WORD
 from node.engine.requests.reply import NOTED, Reply
 
@@ -51,7 +52,7 @@ def _listing(kind: int) -> Handler:
 def _counting(kind: int) -> Handler:
     def numsub(session: Session, args: list[bytes]) -> Reply:
         pubsub = session.engine.observer.pubsub
-        return [item for name in args[2:] for item in (name, pubsub.receiver_count(kind, name))]
+        return [item for name in with_checkpoints(args[2:]) for item in (name, pubsub.receiver_count(kind, name))]
 
     return numsub
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 from node.commands.arguments import shown, wrong_subcommand
 from node.commands.help import answer_help
 from node.commands.table import KeySpec, command
+from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.memory.glob import matches
 from node.engine.requests.reply import OK, CommandError, Reply, SetReply, Status
 from node.engine.scripts.functions import (
@@ -35,7 +36,7 @@ def load(session: Session, args: list[bytes]) -> Reply:
 def exists(session: Session, args: list[bytes]) -> Reply:
     """SCRIPT EXISTS digest...: 1 or 0 for each."""
     cache = scripts_in(session.engine).cache
-    return [int(cache.exists(digest)) for digest in args[2:]]
+    return [int(cache.exists(digest)) for digest in with_checkpoints(args[2:])]
 
 
 def show(session: Session, args: list[bytes]) -> Reply:

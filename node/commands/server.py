@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 from node.commands.arguments import SYNTAX_ERROR, shown, wrong_subcommand
 from node.commands.table import command
 from node.context import process_of
+from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.data.audit import audit
 from node.engine.data.digest import digest
 from node.engine.requests.reply import BLOCKED, OK, CommandError, Failure, Reply, SetReply, Status, Verbatim
@@ -58,7 +59,7 @@ _DEBUG_HELP: Final = (
 
 
 def info(session: Session, args: list[bytes]) -> Reply:
-    text = render(process_of(session), [shown(word) for word in args[1:]])
+    text = render(process_of(session), [shown(word) for word in with_checkpoints(args[1:])])
     return Verbatim(b"txt", text.encode("utf-8", "surrogateescape"))
 
 

@@ -33,7 +33,7 @@ from node.engine.data.items cimport NOTE_BYTES_MAX, cas_of, client_flags_of, has
 from node.engine.data.keyspace cimport EXPIRY_NONE, Key, Keyspace
 from node.engine.data.labels cimport admit_version
 from node.engine.data.rdb_values cimport PIECE_NONE, ValueReader
-from node.engine.data.rdb_write cimport FIELDS_ALONE, FIELDS_REDIS, FIELDS_VALKEY, kind_lapses, value_kind, write_value
+from node.engine.data.rdb_write cimport FIELDS_ALONE, FIELDS_REDIS, FIELDS_VALKEY, MAY_HALT, kind_lapses, value_kind, write_value
 from node.engine.requests.registry cimport Registry
 from node.engine.requests.session cimport Session
 from node.engine.memory.span cimport Span, span_is, span_of
@@ -79,7 +79,7 @@ cdef int _dump(Session s) except -1:
     if entry == NULL:
         return s.reply_null()
     # In place: the fresh pages of a second buffer cost as much as encoding.
-    write_payload(&s.out, entry, FIELDS_VALKEY if s.keyspace.valkey_dialect else FIELDS_REDIS)
+    write_payload(&s.out, entry, (FIELDS_VALKEY if s.keyspace.valkey_dialect else FIELDS_REDIS) | MAY_HALT)
     close_array(s, mark, s.out.used_bytes - mark, c'$')
     return buf_append(&s.out, b"\r\n", 2)
 
@@ -122,7 +122,7 @@ cdef int _effect_restored(Session s, Key *key, const Entry *entry, int64_t expir
     cdef Buf out
     memset(&out, 0, sizeof(Buf))
     try:
-        write_payload(&out, entry, FIELDS_ALONE)
+        write_payload(&out, entry, FIELDS_ALONE | MAY_HALT)
         _effect_restore(s, key, span_of(out.data, out.used_bytes), expire_ms)
     finally:
         buf_free(&out)

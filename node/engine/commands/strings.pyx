@@ -740,6 +740,8 @@ cdef int _lcs(Session s) except -1:
     table_bytes = <uint64_t> (left.len_bytes + 1) * <uint64_t> (right.len_bytes + 1)
     if table_bytes > <uint64_t> s.engine.limits.bulk_len_max // sizeof(uint32_t):
         return s.reply_error("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")
+    if 0 < <uint64_t> s.engine.client_room_bytes < table_bytes * sizeof(uint32_t):
+        return s.reply_error("ERR Insufficient memory, transient memory for LCS exceeds the memory for clients")
     lengths = <uint32_t *> malloc(table_bytes * sizeof(uint32_t))
     if lengths == NULL:
         return s.reply_error("ERR Insufficient memory, failed allocating transient memory for LCS")

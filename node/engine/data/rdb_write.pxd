@@ -12,6 +12,7 @@ cdef enum FieldsForm:
     FIELDS_ALONE = 2  # as any hash: their expiries are told otherwise
     FIELDS_FORM = 3  # the bits of these
     TEXT_PACKED = 4  # added: long texts are packed where that makes them shorter
+    MAY_HALT = 8  # added: the output is the command's own, so it has checkpoints
 
 cdef int write_text(Buf *out, Span text, int form) except -1
 cdef int write_int64(Buf *out, int64_t value) except -1  # as a string

@@ -17,6 +17,7 @@ from libc.string cimport memcpy
 
 from node.engine.memory.buf cimport buf_append
 from node.engine.data.contents cimport Contents, Element, contents_count, contents_next, contents_open
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.entry cimport (
     ENCODING_INT,
     ENCODING_OBJECT,
@@ -188,11 +189,16 @@ cdef int write_member(Buf *out, int type, const Entry *member, int64_t earliest_
     return 0
 
 
+cdef inline int _checkpoint(int form) except -1:
+    return checkpoint(LOOKUP_WORK) if form & MAY_HALT else 0
+
+
 cdef int _write_list(Buf *out, const Entry *entry, int form) except -1:
     cdef ListWalk walk
     cdef Item item
     list_walk_from(entry, 0, &walk)
     while list_walk_next(&walk, &item):
+        _checkpoint(form)
         if item.kind == RUN_INTEGER:
             write_int64(out, item.integer)
         else:
@@ -207,6 +213,7 @@ cdef int _write_sorted_set(Buf *out, const Entry *entry, int form) except -1:
     sorted_open(&zset, entry)
     walk_begin(&walk, &zset, 0, False)
     while walk_next(&walk):
+        _checkpoint(form)
         write_text(out, walk.member, form)
         buf_append(out, &walk.score, 8)
     return 0
@@ -243,6 +250,7 @@ cdef int write_value(Buf *out, const Entry *entry, int form) except -1:
         return _write_sorted_set(out, entry, form)
     contents_open(&contents, entry)
     while contents_next(&contents, &element):
+        _checkpoint(form)
         if earliest_ms != -1 and form & FIELDS_FORM == FIELDS_REDIS:
             _write_expiry(out, element.expiry_ms, earliest_ms)
         write_text(out, element.name, form)

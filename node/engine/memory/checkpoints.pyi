@@ -1,4 +1,4 @@
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from typing import TypeVar
 
 _T = TypeVar("_T")
@@ -8,6 +8,9 @@ class Stopped(Exception):  # noqa: N818 (it is no error of the node)
 
 def finish_halted(writes_only: bool = False) -> int:
     """Ends the halted commands now: a read fails, and a write runs to its end."""
+
+def with_checkpoints(items: Iterable[_T], work: int = ...) -> Iterator[_T]:
+    """Yields the items, with a checkpoint before each. `work`: about the ns that one item takes."""
 
 def in_steps(function: Callable[[], _T]) -> Generator[None, None, _T]:
     """Runs the function, and yields at its checkpoints. It must read only copies and pinned values."""

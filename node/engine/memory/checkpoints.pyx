@@ -98,6 +98,13 @@ cpdef int finish_halted(bint writes_only=False) except -1:
     return supervisor.finish(writes_only) if progress.halted > 0 and supervisor is not None else 0
 
 
+def with_checkpoints(items, int64_t work=8 * LOOKUP_WORK):
+    """Yields the items, with a checkpoint before each. For Python handlers; the items must stay while the command is halted."""
+    for item in items:
+        checkpoint(work)
+        yield item
+
+
 def in_steps(function):
     """A generator that runs `function()`, yields at its checkpoints, and returns its result.
 

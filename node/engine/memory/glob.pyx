@@ -109,8 +109,10 @@ cdef bint glob_matches_long(Span pattern, Span text) except -1:
     return matched
 
 
-def matches(bytes pattern, bytes text, *, bint ignore_case=False):
-    """Whether all of `text` matches the pattern."""
+def matches(bytes pattern, bytes text, *, bint ignore_case=False, bint may_halt=False):
+    """Whether all of `text` matches the pattern. `may_halt`: with checkpoints, and then case always counts."""
+    if may_halt:
+        return glob_matches_long(span_of(<const char *> pattern, len(pattern)), span_of(<const char *> text, len(text)))
     return glob_matches(
         span_of(PyBytes_AS_STRING(pattern), PyBytes_GET_SIZE(pattern)),
         span_of(PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text)),

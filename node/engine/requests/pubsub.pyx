@@ -14,7 +14,8 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport int64_t
 
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
-from node.engine.memory.glob cimport glob_matches
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly
+from node.engine.memory.glob cimport glob_matches, glob_matches_long
 from node.engine.memory.span cimport Span, span_of
 from node.engine.requests.replies cimport REPLIES_ON
 from node.engine.requests.resp cimport resp_bulk, resp_prefixed
@@ -23,6 +24,7 @@ from node.engine.requests.session cimport Session
 from node.engine.requests.reply import CommandError
 
 cdef enum:
+    PUBLISH_WORK_MAX = 10000000  # bytes of patterns times bytes of the channel that are matched without checkpoints
     KEPT_BYTES = 65536  # of a buffer, for the next message
     SUBSCRIPTION_BYTES = 320  # beside its name: two dictionary entries, and a dictionary of receivers
 
@@ -48,6 +50,21 @@ cdef class Subscriptions:
     def counts(self):
         """How many channels, patterns and shard channels."""
         return tuple(len(names) for names in self.names)
+
+
+cdef int64_t _send_to_pattern(PubSub pubsub, bytes pattern, object sessions, Span channel, Span payload) except -1:
+    pubsub._begin(4, "pmessage", 8)
+    resp_bulk(&pubsub.message, _span(pattern))
+    resp_bulk(&pubsub.message, channel)
+    resp_bulk(&pubsub.message, payload)
+    return pubsub._send(sessions)
+
+
+# A keyspace notification is published in the middle of a change, where no command may halt.
+cdef list _matching(list patterns, Span channel):
+    if channel.len_bytes >= 5 and channel.at[:5] == b"__key":
+        return [pattern for pattern in patterns if glob_matches(_span(pattern), channel, False)]
+    return [pattern for pattern in patterns if glob_matches_long(_span(pattern), channel)]
 
 
 cdef class PubSub:
@@ -87,6 +104,7 @@ cdef class PubSub:
                 self.subscription_count += 1
                 own.held_bytes += len(name) + SUBSCRIPTION_BYTES
             self._confirm(session, BEGUN[kind], name, own.count(kind), True)
+            checkpoint_quietly(8 * LOOKUP_WORK)
 
     def unsubscribe(self, Session session not None, int kind, list names not None):
         """Ends subscriptions of a client whose command runs, all of a kind without names, and answers it."""
@@ -98,6 +116,7 @@ cdef class PubSub:
         for name in names:
             self._remove(session, kind, name)
             self._confirm(session, ENDED[kind], name, 0 if own is None else own.count(kind), True)
+            checkpoint_quietly(8 * LOOKUP_WORK)
 
     def keep_shard_channels(self, stays):
         """Ends the subscriptions to shard channels whose slot is served elsewhere now, and says so to the clients.
@@ -161,7 +180,8 @@ cdef class PubSub:
 
     cdef int64_t publish(self, Span channel, Span payload) except -1:
         cdef dict patterns = self.receivers[PATTERNS]
-        cdef int64_t count = 0
+        cdef int64_t count = 0, work = 0
+        cdef list deferred = None
         cdef bytes pattern
         sessions = (<dict> self.receivers[CHANNELS]).get(channel.at[:channel.len_bytes]) if self.receivers[CHANNELS] else None
         if sessions is not None:
@@ -171,13 +191,19 @@ cdef class PubSub:
             count += self._send(sessions)
         if patterns:
             for pattern, sessions in patterns.items():
-                if glob_matches(_span(pattern), channel, False):
-                    self._begin(4, "pmessage", 8)
-                    resp_bulk(&self.message, _span(pattern))
-                    resp_bulk(&self.message, channel)
-                    resp_bulk(&self.message, payload)
-                    count += self._send(sessions)
+                work += len(pattern) * channel.len_bytes
+                if work > PUBLISH_WORK_MAX:
+                    if deferred is None:
+                        deferred = []
+                    deferred.append(pattern)
+                elif glob_matches(_span(pattern), channel, False):
+                    count += _send_to_pattern(self, pattern, sessions, channel, payload)
         self._end()
+        if deferred is not None:  # subscriptions may change while the command is halted
+            for pattern in _matching(deferred, channel):
+                if pattern in patterns:
+                    count += _send_to_pattern(self, pattern, patterns[pattern], channel, payload)
+            self._end()
         return count
 
     def publish_locally(self, bytes channel not None, bytes payload not None):
@@ -249,9 +275,8 @@ cdef class PubSub:
 
     def names(self, int kind, bytes pattern=None):
         """Channels that anybody hears, those that match a pattern if there is one."""
-        return [
-            name for name in self.receivers[kind] if pattern is None or glob_matches(_span(pattern), _span(name), False)
-        ]
+        names = list(self.receivers[kind])
+        return names if pattern is None else [name for name in names if glob_matches_long(_span(pattern), _span(name))]
 
     def receiver_count(self, int kind, bytes name not None):
         """How many clients hear it."""

@@ -17,7 +17,7 @@ from cpython.object cimport PyObject
 from libc.stdint cimport UINT64_MAX, int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy
 
-from node.engine.memory.checkpoints cimport admits, finish_halted, progress
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, admits, checkpoint_quietly, finish_halted, progress
 from node.engine.requests.acl cimport PERMITTED
 from node.engine.requests.replica_apply cimport Applied
 from node.engine.requests.authorization cimport forbids
@@ -682,6 +682,7 @@ cdef class Session(Blocking):
         if self.watching is None:
             self.watching = Watch(self.engine)
         for key in keys:
+            checkpoint_quietly(8 * LOOKUP_WORK)
             self.watching.add(self.database, key)
 
     def unwatch(self):

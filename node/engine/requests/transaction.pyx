@@ -132,6 +132,7 @@ cdef class Watch:
     cdef int forget(self) except -1:
         """The end of it: nobody tells this one of changes any more."""
         for place in self.places:
+            checkpoint_quietly(COMMAND_WORK)
             others = self.engine.watched[place]
             others.remove(self)
             if not others:

@@ -63,12 +63,12 @@ HARMLESS = frozenset(
     (
         "acl|whoami", "asking", "busy", "client", "cluster|info", "cluster|keyslot", "cluster|myid", "cluster|nodes",
         "cluster|shards", "cluster|slots", "command", "config|get", "echo", "info", "lastsave", "latency", "ping", "psubscribe",
-        "punsubscribe", "readonly", "readwrite", "role", "select", "slowlog", "ssubscribe", "subscribe", "sunsubscribe", "time",
-        "unsubscribe", "wait", "waitaof",
+        "pubsub", "punsubscribe", "readonly", "readwrite", "role", "script|exists", "select", "slowlog", "ssubscribe", "subscribe",
+        "sunsubscribe", "time", "unsubscribe", "wait", "waitaof",
     )
 )
 # These hold no key, but a transaction that is half done must not be visible to them.
-cdef frozenset KEYLESS = frozenset(("dbsize", "keys", "publish", "scan", "spublish"))
+cdef frozenset KEYLESS = frozenset(("clusterscan", "dbsize", "keys", "publish", "scan", "spublish"))
 cdef frozenset SCRIPTS = frozenset(("eval", "eval_ro", "evalsha", "evalsha_ro", "fcall", "fcall_ro"))
 cdef bytes CANNOT_WAIT = b"TRYAGAIN the command was stopped: it ran for long, and the node's keys or role had to change"
 cdef bytes CLIENT_LEFT = b"ERR the command was stopped: its connection is closed"
@@ -152,7 +152,7 @@ cdef class Stack:
         _key_range(command, session.argc, &first, &end, &step)
         if session.changes_mark == NOTHING_RUNS:  # a step of JSON.GET or JSON.SET, which works on a pinned block
             end = 0
-        self.holds_all = not _names_its_keys(command) or (end - first) // step > HELD_KEYS_MAX
+        self.holds_all = not (_names_its_keys(command) or _is_harmless(command)) or (end - first) // step > HELD_KEYS_MAX
         if self.holds_all:
             return 0
         while bit_count < KEY_BITS_MAX and bit_count < <uint64_t> max(end - first, 0) * BITS_PER_KEY:

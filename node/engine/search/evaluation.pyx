@@ -109,7 +109,8 @@ cdef class Search(Filter):
     cdef bint load_all
     cdef public object field_reader  # a FieldReader for the paths in `load`; None for hashes
     cdef object loading  # its steps for the last of `hits`; None: that one is complete
-    cdef int64_t room_bytes  # the rest of COPIED_BYTES_MAX
+    cdef int64_t copied_bytes_max
+    cdef int64_t room_bytes  # the rest of that
     cdef Buf heap  # pointers to hits, with the worst at the root
     cdef Py_ssize_t count
     cdef Py_ssize_t position  # how far the phase has come
@@ -131,7 +132,7 @@ cdef class Search(Filter):
         self.limit = limit
         self.load = load
         self.load_all = load_all
-        self.room_bytes = COPIED_BYTES_MAX
+        self.room_bytes = self.copied_bytes_max = min(COPIED_BYTES_MAX, index.engine.client_room_bytes or COPIED_BYTES_MAX)
         self.sort_field = self.vector_field = -1
 
     def __dealloc__(self):
@@ -337,7 +338,7 @@ cdef class Search(Filter):
     cdef int count_copy(self, int64_t len_bytes) except -1:
         self.room_bytes -= len_bytes
         if self.room_bytes < 0:
-            raise CommandError(f"ERR the query loads more than {COPIED_BYTES_MAX} bytes of values; ask for fewer fields or keys")
+            raise CommandError(f"ERR the query loads more than {self.copied_bytes_max} bytes of values; ask for fewer fields or keys")
         return 0
 
     cdef int keep(self, const Hit *hit) except -1:

@@ -16,6 +16,7 @@ from libc.stdint cimport uint8_t
 from libc.string cimport memcpy, memset
 
 from node.engine.memory.alloc cimport SMALL_BYTES_MAX, block_arena, heap_block_bytes, heap_give, heap_take
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly
 from node.engine.memory.entry cimport (
     ENCODING_INT,
     ENTRY_HAS_EXPIRY,
@@ -319,6 +320,7 @@ cdef Members *members_copy(Store *store, Members *members) noexcept nogil:
         return NULL
     members_reserve(store, copied, members_count(members))
     while True:
+        checkpoint_quietly(MEMBERS_BATCH * LOOKUP_WORK)
         count = members_walk(members, &cursor, found)
         while cursor != 0 and count < MEMBERS_BATCH:
             count += members_walk(members, &cursor, found + count)

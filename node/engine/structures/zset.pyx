@@ -328,6 +328,7 @@ cdef Zset *zset_copy(Store *store, Zset *zset) noexcept nogil:
         return NULL
     members_reserve(store, &copied.members, members_count(&zset.members))
     while more:
+        checkpoint_quietly(MEMBERS_BATCH * LOOKUP_WORK)
         count = 0
         while more and count < MEMBERS_BATCH:
             entries[count] = <Entry *> ordered_word(&cursor)

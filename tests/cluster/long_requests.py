@@ -1,0 +1,218 @@
+"""Long requests for every command whose work a client chooses, and the values that they run on.
+
+A request is a line of words. `@name` is a key, and `<name>` stands for the words of that name in `words`.
+`list > ltrim @t 1 1` first copies the key `list` to `t`. `a; b` sends two commands.
+"""
+
+import json
+from collections.abc import Callable
+from functools import cache
+
+from tests.protocol import request
+
+VALUES = """
+    set @string <text> | set @short <letters> | set @small <kilobyte> | set <long_name> 1 | sadd @one <kilobyte>
+    hset @field f <kilobyte> | zadd @member 1 <kilobyte> | rpush @list <members> | sadd @set <members>
+    hset @hash <pairs> | zadd @zset <scored> | geoadd @geo <places> | pfadd @hll <members> | <entries>
+    xgroup create @stream g 0 | xreadgroup group g c streams @stream > | json.set @json $ <document>
+    bf.madd @bloom <members> | <vectors> | sadd @longs <letters> | hset @longh <letters> 1
+    zadd @longz 1 <letters> | ft.create index on json prefix 1 @json schema $[0].a as a numeric
+"""
+
+REQUESTS = """
+    mset <keys_values> | msetnx <keys_values> | msetex <count> <keys_values> ex 1000 | mget <keys>
+    mget <small_often> | exists <keys> | touch <keys> | keys * | keys <pattern> | scan 0 count <count>
+    scan 0 count <count> match <pattern> | watch <keys>; unwatch | unlink <keys> | del <keys>
+    lcs @short @short | bitop xor @t <string_often> | bitfield @t <bit_writes> | bitfield_ro @string <bit_reads>
+    pfadd @t <members> | pfcount <hll_often> | pfmerge @t <hll_often>
+    hset @t <pairs> | hmset @t <pairs> | hmget @hash <members> | hmget @field <f_often> | hgetall @hash
+    hkeys @hash | hvals @hash | hash > hdel @t <members> | hrandfield @hash <most> withvalues
+    hrandfield @field -<count> withvalues | hscan @hash 0 count <count> | hscan @longh 0 match <pattern>
+    hash > hexpire @t 1000 <fields> | hash > hpexpire @t 1000000 <fields> | hash > hexpireat @t 1 <fields>
+    hash > hpexpireat @t 9999999999999 <fields> | httl @hash <fields> | hpttl @hash <fields>
+    hexpiretime @hash <fields> | hpexpiretime @hash <fields> | hpersist @hash <fields>
+    hash > hgetex @t ex 1000 <fields> | hsetex @t ex 1000 fields <count> <pairs> | hash > hgetdel @t <fields>
+    sadd @t <members> | set > srem @t <members> | smismember @set <members> | smembers @set
+    set > spop @t <most> | srandmember @set <most> | srandmember @one -<count> | sinter @set @set
+    sinterstore @t @set @set | sintercard 2 @set @set | sunion @set @one | sunionstore @t @set @one
+    sdiff @set @one | sdiffstore @t @set @one | sscan @set 0 count <count> | sscan @longs 0 match <pattern>
+    zadd @t <scored> | zset > zrem @t <members> | zmscore @zset <members> | zrange @zset 0 -1 withscores
+    zrevrange @zset 0 -1 | zrangebyscore @zset -inf inf | zrevrangebyscore @zset inf -inf
+    zrangebylex @zset - + | zrevrangebylex @zset + - | zrangestore @t @zset 0 -1
+    zset > zremrangebyrank @t 0 <half> | zset > zremrangebyscore @t 0 <half> | zset > zremrangebylex @t - [5
+    zset > zpopmin @t <half> | zset > zpopmax @t <most> | zset > zmpop 1 @t min count <most>
+    zset > bzmpop 1 1 @t max count <half> | bzpopmin <missing> 0.01 | bzpopmax <missing> 0.01
+    zunion 2 @zset @set | zunionstore @t 2 @zset @set | zinter 2 @zset @set | zinterstore @t 2 @zset @set
+    zintercard 2 @zset @set | zdiff 2 @zset @member | zdiffstore @t 2 @zset @member
+    zrandmember @zset <half> | zrandmember @member -<count> | zscan @zset 0 count <count>
+    zscan @longz 0 match <pattern> | geoadd @t <places> | geopos @geo <members> | geohash @geo <members>
+    geosearch @geo fromlonlat 1 1 byradius 9000 km asc withdist | georadius @geo 1 1 9000 km desc
+    geosearchstore @t @geo fromlonlat 1 1 byradius 9000 km | georadius_ro @geo 1 1 9000 km
+    georadiusbymember @geo 1 9000 km | georadiusbymember_ro @geo 1 9000 km
+    sort @list alpha store @t | sort_ro @list by {w}k* get {w}k* get # | sort @set by nosort get {w}small*
+    dump @hash | dump @zset | dump @list | dump @stream | dump @json | restore @t 0 <payload>
+    copy @hash @t | copy @zset @t | copy @list @t | copy @stream @t | copy @set @t
+    lpush @t <members> | rpush @t <members> | list > lpushx @t <members> | list > rpushx @t <members>
+    list > linsert @t before none x | list > lpop @t <most> | list > rpop @t <most> | list > lrem @t 0 none
+    list > ltrim @t <half> <half> | lrange @list 0 -1 | lpos @list none | lpos @list none rank -1
+    list > lmpop 1 @t left count <most> | list > blmpop 1 1 @t right count <most> | blpop <missing> 0.01
+    brpop <missing> 0.01 | xadd @t * <pairs> | xrange @stream - + | xrevrange @stream + -
+    stream > xtrim @t maxlen 1 acked | stream > xdel @t <ids> | stream > xdelex @t delref ids <tenth> <ids>
+    stream > xackdel @t g ids <tenth> <ids> | xread streams @stream 0 | stream > xack @t g <ids>
+    xreadgroup group g c streams @stream 0 | xpending @stream g - + <count> | xinfo stream @stream full count 0
+    stream > xclaim @t g d 0 <ids> | stream > xautoclaim @t g d 0 0 count <count>
+    stream > xgroup delconsumer @t g c | json.set @t $ <document> | json.get @json <filter>
+    json.get @json <roots> | json.mget @json @json @json $ | json.mset @t $ <document> | json.type @json <filter>
+    json.strlen @json $..* | json.arrlen @json $..* | json.objlen @json $..* | json.objkeys @json $..*
+    json.resp @json | json.arrindex @json $ <object> | json > json.merge @t $[*] <object>
+    json > json.del @t <filter> | json > json.forget @t $[*].a | json > json.clear @t $..*
+    json > json.toggle @t $..* | json > json.numincrby @t $..a 1 | json > json.nummultby @t $..a 2
+    json > json.strappend @t $..* "x" | json > json.arrappend @t $ <members>
+    json > json.arrinsert @t $ 0 <members> | json > json.arrpop @t $..* | json > json.arrtrim @t $..* 0 0
+    json.debug depth @json | json.debug fields @json $..* | json.debug memory @json $..*
+    bf.madd @t <members> | bf.insert @t items <members> | bf.mexists @bloom <members>
+    vsim @vectors ele 0 count 64 filter <terms> | vrandmember @vectors -<count> | vrange @vectors - +
+    ft.search index <query> timeout 100 return 128 <filters> | ft.aggregate index <query> load 4 <some_filters>
+    multi; <commands>; exec | multi; lcs @short @short; exec | eval <endless> 1 @short | eval_ro <endless> 1 @short
+    script exists <members> | pubsub numsub <members> | pubsub shardnumsub <members>
+    subscribe <channels>; unsubscribe | psubscribe <channels>; punsubscribe | ssubscribe <channels>; sunsubscribe
+    psubscribe <pattern>; publish <letters> x; punsubscribe | subscribe <letters>; pubsub channels <pattern>; reset
+    ssubscribe <letters>; pubsub shardchannels <pattern>; reset | config get <stars> | command info <gets>
+    command docs <gets> | command getkeys mget <keys> | command getkeysandflags mget <keys> | info <members>
+    clusterscan 0-{w}-0 count <count> match <pattern>
+    latency histogram <gets> | client list id <numbers> | tag @small <tags> | invalidate <tags>
+"""
+
+# Their work is constant, or linear in one string or in what the node's limits allow.
+BOUNDED = """
+    get set setnx setex psetex getset getdel delex delifeq digest getex append strlen getrange substr
+    setrange incr decr incrby decrby incrbyfloat setbit getbit bitcount bitpos hsetnx hget hlen hexists
+    hstrlen hincrby hincrbyfloat sismember scard smove zincrby zcard zscore zrank zrevrank zcount zlexcount
+    geodist type ttl pttl expiretime pexpiretime expire pexpire expireat pexpireat persist rename renamenx
+    move randomkey dbsize flushdb flushall swapdb object|encoding object|freq object|idletime
+    object|refcount lset llen lindex lmove rpoplpush blmove brpoplpush xlen xcfgset xidmprecord xsetid
+    xgroup|create xgroup|createconsumer xgroup|setid xgroup|destroy xinfo|groups xinfo|consumers bf.reserve
+    bf.add bf.exists bf.card bf.info vadd vrem vsetattr vcard vdim vinfo vismember vemb vgetattr vlinks
+    discard evalsha evalsha_ro script|debug script|flush script|kill script|load script|show fcall fcall_ro
+    function|delete function|dump function|flush function|kill function|list function|load function|restore
+    function|stats ft.create ft.dropindex ft._list ft.info ping echo select auth hello quit spublish
+    pubsub|numpat acl|cat acl|genpass acl|whoami client|caching client|capa client|getname client|getredir
+    client|id client|import-source client|info client|no-touch client|prefix client|reply client|setinfo
+    client|setname client|tracking client|trackinginfo command|count command|list time lolwut memory|doctor
+    memory|malloc-stats memory|purge memory|stats memory|usage lastsave role wait waitaof
+    cluster|countkeysinslot cluster|getkeysinslot cluster|info cluster|keyslot cluster|links cluster|myid
+    cluster|myshardid cluster|nodes cluster|shards cluster|slots cluster|slot-stats memcached
+    asking readonly readwrite
+"""
+
+# Only administrators and members may send these. The walk does not try them.
+ADMINISTRATIVE = """
+    pfdebug pfselftest restore-asking migrate bf.load bf.loadpart vload monitor module|list acl|deluser
+    acl|dryrun acl|getuser acl|list acl|load acl|log acl|save acl|setuser acl|users client|kill
+    client|no-evict client|pause client|unblock client|unpause config|resetstat config|rewrite config|set
+    shutdown debug slowlog|get slowlog|len slowlog|reset commandlog|get commandlog|len commandlog|reset
+    hotkeys|get hotkeys|reset hotkeys|start hotkeys|stop latency|doctor latency|graph latency|history
+    latency|latest latency|reset save bgsave bgrewriteaof replicaof slaveof failover psync sync replconf
+    backup|begin backup|commit backup|drop backup|file backup|finish backup|hold backup|keep backup|list
+    backup|open backup|prepare backup|read backup|restore backup|seal backup|write follow|ack follow|fence
+    follow|start follow|status follow|stop follow|sync cluster|addslots cluster|addslotsrange
+    cluster|addshard cluster|assignslots cluster|bumpepoch cluster|count-failure-reports cluster|delslots
+    cluster|delslotsrange cluster|failover cluster|failover-log cluster|flushslots cluster|forget
+    cluster|meet cluster|replicas cluster|replicate cluster|reset cluster|saveconfig
+    cluster|set-config-epoch cluster|setslot cluster|shape cluster|slaves cluster|cancelslotmigrations
+    cluster|flushslot cluster|getslotmigrations cluster|migrateslots cluster|syncslots cluster|migration
+    grapevine
+"""
+
+
+def lines(text: str) -> list[str]:
+    return [each.strip() for line in text.splitlines() for each in line.split("|") if each.strip()]
+
+
+def _key(name: str) -> bytes:
+    return b"{w}" + name.encode()
+
+
+@cache
+def words(count: int) -> dict[str, Callable[[], list[bytes]]]:
+    """What each `<name>` stands for, with collections of `count` elements."""
+    members = [b"%d" % number for number in range(count)]
+    keys = [b"{w}k" + member for member in members]
+    tenth, length = count // 10, min(11_000, int(count**0.5 * 11))
+    condition = b"$[?(" + b"||".join(b"@.a==-%d" % number for number in range(1, 21)) + b")]"
+    return {
+        "count": lambda: [b"%d" % count],
+        "most": lambda: [b"%d" % (count - 1)],
+        "half": lambda: [b"%d" % (count // 2)],
+        "tenth": lambda: [b"%d" % tenth],
+        "members": lambda: members,
+        "numbers": lambda: members[1:],
+        "keys": lambda: keys,
+        "missing": lambda: [b"{w}none" + member for member in members[:tenth]],
+        "channels": lambda: keys[:tenth],
+        "tags": lambda: members[:tenth],
+        "keys_values": lambda: [word for key in keys for word in (key, b"1")],
+        "pairs": lambda: [word for member in members for word in (member, member)],
+        "scored": lambda: [word for member in members for word in (member, member)],
+        "fields": lambda: [b"fields", b"%d" % count, *members],
+        "places": lambda: [
+            word for at in range(count) for word in (b"%d" % (at % 50), b"%.3f" % (at / count), members[at])
+        ],
+        "ids": lambda: [b"1-%d" % number for number in range(1, tenth + 1)],
+        "text": lambda: [b"x" * count * 10],
+        "letters": lambda: [b"x" * length],
+        "kilobyte": lambda: [b"x" * 1000],
+        "long_name": lambda: [_key("x" * length)],
+        "pattern": lambda: [b"*" + b"[wx]" * (length // 2) + b"y"],
+        "small_often": lambda: [_key("small")] * tenth,
+        "string_often": lambda: [_key("string")] * 200,
+        "hll_often": lambda: [_key("hll")] * (count // 50),
+        "f_often": lambda: [b"f"] * tenth,
+        "bit_writes": lambda: [word for member in members for word in (b"incrby", b"u8", member, b"1")],
+        "bit_reads": lambda: [word for member in members for word in (b"get", b"u8", member)],
+        "document": lambda: [json.dumps([{"a": at, "b": ["c", True]} for at in range(count // 2)]).encode()],
+        "object": lambda: [b'{"a":-1}'],
+        "filter": lambda: [condition],
+        "filters": lambda: [condition + b".f%d" % number for number in range(128)],
+        "some_filters": lambda: [condition + b".f%d" % number for number in range(4)],
+        "roots": lambda: [b"$"] * 8,
+        "query": lambda: [b"@a:[-inf inf]"],
+        "terms": lambda: [b" or ".join(b".z==%d" % number for number in range(10_000))],
+        "endless": lambda: [b"return #redis.call('lcs', KEYS[1], KEYS[1])"],
+        "stars": lambda: [b"*a*b%d" % number for number in range(count // 100)],
+        "gets": lambda: [b"get"] * tenth,
+    }
+
+
+def _batch(name: str, count: int) -> list[list[bytes]] | None:
+    """The commands that a line of one word stands for."""
+    if name == "<entries>":
+        return [[b"xadd", _key("stream"), b"1-%d" % at, b"f", b"v"] for at in range(1, count // 10 + 1)]
+    if name == "<vectors>":
+        attributes = json.dumps({**{f"f{number}": number for number in range(900)}, "z": -1}).encode()
+        return [
+            [b"vadd", _key("vectors"), b"values", b"2", b"1", b"%d" % at, b"%d" % at, b"setattr", attributes]
+            for at in range(64)
+        ]
+    return [[b"incr", _key("t")]] * (count // 5) if name == "<commands>" else None
+
+
+def encode(line: str, count: int, payload: bytes = b"") -> bytes:
+    """The bytes of a request. `payload`: what DUMP has answered."""
+    commands = []
+    for part in line.split(";"):
+        found: list[bytes] = []
+        if (batch := _batch(part.strip(), count)) is not None:
+            commands += batch
+            continue
+        for word in part.split():
+            sign, _, name = word.partition("<")
+            if word == "<payload>":
+                found.append(payload)
+            elif name:
+                expanded = words(count)[name.removesuffix(">")]()
+                found += [sign.encode() + expanded[0]] if sign else expanded
+            else:
+                found.append(_key(word[1:]) if word.startswith("@") else word.encode())
+        commands.append(found)
+    return b"".join(map(request, commands))

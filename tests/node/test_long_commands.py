@@ -1,0 +1,195 @@
+"""A long command halts: other keys are served meanwhile, and its reply is held to the limits as it grows."""
+
+import json
+import re
+import select
+import socket
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+import redis
+
+from node.commands import commands_by_name, find_command
+from tests.cluster.long_requests import ADMINISTRATIVE, BOUNDED, REQUESTS, encode, lines
+from tests.cluster.stall_figures import exchange
+from tests.oracle import NodeServer
+from tests.protocol import request
+from tests.waiting import wait_until
+
+LONG = b"x" * 1_000_000
+# Takes hours on LONG, so it is still running whenever a test looks.
+PATTERN = b"*" + b"x" * 500_000 + b"y"
+ENDLESS_READ = [b"sscan", b"long", b"0", b"match", PATTERN]
+
+
+@pytest.fixture(scope="module")
+def server():
+    with NodeServer() as found:
+        yield found
+
+
+@pytest.fixture
+def client(server):
+    with redis.Redis(port=server.port, socket_timeout=60, protocol=2) as found:
+        found.config_set("client-output-buffer-limit", "normal 0 0 0")
+        found.config_set("busy-reply-threshold", 5000)
+        found.flushall()
+        found.sadd("long", LONG)
+        yield found
+
+
+@contextmanager
+def sent(server, *commands):
+    with socket.create_connection(("127.0.0.1", server.port), timeout=60) as connection:
+        connection.sendall(b"".join(map(request, commands)))
+        yield connection
+
+
+def is_answered(connection):
+    return bool(select.select([connection], [], [], 0)[0])
+
+
+def running(client, name):
+    """The id of the client whose last command this is, once there is one."""
+
+    def ids():
+        return [each["id"] for each in client.client_list() if each["cmd"] == name]
+
+    wait_until(ids, f"a client in {name}", within_s=60)
+    return ids()[0]
+
+
+def test_the_walk_names_every_command():
+    walked = set()
+    for line in lines(REQUESTS):
+        for part in line.rpartition(" > ")[2].split(";"):
+            if spec := find_command(part.encode().split()):
+                walked.add(spec.name)
+    table = {name: spec for name, spec in commands_by_name().items() if not spec.subcommands}
+    excused = {*BOUNDED.split(), *ADMINISTRATIVE.split(), *(name for name in table if name.endswith("|help"))}
+    assert sorted(table.keys() - walked - excused) == [], "add a long request, or say why there is none"
+    assert sorted(excused - table.keys()) == []
+
+
+def test_other_keys_are_served_and_its_own_key_waits(server, client):
+    with sent(server, ENDLESS_READ) as slow:
+        slow_id = running(client, "sscan")
+        with sent(server, [b"del", b"long"]) as same_key:
+            assert client.set("other", 1)
+            assert client.pipeline().incr("other").incr("other").execute() == [2, 3]
+            assert not is_answered(same_key)
+            assert client.client_kill_filter(_id=slow_id) == 1
+            assert same_key.recv(100) == b":1\r\n"
+        assert slow.recv(100) == b""
+
+
+def test_a_key_that_expires_stays_until_its_halted_command_has_ended(server, client):
+    client.sadd("second", LONG)
+    with sent(server, [b"multi"], [b"pexpire", b"long", b"1"], ENDLESS_READ, [b"exec"]):
+        slow_id = running(client, "sscan")
+        for _ in range(20):
+            assert client.info("keyspace")["db0"]["keys"] == 2
+        client.client_kill_filter(_id=slow_id)
+    assert client.exists("long", "second") == 1
+
+
+def test_two_commands_can_be_halted(server, client):
+    client.set(LONG, 1)
+    with sent(server, ENDLESS_READ), sent(server, [b"keys", PATTERN]):
+        ids = [running(client, "sscan"), running(client, "keys")]
+        assert client.delete(LONG) == 1
+        for each in ids:
+            client.client_kill_filter(_id=each)
+    assert client.scard("long") == 1
+
+
+def test_a_read_ends_when_its_client_has_left(server, client):
+    client.config_set("busy-reply-threshold", 10)
+    with sent(server, ENDLESS_READ):
+        running(client, "sscan")
+    assert client.delete("long") == 1
+
+
+def test_a_script_can_be_killed_within_a_long_command(server, client):
+    client.config_set("busy-reply-threshold", 10)
+    script = b"return redis.call('sscan', 'long', 0, 'match', ARGV[1])"
+
+    def is_busy():
+        try:
+            return not client.ping()
+        except redis.ResponseError:
+            return True
+
+    with sent(server, [b"eval", script, b"0", PATTERN]) as slow:
+        wait_until(is_busy, "BUSY", within_s=60)
+        assert client.script_kill()
+        assert b"Script killed" in slow.recv(1000)
+
+
+def test_everybody_is_answered_right_beside_an_endless_script(server, client):
+    client.config_set("busy-reply-threshold", 10)
+    with sent(server) as first, sent(server) as script, sent(server) as last:
+        for _ in range(8):
+            first.sendall(b"PING\r\n")
+            script.sendall(request([b"eval", b"while true do end", b"0"]))
+            last.sendall(b"PING\r\n")
+            for each in (first, last):
+                assert each.recv(1000)[:5] in (b"+PONG", b"-BUSY")
+            wait_until(lambda: exchange(server.port, b"script kill\r\n", (b"", b"\r\n")) == b"+OK\r\n", "the kill")
+            assert b"Script killed" in script.recv(1000)
+
+
+def peak_bytes(pid):
+    return int(re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())[1]) << 10
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "srandmember @one -1000000",
+        "hrandfield @field -1000000 withvalues",
+        "zrandmember @member -1000000",
+        "vrandmember @vectors -1000000",
+        "mget" + " @big" * 30_000,
+        "hmget @wide" + " f" * 30_000,
+        "json.get @json" + " $" * 30_000,
+        "json.mget" + " @json" * 30_000 + " $",
+        "sort_ro @list by nosort" + " get {w}b*g" * 30_000,
+        "multi" + "; get @big" * 30_000 + "; incr @last; exec",
+        "xread streams" + " @stream" * 30_000 + " 0" * 30_000,
+    ],
+    ids=lambda line: line.split()[0],
+)
+def test_a_reply_ends_at_the_output_limit_while_it_is_built(server, client, line):
+    values = "sadd @one <kilobyte>; hset @field f <kilobyte>; zadd @member 1 <kilobyte>; rpush @list i"
+    exchange(server.port, encode(values + "; vadd @vectors values 1 1 <kilobyte>", 10))
+    client.set("{w}big", "x" * 10_000)
+    client.hset("{w}wide", "f", "x" * 10_000)
+    client.xadd("{w}stream", {"f": "x" * 10_000})
+    client.execute_command("json.set", "{w}json", "$", json.dumps("x" * 10_000))
+    client.config_set("client-output-buffer-limit", "normal 2mb 0 0")
+    before = client.info()
+    Path(f"/proc/{before['process_id']}/clear_refs").write_text("5")
+    before_bytes = peak_bytes(before["process_id"])
+    exchange(server.port, encode(line, 10), (b"", b"never"))
+    assert peak_bytes(before["process_id"]) - before_bytes < 50 << 20
+    name = "client_output_buffer_limit_disconnections"
+    assert client.info()[name] == before[name] + 1
+    assert client.exists("{w}last") == line.startswith("multi")
+
+
+def test_the_reply_of_a_command_in_a_script_is_limited(client):
+    with pytest.raises(redis.ResponseError, match="exceeds script-memory-limit"):
+        client.eval("return #redis.call('srandmember', 'long', -100000)", 0)
+
+
+def test_a_search_times_out_while_it_loads_fields(client):
+    client.execute_command("ft.create", "index", "on", "json", "schema", "$[0].a", "as", "a", "numeric")
+    client.execute_command("json.set", "json", "$", json.dumps([{"a": at} for at in range(20_000)]))
+    search = ["ft.search", "index", "@a:[0 0]"]
+    found = client.execute_command(*search, "timeout", 60_000, "return", 2, "$[?(@.a==19999)]", "$[?(@.a<0)]")
+    assert found == [1, b"json", [b"$[?(@.a==19999)]", b'{"a":19999}']]
+    paths = [f"$[?({'||'.join(['@.a==-1'] * 15)})].f{number}" for number in range(128)]
+    with pytest.raises(redis.ResponseError, match="(?i)time"):
+        client.execute_command(*search, "timeout", 20, "return", 128, *paths)
