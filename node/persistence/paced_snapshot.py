@@ -151,7 +151,7 @@ class Paced:
         Raises:
             SnapshotError: too much was waiting, or an entry cannot be written. It is to be closed then.
         """
-        if scripts_in(self._engine).halted:  # a value may be half changed
+        if scripts_in(self.engine).halted:  # a value may be half changed
             return True
         began_us = self._work_us()
         more = True
