@@ -28,6 +28,8 @@ from node.engine.requests.session cimport OUTPUT_PAUSE_BYTES, Session
 from node.engine.memory.span cimport Span, span_bytes
 from node.engine.sockets.tls cimport EPROTO, TLS_RECORD_BYTES, tls_problem, tls_send, tls_send_pieces
 
+from node.engine.data.accounts import trim_malloc
+
 
 cdef extern from "sys/socket.h" nogil:
     ssize_t send(int fd, const void *data, size_t len_bytes, int flags)
@@ -54,6 +56,7 @@ cdef enum:
     SEND_BYTES_MIN = 64 * 1024  # by one session in one turn
     LAST_OUTPUT_BYTES_MAX = 2 * 1024 * 1024  # of replies that a client over a limit gets before its error
     EVICTED_OUTPUT_BYTES_MAX = 64 * 1024  # the same for an evicted client
+    TRIMMED_BYTES_MIN = 256 * 1024
     WARNING_EVERY_MS = 1000
 
 log = logging.getLogger("grapevine.engine")
@@ -452,14 +455,16 @@ cdef class Outflow(Connections):
 
     cdef int _limit_memory(self) except -1:
         """The end of a turn, while there is a limit."""
-        cdef int64_t memory_bytes
+        cdef int64_t memory_bytes, freed_bytes
         self.engine.turn_pushed_bytes = 0
         if 0 < self.clients_limit_bytes < self.census.evictable_bytes:
-            self.evict_clients(
+            freed_bytes = self.evict_clients(
                 self.census.evictable_bytes - self.clients_limit_bytes,
                 f"all clients together exceed maxmemory-clients ({self.clients_limit_bytes} bytes)",
                 shared=True,
             )
+            if freed_bytes >= TRIMMED_BYTES_MIN:  # the buffers that they outgrew are holes in malloc's memory
+                trim_malloc()
         if self._budget_room_bytes:
             memory_bytes = self._memory_bytes()
             self._least_bytes = min(self._least_bytes, memory_bytes)

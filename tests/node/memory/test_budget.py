@@ -1,0 +1,79 @@
+"""The order of giving way, and the limits that follow from the accounts."""
+
+from dataclasses import fields, replace
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from node.memory.budget import Budget, Step, Usage
+
+MB = 1 << 20
+LIMIT, SHARE = 512 * MB, 32 * MB
+USAGES = st.builds(Usage, **{each.name: st.integers(0, 150 * MB) for each in fields(Usage)})
+
+
+def steps(budget, usage, loading=False):
+    """What a check tries if nothing helps."""
+    taken = []
+    while chosen := budget.next_step(usage, taken, loading=loading):
+        taken.append(chosen[0])
+    return taken
+
+
+def test_everything_gives_way_in_the_stated_order():
+    usage = Usage(**{each.name: 60 * MB for each in fields(Usage)})
+    assert steps(Budget(LIMIT, has_maxmemory=True), usage, loading=True) == list(Step)
+
+
+def test_any_account_may_use_free_memory():
+    for each in fields(Usage):
+        assert steps(Budget(LIMIT, has_maxmemory=False), Usage(**{each.name: 400 * MB}), loading=True) == []
+
+
+def test_clients_give_way_before_keys_and_only_down_to_their_share():
+    budget = Budget(LIMIT, has_maxmemory=True)
+    usage = Usage(keys=470 * MB, clients=SHARE + 10 * MB)
+    assert budget.next_step(usage, []) == (Step.CLOSE_CLIENTS, 10 * MB)
+    usage = replace(usage, clients=SHARE)
+    assert budget.next_step(usage, []) is None
+    assert budget.limits(usage).data == LIMIT - 2 * SHARE
+
+
+def test_stalled_clients_do_not_lower_the_ceiling_below_their_share():
+    limits = Budget(LIMIT, has_maxmemory=True).limits(Usage(keys=100 * MB, clients=380 * MB))
+    assert limits.data == LIMIT - 2 * SHARE
+
+
+def test_keys_are_not_evicted_for_waste_that_compaction_has_not_reached():
+    budget = Budget(LIMIT, has_maxmemory=True)
+    usage = Usage(keys=400 * MB, fragmentation=90 * MB)
+    assert budget.limits(usage).data == 400 * MB
+    budget.tidied(usage)
+    assert budget.limits(usage).data == 390 * MB
+    assert budget.limits(Usage(keys=390 * MB, fragmentation=100 * MB)).data == 390 * MB  # not twice for one lack
+
+
+def test_a_node_that_cannot_evict_leaves_room_for_clients_and_replicas():
+    assert Budget(LIMIT, has_maxmemory=False).limits(Usage()).data == LIMIT - 3 * SHARE
+
+
+def test_a_neighbour_cannot_take_everything():
+    limits = Budget(LIMIT, has_maxmemory=True).limits(Usage(keys=MB, outside=LIMIT))
+    assert limits.data == SHARE
+    assert limits.heap_room == SHARE - MB
+
+
+def test_a_second_copy_needs_room():
+    budget = Budget(LIMIT, has_maxmemory=True)
+    assert budget.limits(Usage(keys=200 * MB, process=50 * MB)).second_copy
+    assert not budget.limits(Usage(keys=230 * MB, process=50 * MB)).second_copy
+
+
+@given(USAGES, st.booleans())
+def test_no_single_limit_lets_the_process_pass_the_whole(usage, has_maxmemory):
+    budget = Budget(LIMIT, has_maxmemory=has_maxmemory)
+    limits = budget.limits(usage)
+    assert min(limits.data, limits.request, limits.window, limits.scripts, limits.growth_step) > 0
+    if budget.free_bytes(usage) >= 0:
+        for growth in (limits.heap_room, limits.request, limits.window - usage.replication, limits.scripts - usage.scripts):
+            assert usage.total + growth <= LIMIT
