@@ -125,7 +125,9 @@ def own_cgroup() -> Path | None:
 
 
 @contextmanager
-def confined(parent: Path, directory: Path, limit_bytes: int, *settings: str) -> Iterator[tuple[Server, Path]]:
+def confined(
+    parent: Path, directory: Path, limit_bytes: int, *settings: str
+) -> Iterator[tuple[Server, Path]]:
     """A node that is alone in a new cgroup below `parent`, and that cgroup."""
     group = Path(tempfile.mkdtemp(prefix="grapevine-", dir=parent))
     try:
@@ -184,8 +186,10 @@ def ordeal(parent: Path, directory: Path, limit_bytes: int, *settings: str) -> d
                     names = (b"%d:%d" % (size, key) for key in keys[first : first + 1000])
                     writer.lines([command(b"DEL", *names)])
         in_sync = _wait_until(
-            lambda: follower.info("replication")["master_link_status"] == "up"
-            and follower.integer(b"DBSIZE") == writer.integer(b"DBSIZE")
+            lambda: (
+                follower.info("replication")["master_link_status"] == "up"
+                and follower.integer(b"DBSIZE") == writer.integer(b"DBSIZE")
+            )
         )
         info = writer.info("everything")
         return {
@@ -194,13 +198,22 @@ def ordeal(parent: Path, directory: Path, limit_bytes: int, *settings: str) -> d
             "replica in sync": in_sync,
             "data, MB": int(info["used_memory"]) // MB,
             "replies": {word.decode(): count for word, count in replies.items()},
-            **{name: int(info[name]) for name in ("evicted_keys", "evicted_clients", "rdb_saves", "sync_full")},
-            **{name: value for name, value in info.items() if name.startswith(("memory_limit", "mem_account"))},
+            **{
+                name: int(info[name])
+                for name in ("evicted_keys", "evicted_clients", "rdb_saves", "sync_full")
+            },
+            **{
+                name: value
+                for name, value in info.items()
+                if name.startswith(("memory_limit", "mem_account"))
+            },
         }
 
 
 def main(words: Sequence[str] | None = None) -> int:
-    parser = argparse.ArgumentParser(prog="python -m bench.memory_limit", description=__doc__.partition("\n")[0])
+    parser = argparse.ArgumentParser(
+        prog="python -m bench.memory_limit", description=__doc__.partition("\n")[0]
+    )
     parser.add_argument("what", choices=("clients", "cgroup"))
     parser.add_argument("--mb", type=int, help="maxmemory (200), or the cgroup's limit (512)")
     parser.add_argument(
@@ -213,7 +226,10 @@ def main(words: Sequence[str] | None = None) -> int:
                 for kind in filter(None, (grapevine_kind(), redis_kind("redis-server-8"))):
                     home = Path(root, f"{kind.name}-{number}")
                     ratio, evicted = stalled(kind, home, stall, (options.mb or 200) * MB)
-                    print(f"{stall:20} {kind.name:10} {kind.version:8} {ratio:.2f} x, {evicted} evicted", flush=True)
+                    print(
+                        f"{stall:20} {kind.name:10} {kind.version:8} {ratio:.2f} x, {evicted} evicted",
+                        flush=True,
+                    )
             return 0
         if (parent := own_cgroup()) is None:
             print("cannot make a memory cgroup below this process's: run as root", file=sys.stderr)

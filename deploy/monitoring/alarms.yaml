@@ -59,6 +59,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has filled its maxmemory."
           description: Keys are evicted, or writes refused with maxmemory-policy noeviction.
+      - alert: GrapevineMemoryLimitReached
+        expr: redis_memory_used_bytes / (grapevine_memory_limit_for_data_bytes > 0) > 0.98
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has reached its memory-limit."
+          description: Keys are evicted below maxmemory, or writes are refused. MEMORY DOCTOR shows which account has the memory.
       - alert: GrapevineMissesMostReads
         expr: |
           rate(redis_keyspace_misses_total[15m])

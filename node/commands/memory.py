@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 from functools import partial
+from operator import itemgetter
 from typing import TYPE_CHECKING, Final
 
 from node.commands.arguments import SYNTAX_ERROR, integer
@@ -13,7 +14,7 @@ from node.commands.table import KeySpec, command
 from node.context import ProcessContext, process_of
 from node.engine.requests.reply import OK, CommandError, Reply, Verbatim
 from node.engine.scripts.scripts import scripts_in
-from node.monitoring.info import MemoryAccount, human, ratio
+from node.monitoring.info import MemoryAccount, budget_fields, human, ratio
 from node.monitoring.meter import resident_bytes
 
 if TYPE_CHECKING:
@@ -63,12 +64,40 @@ def stats(session: Session, _args: list[bytes]) -> Reply:
         b"rss-overhead.bytes": memory.resident - memory.held,
         b"fragmentation": memory.fragmentation,
         b"fragmentation.bytes": memory.lost,
+        **{f"account.{name}".encode(): size for name, size in _accounts(node).items()},
+    }
+
+
+def _accounts(node: ProcessContext) -> dict[str, int]:
+    return {
+        name.removeprefix("mem_account_"): size
+        for name, size in budget_fields(node)
+        if name.startswith("mem_account_") and isinstance(size, int)
     }
 
 
 def doctor(session: Session, _args: list[bytes]) -> Reply:
     """MEMORY DOCTOR: what looks wrong, and what to do."""
-    return Verbatim(b"txt", "".join(f"{line}\n" for line in _complaints(process_of(session))).encode())
+    node = process_of(session)
+    lines = [*_budget_complaints(node), *_complaints(node)] or ["Nothing looks wrong."]
+    accounts = sorted(_accounts(node).items(), key=itemgetter(1), reverse=True)
+    lines.append(f"Accounts: {', '.join(f'{name} {human(size)}' for name, size in accounts if size)}.")
+    return Verbatim(b"txt", "".join(f"{line}\n" for line in lines).encode())
+
+
+def _budget_complaints(node: ProcessContext) -> Iterator[str]:
+    evictor, events = node.engine.evictor, node.engine.event_counts
+    ceiling = evictor.ceiling_bytes
+    if ceiling and not evictor.maxmemory_bytes:
+        yield f"maxmemory is not set: memory-limit refuses writes at about {human(ceiling)} of data."
+    elif 0 < ceiling < evictor.maxmemory_bytes:
+        yield f"memory-limit leaves {human(ceiling)} for data, less than maxmemory."
+    if count := events["evicted_clients"]:
+        yield f"{count} clients were closed for their memory: the log names them."
+    if count := events["memory_limit_snapshots_abandoned"] + events["memory_limit_backlog_cuts"]:
+        yield f"Snapshots or lagging replicas gave way {count} times: leave more room beside maxmemory."
+    if count := events["memory_limit_syncs_abandoned"]:
+        yield f"{count} full syncs did not fit into memory-limit: a replica needs as much as its primary."
 
 
 def purge(session: Session, _args: list[bytes]) -> Reply:
@@ -102,27 +131,19 @@ def _complaints(node: ProcessContext) -> Iterator[str]:
     if used < _TOO_LITTLE_BYTES:
         yield f"Keys and values take {human(used)}: too little to judge by."
         return
-    fine = True
     if node.meter.peak_bytes > used * 3 // 2:
-        fine = False
         yield (
             f"The peak was {human(node.meter.peak_bytes)}, now {human(used)} are used. MEMORY PURGE returns"
             " arenas that are empty."
         )
     if held > used * 7 // 5:
-        fine = False
         yield f"The allocator holds {human(held)} for {human(used)}: entries were deleted between others."
     if limit and used > limit * 9 // 10:
-        fine = False
         yield f"{human(used)} of maxmemory {human(limit)} are used: maxmemory-policy decides what is evicted."
     if memory.clients > used // 2:
-        fine = False
         yield f"Clients' buffers take {human(memory.clients)}: CLIENT LIST shows whose (qbuf, omem)."
     if memory.replicas > used // 2:
-        fine = False
         yield f"Replicas' buffers take {human(memory.replicas)}: one of them reads slowly (INFO replication)."
-    if fine:
-        yield "Nothing looks wrong."
 
 
 _SPECIAL: Final = "nondeterministic_output request_policy:all_shards response_policy:special"

@@ -204,6 +204,9 @@ class MemoryKeeper:
             keyspace.trim()
             return self._trim_malloc(hurry)
         if step is Step.COMPACT:
+            while self._engine.compactor.purge_some():
+                if time.monotonic() >= until_s:
+                    return False
             return True
         if step in (Step.CLOSE_CLIENTS, Step.CLOSE_PROTECTED_CLIENTS):
             self._pump.evict_clients(wanted_bytes, reason, protected=step is Step.CLOSE_PROTECTED_CLIENTS)

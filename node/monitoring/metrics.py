@@ -194,6 +194,11 @@ SEARCH_COUNTERS: Final[Mapping[str, str]] = {
     "search_fanout_failures": "Search commands across shards that ended with an error.",
     "search_partial_results": "Replies with SOMESHARDS that may lack some slots.",
 }
+BUDGET_GAUGES: Final[Mapping[str, str]] = {
+    "memory_limit": "The memory limit of the whole process; 0: none.",
+    "memory_limit_for_data": "What memory-limit leaves for keys and indexes now; 0: no limit.",
+    "maxmemory_clients": "The memory limit of all clients together; 0: none.",
+}
 INSTANCE: Final = (
     *("role", "redis_version", "grapevine_version", "redis_mode", "os", "maxmemory_policy", "tcp_port"),
     *("run_id", "process_id", "master_replid"),
@@ -246,6 +251,20 @@ def _add_field(out: Exposition, name: str, value: str) -> None:
         out.add(f"grapevine_{name}", value, text=SEARCH_GAUGES[name])
     elif name in SEARCH_COUNTERS:
         out.add(f"grapevine_{name}_total", value, "counter", text=SEARCH_COUNTERS[name])
+    elif name in BUDGET_GAUGES:
+        out.add(f"grapevine_{name}_bytes", value, text=BUDGET_GAUGES[name])
+    elif name.startswith("mem_account_"):
+        text = "Memory of this process, by account."
+        out.add("grapevine_memory_account_bytes", value, text=text, account=name.removeprefix("mem_account_"))
+    elif name.startswith("memory_limit_") and value.isdecimal():
+        text = "How often the process gave way near memory-limit, by step."
+        out.add(
+            "grapevine_memory_limit_steps_total",
+            value,
+            "counter",
+            text=text,
+            step=name.removeprefix("memory_limit_"),
+        )
     elif name.startswith("cmdstat_"):
         command = name.removeprefix("cmdstat_")
         for key, number in _pairs(value):

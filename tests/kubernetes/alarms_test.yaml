@@ -52,6 +52,19 @@ tests:
       - expr: count(ALERTS{alertstate="firing",alertname=~"GrapevineMemoryFull|GrapevineFailsOverOften"})
         eval_time: 18m
         exp_samples: [{labels: "{}", value: 2}]
+  - name: one node has reached its memory-limit, one has room, and one has no limit
+    interval: 15s
+    input_series:
+      - {series: 'redis_memory_used_bytes{instance="a"}', values: "100x80"}
+      - {series: 'grapevine_memory_limit_for_data_bytes{instance="a"}', values: "100x80"}
+      - {series: 'redis_memory_used_bytes{instance="b"}', values: "100x80"}
+      - {series: 'grapevine_memory_limit_for_data_bytes{instance="b"}', values: "120x80"}
+      - {series: 'redis_memory_used_bytes{instance="c"}', values: "100x80"}
+      - {series: 'grapevine_memory_limit_for_data_bytes{instance="c"}', values: "0x80"}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertstate="firing",alertname="GrapevineMemoryLimitReached"})
+        eval_time: 10m
+        exp_samples: [{labels: '{instance="a"}', value: 1}]
   - name: a new node joins a shard with a long history, and another job is down
     interval: 15s
     input_series:

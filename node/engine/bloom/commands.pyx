@@ -33,6 +33,7 @@ from node.engine.bloom.value_type cimport (
 from node.engine.commands.stream_ids cimport close_array
 from node.engine.data.keyspace cimport EXPIRY_NONE, Edit, Key
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
+from node.engine.memory.alloc cimport ARENA_BYTES, heap_admits
 from node.engine.memory.entry cimport TYPE_BLOOM, Entry, entry_object, entry_type
 from node.engine.memory.scores cimport DOUBLE_TEXT_BYTES, double_to_bytes, span_to_double
 from node.engine.memory.span cimport Span, span_is, span_of, span_to_int64
@@ -219,6 +220,12 @@ cdef bint _add_item(Session s, Key *key, Entry *entry, Span item) except -1:
         growth = extend(&bloom.settings, &extent, _limit_bytes(s))
         if growth != GROWS:
             return _refuse_growth(s, growth)
+        # Before the edit begins: a failure within it would cost the replicas a full sync.
+        if not heap_admits(
+            s.keyspace.store.heap, <size_t> extent.size_bytes, <size_t> (extent.size_bytes - bloom.extent.size_bytes + 2 * ARENA_BYTES)
+        ):
+            s.reply_error_bytes(s.engine.evictor.too_large())
+            return False
     if full or s.dirty == 0:  # one edit covers all items that leave the size as it is
         s.keyspace.begin_edit(s.database, key, entry, &edit)
         if full:

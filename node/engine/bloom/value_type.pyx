@@ -26,7 +26,7 @@ from libc.stdlib cimport calloc, free
 from libc.string cimport memcmp, memcpy, memset
 from posix.mman cimport MAP_ANONYMOUS, MAP_FAILED, MAP_PRIVATE, PROT_READ, PROT_WRITE, mmap, munmap
 
-from node.engine.memory.alloc cimport Heap, heap_block_bytes, heap_give, heap_take
+from node.engine.memory.alloc cimport Heap, heap_admits, heap_block_bytes, heap_give, heap_take
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
 from node.engine.memory.crc64 cimport crc64_update
 from node.engine.memory.entry cimport TYPE_BLOOM
@@ -143,12 +143,12 @@ cdef Bloom *_without_filters(Heap *heap) noexcept nogil:
 # Appends an empty sub-filter. False: no memory.
 cdef bint _append(Heap *heap, Bloom *bloom, int64_t capacity, uint32_t len_bytes, uint32_t hash_count) noexcept nogil:
     cdef SubFilter *sub = <SubFilter *> heap_take(heap, sizeof(SubFilter))
-    cdef void *bits
+    cdef void *bits = NULL
     if sub == NULL:
         return False
     if len_bytes < MAPPED_BYTES:
         bits = heap_take(heap, len_bytes)
-    else:
+    elif heap_admits(heap, len_bytes, len_bytes):
         bits = mmap(NULL, len_bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0)
     if bits == NULL or bits == MAP_FAILED:
         heap_give(heap, sub, sizeof(SubFilter))

@@ -50,7 +50,9 @@ def test_keys_are_not_evicted_for_waste_that_compaction_has_not_reached():
     assert budget.limits(usage).data == 400 * MB
     budget.tidied(usage)
     assert budget.limits(usage).data == 390 * MB
-    assert budget.limits(Usage(keys=390 * MB, fragmentation=100 * MB)).data == 390 * MB  # not twice for one lack
+    assert (
+        budget.limits(Usage(keys=390 * MB, fragmentation=100 * MB)).data == 390 * MB
+    )  # not twice for one lack
 
 
 def test_a_node_that_cannot_evict_leaves_room_for_clients_and_replicas():
@@ -75,5 +77,10 @@ def test_no_single_limit_lets_the_process_pass_the_whole(usage, has_maxmemory):
     limits = budget.limits(usage)
     assert min(limits.data, limits.request, limits.window, limits.scripts, limits.growth_step) > 0
     if budget.free_bytes(usage) >= 0:
-        for growth in (limits.heap_room, limits.request, limits.window - usage.replication, limits.scripts - usage.scripts):
+        for growth in (
+            limits.heap_room,
+            limits.request,
+            limits.window - usage.replication,
+            limits.scripts - usage.scripts,
+        ):
             assert usage.total + growth <= LIMIT

@@ -4,7 +4,7 @@ import pytest
 
 from node.memory.cgroup import Cgroup
 
-V1_NONE = "9223372036854771712"
+V1_FILE, V1_NONE = "memory.limit_in_bytes", "9223372036854771712"
 V1, V2 = "cgroup cgroup rw,memory", "cgroup2 cgroup2 rw,nsdelegate"
 LAYOUTS = {
     "a container of version 2": ("0::/", "/", V2, {"memory.max": "500"}, 500),
@@ -13,10 +13,10 @@ LAYOUTS = {
     "the lower of two": ("0::/a/b", "/", V2, {"a/b/memory.max": "5", "a/memory.max": "7"}, 5),
     "another service's limit": ("0::/a", "/", V2, {"a/memory.max": "max", "b/memory.max": "7"}, None),
     "outside its namespace": ("0::/../a", "/", V2, {"memory.max": "9"}, 9),
-    "a container of version 1": ("4:memory:/docker/x\n0::/", "/docker/x", V1, {"memory.limit_in_bytes": "8"}, 8),
-    "a host of version 1": ("4:memory:/a", "/", V1, {"a/memory.limit_in_bytes": "6", "memory.limit_in_bytes": V1_NONE}, 6),
-    "version 1 without a limit": ("4:memory:/", "/", V1, {"memory.limit_in_bytes": V1_NONE}, None),
-    "another controller": ("3:cpu:/", "/", "cgroup cgroup rw,cpu", {"memory.limit_in_bytes": "6"}, None),
+    "a container of version 1": ("4:memory:/docker/x\n0::/", "/docker/x", V1, {V1_FILE: "8"}, 8),
+    "a host of version 1": ("4:memory:/a", "/", V1, {f"a/{V1_FILE}": "6", V1_FILE: V1_NONE}, 6),
+    "version 1 without a limit": ("4:memory:/", "/", V1, {V1_FILE: V1_NONE}, None),
+    "another controller": ("3:cpu:/", "/", "cgroup cgroup rw,cpu", {V1_FILE: "6"}, None),
 }  # fmt: skip
 
 
@@ -43,7 +43,8 @@ def test_a_kernel_without_cgroups_has_no_limit(tmp_path):
 
 
 @pytest.mark.parametrize(
-    "stat", ["anon 100\nfile 9000\nshmem 20\nsock 3", "rss 1\ntotal_cache 9000\ntotal_rss 100\ntotal_shmem 23"]
+    "stat",
+    ["anon 100\nfile 9000\nshmem 20\nsock 3", "rss 1\ntotal_cache 9000\ntotal_rss 100\ntotal_shmem 23"],
 )
 def test_the_page_cache_does_not_count(tmp_path, stat):
     cgroup = laid_out(tmp_path, "0::/", "/", V2, {"memory.max": "500", "memory.stat": stat})

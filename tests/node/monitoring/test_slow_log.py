@@ -328,7 +328,7 @@ def test_memory_stats_has_the_real_servers_names(ours: Ours, theirs: Wire) -> No
     its = decoded(theirs.call(b"MEMORY", b"STATS"))
     assert isinstance(mine, list)
     assert isinstance(its, list)
-    assert set(mine[::2]) <= set(its[::2])
+    assert {name for name in mine[::2] if not name.startswith(b"account.")} <= set(its[::2])
     found = dict(zip(mine[::2], mine[1::2], strict=True))
     assert found[b"keys.count"] == 100
     assert found[b"keys.bytes-per-key"] * 100 <= found[b"dataset.bytes"] <= found[b"peak.allocated"]
@@ -341,7 +341,7 @@ def test_memory_doctor_and_malloc_stats_speak_to_people(ours: Ours) -> None:
     assert b"too little to judge" in empty.data
     ours.call(b"SET", b"k", b"x" * (10 << 20))
     healthy = ours.value(b"MEMORY", b"DOCTOR")
-    assert healthy == Verbatim(b"txt", b"Nothing looks wrong.\n")
+    assert healthy.data.startswith(b"Nothing looks wrong.\nAccounts: ")
     ours.call(b"CONFIG", b"SET", b"maxmemory", b"%d" % (11 << 20))
     full = ours.value(b"MEMORY", b"DOCTOR")
     assert isinstance(full, Verbatim)

@@ -1,0 +1,186 @@
+"""Real processes under maxmemory-clients and memory-limit."""
+
+import socket
+from contextlib import ExitStack, suppress
+from dataclasses import replace
+
+import pytest
+import redis
+
+from bench.client import Client, command
+from bench.fairness import targets
+from bench.memory_limit import MB, STALLS, confined, own_cgroup, status_bytes, write
+from bench.servers import grapevine_kind, running
+from tests.waiting import wait_until
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(scope="module")
+def servers(tmp_path_factory):
+    with targets(grapevine_kind(), tmp_path_factory.mktemp("clients") / "ours") as found:
+        yield found
+
+
+def node(directory, *settings):
+    ours = grapevine_kind()
+    options = [f"--set={each}" for each in settings]
+    return running(replace(ours, argv=lambda port, home: [*ours.argv(port, home), *options]), directory)
+
+
+def limited(port, limit="2mb"):
+    admin = redis.Redis("127.0.0.1", port)
+    admin.config_set("maxmemory-clients", limit)
+    admin.config_resetstat()
+    return admin
+
+
+def evicted(admin):
+    return admin.info("stats")["evicted_clients"]
+
+
+def holding(stack, port, data):
+    link = stack.enter_context(socket.create_connection(("127.0.0.1", port), 30))
+    with suppress(ConnectionError):
+        link.sendall(data)
+    return link
+
+
+@pytest.mark.parametrize("transport", ["plain", "proxy"])
+@pytest.mark.parametrize("stall", STALLS)
+def test_stalled_clients_are_evicted_and_others_go_on(servers, transport, stall):
+    port = servers[transport].busy_port
+    with limited(port, "16mb") as admin, ExitStack() as stack:
+        STALLS[stall](stack, port, 6, 12 * MB if stall == "unread replies" else 6 * MB)
+        wait_until(lambda: evicted(admin) > 0)
+        assert admin.set("still", "served")
+
+
+NAMES = [b"%d" % number + b"n" * 30_000 for number in range(100)]
+HOLDERS = {
+    "subscriptions": b"".join(command(b"SUBSCRIBE", name) for name in NAMES),
+    "watched keys": b"".join(command(b"WATCH", name) for name in NAMES),
+    "tracked prefixes": b"".join(
+        command(b"CLIENT", b"TRACKING", b"ON", b"BCAST", b"PREFIX", n) for n in NAMES
+    ),
+    "tiny queued commands": command(b"MULTI") + command(b"GET", b"a") * 15_000,
+    "waiting for keys": command(b"BLPOP", *(b"%d" % key for key in range(10_000)), b"0"),
+}
+
+
+@pytest.mark.parametrize("holder", HOLDERS)
+def test_whatever_a_client_holds_counts(servers, holder):
+    port = servers["plain"].busy_port
+    with limited(port) as admin, ExitStack() as stack:
+        link = holding(stack, port, HOLDERS[holder])
+        with suppress(ConnectionError):
+            while link.recv(MB):
+                continue
+        assert evicted(admin) == 1
+
+
+def test_the_largest_goes_first_and_no_evict_protects(servers):
+    port = servers["plain"].busy_port
+    with limited(port, "0") as admin, ExitStack() as stack:
+        sizes = {b"small": MB // 2, b"medium": MB, b"large": 2 * MB, b"protected": 4 * MB}
+        links = {}
+        for name, size in sizes.items():
+            words = command(b"CLIENT", b"NO-EVICT", b"ON" if name == b"protected" else b"OFF")
+            words += command(b"CLIENT", b"SETNAME", name) + command(b"SET", b"k", bytes(size))[:-10]
+            links[name] = holding(stack, port, words)
+        wait_until(lambda: sum(int(each["tot-mem"]) for each in admin.client_list()) > sum(sizes.values()))
+        admin.config_set("maxmemory-clients", "2mb")
+        assert {each["name"] for each in admin.client_list()} >= {"small", "medium", "protected"}
+        assert evicted(admin) == 1
+        assert b"maxmemory-clients (2097152 bytes)" in b"".join(iter(lambda: links[b"large"].recv(MB), b""))
+
+
+def test_memcached_clients_count(servers):
+    target = servers["memcached"]
+    with limited(target.probe_port) as admin, ExitStack() as stack:
+        for _ in range(4):
+            holding(stack, target.busy_port, b"set k 0 0 1000000\r\n" + bytes(900_000))
+        wait_until(lambda: evicted(admin) >= 2)
+
+
+def test_a_percentage_follows_maxmemory(servers):
+    with limited(servers["plain"].busy_port, "10%") as admin:
+        assert admin.config_get("maxmemory-clients") == {"maxmemory-clients": "10%"}
+        for maxmemory, expected in ((1000 * MB, 100 * MB), (0, admin.info("memory")["memory_limit"] // 10)):
+            admin.config_set("maxmemory", maxmemory)
+            assert admin.info("memory")["maxmemory_clients"] == expected
+        with pytest.raises(redis.ResponseError, match="less or equal to 100"):
+            admin.config_set("maxmemory-clients", "101%")
+
+
+def test_a_node_gives_way_and_stays_below_its_limit(tmp_path):
+    with node(tmp_path, "memory-limit=128mb") as server, Client(server.port) as client, ExitStack() as stack:
+        STALLS["unfinished uploads"](stack, server.port, 12, 8 * MB)
+        assert write(client, b"a", 4000, 100 * MB)[b"-OOM"] > 0
+        info = client.info("everything")
+        assert int(info["evicted_clients"]) >= 10
+        assert info["evicted_keys"] == "0"
+        assert int(info["mem_account_keys"]) > 40 * MB
+        assert b"maxmemory is not set" in client.ask([command(b"MEMORY", b"DOCTOR")])[0]
+        assert "maxmemory is not set" in (tmp_path / "server.log").read_text()
+        (refused,) = client.lines([command(b"EVAL", b"return #string.rep('x', 6e7)", b"0")])
+        assert refused.startswith(b"-")
+
+        client.ask([command(b"CONFIG", b"SET", b"maxmemory", b"1gb")])
+        replies = write(client, b"b", 2000, 100 * MB)
+        assert replies[b"+OK"] > 0.9 * replies.total()
+        assert int(client.info("memory")["used_memory"]) > 40 * MB
+        assert status_bytes(server, "VmHWM") < 128 * MB
+
+        client.ask([command(b"CONFIG", b"SET", b"memory-limit", b"0")])
+        assert client.integer(b"SETRANGE", b"large", b"%d" % (150 * MB), b"x") > 150 * MB
+
+
+def test_a_sync_whose_replica_does_not_read_gives_way_before_keys(tmp_path):
+    with node(tmp_path, "memory-limit=128mb", "maxmemory=40mb") as server, Client(server.port) as client:
+        write(client, b"a", 4000, 35 * MB)
+        with ExitStack() as stack:
+            holding(
+                stack, server.port, command(b"REPLCONF", b"capa", b"eof") + command(b"PSYNC", b"?", b"-1")
+            )
+            wait_until(lambda: client.info("stats")["sync_full"] == "1")
+            for _ in range(3):
+                assert set(write(client, b"a", 4000, 35 * MB)) == {b"+OK"}
+            wait_until(lambda: client.info("replication")["connected_slaves"] == "0")
+        assert client.info("stats")["evicted_keys"] == "0"
+        assert status_bytes(server, "VmHWM") < 128 * MB
+
+
+def test_a_replica_without_room_for_two_copies_syncs_with_one(tmp_path):
+    with (
+        node(tmp_path / "primary") as primary,
+        node(tmp_path / "replica", "memory-limit=128mb", "repl-diskless-load=swapdb") as replica,
+        Client(primary.port) as writer,
+        Client(replica.port) as reader,
+    ):
+        write(writer, b"new", 4000, 50 * MB)
+        write(reader, b"old", 4000, 45 * MB)
+        reader.ask([command(b"REPLICAOF", b"127.0.0.1", b"%d" % primary.port)])
+        wait_until(lambda: reader.info("memory")["memory_limit_syncs_abandoned"] != "0")
+        reader.ask([command(b"CONFIG", b"SET", b"repl-diskless-load", b"auto")])
+        wait_until(lambda: reader.info("replication")["master_link_status"] == "up")
+        assert reader.integer(b"DBSIZE") == writer.integer(b"DBSIZE")
+
+
+@pytest.mark.skipif(own_cgroup() is None, reason="needs a memory cgroup that it may write to")
+def test_the_kernel_does_not_kill_a_node_with_default_settings(tmp_path):
+    with confined(own_cgroup(), tmp_path, 128 * MB) as (server, _), Client(server.port) as client:
+        assert write(client, b"a", 4000, 200 * MB)[b"-OOM"] > 0
+        info = client.info("memory")
+        assert (info["memory_limit"], info["memory_limit_source"]) == (str(128 * MB), "cgroup")
+
+
+def test_a_router_survives_a_reply_beyond_its_limit(servers):
+    target = servers["proxy"]
+    with limited(target.busy_port, "0") as admin, ExitStack() as stack:
+        admin.setrange("huge", 150 * MB, "x")
+        admin.config_set("memory-limit", "128mb")
+        stack.callback(admin.config_set, "memory-limit", "auto")
+        link = holding(stack, target.busy_port, command(b"GET", b"huge"))
+        assert b"memory-limit" in link.recv(1000)
+        assert admin.delete("huge") == 1
