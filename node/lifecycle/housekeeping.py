@@ -99,6 +99,7 @@ class Housekeeping:
         else:
             self._pressure = self._pressure / 2 if self._pressure > PRESSURE_LEAST else 0.0
         self._used_bytes = used_bytes
+        self._engine.compactor.look()
 
     def rest_ms(self, now_ms: int) -> int:
         """In how many ms to ask again; 0: a step may be done now.

@@ -237,8 +237,14 @@ cdef class Compactor(BaseCompactor):
     cdef void _set_due(self) noexcept:
         if self.phase != IDLE or self.purge_wanted or self._debug_blocks > 0:
             self.due_bytes = 0
+        elif self.enabled:
+            self.due_bytes = self._threshold_bytes() + min(heap_dirty_bytes(self.heap), self._kept_arenas() * ARENA_BYTES)
         else:
-            self.due_bytes = self._threshold_bytes() if self.enabled else UINT64_MAX
+            self.due_bytes = UINT64_MAX
+
+    def look(self):
+        """Call at each beat: the threshold changes with the amount of data and with the time."""
+        self._set_due()
 
     # The share of the time for compaction.
     cdef int _effort_percent(self) noexcept:
