@@ -179,8 +179,6 @@ def follow_compaction(engine: Engine, config: Config) -> None:
         )
         engine.set_debug_compaction(config.integer("debug-compaction"))
 
-    scripts = scripts_in(engine)
-    engine.compactor.is_halted = lambda: scripts.halted
     for parameter in COMPACTION_PARAMETERS:
         config.on_change(parameter.name, configure)
 

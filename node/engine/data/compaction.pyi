@@ -1,11 +1,8 @@
-from collections.abc import Callable
-
 from node.engine.data.keyspace import Keyspace
 
 class BaseCompactor: ...
 
 class Compactor(BaseCompactor):
-    is_halted: Callable[[], bool] | None
     debug_blocks: int
     def __init__(self, keyspace: Keyspace) -> None: ...
     def configure(

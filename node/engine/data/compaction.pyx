@@ -8,7 +8,7 @@ Blocks move only between commands. Whatever lives longer than a command must hol
     replies, arguments, JSON in steps     pin a Value
     snapshots                             pin the head of a structure, and the chunks, nodes and groups that they still need
     searches in steps                     hold ids; `Documents.version` and the index's list of searches cover the rest
-    halted scripts and commands           stop compaction (`is_halted`)
+    halted scripts and commands           stop compaction (`progress.halted`)
     deleted and half-built values         belong to no key, so no pass finds them
 
 The work gets a share of the time, which grows with the waste. While clients are busy the pump calls `after_turn` when it has
@@ -21,6 +21,7 @@ from libc.string cimport memset
 
 from node.engine.data.keyspace cimport GROUP_SLOTS, SLOT_COUNT, Database, Keyspace
 from node.engine.memory.alloc cimport ARENA_BYTES, DIRTY_ARENAS_KEPT, heap_dirty_bytes, heap_trim
+from node.engine.memory.checkpoints cimport progress
 from node.engine.memory.entry cimport (
     ENCODING_LARGE, ENCODING_OBJECT, TYPE_HASH, Entry, entry_bytes, entry_encoding, entry_object, entry_set_object, entry_type,
     entry_value,
@@ -155,11 +156,9 @@ cdef class Compactor(BaseCompactor):
     """Compacts one keyspace. It is off until `configure`.
 
     Attributes:
-        is_halted: returns whether a command stands still in the middle of its work. Nothing moves then.
         debug_blocks: about so many blocks move before each command and after each turn, sparse or not. 0: none.
     """
 
-    cdef public object is_halted
     cdef int64_t _debug_blocks
     cdef Keyspace keyspace
     cdef _Walk walk
@@ -258,8 +257,8 @@ cdef class Compactor(BaseCompactor):
     cdef inline uint64_t _kept_arenas(self) noexcept:
         return 0 if self.purging else DIRTY_ARENAS_KEPT + self.heap.used_bytes // 128 // ARENA_BYTES
 
-    cdef inline bint _may_work(self) except -1:
-        return self.is_halted is None or not self.is_halted()
+    cdef inline bint _may_work(self) noexcept:
+        return progress.halted == 0
 
     # --- working -----------------------------------------------------------------------------------------
 

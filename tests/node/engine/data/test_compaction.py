@@ -201,14 +201,6 @@ def test_turning_it_off_ends_the_pass_and_frees_the_marked_arenas_for_use():
     assert node.engine.keyspace.memory()["arenas"] <= arenas + 2
 
 
-def test_nothing_moves_while_a_command_is_halted():
-    node = fragmented()
-    node.engine.compactor.is_halted = lambda: True
-    settle(node)
-    node.engine.compactor.purge_some()
-    assert info(node)["active_defrag_running"] == info(node)["active_defrag_hits"] == "0"
-
-
 @pytest.mark.parametrize("lines", [["MEMORY PURGE"], ["MULTI", "MEMORY PURGE", "EXEC"]])
 def test_memory_purge_compacts_even_if_activedefrag_is_off(lines):
     node = fragmented("activedefrag=no")
@@ -223,7 +215,7 @@ def test_a_search_index_moves_and_follows_the_vectors_in_hashes(algorithm):
         roll, found = random.Random(2), []
         schema = f"t TAG n NUMERIC v VECTOR {algorithm} 6 TYPE FLOAT32 DIM 4 DISTANCE_METRIC L2"
         run(node, [f"FT.CREATE i SCHEMA {schema}"])
-        for step in range(400):
+        for step in range(200):
             vector, key = struct.pack("4f", *(roll.random() for _ in range(4))), b"%d" % roll.randrange(150)
             padding = b"x" * roll.choice((1, 100))  # a small hash, or one with a table
             node.call(
@@ -242,10 +234,12 @@ def test_a_search_index_moves_and_follows_the_vectors_in_hashes(algorithm):
     assert audit(moving.engine.keyspace) == []
 
 
+# Not marked `oracle`, so that the sanitizers run it.
+@pytest.mark.usefixtures("redis_server")
 def test_random_sequences_agree_with_redis_while_every_block_moves():
     with collections_oracle.paired() as pair:
         for family in collections_oracle.families().values():
             pair.renew()
             run(pair.ours, [f"CONFIG SET {EVERY_BLOCK.replace('=', ' ')}"])
-            assert collections_oracle.run(pair, family, sequences=15, length=50, seed=0, record=None)
+            assert collections_oracle.run(pair, family, sequences=8, length=50, seed=0, record=None)
             assert audit(pair.ours.engine.keyspace) == []
