@@ -162,7 +162,10 @@ class Budget:
         """
         lack = -self.free_bytes(usage)
         untidy = self._is_untidy(usage) and lack > -NEAR_BYTES
-        over_share = min(lack, usage.clients - self.share_bytes)
+        borrowed = usage.clients - self.share_bytes
+        # A buffer is copied when it grows, and one PUBLISH makes all subscribers' buffers grow at once. So
+        # clients must leave as much free as they have borrowed.
+        over_share = min(max(lack, (lack + borrowed) // 2), borrowed)
         wanted = {
             Step.RETURN_PAGES: untidy and lack + NEAR_BYTES,
             Step.COMPACT: untidy and lack + NEAR_BYTES,

@@ -27,7 +27,7 @@ def test_everything_gives_way_in_the_stated_order():
 
 def test_any_account_may_use_free_memory():
     for each in fields(Usage):
-        assert steps(Budget(LIMIT, has_maxmemory=False), Usage(**{each.name: 400 * MB}), loading=True) == []
+        assert steps(Budget(LIMIT, has_maxmemory=False), Usage(**{each.name: 200 * MB}), loading=True) == []
 
 
 def test_clients_give_way_before_keys_and_only_down_to_their_share():
@@ -84,3 +84,8 @@ def test_no_single_limit_lets_the_process_pass_the_whole(usage, has_maxmemory):
             limits.scripts - usage.scripts,
         ):
             assert usage.total + growth <= LIMIT
+
+
+def test_clients_leave_room_for_a_copy_of_their_buffers():
+    usage = Usage(keys=200 * MB, clients=SHARE + 148 * MB)  # 100 MB are free
+    assert Budget(LIMIT, has_maxmemory=True).next_step(usage, []) == (Step.CLOSE_CLIENTS, 24 * MB)

@@ -18,7 +18,9 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture(scope="module")
 def servers(tmp_path_factory):
-    with targets(grapevine_kind(), tmp_path_factory.mktemp("clients") / "ours") as found:
+    # For the router: it passes CONFIG SET on to the nodes.
+    options = ["--set", "maxmemory-clients=16mb", "--set", "memory-limit=256mb"]
+    with targets(grapevine_kind(), tmp_path_factory.mktemp("clients") / "ours", *options) as found:
         yield found
 
 
@@ -51,8 +53,9 @@ def holding(stack, port, data):
 def test_stalled_clients_are_evicted_and_others_go_on(servers, transport, stall):
     port = servers[transport].busy_port
     with limited(port, "16mb") as admin, ExitStack() as stack:
+        before = evicted(admin)
         STALLS[stall](stack, port, 6, 12 * MB if stall == "unread replies" else 6 * MB)
-        wait_until(lambda: evicted(admin) > 0)
+        wait_until(lambda: evicted(admin) > before)
         assert admin.set("still", "served")
 
 
@@ -178,9 +181,7 @@ def test_the_kernel_does_not_kill_a_node_with_default_settings(tmp_path):
 def test_a_router_survives_a_reply_beyond_its_limit(servers):
     target = servers["proxy"]
     with limited(target.busy_port, "0") as admin, ExitStack() as stack:
-        admin.setrange("huge", 150 * MB, "x")
-        admin.config_set("memory-limit", "128mb")
-        stack.callback(admin.config_set, "memory-limit", "auto")
+        admin.setrange("huge", 120 * MB, "x")
         link = holding(stack, target.busy_port, command(b"GET", b"huge"))
         assert b"memory-limit" in link.recv(1000)
         assert admin.delete("huge") == 1
