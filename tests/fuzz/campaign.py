@@ -49,6 +49,7 @@ SHARES: Mapping[str, float] = {
 CHUNK_INPUTS: Mapping[str, int] = {
     "commands": 50_000,
     "followed": 20_000,
+    "lua": 50_000,
     "json": 20_000,
     "search-language": 40_000,
     "vector_set": 30_000,

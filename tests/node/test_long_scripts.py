@@ -11,6 +11,7 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
+from node.apply_config import follow_config
 from node.engine.scripts.functions import library_codes
 from node.engine.scripts.scripts import scripts_in
 from node.event_loop import drive_pump
@@ -378,6 +379,31 @@ async def test_a_long_compilation_can_be_killed(served: Served, command: str) ->
     assert await other.ask(kind, "KILL") == b"+OK\r\n"
     assert b"killed by user" in (await one.hear())[0]
     assert await one.ask("EVAL", "return 1", "0") == b":1\r\n"
+
+
+@pytest.mark.slow
+async def test_a_reply_ends_at_the_output_limit_and_the_writes_stay(served: Served) -> None:
+    follow_config(served.ours.config, served.ours.engine, served.ours.pump)
+    one, other = await served.connect(), await served.connect()
+    assert await other.ask("CONFIG", "SET", "client-output-buffer-limit", "normal 1mb 0 0") == b"+OK\r\n"
+    served.ours.engine.effects.activate()
+    before = served.ours.engine.effects.offset
+    await one.send("EVAL", "redis.call('SET', 'a', 1) " + SHARED + "return t", "0")
+    assert b"client-output-buffer-limit" in (await one.hear())[0]
+    assert await other.ask("GET", "a") == b"$1\r\n1\r\n"
+    assert served.ours.engine.effects.can_continue_from(before)
+
+
+@pytest.mark.slow
+async def test_tasks_live_while_a_replica_loads_a_slow_library(served: Served) -> None:
+    primary = await served.connect()
+    assert await primary.ask("PING") == b"+PONG\r\n"
+    (session,) = served.ours.pump.sessions.values()
+    session.start_applying(0)
+    await primary.send("FUNCTION", "LOAD", f"#!lua name=a\n{SPIN % 0.2} redis.register_function('f', type)")
+    await served.wait_halted()
+    await served.wait_ended()
+    assert list(served.scripts.functions) == [b"f"]
 
 
 def test_a_reply_of_repeated_strings_has_a_limit(ours: Ours) -> None:

@@ -12,7 +12,7 @@ from node.engine.scripts.shebang cimport SCRIPT_PLAIN, read_script_head
 from node.engine.scripts.job cimport job_of
 from node.engine.scripts.lua cimport LUA_ERRMEM, LUA_REGISTRYINDEX, LuaApi, lua_load, lua_State
 from node.engine.scripts.lua_run cimport AT_COMPILE, BOTTOM
-from node.engine.scripts.lua_sandbox cimport machine_begin, machine_end, machine_must_tidy, machine_note_garbage, machine_tidy
+from node.engine.scripts.lua_sandbox cimport machine_begin, machine_end, machine_note_garbage
 
 from node.engine.requests.reply import CommandError
 
@@ -134,8 +134,6 @@ cdef class ScriptCache:
         cdef const char *text
         if self.machine.running:
             raise CommandError("BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.")
-        while machine_must_tidy(self.machine):
-            machine_tidy(self.machine)
         machine_begin(self.machine)
         lua.pushvalue(L, AT_COMPILE)
         lua.pushlightuserdata(L, &code_span)

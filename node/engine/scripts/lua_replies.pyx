@@ -21,6 +21,7 @@ from libc.stdlib cimport strtod
 from libc.string cimport memchr, memmove
 
 from node.engine.memory.buf cimport buf_append
+from node.engine.memory.checkpoints cimport checkpoint_reply
 from node.engine.requests.frame cimport ReplyReader, reader_bulk, reader_int64, reader_line
 from node.engine.scripts.lua cimport (
     LUA_TBOOLEAN,
@@ -36,6 +37,8 @@ from node.engine.scripts.lua_sandbox cimport Machine, machine_poll
 from node.engine.scripts.lua_text cimport raise_here
 from node.engine.requests.resp cimport resp_bulk, resp_double, resp_line, resp_prefixed
 from node.engine.memory.span cimport Span, span_of
+
+from node.engine.memory.checkpoints import Stopped
 
 cdef LuaApi lua
 lua_load(&lua)
@@ -174,10 +177,20 @@ cdef int64_t _whole(double value) noexcept:
     return <int64_t> value if isfinite(value) and -9223372036854775808.0 <= value < 9223372036854775808.0 else INT64_MIN
 
 
+cdef bint _passes_output_limit(Py_ssize_t more_bytes) except -1:
+    """True: the client's connection is closed. The script ends in order, because it may have written."""
+    try:
+        return checkpoint_reply(more_bytes)
+    except Stopped:
+        return True
+
+
 cdef int lua_write_reply(lua_State *L, ReplyWriter *writer) except -1:
     cdef int type = lua.type(L, -1)
     machine_poll(writer.machine, L)
     if writer.out.used_bytes > writer.end_bytes:
+        return TOO_LARGE
+    if _passes_output_limit(<Py_ssize_t> lua.objlen(L, -1) if type == LUA_TSTRING else 0):
         return TOO_LARGE
     if type == LUA_TSTRING:
         return resp_bulk(writer.out, _text(L))

@@ -42,13 +42,17 @@ cdef int _push_words(lua_State *L, const Span *words, int count) noexcept:
     return 0
 
 
+cdef inline void _make_room(Machine *machine, lua_State *L) noexcept:
+    while machine_must_tidy(machine) and machine_tidy(machine):
+        machine_look(machine, L)
+
+
 cdef int _run(lua_State *L) noexcept:
     """A script from its arguments to its reply, under one pcall."""
     cdef Machine *machine = machine_of(L)
     cdef Job *job = <Job *> machine.owner
     cdef ReplyWriter writer
-    while machine_must_tidy(machine) and machine_tidy(machine):
-        machine_look(machine, L)
+    _make_room(machine, L)
     if job.with_arguments:
         lua.pushvalue(L, lua_upvalue(UP_ALL))  # what the script before it was given is nothing to a function
         lua.pushvalue(L, lua_upvalue(UP_KEYS))
@@ -86,6 +90,7 @@ cdef int _compile(lua_State *L) noexcept:
     """(code, source) as light userdata to Spans: leaves the function in the registry."""
     cdef const Span *code = <const Span *> lua.touserdata(L, 1)
     cdef const Span *source = <const Span *> lua.touserdata(L, 2)
+    _make_room(machine_of(L), L)
     if compile_text(L, <const char *> code.at, <size_t> code.len_bytes, <const char *> source.at) != 0:
         return lua.error(L)
     job_of(L).reference = keep_function(L)

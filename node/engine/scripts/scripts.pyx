@@ -11,6 +11,7 @@ from libc.stdint cimport int64_t, uint32_t, uint64_t
 
 from node.engine.data.keyspace cimport Keyspace
 from node.engine.memory.buf cimport buf_free
+from node.engine.memory.checkpoints cimport CHECK_WORK, checkpoint
 from node.engine.memory.span cimport span_bytes
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.frame cimport Frame
@@ -115,6 +116,8 @@ cdef class Compiling:
 
     def __enter__(self):
         cdef Scripts scripts = self.scripts
+        if scripts.running is None:
+            _begin_slice(scripts)
         if scripts.running is not None or self.caller.apply_stream:
             self.caller = None
             return
@@ -123,7 +126,6 @@ cdef class Compiling:
         scripts.frame.caller = self.caller
         scripts.frame.wrote = False
         scripts.job.with_arguments = self.function
-        _begin_slice(scripts)
 
     def __exit__(self, _kind, error, _traceback):
         cdef Scripts scripts = self.scripts
@@ -356,7 +358,8 @@ cdef class Scripts:
             self.verdict = b"ERR FUNCTION LOAD timeout"
             self.machine.killed = True
             return 0
-        if self.running is None or self.others is None:  # code from a file or a primary
+        if self.running is None or self.others is None:  # code from a file or a primary: it halts as any command does
+            checkpoint(CHECK_WORK + 1)
             self.machine.slice_end = engine.tick_source() + <uint64_t> (self.slice_us * engine.ticks_per_us)
             return 0
         fd = caller.fd

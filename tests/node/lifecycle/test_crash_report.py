@@ -70,7 +70,7 @@ def test_the_report_names_the_command_and_status_shows_it(tmp_path: Path) -> Non
         address = f"addr=127.0.0.1:{client.getsockname()[1]} name=billing"
     report = (tmp_path / f"crash-{port}.log").read_text()
     assert report in (tmp_path / "stderr").read_text()
-    for part in ("cause: SIGSEGV\n", "command: eval\n", address, "event_loop.py", "Native stack:"):
+    for part in ("cause: SIGSEGV\n", "command: eval\n", address, "most recent call first", "Native stack:"):
         assert part in report
     assert "secret" not in report
 
