@@ -64,7 +64,9 @@ def cluster_scan(session: Session, args: list[bytes]) -> Reply:
     keyspace, process = session.engine.keyspace, process_of(session).run_id[:8].encode()
     position = int(cursor[2]) % (1 << _POSITION_BITS) if cursor[1] == process else 0
     end = min(last, next((high for low, high, _ in topology.ranges() if low <= slot <= high), slot))
-    following, names = keyspace.scan(session.database, slot << _POSITION_BITS | position, min(options.count, _COUNT_MAX))
+    following, names = keyspace.scan(
+        session.database, slot << _POSITION_BITS | position, min(options.count, _COUNT_MAX)
+    )
     found: list[Reply] = [
         name
         for name in names

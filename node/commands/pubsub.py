@@ -52,7 +52,9 @@ def _listing(kind: int) -> Handler:
 def _counting(kind: int) -> Handler:
     def numsub(session: Session, args: list[bytes]) -> Reply:
         pubsub = session.engine.observer.pubsub
-        return [item for name in with_checkpoints(args[2:]) for item in (name, pubsub.receiver_count(kind, name))]
+        return [
+            item for name in with_checkpoints(args[2:]) for item in (name, pubsub.receiver_count(kind, name))
+        ]
 
     return numsub
 

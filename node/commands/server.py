@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Final
 from node.commands.arguments import SYNTAX_ERROR, shown, wrong_subcommand
 from node.commands.table import command
 from node.context import process_of
-from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.data.audit import audit
 from node.engine.data.digest import digest
+from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.requests.reply import BLOCKED, OK, CommandError, Failure, Reply, SetReply, Status, Verbatim
 from node.monitoring.info import render
 from node.version import GRAPEVINE_VERSION, REDIS_VERSION

@@ -32,6 +32,7 @@ from typing import Final
 from node.engine.data.field_expiry import expire_fields
 from node.engine.data.idempotency_expiry import expire_idempotent_ids
 from node.engine.data.labels import look_at_labels
+from node.engine.memory.checkpoints import Job
 from node.engine.requests.engine import Engine
 from node.engine.scripts.scripts import scripts_in
 from node.engine.structures.module_types import background_work
@@ -68,6 +69,7 @@ class Housekeeping:
         on_cycle: Callable[[str, int], None] = lambda _event, _took_us: None,
     ) -> None:
         self._engine = engine
+        self._indexing: Job[bool] | None = None  # a slice that has halted
         self._scripts = scripts_in(engine)
         self._work_us = work_us
         self._clock_us = clock_us
@@ -122,7 +124,11 @@ class Housekeeping:
         keyspace, counts = self._engine.keyspace, self._engine.event_counts
         expired, expired_fields = keyspace.expired, keyspace.expired_fields
         for _ in range(SLICES_MAX):
-            works = [work for work in works if work()]  # what has no more is not asked again in this step
+            # What has no more is not asked again in this step. Indexing may halt.
+            works = [work for work in works if self._scripts.halted or work()]
+            if self._scripts.halted:
+                self.more = True
+                return True
             self.more = self._free() or bool(
                 works
             )  # the last, and always: the others leave it something to free
@@ -173,7 +179,13 @@ class Housekeeping:
 
     def _index(self) -> bool:
         indexer = self._engine.keyspace.indexer
-        return indexer is not None and indexer.work_some()
+        if indexer is None:
+            return False
+        job = self._indexing = self._indexing or Job(indexer.work_some)
+        if not job.done:
+            return True
+        self._indexing = None
+        return job.result()
 
     def _work_for_modules(self) -> bool:
         return sum(work() for work in background_work) > 0

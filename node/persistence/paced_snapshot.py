@@ -241,4 +241,6 @@ class PacedSnapshot(Paced):
 def check_quiet(engine: Engine) -> None:
     """Raises SnapshotBusy while a moment would be in the middle of something."""
     if scripts_in(engine).halted:
-        raise SnapshotBusy("a script or a command is paused in the middle of its changes, try again in a moment")
+        raise SnapshotBusy(
+            "a script or a command is paused in the middle of its changes, try again in a moment"
+        )

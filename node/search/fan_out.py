@@ -13,6 +13,7 @@ from client.connection import ConnectionLost, NoAnswer
 from client.resp import ErrorReply
 from gossip.slots import SLOT_COUNT
 from node.cluster.endpoints import member_address
+from node.engine.memory.checkpoints import Job
 from node.engine.requests.reply import CommandError, Reply
 from node.engine.scripts.scripts import scripts_in
 from node.follow.slot_set import from_ranges
@@ -204,7 +205,11 @@ class FanOut:
                 async with self._turn:
                     while scripts_in(self._role.engine).halted:  # noqa: ASYNC110  (its writes are half done)
                         await trio.sleep(PAUSE_S)
+                    step = Job(steps.__next__)
+                    with trio.CancelScope(shield=True):  # a generator that runs cannot be closed
+                        while not step.done:  # noqa: ASYNC110  (the pump's task continues it)
+                            await trio.sleep(PAUSE_S)
                     try:
-                        next(steps)
+                        step.result()
                     except StopIteration as end:
                         return cast("T", end.value)

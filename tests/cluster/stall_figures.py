@@ -93,7 +93,9 @@ class Probe:
             thread.join()
 
 
-def measure(line: str, data: bytes, port: int, probes: Sequence[Probe], end: tuple[bytes, bytes] = END) -> Outcome:
+def measure(
+    line: str, data: bytes, port: int, probes: Sequence[Probe], end: tuple[bytes, bytes] = END
+) -> Outcome:
     """The first probe is the primary's."""
     with ExitStack() as stack:
         for probe in probes:
@@ -110,13 +112,15 @@ def _await_replicas(probes: Sequence[Probe]) -> None:
         probes[0].client.pipeline(False).set("{w}mark", 1).wait(1, DEADLINE_S * 500).execute()
 
 
-def walk(port: int, probes: Sequence[Probe], count: int, only: str = "") -> Iterator[Outcome]:
+def walk(
+    port: int, probes: Sequence[Probe], count: int, only: str = "", skipped: int = 0
+) -> Iterator[Outcome]:
     for line in lines(VALUES):
         head = exchange(port, encode(line, count))
         assert not head.startswith(b"-"), (line, head)
     client = probes[0].client
     payload = client.dump("{w}hash")
-    for line in lines(REQUESTS):
+    for line in lines(REQUESTS)[skipped:]:
         if re.search(only, line):
             source, _, commands = line.rpartition(" > ")
             exchange(port, encode(f"unlink @t; copy @{source or 'none'} @t", count))
@@ -142,6 +146,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--count", type=int, default=1_000_000, help="elements in each collection")
     parser.add_argument("--only", default="", help="a regular expression that chooses requests")
+    parser.add_argument("--skip", type=int, default=0, help="leave out so many of the first requests")
     parser.add_argument("--set", action="append", default=[], help="a parameter of the nodes, as name=value")
     options = parser.parse_args()
     outcomes = []
@@ -167,13 +172,16 @@ def main() -> int:
             return epoch, probes[0].client.info("stats")["sync_full"]
 
         before = history()
-        show(walk(port, probes, options.count, options.only))
+        show(walk(port, probes, options.count, options.only, options.skip))
         steady = history() == before and cluster.primaries()[0].port == port
     if re.search(options.only, "memcached"):
         show(walk_memcached(options.count))
     longest = max((each for each in outcomes if not is_excused(each.line)), key=lambda each: each.wait_ms)
     print(f"longest wait: {longest.wait_ms:.0f} ms, behind: {longest.line}")
-    print("no failover or full sync" if steady else "FAILOVER OR FULL SYNC", f"in {time.monotonic() - began_s:.0f} s")
+    print(
+        "no failover or full sync" if steady else "FAILOVER OR FULL SYNC",
+        f"in {time.monotonic() - began_s:.0f} s",
+    )
     return 0 if steady and longest.wait_ms <= WAIT_MS_MAX else 1
 
 

@@ -136,7 +136,9 @@ def test_everybody_is_answered_right_beside_an_endless_script(server, client):
             last.sendall(b"PING\r\n")
             for each in (first, last):
                 assert each.recv(1000)[:5] in (b"+PONG", b"-BUSY")
-            wait_until(lambda: exchange(server.port, b"script kill\r\n", (b"", b"\r\n")) == b"+OK\r\n", "the kill")
+            wait_until(
+                lambda: exchange(server.port, b"script kill\r\n", (b"", b"\r\n")) == b"+OK\r\n", "the kill"
+            )
             assert b"Script killed" in script.recv(1000)
 
 

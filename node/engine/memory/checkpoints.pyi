@@ -1,10 +1,18 @@
 from collections.abc import Callable, Generator, Iterable, Iterator
-from typing import TypeVar
+from typing import Generic, TypeVar
 
 _T = TypeVar("_T")
 
-class Stopped(Exception):  # noqa: N818 (it is no error of the node)
+class Stopped(Exception):
     """Ends a command that has changed nothing. Its argument is the client's error, as bytes."""
+
+class Job(Generic[_T]):
+    """Runs the function for a trio task, as a command that holds all keys. It may halt, and end later."""
+
+    done: bool
+    def __init__(self, function: Callable[[], _T]) -> None: ...
+    def result(self) -> _T:
+        """Returns or raises what the function did."""
 
 def finish_halted(writes_only: bool = False) -> int:
     """Ends the halted commands now: a read fails, and a write runs to its end."""

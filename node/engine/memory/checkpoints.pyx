@@ -24,6 +24,9 @@ class Stopped(Exception):
 cdef class Supervisor:
     """The interface, with the behaviour of a supervisor that never interferes."""
 
+    def start(self, job):
+        job.run()
+
     cdef int check(self, Py_ssize_t pending_bytes) except -1:
         """Returns 1 if the reply is dropped."""
         return 0
@@ -96,6 +99,35 @@ cdef int close_halted(object session, str reason) except -1:
 
 cpdef int finish_halted(bint writes_only=False) except -1:
     return supervisor.finish(writes_only) if progress.halted > 0 and supervisor is not None else 0
+
+
+class Job:
+    """Runs `function()` for a trio task, as a command that holds all keys. If it halts, `done` becomes true later.
+
+    No command or script may be halted when it begins.
+    """
+
+    def __init__(self, function):
+        self.done = False
+        self._function = function
+        self._value = self._error = None
+        if supervisor is None:
+            self.run()
+        else:
+            supervisor.start(self)
+
+    def run(self):
+        try:
+            self._value = self._function()
+        except Exception as error:  # `result` raises it
+            self._error = error
+        self.done = True
+
+    def result(self):
+        """Returns or raises what the function did."""
+        if self._error is not None:
+            raise self._error
+        return self._value
 
 
 def with_checkpoints(items, int64_t work=8 * LOOKUP_WORK):

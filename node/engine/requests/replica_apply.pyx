@@ -20,7 +20,7 @@ from node.engine.data.items cimport is_note as is_note_text
 from node.engine.data.items cimport put_notes, read_notes
 from node.engine.data.keyspace cimport Key
 from node.engine.memory.buf cimport buf_append, buf_free
-from node.engine.memory.checkpoints cimport begin_work, checkpoint_quietly, end_work, progress
+from node.engine.memory.checkpoints cimport begin_work, checkpoint_quietly, end_work
 from node.engine.memory.entry cimport TYPE_STRING, Entry, entry_type
 from node.engine.requests.call cimport Call
 from node.engine.requests.registry cimport Command
@@ -28,6 +28,8 @@ from node.engine.memory.span cimport Span, span_is, span_of
 
 cdef enum:
     COMMAND_WORK = 1024
+
+APPLYING_NOTE = "applying"  # in Session.notes: the commands of the transaction that runs
 
 
 cdef class Applied:
@@ -77,7 +79,8 @@ cdef class Applied:
         finally:
             buf_free(&self.transaction_raw)
         outermost = begin_work(<void *> call, call.out.used_bytes)
-        progress.any_key = True
+        notes = (<object> call).notes = (<object> call).notes or {}
+        notes[APPLYING_NOTE] = whole
         try:
             for words in whole[1:len(whole) - 1]:
                 if self.failure:
@@ -85,6 +88,7 @@ cdef class Applied:
                 call.run_arguments(words)
                 checkpoint_quietly(COMMAND_WORK)
         finally:
+            del notes[APPLYING_NOTE]
             if outermost:
                 end_work()
         return 0

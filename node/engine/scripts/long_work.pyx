@@ -27,7 +27,8 @@ from libc.stdint cimport int64_t, uint8_t, uint64_t
 from libc.stdlib cimport calloc, free, malloc
 from libc.string cimport memcmp
 
-from node.engine.memory.checkpoints cimport Progress, Supervisor, progress, supervise
+from node.engine.memory.checkpoints cimport Progress, Supervisor, begin_work, end_work, progress, supervise
+from node.engine.memory.hashing cimport hash_span
 from node.engine.memory.span cimport Span, span_bytes, span_is, span_of
 from node.engine.requests.call cimport NOTHING_RUNS
 from node.engine.requests.engine cimport Engine
@@ -44,6 +45,7 @@ from node.engine.scripts.scripts cimport Scripts, scripts_of
 from node.engine.sockets.pump cimport Pump
 
 from node.engine.memory.checkpoints import Stopped
+from node.engine.requests.replica_apply import APPLYING_NOTE
 from node.engine.sockets.pump import boottime_ms
 
 cdef enum:
@@ -142,30 +144,65 @@ cdef class Stack:
 
     cdef int hold_keys(self, Session session) except -1:
         cdef Command command = session.command
-        cdef uint64_t key_hash, bit_count = KEY_BITS_MIN
         cdef int index, first, end, step
-        self.prefixes = []
-        self.engine_module = command.spec.engine_module
-        if progress.any_key or session.running_script_or_multi or session.engine._serving_waiters:
-            self.holds_all = True
+        self.prefixes, self.engine_module = [], None
+        self.holds_all = progress.any_key or session.running_script_or_multi or session.engine._serving_waiters
+        if self.holds_all:
             return 0
+        if session.apply_stream and session.notes and APPLYING_NOTE in session.notes:
+            return self._hold_transaction(session, session.notes[APPLYING_NOTE])
         _key_range(command, session.argc, &first, &end, &step)
         if session.changes_mark == NOTHING_RUNS:  # a step of JSON.GET or JSON.SET, which works on a pinned block
             end = 0
-        self.holds_all = not (_names_its_keys(command) or _is_harmless(command)) or (end - first) // step > HELD_KEYS_MAX
-        if self.holds_all:
+        if not (_names_its_keys(command) or _is_harmless(command)) or not self._make_bits(max(end - first, 0) // step):
+            self.holds_all = True
             return 0
-        while bit_count < KEY_BITS_MAX and bit_count < <uint64_t> max(end - first, 0) * BITS_PER_KEY:
-            bit_count *= 2
-        self.key_bits = <uint8_t *> calloc(bit_count // 8, 1)
-        self.key_mask = bit_count - 1
-        self.holds_all = self.key_bits == NULL
         index = first
-        while index < end and not self.holds_all:
-            key_hash = session.keyspace.locate(session.argv[index]).hash & self.key_mask
-            self.key_bits[key_hash >> 3] |= 1 << (key_hash & 7)
+        while index < end:
+            self._hold(session, session.argv[index])
             index += step
         self.prefixes = _pattern_prefixes(command, session.argv, session.argc)
+        self.engine_module = command.spec.engine_module
+        return 0
+
+    # A replica writes no effects of its own, so readers of other keys may run within its primary's transaction.
+    cdef int _hold_transaction(self, Session session, list commands) except -1:
+        cdef Command command
+        cdef list words
+        cdef bytes word
+        cdef void *found
+        cdef int index, end, step
+        self.holds_all = not self._make_bits(len(commands))
+        for words in commands:
+            word = words[0]
+            found = session.engine.registry.find(span_of(<const char *> word, len(word)))
+            if self.holds_all or found == NULL:
+                break
+            command = <Command> <PyObject *> found
+            if command.first_key <= 0 or command.flags & FLAG_MOVABLEKEYS or command.children is not None:
+                self.holds_all = command.name not in ("multi", "exec", "ping", "select", "xgroup")
+                index, end, step = 1, len(words), 1
+            else:
+                self.holds_all = command.name.startswith("v")  # vector sets share a queue
+                _key_range(command, len(words), &index, &end, &step)
+            while index < end:
+                word = words[index]
+                self._hold(session, span_of(<const char *> word, len(word)))
+                index += step
+        return 0
+
+    # False: too many keys, or no memory.
+    cdef bint _make_bits(self, Py_ssize_t key_count) noexcept:
+        cdef uint64_t bit_count = KEY_BITS_MIN
+        while bit_count < KEY_BITS_MAX and bit_count < <uint64_t> key_count * BITS_PER_KEY:
+            bit_count *= 2
+        self.key_bits = NULL if key_count > HELD_KEYS_MAX else <uint8_t *> calloc(bit_count // 8, 1)
+        self.key_mask = bit_count - 1
+        return self.key_bits != NULL
+
+    cdef int _hold(self, Session session, Span name) except -1:
+        cdef uint64_t place = hash_span(&session.keyspace.store.hash_key, name) & self.key_mask
+        self.key_bits[place >> 3] |= 1 << (place & 7)
         return 0
 
     cdef bint holds(self, uint64_t key_hash) noexcept:
@@ -213,7 +250,9 @@ cdef class LongWork(Supervisor):
     cdef object waiting  # halted stacks, in the order in which they go on
     cdef Stack current  # None: trio runs
     cdef object caller  # the greenlet that has switched to it
-    cdef tuple order  # the arguments of the next Pump.run
+    cdef tuple order  # the function that the next run calls, and its arguments
+    cdef Session own  # in whose name jobs run
+    cdef object thread_root  # the greenlet on which trio runs
     cdef bint finishing  # nothing halts, and no command begins
     cdef bint in_command  # of the script's next halt
     cdef int64_t memory_limit_bytes  # maxmemory, while the evictor must not know it
@@ -227,6 +266,7 @@ cdef class LongWork(Supervisor):
         self.first_slice_us = FIRST_SLICE_US
         self.idle = []
         self.waiting = deque()
+        self.thread_root = getcurrent()
 
     @property
     def halted(self):
@@ -264,7 +304,26 @@ cdef class LongWork(Supervisor):
         self.current = None
         supervise(None)
 
+    def start(self, job):
+        if self.current is None and not self.waiting and getcurrent() is self.thread_root:
+            self._begin(self._run_job, (job,))
+        else:
+            job.run()
+
+    def _run_job(self, job):
+        if self.own is None:
+            self.own = Session(self.engine, session_id=-1)
+        begin_work(<void *> self.own, 0)
+        progress.any_key = True
+        try:
+            job.run()
+        finally:
+            end_work()
+
     cdef int _begin_run(self, int64_t budget_us, int64_t sleep_us) except -1:
+        return self._begin(self.pump.run, (budget_us, sleep_us))
+
+    cdef int _begin(self, object function, tuple arguments) except -1:
         cdef Stack stack
         if self.idle:
             stack = self.idle.pop()
@@ -272,7 +331,7 @@ cdef class LongWork(Supervisor):
             stack = Stack()
             stack.greenlet = greenlet(self._work)
             stack.greenlet.gr_context = contextvars.copy_context()
-        self.order = budget_us, sleep_us
+        self.order = function, arguments
         return self._switch(stack)
 
     cdef int _resume(self, Stack stack) except -1:
@@ -306,7 +365,7 @@ cdef class LongWork(Supervisor):
         while True:
             error = None
             try:
-                self.pump.run(*self.order)
+                self.order[0](*self.order[1])
             except BaseException as caught:  # it is raised where the stack was entered
                 error = caught
             stack.kept = None
@@ -356,8 +415,8 @@ cdef class LongWork(Supervisor):
         cdef bint in_transaction = session.running_script_or_multi
         if stack.session is None:
             stack.session, stack.began_ms = session, engine.monotonic_ms
-            stack.writes = session.running_script_or_multi or not session.command.flags & FLAG_READONLY
-            stack.in_step = session.changes_mark == NOTHING_RUNS
+            stack.writes = session is self.own or session.running_script_or_multi or not session.command.flags & FLAG_READONLY
+            stack.in_step = session.changes_mark == NOTHING_RUNS and not session.apply_stream
             stack.hold_keys(session)
         stack.holds_all |= progress.any_key or (stack.in_step and session.changes_mark != NOTHING_RUNS)
         stack.in_command = True
@@ -389,11 +448,13 @@ cdef class LongWork(Supervisor):
             return 0
         if scripts.running is not None and scripts.frame.session.changes_mark != NOTHING_RUNS:
             inner = scripts.frame.session
-        if engine.tick_source != NULL and engine.effects._owed == 0 and not self.finishing:
+        if engine.tick_source != NULL and not self.finishing:
             ticks = engine.tick_source()
             if progress.due_ticks == 0:
                 progress.due_ticks = ticks + <uint64_t> (self.first_slice_us * engine.ticks_per_us)
-            if ticks >= progress.due_ticks and scripts.running is None:
+            if ticks >= progress.due_ticks and engine.effects._owed > 0:
+                progress.work_left = -1  # it halts at the first checkpoint behind this effect
+            elif ticks >= progress.due_ticks and scripts.running is None:
                 self._halt_command(stack, session)
             elif ticks >= progress.due_ticks:
                 self.in_command = inner is not session
@@ -535,9 +596,11 @@ cdef bint _may_stop(Session session) except -1:
         return not session.running_script_or_multi
     if session.command.flags & FLAG_READONLY or session.command.name in SCRIPTS:
         return True
-    if session.command.name == "exec" or session.dirty != 0 or session.effect_written:
+    name = session.command.name
+    if name == "exec" or session.dirty != 0 or session.effect_written or session.changes_mark != session.keyspace.changes:
         return False
-    return session.changes_mark == session.keyspace.changes
+    # These writes compute their whole result before they change anything. Others may have begun, unseen by the keyspace.
+    return not session.command.flags & FLAG_WRITE or name.endswith("store") or name.startswith("json.") or name == "sort"
 
 
 cdef bint _has_left(Session session) except -1:

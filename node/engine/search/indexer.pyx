@@ -15,6 +15,7 @@ the arrived one, else of the arriving one.
 from libc.stdint cimport INT64_MAX, uint8_t, uint64_t
 
 from node.engine.memory.buf cimport buf_append, buf_free, buf_reserve
+from node.engine.memory.checkpoints cimport finish_halted, progress
 from node.engine.structures.database cimport GROUP_SLOTS, Database
 from node.engine.search.documents cimport FIELD_NUMERIC, FIELD_TAG, FIELD_VECTOR, Column, Field, VectorHandle
 from node.engine.data.entries cimport Key, KeyIndexer
@@ -460,6 +461,7 @@ cdef class Index:
         for prefix in prefixes:
             span = _span(prefix)
             buf_append(&self.prefix_spans, &span, sizeof(Span))
+        finish_halted()
         _open(self)
         if indexer is None:
             indexer = _Indexer()
@@ -476,6 +478,7 @@ cdef class Index:
         cdef Index before
         if self.dropped:
             return
+        finish_halted()
         self.dropped = True
         indexer.condemn(self)
         indexer.turn = None
@@ -490,7 +493,8 @@ cdef class Index:
 
     def backfill_some(self):
         cdef int64_t budget_ns = BACKGROUND_NS
-        if not self.dropped and _may_backfill_for_client(self.engine):
+        if not self.dropped and progress.halted == 0 and _may_backfill_for_client(self.engine):
+            progress.any_key = True
             self.make_current(False, &budget_ns)
 
     def statistics(self):

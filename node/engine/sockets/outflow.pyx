@@ -347,7 +347,7 @@ cdef class Outflow(Connections):
             setsockopt(session.fd, SOL_SOCKET, SO_LINGER, &reset, sizeof(linger))
             self.close(session, reason)
             return 0
-        if session.boundary_bytes > LAST_OUTPUT_BYTES_MAX or session.is_replica:
+        if session.fd < 0 or session.boundary_bytes > LAST_OUTPUT_BYTES_MAX or session.is_replica:
             self.close(session, reason)
             return 0
         while session.gather(session.out.used_bytes, session.boundary_bytes, &piece, 1):

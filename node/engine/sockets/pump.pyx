@@ -468,6 +468,8 @@ cdef class Pump(Inflow):
         eased = self.engine.take_eased()
         idle_ms = <int64_t> (self.idle_timeout_s * 1000)
         for session in list(self.sessions.values()):
+            if session.fd < 0:  # its command is halted
+                continue
             if session.stalled and eased:
                 session.resume()
             if (
