@@ -259,3 +259,35 @@ async def test_takeover_at_a_waiting_empty_primary_begins_a_new_epoch(tmp_path: 
         assert await primary.call("CLUSTER", "FAILOVER", "TAKEOVER") == b"OK"
         await until(lambda: primary.leads)
         assert primary.cluster.election.shard.epoch > epoch
+
+
+@pytest.mark.parametrize("lagging", [1, 2])
+async def test_with_fsync_a_reply_waits_for_the_slowest_disk(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lagging: int
+) -> None:
+    """A replica applies a write before it flushes it. The test delays only its report of the flush."""
+    settings = ("write-durability=fsync", "appendonly=yes", "write-quorum-timeout-ms=60000")
+    async with members(tmp_path, *settings) as cluster:
+        shard = await cluster.shard(2)
+        primary = shard[0]
+        assert primary.node is not None
+        engine, source = primary.node.engine, primary.node.replication.feeder.source
+        await until(lambda: primary.cluster.election.shard.synced and engine.write_refusal is None)
+        await until(lambda: len(primary.cluster.election.shard.in_sync) == len(shard))
+        assert await primary.call("SET", "k", "old") == b"OK"
+        flushed, report, reports = engine.effects.offset, source.acknowledged, {}
+
+        def delayed(session_id: int, offset: int, now_ms: int, synced_offset: int = -1) -> object:
+            reports[session_id] = synced_offset
+            slow = source.replicas[session_id].member_id == shard[lagging].id
+            return report(session_id, offset, now_ms, min(synced_offset, flushed) if slow else synced_offset)
+
+        monkeypatch.setattr(source, "acknowledged", delayed)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(primary.call, "SET", "k", "new")
+            await until(lambda: engine.gate.written > flushed)
+            written = engine.gate.written
+            await until(lambda: sum(each >= written for each in reports.values()) == 2)
+            assert engine.gate.copied < written
+            monkeypatch.undo()
+        assert engine.gate.committed >= written
