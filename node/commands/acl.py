@@ -10,6 +10,7 @@ from node.acl.rules import CATEGORIES, Permissions, RuleError
 from node.acl.users import new_password
 from node.commands.arguments import integer, shown, wrong_subcommand
 from node.commands.help import answer_help
+from node.commands.removed import redirect_if_removed
 from node.commands.secret_arguments import all_from
 from node.commands.table import command
 from node.context import process_of
@@ -53,6 +54,7 @@ def set_user(session: Session, args: list[bytes]) -> Reply:
     node = process_of(session)
     name, rules = shown(args[2]), list(map(shown, args[3:]))
     if node.cluster is not None and node.users.cluster is not None:
+        redirect_if_removed(session)
         return node.cluster.background_jobs.start(session, partial(node.users.cluster.set_user, name, rules))
     try:
         node.users.set_user(name, rules)
@@ -65,6 +67,7 @@ def delete_users(session: Session, args: list[bytes]) -> Reply:
     node = process_of(session)
     names = list(map(shown, args[2:]))
     if node.cluster is not None and node.users.cluster is not None:
+        redirect_if_removed(session)
         return node.cluster.background_jobs.start(session, partial(node.users.cluster.delete, names))
     try:
         return node.users.delete(names)

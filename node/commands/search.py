@@ -6,10 +6,13 @@ from functools import cache, partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Final, cast
 
+from node.commands.removed import redirect_if_removed
 from node.commands.table import command
 
 if TYPE_CHECKING:
     from node.commands.table import Handler
+    from node.engine.requests.reply import Reply
+    from node.engine.requests.session import Session
 
 
 @cache
@@ -18,7 +21,11 @@ def _load(name: str) -> Handler:
 
 
 def _lazy(name: str) -> Handler:
-    return lambda session, args: _load(name)(session, args)  # noqa: PLW0108 - defers the import
+    def handle(session: Session, args: list[bytes]) -> Reply:
+        redirect_if_removed(session)
+        return _load(name)(session, args)
+
+    return handle
 
 
 _search = partial(command, group="search", categories="search", since="8.0.0")

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from node.commands.arguments import SYNTAX_ERROR
 from node.commands.facts import NO_EVENT
+from node.commands.removed import redirect_if_removed
 from node.commands.table import KeySpec, command
 from node.context import process_of
 from node.engine.data.labels import invalidate, invalidated_word
@@ -47,6 +48,7 @@ def _invalidate(session: Session, args: list[bytes]) -> Reply:
     if member is None or member.tags is None or not session.engine.cluster:
         invalidate_here(session, tags, stale=stale)
         return OK
+    redirect_if_removed(session)
     return member.background_jobs.start(session, partial(member.tags.invalidate, tags, stale=stale))
 
 

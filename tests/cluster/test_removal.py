@@ -45,6 +45,8 @@ def test_what_del_node_and_forget_remove_stays_away(own_cluster: LocalCluster) -
         wait_until(lambda port=port: cluster.node(port).dbsize() == 0)
     # Until it is reset, as del-node does, it sends clients to the cluster.
     assert raw(second, "GET key:7")[0].startswith("-MOVED ")
+    for line in ("INVALIDATE GONE t", "ACL SETUSER ann on", "ACL DELUSER ann", "FT._LIST", "FT.SEARCH i *"):
+        assert raw(second, line)[0].startswith("-MOVED 0 "), line
     assert len(cluster.node(second).cluster("SLOTS")) == cluster.shards
     assert listed(cluster, second) >= kept
     assert raw(second, "CLUSTER RESET") == ["+OK"]
