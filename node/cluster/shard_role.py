@@ -30,6 +30,7 @@ from gossip.membership import Membership
 from gossip.register import ChangeRefused, NoMajority
 from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms
 from gossip.topology import MemberView, ShardView, shard_register
+from node import shard_state
 from node.cluster.durability import Durability
 from node.cluster.election import (
     Action,
@@ -55,7 +56,6 @@ from node.config.config import Config
 from node.engine.data.labels import has_labels
 from node.engine.requests.engine import Engine
 from node.engine.requests.reply import CommandError
-from node.engine.scripts.functions import flush_libraries
 from node.replication.actions import Cause, Report, Target
 from node.replication.events import ReplicationListener
 from node.replication.history import Standing
@@ -487,8 +487,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         was_replica = self.replication.is_replica
         self.observe()
         if was_replica:
-            self.engine.keyspace.clear(-1)
-            flush_libraries(self.engine)
+            shard_state.discard(self.engine)
         self.manual_moves.forget()
         self.route()
 

@@ -32,7 +32,7 @@ from node.context import process_of
 from node.engine.data.labels import invalidated
 from node.engine.requests.reply import OK, CommandError
 from node.engine.requests.reply import Reply as Answer
-from node.slots.shard_state import learn_tags
+from node.shard_state import learn_tags
 
 if TYPE_CHECKING:
     from client.topology import Address

@@ -7,19 +7,16 @@ Commands carry the new data to our replicas and our log like any other write.
 from __future__ import annotations
 
 import contextlib
-import re
 from collections.abc import Callable, Collection, Iterator
 from typing import TYPE_CHECKING, Final
 
 from gossip.slots import slot_of
+from node import shard_state
 from node.engine.commands.slot_writer import SlotWriter
 from node.engine.data.keyspace import Keyspace
-from node.engine.data.labels import invalidated
 from node.engine.data.rdb import Decoder, SnapshotError
 from node.engine.requests.followed_stream import CannotFollow
-from node.engine.scripts.functions import library_codes
 from node.follow.slot_set import SlotSet, members, union
-from node.follow.stream_rules import INVALIDATED_TAGS
 from node.replication.actions import Load
 from node.replication.link import command_bytes
 from node.search_hooks import CATALOG_COMMAND, CATALOG_FIELD, catalog_fields
@@ -88,19 +85,9 @@ class StagedCopy:
         return True
 
     def shard_state(self, *, sole_source: bool) -> bytes:
-        """Commands for functions and tags. Only the shard's sole source may delete libraries."""
-        codes, ours = self.decoder.functions, library_codes(self._engine)
-        commands = [(b"FUNCTION", b"LOAD", b"REPLACE", code) for code in codes if code not in ours]
-        gone = [re.search(rb"name=\"?(\w+)", code) for code in ours if sole_source and code not in codes]
-        tags = invalidated(self._staged)
-        return b"".join(
-            command_bytes(*words)
-            for words in (
-                *((b"FUNCTION", b"DELETE", name[1]) for name in gone if name),
-                *commands,
-                *([(b"PING", INVALIDATED_TAGS + tags)] if tags else []),
-            )
-        )
+        """Commands for the state besides keys."""
+        source = shard_state.SourceCopy(self._staged, self.decoder, sole_source)
+        return b"".join(command_bytes(*words) for words in shard_state.follow(self._engine, source))
 
     def search_indexes(self) -> bytes:
         """The command that copies a Grapevine's search indexes. With another source, ours stay."""

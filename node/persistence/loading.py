@@ -6,15 +6,20 @@ Another thread reads; what came is decoded in short steps, between which everybo
 from __future__ import annotations
 
 import contextlib
+import logging
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Final
 
+from node import shard_state
 from node.config.config import StartError
 from node.engine.data.keyspace import Keyspace
 from node.engine.data.rdb import Decoder, SnapshotError
+from node.engine.requests.engine import Engine
 from node.persistence.disk import Blocking, Files
 from node.replication.history import Standing
+
+log = logging.getLogger("grapevine.persistence")
 
 READ_BYTES: Final = 1 << 20
 HEAD_BYTES: Final = 4096  # facts about the writer take a few hundred
@@ -120,3 +125,17 @@ class Loader:
         except OSError as error:
             raise LoadError(f"cannot load {path}: byte {taken_bytes}: {error.strerror}") from error
         return taken_bytes
+
+
+def adopt_state(engine: Engine, decoder: Decoder, path: Path) -> None:
+    """Adopts what the snapshot file held besides keys, and logs what is left out.
+
+    Raises:
+        LoadError: a function library does not load.
+    """
+    try:
+        left_out = shard_state.load(engine, decoder, strict=True)
+    except SnapshotError as error:
+        raise LoadError(f"cannot load {path}: {error}") from None
+    for what in left_out:
+        log.warning("%s: left out %s", path, what)

@@ -27,11 +27,9 @@ from node.engine.files.log_scan import LogScan, find_mark
 from node.engine.requests.engine import Engine
 from node.engine.requests.session import Session
 from node.persistence.disk import NO_ROOM, Blocking, Files
-from node.persistence.loading import READ_BYTES, Loader, LoadError
+from node.persistence.loading import READ_BYTES, Loader, LoadError, adopt_state
 from node.persistence.manifest import BYTES_MAX, BadLogManifest, LogFile, LogManifest
-from node.persistence.paced_snapshot import take_functions
 from node.replication.history import Standing, is_replication_id
-from node.search_hooks import take_indexes
 from node.slots.databases import LOG_HEAD_BYTES, databases_in_head, databases_of_unmarked_log
 
 log = logging.getLogger("grapevine.persistence")
@@ -278,11 +276,7 @@ class LogLoader:
         if await self._is_snapshot(path):
             decoder = await self._loader.load_snapshot(path, self._engine.keyspace, keep_expired=True)
             self._slots_arriving = SLOTS_ARRIVING in decoder.aux
-            troubles = take_functions(self._engine, decoder.functions)
-            if troubles:
-                raise LoadError(f"cannot load {path}: {troubles[0]}")
-            for what in [*decoder.left_out, *take_indexes(self._engine, decoder.aux)]:
-                log.warning("%s: left out %s", path, what)
+            adopt_state(self._engine, decoder, path)
             standing = Standing.from_facts(decoder.aux)
             begin = decoder.offset
         if standing is not None:

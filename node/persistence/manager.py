@@ -22,6 +22,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from node import shard_state
 from node.config.config import Config
 from node.engine.data.rdb import Decoder, SnapshotError
 from node.engine.data.snapshot import SnapshotBusy
@@ -31,16 +32,15 @@ from node.engine.requests.session import Session
 from node.engine.sockets.pump import boottime_ms
 from node.persistence.append_log import AppendLog, EffectsWriter
 from node.persistence.disk import NO_ROOM, Blocking, Files
-from node.persistence.loading import Loader, LoadError
+from node.persistence.loading import Loader, LoadError, adopt_state
 from node.persistence.log_loading import LogLoader, lacking
 from node.persistence.manifest import LogManifest
-from node.persistence.paced_snapshot import PacedSnapshot, take_functions
+from node.persistence.paced_snapshot import PacedSnapshot
 from node.persistence.rules import due, parse_rules
 from node.persistence.saving import SaveCancelled, write_snapshot
 from node.replication.feeder import Sessions
 from node.replication.history import Standing
 from node.replication.manager import FOREVER_MS, ReplicationManager
-from node.search_hooks import take_indexes
 from node.write_refusals import Reason, WriteRefusals
 
 if TYPE_CHECKING:
@@ -584,11 +584,7 @@ class Persistence:
         path = self.path
         began_ms = self._begin_loading(path, await self._size(path) or 0)
         decoder = await self._loader.load_snapshot(path, self._engine.keyspace, keep_expired=keep_expired)
-        troubles = take_functions(self._engine, decoder.functions)
-        if troubles:
-            raise LoadError(f"cannot load {path}: {troubles[0]}")
-        for what in [*decoder.left_out, *take_indexes(self._engine, decoder.aux)]:
-            log.warning("%s: left out %s", path, what)
+        adopt_state(self._engine, decoder, path)
         self._status.loaded_expired = decoder.expired_count
         return began_ms, decoder
 
@@ -616,14 +612,14 @@ class Persistence:
         try:
             if save and (trouble := await self._write(self._begin())):
                 return Failure(f"ERR {trouble}".encode())
-            engine.keyspace.set_aside()
+            take_back = shard_state.set_aside(engine)
             try:
                 self._loading = _Loading(int(self._now_s()), 0)
                 self._loader = Loader(self._files, self._blocking, self._jobs.pause, self._loading.progress)
                 began_ms, decoder = await self._load(keep_expired=True)
                 self._end_loading(None, decoder.key_count, began_ms)
             except LoadError as error:
-                engine.keyspace.take_back()
+                take_back()
                 self._end_loading(None, 0, self._clock_ms())
                 return Failure(f"ERR {error}. The data is unchanged".encode())
             finally:

@@ -13,10 +13,10 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from gossip.timer_alignment import IDLE_BEAT_MS, on_beat
+from node import shard_state
 from node.engine.data.rdb import Decoder, SnapshotError
 from node.engine.requests.engine import Engine
 from node.engine.requests.session import Session
-from node.persistence.paced_snapshot import take_functions
 from node.replication.actions import (
     Action,
     Cause,
@@ -31,7 +31,6 @@ from node.replication.actions import (
     Target,
 )
 from node.replication.link import Link, LinkState
-from node.search_hooks import take_indexes
 
 log = logging.getLogger("grapevine.replication")
 
@@ -279,8 +278,7 @@ class Follower:
             return
         if complete:
             engine, decoder = self._engine, loading.decoder
-            troubles = [*take_functions(engine, decoder.functions), *take_indexes(engine, decoder.aux)]
-            for what in [*decoder.left_out, *troubles]:
+            for what in shard_state.load(engine, decoder, strict=False):
                 log.warning("skipped unsupported data from the primary: %s", what)
             self._end_load(complete=True)
             self._stream_database = database

@@ -17,11 +17,13 @@ import random
 import secrets
 import time
 from collections.abc import Awaitable, Callable, Collection, Iterator
+from functools import partial
 from typing import Final
 
 import trio
 
 from gossip.alarm import Alarm
+from node import shard_state
 from node.cluster.background_jobs import pause
 from node.config.config import Config
 from node.engine.commands.slot_writer import SlotWriter
@@ -97,6 +99,7 @@ class ReplicationManager:
         self.on_history: Callable[[], None] = lambda: None
         self.resumed = False
         self.loading = False
+        self._take_back: Callable[[], None] = lambda: None  # undoes the beginning of a full sync
         self._replaying = False
         self._withheld = False
         self._syncing = False
@@ -577,9 +580,10 @@ class ReplicationManager:
         self._update_loading()
         engine.stale = False  # LOADING says more than MASTERDOWN
         if keep:
-            engine.keyspace.set_aside()
+            self._take_back = shard_state.set_aside(engine)
         else:
-            engine.keyspace.clear(-1)
+            shard_state.discard(engine)
+            self._take_back = partial(shard_state.discard, engine)
         engine.touch_database(-1)
         if not keep:
             self._listener.sync_started()
@@ -588,6 +592,7 @@ class ReplicationManager:
         """The full sync is complete."""
         self._engine.keyspace.drop_aside()
         self._second_copy_failed = False
+        self._take_back = lambda: None
         self._engine.effects.activate()
         self._engine.effects.reset(position.offset)
         self.history = History(position.id)
@@ -602,6 +607,7 @@ class ReplicationManager:
         """
         self._link.complete = False
         self._restoring = True
+        shard_state.discard(self._engine)
         self._update_loading()
         self._engine.effects.reset(self.offset + 1)  # nobody has come so far: all take a full sync
         self.feeder.drop_all("this node's data is being restored from a backup")
@@ -616,7 +622,7 @@ class ReplicationManager:
             return
         engine = self._engine
         if not whole:
-            engine.keyspace.clear(-1)
+            shard_state.discard(engine)
         engine.touch_database(-1)
         engine.stale = self.is_replica
         self._link.complete = not self.is_replica
@@ -624,7 +630,7 @@ class ReplicationManager:
     def replacement_failed(self) -> None:
         """A full sync was cut off: a fragment is worse than nothing, and what we had may be there still."""
         engine = self._engine
-        engine.keyspace.take_back()
+        self._take_back()
         engine.touch_database(-1)
         self._syncing = False
         self._update_loading()

@@ -1,6 +1,6 @@
 """The source's side of one slot migration. Runs as a background job, also in the simulator.
 
-    clients served    what we have besides keys goes to the target (shard_state.py), then a picture of the
+    clients served    what we have besides keys goes to the target (../shard_state.py), then a picture of the
                       slots, then what has changed, again and again
                       everybody learns that these slots may go (ShardView.giving); the voters promise
     writes held       the last changes; the target's replicas have all of it
@@ -34,8 +34,8 @@ from node.engine.requests.reply import CommandError
 from node.engine.requests.slot_changes import SlotChanges
 from node.persistence.paced_snapshot import check_quiet
 from node.replication.link import command_bytes
+from node.shard_state import sent_with_slots
 from node.slots.move_rules import may_export, too_old
-from node.slots.shard_state import shard_state
 from node.slots.slot_register import gift, handover
 
 if TYPE_CHECKING:
@@ -230,7 +230,7 @@ class SlotExport:
 
     async def _send_state(self) -> None:
         """What we have besides keys, as far as the target has not heard it from us."""
-        for kind, texts in shard_state(self._node.engine).items():
+        for kind, texts in sent_with_slots(self._node.engine):
             known = self._sent_state.get(kind, frozenset())
             rest = [text for text in texts if text not in known]
             while rest:

@@ -38,9 +38,9 @@ from gossip.votes import Plain
 from node.engine.data.hidden_databases import ARRIVED, ARRIVING, SERVED
 from node.engine.requests.reply import OK, CommandError, Failure, Reply, Status
 from node.engine.requests.slot_import import arriving_session
+from node.shard_state import receive_with_slots
 from node.slots.databases import databases_of, filled_slots, shift_slots, used_databases
 from node.slots.move_rules import MIXED_DATABASES, NOT_NOW, check_import, may_import
-from node.slots.shard_state import take_shard_state
 from node.slots.slot_export import Ranges, slots_in, write_ranges
 
 if TYPE_CHECKING:
@@ -148,7 +148,7 @@ class SlotImports:
         found, node = self._of(session, name), self._node
         new = not node.topology.ranges_of(node.election.shard.id)
         try:
-            take_shard_state(node.engine, kind, texts, new=new)
+            receive_with_slots(node.engine, kind, texts, new=new)
         except CommandError as error:
             self._end(found, error.text.decode("utf-8", "replace"))
             raise

@@ -36,6 +36,7 @@ from node.engine.structures.tags cimport (
     label_state,
     tag_of,
     tags_find,
+    tags_free,
     tags_invalidate,
 )
 
@@ -122,7 +123,13 @@ cdef int _invalidate(Entries entries, uint64_t tag, uint64_t gone, uint64_t stal
     return 0
 
 
+cdef void _forget_invalidated(Entries entries) noexcept:
+    tags_free(&entries.tags)
+    entries.labels_looked = entries.labels_looking = 0
+
+
 # Tags, each with its two versions; a tag of 0 stands for what was forgotten before the first of them.
+# A record of zeros discards all earlier invalidations. Version 0.5 ignores it.
 cdef int take_invalidated(Entries entries, Span text) except -1:
     cdef Invalidated found
     cdef Py_ssize_t at = 0
@@ -131,6 +138,8 @@ cdef int take_invalidated(Entries entries, Span text) except -1:
         at += sizeof(Invalidated)
         if found.tag != 0:
             _invalidate(entries, found.tag, found.gone, found.stale)
+        elif found.gone == 0 and found.stale == 0:
+            _forget_invalidated(entries)
         else:
             entries.tags.floor = max(entries.tags.floor, found.gone)
             entries.tags.version = max(entries.tags.version, _plausible(entries, max(found.gone, found.stale)))
@@ -199,6 +208,18 @@ def invalidated(Entries entries not None):
     return head + _all_of(&entries.tags.former) + _all_of(&entries.tags.present)
 
 
+def replace_invalidated(Entries entries not None, bytes text not None):
+    """Remembers only these invalidations, as `invalidated` returned them. They belong to one data set: with
+    another one they would remove keys that are alive there."""
+    _forget_invalidated(entries)
+    take_invalidated(entries, _span(text))
+
+
+def replacing_word(Entries entries not None):
+    """The argument of a PING that makes these invalidations the only ones of whoever applies it."""
+    return as_word("invalidated", _span(bytes(sizeof(Invalidated)) + invalidated(entries)))
+
+
 def invalidated_word(Entries entries not None, list tags not None):
     """What replicas and the log are told of these tags, as the argument of a PING."""
     cdef bytes tag
@@ -246,6 +267,8 @@ def look_at_labels(Entries entries not None, int64_t budget_keys):
     cdef Entry *found[GATHER_MAX]
     cdef Database *database
     cdef uint32_t count, index
+    if entries.keeps_expired:
+        return False
     if entries.labels_looked == entries.tags.version or 0 < entries.labels_due_ms - entries.now_ms < REST_MS_MAX:
         return False
     if entries.labels_looking == 0:

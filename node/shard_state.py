@@ -1,0 +1,291 @@
+"""The kinds of state that a shard holds, and what each event does to each of them.
+
+Events walk KINDS through the functions at the end of this module. A row must fill every column: with a
+function, or with a `Note` that says why the event has nothing to do for it here. A new kind also needs a row
+in chaos/lifecycle/kinds.py, which takes it through the events on real processes.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+from node.engine.data.labels import invalidated, learn_invalidated, replace_invalidated, replacing_word
+from node.engine.data.rdb import SnapshotError
+from node.engine.requests.reply import CommandError
+from node.engine.scripts.functions import flush_libraries, library_codes, load_library
+from node.engine.scripts.scripts import scripts_in
+from node.persistence.paced_snapshot import take_functions
+from node.search_hooks import take_indexes
+
+if TYPE_CHECKING:
+    from node.engine.data.keyspace import Keyspace
+    from node.engine.data.rdb import Decoder
+    from node.engine.requests.engine import Engine
+
+log = logging.getLogger("grapevine.cluster")
+
+Commands = list[tuple[bytes, ...]]
+
+
+@dataclass(frozen=True, slots=True)
+class Note:
+    """What an event does to a kind without a function of this table."""
+
+    text: str
+
+
+@dataclass(frozen=True, slots=True)
+class SlotMove:
+    """How a kind travels ahead of migrating slots. `receive` gets whether the target has no slot yet."""
+
+    send: Callable[[Engine], Sequence[bytes]]
+    receive: Callable[[Engine, Sequence[bytes], bool], None]
+
+
+@dataclass(frozen=True, slots=True)
+class SourceCopy:
+    """A followed source's snapshot. `sole`: no other server feeds this shard."""
+
+    keyspace: Keyspace
+    decoder: Decoder
+    sole: bool
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StateKind:
+    """One row. No column has a default, so a new kind or event cannot be left out.
+
+    Attributes:
+        name: also its word in the protocol of slot moves.
+        flush, snapshot, log_replay: FLUSHALL; writing a snapshot; applying the AOF or a primary's stream.
+        load: a snapshot has been decoded, at a start or in a full sync. Returns what it left out.
+        set_aside: another data set is about to be decoded. Returns the function that undoes this.
+        discard: the data set is given up: the node leaves its shard, or a restore begins or fails.
+        follow: returns the commands that adopt a source's state, so that replicas and the AOF get them too.
+    """
+
+    name: bytes
+    flush: Note
+    snapshot: Note
+    log_replay: Note
+    load: Callable[[Engine, Decoder, bool], list[str]] | Note
+    set_aside: Callable[[Engine], Callable[[], object]] | Note
+    discard: Callable[[Engine], object] | Note
+    slot_move: SlotMove | Note
+    follow: Callable[[Engine, SourceCopy], Commands] | Note
+
+
+def _set_keys_aside(engine: Engine) -> Callable[[], object]:
+    engine.keyspace.set_aside()
+    return engine.keyspace.take_back
+
+
+def _set_tags_aside(engine: Engine) -> Callable[[], object]:
+    before = invalidated(engine.keyspace)
+    replace_invalidated(engine.keyspace, b"")
+    return lambda: replace_invalidated(engine.keyspace, before)
+
+
+def learn_tags(engine: Engine, text: bytes) -> bool:
+    """Adopts the invalidations that another member remembers. Returns whether we had missed any."""
+    learned = learn_invalidated(engine.keyspace, text)
+    if learned:
+        engine.effects.append(0, [b"PING", learned])
+    return bool(learned)
+
+
+def _receive_tags(engine: Engine, texts: Sequence[bytes], _new: bool) -> None:
+    for text in texts:
+        learn_tags(engine, text)
+
+
+def _follow_tags(engine: Engine, source: SourceCopy) -> Commands:
+    used = invalidated(engine.keyspace) or invalidated(source.keyspace)
+    return [(b"PING", replacing_word(source.keyspace))] if used else []
+
+
+def _receive_scripts(engine: Engine, texts: Sequence[bytes], _new: bool) -> None:
+    for text in texts:
+        scripts_in(engine).keep(text)
+
+
+def _load_functions(engine: Engine, decoder: Decoder, strict: bool) -> list[str]:
+    troubles = take_functions(engine, decoder.functions)
+    if troubles and strict:
+        raise SnapshotError(troubles[0])
+    return troubles
+
+
+def _receive_functions(engine: Engine, codes: Sequence[bytes], new: bool) -> None:
+    """A shard without slots replaces its libraries. Any other only adds those that it lacks."""
+    ours = library_codes(engine)
+    for code in codes:
+        if code in ours:
+            continue
+        try:
+            load_library(engine, code, new, limited=False)
+        except CommandError as error:
+            if new:
+                raise
+            text = error.text.decode("utf-8", "replace")
+            log.warning("skipped a function library that came with migrating slots: %s", text)
+        else:
+            engine.effects.append(0, [b"FUNCTION", b"LOAD", b"REPLACE", code])
+
+
+def _follow_functions(engine: Engine, source: SourceCopy) -> Commands:
+    """Only the shard's sole source may delete libraries."""
+    codes, ours = source.decoder.functions, library_codes(engine)
+    gone = [re.search(rb"name=\"?(\w+)", code) for code in ours if source.sole and code not in codes]
+    return [
+        *((b"FUNCTION", b"DELETE", name[1]) for name in gone if name),
+        *((b"FUNCTION", b"LOAD", b"REPLACE", code) for code in codes if code not in ours),
+    ]
+
+
+_KEPT: Final = Note("unchanged")
+_IN_REGISTER: Final = Note("unchanged: the voters hold it, and gossip spreads it")
+
+KINDS: Final = (
+    StateKind(
+        name=b"KEYS",  # with their TTLs, tags and memcached flags, in all databases
+        flush=Note("deleted"),
+        snapshot=Note("written by the snapshot's encoder"),
+        log_replay=Note("changed by commands; nothing expires or is evicted by itself"),
+        load=Note("put by the decoder"),
+        set_aside=_set_keys_aside,
+        discard=lambda engine: engine.keyspace.clear(-1),
+        slot_move=Note("sent as commands into hidden databases (slots/slot_export.py)"),
+        follow=Note("replaced slot by slot (follow/staged_copy.py)"),
+    ),
+    StateKind(
+        name=b"FUNCTIONS",
+        flush=_KEPT,
+        snapshot=Note("written before the keys"),
+        log_replay=Note("changed by FUNCTION commands"),
+        load=_load_functions,
+        set_aside=Note("unchanged until `load`"),
+        discard=flush_libraries,
+        slot_move=SlotMove(library_codes, _receive_functions),
+        follow=_follow_functions,
+    ),
+    StateKind(
+        name=b"SCRIPTS",
+        flush=_KEPT,
+        snapshot=Note("left out: clients load scripts again after NOSCRIPT"),
+        log_replay=_KEPT,
+        load=_KEPT,
+        set_aside=_KEPT,
+        discard=_KEPT,
+        slot_move=SlotMove(lambda engine: scripts_in(engine).cache.kept(), _receive_scripts),
+        follow=_KEPT,
+    ),
+    StateKind(
+        name=b"TAGS",  # their invalidations
+        flush=Note("unchanged: they do not apply to keys that are written later"),
+        snapshot=Note("written as an aux field before the keys"),
+        log_replay=Note("changed by PING with a marked argument (engine/data/labels.pyx)"),
+        load=Note("added by the decoder"),
+        set_aside=_set_tags_aside,
+        discard=lambda engine: replace_invalidated(engine.keyspace, b""),
+        slot_move=SlotMove(lambda engine: [*filter(None, [invalidated(engine.keyspace)])], _receive_tags),
+        follow=_follow_tags,
+    ),
+    StateKind(
+        name=b"INDEXES",
+        flush=Note("emptied in a cluster, dropped elsewhere"),
+        snapshot=Note("the definitions are written as an aux field"),
+        log_replay=Note("the definitions are replaced by REPLCONF capa search-1"),
+        load=lambda engine, decoder, _strict: take_indexes(engine, decoder.aux),
+        set_aside=Note("they follow the keys"),
+        discard=Note("they follow the keys; a restore proposes its own definitions"),
+        slot_move=_IN_REGISTER,
+        follow=Note("proposed to the voters by one link (follow/source_link.py)"),
+    ),
+    StateKind(
+        name=b"USERS",
+        flush=_KEPT,
+        snapshot=Note("left out"),
+        log_replay=_KEPT,
+        load=_KEPT,
+        set_aside=_KEPT,
+        discard=_KEPT,
+        slot_move=_IN_REGISTER,
+        follow=Note("copied every second (follow/user_copy.py)"),
+    ),
+    StateKind(
+        name=b"FOLLOW-POSITIONS",
+        flush=Note("unchanged: a following cluster refuses writes"),
+        snapshot=Note("left out: a node without a position takes a full sync from the source"),
+        log_replay=Note("replaced by checkpoints (follow/positions.py)"),
+        load=_KEPT,
+        set_aside=Note("unchanged: a position is valid only with the history that it was written in"),
+        discard=Note("unchanged, for the same reason"),
+        slot_move=Note("not sent: the link that gains the slots takes a full sync"),
+        follow=Note("set when the copy is complete"),
+    ),
+)
+
+
+def load(engine: Engine, decoder: Decoder, *, strict: bool) -> list[str]:
+    """Adopts what a decoded snapshot holds besides keys. Returns descriptions of all that was left out.
+
+    Raises:
+        SnapshotError: only if `strict`: a function library does not load.
+    """
+    left_out = [*decoder.left_out]
+    for kind in KINDS:
+        if not isinstance(kind.load, Note):
+            left_out += kind.load(engine, decoder, strict)
+    return left_out
+
+
+def set_aside(engine: Engine) -> Callable[[], None]:
+    """Makes room for another data set. Call the result to undo that, or `keyspace.drop_aside` to keep it."""
+    undos = [kind.set_aside(engine) for kind in KINDS if not isinstance(kind.set_aside, Note)]
+
+    def take_back() -> None:
+        for undo in undos:
+            undo()
+
+    return take_back
+
+
+def discard(engine: Engine) -> None:
+    """Gives up the data set, without telling replicas or the AOF."""
+    for kind in KINDS:
+        if not isinstance(kind.discard, Note):
+            kind.discard(engine)
+
+
+def sent_with_slots(engine: Engine) -> Iterator[tuple[bytes, Sequence[bytes]]]:
+    """What a primary sends ahead of migrating slots, by kind."""
+    for kind in KINDS:
+        if isinstance(kind.slot_move, SlotMove):
+            yield kind.name, kind.slot_move.send(engine)
+
+
+def receive_with_slots(engine: Engine, name: bytes, texts: Sequence[bytes], *, new: bool) -> None:
+    """Adopts another primary's state of one kind, and replicates it.
+
+    Args:
+        new: no slot is ours yet.
+
+    Raises:
+        CommandError: the kind is unknown, or functions that our first slots need do not load.
+    """
+    for kind in KINDS:
+        if kind.name == name and isinstance(kind.slot_move, SlotMove):
+            return kind.slot_move.receive(engine, texts, new)
+    raise CommandError(f"ERR this node does not know what {name[:40]!r} of a shard is")
+
+
+def follow(engine: Engine, source: SourceCopy) -> Commands:
+    """The commands that adopt a source's state besides keys."""
+    return [
+        each for kind in KINDS if not isinstance(kind.follow, Note) for each in kind.follow(engine, source)
+    ]

@@ -1,0 +1,102 @@
+"""The table of the kinds of state, and the events that walk it."""
+
+from __future__ import annotations
+
+from dataclasses import MISSING, fields
+
+import pytest
+
+from chaos.lifecycle import kinds as tested
+from node import shard_state
+from node.engine.requests.reply import CommandError
+from node.shard_state import KINDS, StateKind, receive_with_slots, sent_with_slots
+from tests.node.replication.parts import caught_up, clients, running
+from tests.oracle import Ours
+from tests.waiting import until
+
+LIBRARY = b"#!lua name=%b\nredis.register_function('%b', function() return '%b' end)"
+
+
+def give(source: Ours, target: Ours, *, new: bool) -> None:
+    for kind, texts in sent_with_slots(source.engine):
+        receive_with_slots(target.engine, kind, texts, new=new)
+
+
+def test_a_shard_without_slots_has_all_of_it_afterwards() -> None:
+    source, target = Ours(), Ours()
+    source.call(b"FUNCTION", b"LOAD", LIBRARY % (b"a", b"f", b"new"))
+    source.call(b"FUNCTION", b"LOAD", LIBRARY % (b"b", b"g", b"same"))
+    target.call(b"FUNCTION", b"LOAD", LIBRARY % (b"a", b"f", b"old"))
+    digest = source.value(b"SCRIPT", b"LOAD", b"return 7")
+    give(source, target, new=True)
+    assert [target.value(b"FCALL", name, b"0") for name in (b"f", b"g")] == [b"new", b"same"]
+    assert isinstance(digest, bytes)
+    assert target.value(b"EVALSHA", digest, b"0") == 7
+
+
+def test_a_shard_with_slots_takes_what_it_lacks() -> None:
+    source, target = Ours(), Ours()
+    source.call(b"FUNCTION", b"LOAD", LIBRARY % (b"a", b"f", b"theirs"))
+    source.call(b"FUNCTION", b"LOAD", LIBRARY % (b"b", b"g", b"theirs"))
+    target.call(b"FUNCTION", b"LOAD", LIBRARY % (b"a", b"f", b"ours"))
+    give(source, target, new=False)
+    assert [target.value(b"FCALL", name, b"0") for name in (b"f", b"g")] == [b"ours", b"theirs"]
+
+
+def test_functions_that_cannot_be_loaded_keep_the_first_slots_away() -> None:
+    target = Ours()
+    for new in (True, False):
+        if new:
+            with pytest.raises(CommandError, match="No functions"):
+                receive_with_slots(target.engine, b"FUNCTIONS", [b"#!lua name=empty\n"], new=new)
+        else:
+            receive_with_slots(target.engine, b"FUNCTIONS", [b"#!lua name=empty\n"], new=new)
+    with pytest.raises(CommandError, match="does not know"):
+        receive_with_slots(target.engine, b"WISHES", [b"x"], new=True)
+
+
+# The kind of the lifecycle test that covers each row, or the reason why none does.
+COVERED_BY = {
+    b"KEYS": "string",
+    b"FUNCTIONS": "function",
+    b"SCRIPTS": None,  # a cache: it may be empty after any event
+    b"TAGS": "tagged",
+    b"INDEXES": "index",
+    b"USERS": "user",
+    b"FOLLOW-POSITIONS": "counter",  # a wrong position loses or repeats increments
+}
+
+
+def test_every_kind_answers_every_event_and_is_in_the_lifecycle_test() -> None:
+    assert all(each.default is each.default_factory is MISSING for each in fields(StateKind))
+    assert [kind.name for kind in KINDS] == list(COVERED_BY)
+    assert set(COVERED_BY.values()) <= {*tested.KINDS, None}
+    for kind in KINDS:
+        for column in fields(StateKind):
+            cell = getattr(kind, column.name)
+            assert cell.text if isinstance(cell, shard_state.Note) else cell
+
+
+def test_data_that_is_taken_back_has_its_invalidations_again() -> None:
+    node = Ours()
+    node.call(b"SET", b"gone", b"1", b"TAGS", b"1", b"t")
+    node.call(b"SET", b"kept", b"1", b"TAGS", b"1", b"u")
+    node.call(b"INVALIDATE", b"GONE", b"t")
+    take_back = shard_state.set_aside(node.engine)
+    node.call(b"INVALIDATE", b"GONE", b"u")
+    take_back()
+    assert node.value(b"MGET", b"gone", b"kept") == [None, b"1"]
+
+
+@pytest.mark.parametrize("load", ["swapdb", "flush-before-load"])
+async def test_a_full_sync_replaces_the_invalidations(load: str) -> None:
+    async with (
+        running(2, f"repl-diskless-load={load}") as (primary, replica),
+        clients(primary, replica) as (to_primary, to_replica),
+    ):
+        await to_primary(b"SET", b"k", b"1", b"TAGS", b"1", b"t")
+        assert await to_replica(b"INVALIDATE", b"GONE", b"t") == b"OK"
+        await replica.follow(primary)
+        await until(lambda: replica.replication.link_up)
+        await caught_up(primary, replica)
+        assert await to_replica(b"GET", b"k") == b"1"
