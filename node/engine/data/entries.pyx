@@ -226,7 +226,7 @@ cdef class Entries:
         if (word_has_expiry(word[0]) and self.is_expired(entry)) or (
             entry.flags & ENTRY_LABELLED and self.is_over(opened, entry)
         ):
-            if not self.follower and not (self.keeps_expired and self.is_expired(entry)) and not is_held(key.hash):
+            if not self.follower and not self.keeps_expired and not is_held(key.hash):
                 self.announce_expired(opened, entry)
                 self.drop(opened, key, word)
                 self.expired += 1

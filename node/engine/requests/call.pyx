@@ -18,7 +18,7 @@ from libc.stdint cimport int64_t, uint32_t, uint64_t
 
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, begin_work, checkpoint_quietly, end_work, progress
-from node.engine.requests.engine cimport Engine
+from node.engine.requests.engine cimport PAUSE_NONE, Engine
 from node.engine.memory.entry cimport TYPE_STREAM, Entry, entry_type
 from node.engine.structures.recency cimport heat_touch
 from node.engine.data.keyspace cimport Key
@@ -265,7 +265,7 @@ cdef class Call(HeldReplies):
         return 0
 
     cdef int _call_wrapped(self, Command command) except -1:
-        """Runs the command's function in import mode, or while HOTKEYS runs."""
+        """Runs the command's function in import mode, during a pause, or while HOTKEYS runs."""
         cdef Engine engine = self.engine
         cdef KeyProfile profile = engine.key_profile if engine.profiling else None
         cdef bint applying = self.keyspace.applying
@@ -277,6 +277,7 @@ cdef class Call(HeldReplies):
             profile.stop()
         if engine.import_mode:
             self.keyspace.applying = applying or self.import_source  # a script's commands inherit it
+        if engine.import_mode or engine.pause_mode != PAUSE_NONE:
             # Another client's write must delete an expired key first, or replicas would apply it to the old value.
             self.keyspace.keeps_expired = self.keyspace.applying or not command.flags & (FLAG_WRITE | FLAG_MAY_REPLICATE)
         if engine.tick_source != NULL:
@@ -288,7 +289,7 @@ cdef class Call(HeldReplies):
                 self._call_python(command)
         finally:
             self.keyspace.applying = applying
-            self.keyspace.keeps_expired = engine.import_mode
+            self.keyspace.keeps_expired = engine.import_mode or engine.pause_mode != PAUSE_NONE
         if profile is None or not engine.profiling or self.blocked or self.closing:
             return 0
         # The commands of a transaction count themselves. Those of a script, whose session has no id, count as the script.

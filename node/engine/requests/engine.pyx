@@ -41,6 +41,12 @@ cdef enum:
 PAUSE_OWNERS_BY_NAME = ("office", "client", "failover", "shutdown", "backup")
 
 
+# In import mode and during a pause, the data set must not change by itself: expired keys are hidden, and none is evicted.
+cdef void _update_keeping(Engine engine) noexcept:
+    engine.keyspace.keeps_expired = engine.import_mode or engine.pause_mode != PAUSE_NONE
+    engine.wraps_calls = engine.keyspace.keeps_expired or engine.profiling or engine.moves_blocks
+
+
 cdef class Engine:
     def __cinit__(self, *, bint cluster=False, int databases=16, int cluster_databases=1, bytes hash_key, int64_t clock_ms):
         cdef int slot
@@ -273,6 +279,7 @@ cdef class Engine:
         own.mode = max(own.mode, PAUSE_ALL if all_commands else PAUSE_WRITE)
         own.until_ms = max(own.until_ms, until_ms)
         self.pause_mode = max(self.pause_mode, own.mode)
+        _update_keeping(self)
 
     def unpause(self, str owner="office"):
         """Ends the pause of this owner, and of nobody else."""
@@ -288,7 +295,9 @@ cdef class Engine:
                 self.pauses[owner] = Pause(PAUSE_NONE, 0)
                 self.pause_eased = True
             strictest = max(strictest, self.pauses[owner].mode)
-        self.pause_mode = strictest
+        if strictest != self.pause_mode:
+            self.pause_mode = strictest
+            _update_keeping(self)
         return strictest
 
     cdef bint take_eased(self) noexcept:
@@ -522,6 +531,8 @@ cdef class Engine:
         cdef uint64_t began_ticks, ended_ticks
         cdef bint done
         cdef int64_t duration_us
+        if self.pause_mode != PAUSE_NONE and self.review_pauses() != PAUSE_NONE:
+            return True  # nothing is evicted now; a write waits, and comes here again
         if self.cycle_us < 0 or self.tick_source == NULL or self.on_cycle is None:
             return self.evictor.make_room()
         began_ticks = self.tick_source()
@@ -557,18 +568,18 @@ cdef class Engine:
     def set_profiling(self, bint on):
         """Starts or stops counting commands in `key_profile`."""
         self.profiling = on
-        self.wraps_calls = on or self.import_mode or self.moves_blocks
+        _update_keeping(self)
 
     def set_import_mode(self, bint on):
         """While it is on, expired keys are hidden but kept, and nothing is evicted."""
-        self.import_mode = self.keyspace.keeps_expired = on
-        self.wraps_calls = on or self.profiling or self.moves_blocks
+        self.import_mode = on
+        _update_keeping(self)
 
     def set_debug_compaction(self, int64_t blocks):
         """Moves about so many blocks before each command, to expose stale pointers. 0: none."""
         self.compactor.debug_blocks = blocks
         self.moves_blocks = blocks > 0
-        self.wraps_calls = self.moves_blocks or self.profiling or self.import_mode
+        _update_keeping(self)
 
     def set_limits(self, *, int64_t bulk_len_max=512 * 1024 * 1024, int64_t argc_max=INT_MAX):
         """proto-max-bulk-len, and the largest announced number of arguments (Redis's limit by default).
