@@ -24,7 +24,7 @@ class Unsettled(NoAnswer):
 
 
 async def check(region: Region, model: Model) -> None:
-    """While nobody writes. Raises Failure at the first difference."""
+    """While nobody writes. Raises Failure with the first difference of each kind."""
 
     async def attempt() -> None:
         await replicated(region)
@@ -33,8 +33,11 @@ async def check(region: Region, model: Model) -> None:
             for primary in region.primaries
             for each in (primary, *region.replicas_of(primary))
         ]
+        differences: dict[str, str] = {}
         for node, primary in copies:
-            await _check_copy(region, model, node, primary)
+            differences = await _check_copy(region, model, node, primary) | differences
+        if differences:
+            raise Failure("\n  ".join(differences.values()))
         for node, _ in copies:
             await until(partial(_cluster_state_differs, region, model, node), SPREAD_S)
         await _check_flags(region, model)
@@ -66,31 +69,33 @@ async def _open(region: Region, node: NodeView) -> Connection:
     return connection
 
 
-async def _check_copy(region: Region, model: Model, node: NodeView, primary: NodeView) -> None:
+async def _check_copy(region: Region, model: Model, node: NodeView, primary: NodeView) -> dict[str, str]:
     def is_owned(name: bytes) -> bool:
         return any(first <= slot_of(name) <= last for first, last in primary.owned)
 
     where = f"{node.role} {node.address}"
     connection = await _open(region, node)
     try:
-        await _compare(connection, model, items_of("shard"), where)
+        differences = await _compare(connection, model, items_of("shard"), where)
         for database in range(DATABASES):
             items = [
                 each for each in items_of("key") if each.database == database and is_owned(each.name.encode())
             ]
             await connection.request("SELECT", database)
-            await _compare(connection, model, items, where)
+            differences = await _compare(connection, model, items, where) | differences
             names: Any = await connection.request("KEYS", "*")
             _check_answered([names])
             for name in set(names) - {each.name.encode() for each in items}:
                 if not name.startswith(BALLAST):
-                    raise Failure(f"{where}: key {name!r} does not belong in its database {database}")
+                    differences["surplus"] = f"{where}: key {name!r} does not belong in database {database}"
     finally:
         connection.abandon()
+    return differences
 
 
-async def _compare(connection: Connection, model: Model, items: list[Item], where: str) -> None:
-    """A key's reads form a transaction, so that it cannot expire between them."""
+async def _compare(connection: Connection, model: Model, items: list[Item], where: str) -> dict[str, str]:
+    """Returns a difference per kind. A key's reads form a transaction, so it cannot expire between them."""
+    differences: dict[str, str] = {}
     batches = [KINDS[item.kind].reads(item) for item in items]
     atomic = bool(items) and KINDS[items[0].kind].scope == "key"
     if atomic:
@@ -103,9 +108,12 @@ async def _compare(connection: Connection, model: Model, items: list[Item], wher
         own: Any = [next(rest) for _ in batch]
         if atomic and not isinstance(own[-1], list):
             raise Failure(f"{where}: {item} cannot be read: {own}")
-        model.observe(
-            item, KINDS[item.kind].parse(item, own[-1] if atomic else own, model), sent_ms, answered_ms, where
-        )
+        seen = KINDS[item.kind].parse(item, own[-1] if atomic else own, model)
+        try:
+            model.observe(item, seen, sent_ms, answered_ms, where)
+        except Failure as failure:
+            differences.setdefault(item.kind, str(failure))
+    return differences
 
 
 def _check_answered(replies: list[Any]) -> None:
@@ -117,12 +125,10 @@ def _check_answered(replies: list[Any]) -> None:
 async def _cluster_state_differs(region: Region, model: Model, node: NodeView) -> str:
     connection = await _open(region, node)
     try:
-        await _compare(connection, model, items_of("cluster"), f"{node.role} {node.address}")
-    except Failure as failure:
-        return str(failure)
+        differences = await _compare(connection, model, items_of("cluster"), f"{node.role} {node.address}")
     finally:
         connection.abandon()
-    return ""
+    return "; ".join(differences.values())
 
 
 async def _check_flags(region: Region, model: Model) -> None:
