@@ -277,12 +277,12 @@ async def test_with_fsync_a_reply_waits_for_the_slowest_disk(
         assert await primary.call("SET", "k", "old") == b"OK"
         flushed, report, reports = engine.effects.offset, source.acknowledged, {}
 
-        def delayed(session_id: int, offset: int, now_ms: int, synced_offset: int = -1) -> object:
+        def delayed(_source: object, session_id: int, offset: int, now_ms: int, synced_offset: int) -> object:
             reports[session_id] = synced_offset
             slow = source.replicas[session_id].member_id == shard[lagging].id
             return report(session_id, offset, now_ms, min(synced_offset, flushed) if slow else synced_offset)
 
-        monkeypatch.setattr(source, "acknowledged", delayed)
+        monkeypatch.setattr(type(source), "acknowledged", delayed)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(primary.call, "SET", "k", "new")
             await until(lambda: engine.gate.written > flushed)

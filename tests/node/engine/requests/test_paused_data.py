@@ -13,7 +13,7 @@ ENDING = {
         ["HGET k f", "HGETALL k", "HRANDFIELD k", "HTTL k FIELDS 1 f"],
     ),
     "tag": (["SET k v TAGS 1 t", "INVALIDATE GONE t"], ["GET k", "TYPE k", "RANDOMKEY"]),
-    "eviction": (["SET k v", "CONFIG SET maxmemory 1"], ["GET other"]),
+    "eviction": (["SET k v"], ["GET other"]),
 }
 
 
@@ -36,6 +36,9 @@ def test_nothing_ends_during_a_pause_and_everything_after_it(kind, owner):
     writes, reads = ENDING[kind]
     for line in writes:
         run(node, line)
+    if kind == "eviction":
+        engine.evictor.set_policy("allkeys-lru")
+        engine.evictor.set_limit(1)
     engine.pause(1 << 62, False, owner)
     offset, later_ms = engine.effects.offset, keyspace.now_ms + 1_000
     session = node.connect()
