@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import os
+import re
 from contextlib import suppress
 from pathlib import Path
 from statistics import median
@@ -21,6 +21,8 @@ from deploy.local.record import ClusterRecord
 
 PINGS: Final = 5
 MB: Final = 1 << 20
+# A busy machine drops pages of libraries and swaps others out. Plain RSS would then hide a leak.
+_OWN_MEMORY: Final = re.compile(r"^(?:RssAnon|VmSwap):\s+(\d+) kB", re.MULTILINE)
 
 
 class Sampler:
@@ -45,8 +47,8 @@ class Sampler:
         for each in self._started:
             process = Path(f"/proc/{each.key.pid}")
             with suppress(FileNotFoundError, ProcessLookupError):  # reported below
-                pages = int((process / "statm").read_text().split()[1])
-                self._add(RESIDENT, each.name, pages * os.sysconf("SC_PAGE_SIZE") / MB)
+                sizes_kb = _OWN_MEMORY.findall((process / "status").read_text())
+                self._add(RESIDENT, each.name, sum(map(int, sizes_kb)) * 1024 / MB)
                 self._add(DESCRIPTORS, each.name, len(list((process / "fd").iterdir())))
             if not is_alive(each.key):
                 raise Failed(f"{each.name} has died: see {self._directory / each.name / 'node.log'}")
