@@ -14,6 +14,8 @@ What memcached clients know of a string comes before the write that it belongs t
 every replica takes and that does nothing, also on those that do not know what it says. It is counted together with the write.
 """
 
+import re
+
 from libc.stdint cimport uint64_t, uint8_t
 
 from node.engine.data.items cimport is_note as is_note_text
@@ -23,13 +25,15 @@ from node.engine.memory.buf cimport buf_append, buf_free
 from node.engine.memory.checkpoints cimport begin_work, checkpoint_quietly, end_work
 from node.engine.memory.entry cimport TYPE_STRING, Entry, entry_type
 from node.engine.requests.call cimport Call
-from node.engine.requests.registry cimport Command
+from node.engine.requests.registry cimport FLAG_NOSCRIPT, Command
 from node.engine.memory.span cimport Span, span_is, span_of
 
 cdef enum:
     COMMAND_WORK = 1024
 
 APPLYING_NOTE = "applying"  # in Session.notes: the commands of the transaction that runs
+cdef object QUOTE = re.compile(r"(?<!\w)'")  # not an apostrophe
+cdef bytes VERBATIM_SCRIPT = b"it is a script instead of its writes, as Redis before 7 sends with lua-replicate-commands no"
 
 
 cdef class Applied:
@@ -115,6 +119,9 @@ cdef class Applied:
         if call.argc == 2 and self.is_note(call):  # inside a transaction
             self.noted = True
             return 0
+        # A script could hide that its writes were refused.
+        if command.flags & FLAG_NOSCRIPT and command.name in ("eval", "evalsha"):
+            return self.refused(call, command.name, VERBATIM_SCRIPT)
         call.keyspace.applying = True
         try:
             call.call(command)
@@ -151,7 +158,7 @@ cdef class Applied:
         """Ends the stream at a command that was answered with an error."""
         if not self.failure:
             # Without what the error quotes: that is users' data, and this text goes to INFO and the log.
-            error = " ".join(text.decode("latin-1").partition("'")[0].lstrip("-").split())
+            error = " ".join(QUOTE.split(text.decode("latin-1"), 1)[0].lstrip("-").split())
             self.failure = f"this node refuses the command {name!r}: {error[:200]}"
         call.closing = True
         return 0

@@ -6,7 +6,7 @@ import pytest
 
 from node.commands.table import command
 from node.engine.requests.engine import Engine
-from node.engine.requests.reply import Reply
+from node.engine.requests.reply import CommandError, Reply
 from node.engine.requests.session import Session
 from node.replication.link import command_bytes
 from tests.node.replication.parts import PartsNode
@@ -81,6 +81,24 @@ def test_a_refused_command_ends_the_link_unacknowledged(engine: Engine, words: b
     assert engine.keyspace.get(0, b"b") is None
     assert f"refuses the command '{words.split()[0].decode().lower()}'" in session.applied_failure
     assert "secret" not in session.applied_failure
+
+
+@pytest.mark.parametrize("name", [b"EVAL", b"EVALSHA"])
+def test_a_script_in_place_of_its_writes_is_refused_by_name(engine: Engine, name: bytes) -> None:
+    session = applying(engine)
+    session.feed(command_bytes(name, b"return redis.pcall('set', 'a', 'secret')", b"0") + SET_B)
+    assert session.applied_failure.endswith("with lua-replicate-commands no")
+    assert engine.keyspace.get(0, b"b") is None
+
+
+def test_a_refusal_is_not_cut_at_an_apostrophe(engine: Engine) -> None:
+    def refuses(_session: Session, _args: list[bytes]) -> Reply:
+        raise CommandError("ERR it can't take 'secret'")
+
+    engine.add_command(command("no", 1, "write", group="test", summary="-", since="1.0.0", handler=refuses))
+    session = applying(engine)
+    session.feed(command_bytes(b"NO"))
+    assert session.applied_failure.endswith("ERR it can't take")
 
 
 @pytest.mark.parametrize("within", [False, True])
