@@ -52,6 +52,9 @@ class FollowStatus:
         complete_until_ms: Unix time before which all writes to the other slots have arrived; 0 if unknown.
         lag_ms: the time since then; -1 if unknown.
         user, users, accepted, skip_types: the options of FOLLOW START.
+        ticket: of the switch that holds the fence, or that may promote this cluster; '' if there is none.
+        positions: for each replication id of the source, the lowest offset among the slots copied from it.
+            They outlast a link.
     """
 
     mode: str = "none"
@@ -74,6 +77,8 @@ class FollowStatus:
     users: bool = False
     accepted: list[str] = field(default_factory=list)
     skip_types: list[str] = field(default_factory=list)
+    ticket: str = ""
+    positions: dict[str, int] = field(default_factory=dict)
 
 
 @dataclass(slots=True)

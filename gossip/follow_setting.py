@@ -30,6 +30,9 @@ class FollowSetting:
         users: whether ACL users are copied. copied_users: the names copied so far.
         accepted: the problems that the operator accepted at the start (deploy/following/findings.py).
         skip_types: the data types whose keys are left behind.
+        replaces: the operator allows the first copy of each slot to discard our keys.
+        origins: where the last full sync of each slot came from (node/follow/wipe_guard.py).
+        tickets: of the latest switches, oldest first (node/follow/control.py).
     """
 
     mode: str = "none"
@@ -46,6 +49,9 @@ class FollowSetting:
     copied_users: tuple[str, ...] = ()
     accepted: tuple[str, ...] = ()
     skip_types: tuple[str, ...] = ()
+    replaces: bool = False
+    origins: tuple[str, ...] = ()
+    tickets: tuple[str, ...] = ()
 
     def to_data(self) -> Plain:
         return {"primary": "", "in_sync": (), "epoch": 0, **asdict(self)}

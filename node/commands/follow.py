@@ -121,16 +121,28 @@ def _tls(word: bytes) -> str:
     return word.decode()
 
 
-def fence(session: Session, args: list[bytes]) -> Reply:
-    job = partial(control.fence, _manager(session, "replicaof"), _text(args[2], "the address"))
+def _tickets(words: list[bytes]) -> list[str]:
+    """Reads `[TICKET number...]`."""
+    if words and (words[0].lower() != b"ticket" or not 1 < len(words) <= control.TICKETS_KEPT + 1):
+        raise CommandError(SYNTAX_ERROR)
+    return [str(integer(word, low=1)) for word in words[1:]]
+
+
+def ticket(session: Session, args: list[bytes]) -> Reply:
+    job = partial(control.take_ticket, _manager(session, "replicaof"), *_tickets(args[1:]))
     return node_of(session).jobs.start(session, job)
 
 
+def fence(session: Session, args: list[bytes]) -> Reply:
+    manager, address = _manager(session, "replicaof"), _text(args[2], "the address")
+    return node_of(session).jobs.start(session, partial(control.fence, manager, address, _tickets(args[3:])))
+
+
 def stop(session: Session, args: list[bytes]) -> Reply:
-    if [word.lower() for word in args[2:]] not in ([], [b"force"]):
-        raise CommandError(SYNTAX_ERROR)
+    force = [word.lower() for word in args[2:3]] == [b"force"]
+    tickets = _tickets(args[2 + force :])
     return node_of(session).jobs.start(
-        session, partial(control.stop, _manager(session, "replicaof"), force=len(args) > 2)
+        session, partial(control.stop, _manager(session, "replicaof"), force=force, tickets=tickets)
     )
 
 
@@ -169,7 +181,8 @@ COMMANDS = (
                 summary="Internal: reports the offset that a following shard has applied.",
             ),
             _follow(
-                "follow|fence", 3, _ADMIN, handler=fence, arguments="address:string", complexity=_BY_NODES,
+                "follow|fence", -3, _ADMIN, handler=fence, complexity=_BY_NODES,
+                arguments="address:string [TICKET ticket:integer...]",
                 summary="Makes all nodes refuse writes and name another address.",
             ),
             _follow("follow|help", 2, "loading stale", handler=answer_help, summary="Lists the subcommands."),
@@ -185,8 +198,13 @@ COMMANDS = (
                 summary="Returns this node's links to the source and their lag, as JSON.",
             ),
             _follow(
-                "follow|stop", -2, _ADMIN, handler=stop, arguments="[FORCE]", complexity=_BY_NODES,
+                "follow|stop", -2, _ADMIN, handler=stop, complexity=_BY_NODES,
+                arguments="[FORCE] [TICKET ticket:integer...]",
                 summary="Makes this cluster accept writes again, and reports what may be missing.",
+            ),
+            _follow(
+                "follow|ticket", 3, _ADMIN, handler=ticket, arguments="ticket:integer", console="terminal",
+                summary="Begins a switch: only this ticket can promote the cluster from now on.",
             ),
             _follow(
                 "follow|sync", 6, _ADMIN, handler=sync, console="terminal",

@@ -72,6 +72,12 @@ class SourceClient:
                 raise OSError(f"it does not speak Redis's protocol: {error}") from None
         return replies[: len(commands)]
 
+    async def is_valkey(self, pipe: Pipe) -> bool:
+        """Whether the server is Valkey 8 or later."""
+        (reply,) = await self.ask(pipe, ("INFO", "server"))
+        major = info_fields(reply).get("valkey_version", "").partition(".")[0]
+        return major.isdecimal() and int(major) >= 8
+
     async def report(self, pipe: Pipe, address: Address, *, cluster: bool = False) -> Report:
         """Polls a server. `cluster`: it is known to be in cluster mode, which saves a round trip."""
         asked = self._manager.now_ms(), self._manager.unix_ms()

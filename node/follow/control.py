@@ -1,11 +1,16 @@
 """Carries out FOLLOW START, FENCE and STOP: checks, a vote, then confirmation by every live node.
 
+A switch takes a ticket at the follower, and shows it to fence the source, to promote the follower and to lift
+the fence. The voters refuse a ticket that a later one has replaced, so a switch that was killed or overtaken
+cannot act afterwards.
+
 All coroutines raise CommandError with the reason, or what `Membership.propose` raises.
 """
 
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
@@ -25,6 +30,7 @@ if TYPE_CHECKING:
 
 SPREAD_MS: Final = 5_000
 LOOK_MS: Final = 10
+TICKETS_KEPT: Final = 64
 
 
 async def start(manager: FollowManager, wanted: FollowSetting, *, replaces: bool, probes: bool) -> Reply:
@@ -40,27 +46,59 @@ async def start(manager: FollowManager, wanted: FollowSetting, *, replaces: bool
     same = not set(present.seeds).isdisjoint(wanted.seeds)
     if present.source_id and wanted.source_id:
         same = present.source_id == wanted.source_id
-    if same and not replaces:
-        wanted = replace(wanted, since=present.since, source_id=wanted.source_id or present.source_id)
-        # Only a full sync would bring the keys that were left behind.
-        wanted = replace(wanted, skip_types=tuple(dict.fromkeys(present.skip_types + wanted.skip_types)))
-    else:
-        wanted = replace(wanted, since=present.generation + 1)
-        if not replaces:
-            _check_empty(_by_shard(manager, statuses))
-    await _decide(manager, present, replace(wanted, copied_users=present.copied_users if same else ()))
+    continues = same and not replaces
+    if not same and not replaces:
+        _check_empty(_by_shard(manager, statuses))
+
+    def begin(found: FollowSetting) -> FollowSetting:
+        kept = replace(wanted, copied_users=found.copied_users if same else ())
+        if not continues:
+            return replace(kept, since=found.generation + 1, replaces=replaces)
+        return replace(
+            kept, since=found.since, source_id=wanted.source_id or found.source_id, replaces=found.replaces,
+            origins=found.origins, tickets=found.tickets,
+        )  # fmt: skip
+
+    await _decide(manager, present, begin)
     return OK
 
 
-async def fence(manager: FollowManager, writes_to: str) -> Reply:
-    """Refuses writes on all nodes."""
+async def take_ticket(manager: FollowManager, ticket: str) -> Reply:
+    """Makes `ticket` the only one that can promote this cluster. Replies with it and the earlier ones."""
+
+    def change(data: Plain) -> Plain:
+        found = FollowSetting.from_data(data)
+        if found.mode != "following":
+            raise ChangeRefused("this cluster follows no source")
+        return replace(found, tickets=_after(found, ticket)).to_data()
+
+    decided = FollowSetting.from_data(await manager.role.service.propose(FOLLOW_REGISTER, change))
+    return [each.encode() for each in reversed(decided.tickets)]
+
+
+async def fence(manager: FollowManager, writes_to: str, tickets: Sequence[str] = ()) -> Reply:
+    """Refuses writes on all nodes.
+
+    Args:
+        tickets: a switch's own, then those whose fence it may take over. Without them, any mode is replaced.
+    """
+    ticket = tickets[0] if tickets else ""
+
+    def close(found: FollowSetting) -> FollowSetting:
+        if tickets and found.mode == "following":
+            raise ChangeRefused(f"this cluster follows {found.writes_to}, and has no writes to hand over")
+        if tickets and found.mode == "none" and ticket in found.tickets:
+            raise ChangeRefused("this switch has been called off")
+        _check_ticket(found, tickets)
+        return FollowSetting("fenced", writes_to=writes_to, tickets=_after(found, ticket))
+
     await _ask_nodes(manager, refuse_older=True)
-    await _decide(manager, await _read(manager), FollowSetting("fenced", writes_to=writes_to))
+    await _decide(manager, await _read(manager), close)
     return OK
 
 
-async def stop(manager: FollowManager, *, force: bool) -> Reply:
-    """Accepts writes again. Replies with a Promotion."""
+async def stop(manager: FollowManager, *, force: bool, tickets: Sequence[str] = ()) -> Reply:
+    """Accepts writes again. Replies with a Promotion. `tickets`: as for `fence`."""
     present = await _read(manager)
     if present.mode == "following" and not force:
         before = _by_shard(manager, await _ask_nodes(manager))
@@ -69,7 +107,21 @@ async def stop(manager: FollowManager, *, force: bool) -> Reply:
                 f"ERR not applied: shard {', '.join(behind)} is not in sync (see FOLLOW STATUS)."
                 " FOLLOW STOP FORCE accepts that writes may be missing"
             )
-    return to_json(_by_shard(manager, await _decide(manager, present, FollowSetting())))
+
+    def reopen(found: FollowSetting) -> FollowSetting:
+        _check_ticket(found, tickets)
+        return FollowSetting(tickets=_after(found, tickets[0] if tickets else ""))
+
+    return to_json(_by_shard(manager, await _decide(manager, present, reopen)))
+
+
+def _check_ticket(found: FollowSetting, tickets: Sequence[str]) -> None:
+    if tickets and found.mode != "none" and "".join(found.tickets[-1:]) not in tickets:
+        raise ChangeRefused(f"another command is in charge, and sends writers to {found.writes_to}")
+
+
+def _after(found: FollowSetting, ticket: str) -> tuple[str, ...]:
+    return (*(each for each in found.tickets if each != ticket), ticket)[-TICKETS_KEPT:]
 
 
 def _check_empty(found: Promotion) -> None:
@@ -120,16 +172,23 @@ async def _read(manager: FollowManager) -> FollowSetting:
 
 
 async def _decide(
-    manager: FollowManager, present: FollowSetting, wanted: FollowSetting
+    manager: FollowManager, present: FollowSetting, successor: Callable[[FollowSetting], FollowSetting]
 ) -> dict[str, FollowStatus]:
-    """Replaces `present`. Returns the status of the live nodes, once all have applied the change."""
-    wanted = replace(wanted, generation=present.generation + 1)
+    """Replaces `present`. Returns the status of the live nodes, once all have applied the change.
+
+    Args:
+        successor: gets the register at the vote. Tickets and origins change within a generation.
+    """
+    generation, proposed = present.generation + 1, list[FollowSetting]()
 
     def change(data: Plain) -> Plain:
         found = FollowSetting.from_data(data)
-        if found != wanted and found.generation != present.generation:
+        if found in proposed:  # an earlier round of this vote got through
+            return data
+        if found.generation != present.generation:
             raise ChangeRefused("another FOLLOW command ran at the same time: see FOLLOW STATUS")
-        return wanted.to_data()
+        proposed.append(replace(successor(found), generation=generation))
+        return proposed[-1].to_data()
 
     service = manager.role.service
     await service.propose(FOLLOW_REGISTER, change)
@@ -138,7 +197,7 @@ async def _decide(
     while manager.now_ms() < deadline_ms:
         service.notify(FOLLOW_REGISTER, [each.id for each in unaware if each.id != service.id])
         statuses = await _ask_nodes(manager)
-        aware = {name: each for name, each in statuses.items() if each.generation >= wanted.generation}
+        aware = {name: each for name, each in statuses.items() if each.generation >= generation}
         unaware = [each for each in _live_nodes(manager) if each.id not in aware]
         if not unaware:
             return aware

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from client.follow_status import FollowStatus
 from gossip.follow_setting import FollowSetting
+from node.engine.scripts.functions import library_codes
 from node.follow.feeds import Feeds
 from node.follow.positions import LastCheckpoint
 from node.follow.shard_follower import ShardFollower
@@ -133,6 +134,7 @@ class FollowManager:
             generation=setting.generation,
             source=list(setting.seeds),
             writes_to=setting.writes_to,
+            ticket="".join(setting.tickets[-1:]),
             user=setting.user,
             users=setting.users,
             accepted=list(setting.accepted),
@@ -154,6 +156,9 @@ class FollowManager:
         yield "grapevine_follow_lineage", " ".join((self.cluster_id(), *sources)).strip()
         yield "grapevine_follow_serving", self.serving
         yield "grapevine_follow_databases", self.role.engine.keyspace.shown_count
+        yield "grapevine_follow_tickets", len(setting.tickets)
+        engine = self.role.engine
+        yield "grapevine_follow_needs_redis_7", bool(engine.keyspace.had_streams or library_codes(engine))
         yield "grapevine_follow_feeds", self.feeds.connected_count
         if setting.mode == "following" and self.role.election.leads:
             status = FollowStatus() if follower is None else follower.status(self._owned())

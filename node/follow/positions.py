@@ -54,6 +54,10 @@ class Positions:
     def covering(self, slots: SlotSet) -> list[Copied]:
         return [each for each in self.groups if each.slots & slots]
 
+    def lowest_offsets(self) -> dict[str, int]:
+        """For each history; NOT_RESUMABLE if the offset of some slot is unknown."""
+        return {each.history: each.offset for each in sorted(self.groups, key=lambda each: -each.offset)}
+
     def record(self, copied: Copied) -> None:
         """Sets the position of these slots. Others of their group stay behind and need a full sync."""
         for index, each in enumerate(self.groups):

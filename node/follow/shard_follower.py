@@ -14,6 +14,7 @@ from client.follow_status import FollowStatus
 from client.topology import Address, parse_address
 from gossip.follow_setting import FOLLOW_REGISTER, FollowSetting
 from gossip.register import RegisterError
+from gossip.votes import Plain
 from node.engine.requests.followed_stream import CannotFollow
 from node.engine.scripts.scripts import scripts_in
 from node.follow.connection import REPLY_MS, SourceClient
@@ -121,22 +122,32 @@ class ShardFollower:
                     f"its data does not fit into maxmemory ({limit_bytes}): raise it or add shards"
                 )
 
-    async def confirm_setting(self) -> None:
+    async def confirm_setting(
+        self, change: Callable[[FollowSetting], FollowSetting] | None = None
+    ) -> FollowSetting:
         """Asks the voters before data is replaced. We may have missed a promotion, and inherited writes.
 
+        Args:
+            change: applied in the same vote, unless the setting is outdated.
         Raises:
             OSError: the setting is outdated.
         """
+
+        def vote(data: Plain) -> Plain:
+            found = FollowSetting.from_data(data)
+            return change(found).to_data() if change and found.generation == self.setting.generation else data
+
         while self.active:
             try:
-                data = await self._role.service.propose(FOLLOW_REGISTER, lambda data: data)
+                decided = FollowSetting.from_data(await self._role.service.propose(FOLLOW_REGISTER, vote))
             except RegisterError as error:
                 log.info("a snapshot waits for the voters: %s", error)
                 await self.manager.jobs.pause(self.manager.rng.randint(TICK_MS, SURVEY_MS))
                 continue
-            if FollowSetting.from_data(data).generation != self.setting.generation:
+            if decided.generation != self.setting.generation:
                 raise OSError("the cluster's setting has changed")
-            return
+            return decided
+        return self.setting
 
     def checkpoint(self) -> None:
         """Writes the positions into our stream."""
@@ -260,4 +271,5 @@ class ShardFollower:
             complete_until_ms=until_ms,
             error=next(filter(None, errors), self._users.error),
             links=links,
+            positions=self.positions.lowest_offsets(),
         )

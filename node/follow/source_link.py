@@ -12,17 +12,19 @@ import contextlib
 import logging
 from collections import deque
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from client.follow_status import LinkStatus
 from client.topology import Address
 from node.engine.requests.followed_stream import CannotFollow, applying_session
 from node.follow.positions import Copied
-from node.follow.slot_set import SlotSet, members, to_text
+from node.follow.slot_set import SlotSet, to_text
 from node.follow.source_map import Report
 from node.follow.staged_copy import StagedCopy
 from node.follow.stream_rules import FollowedStream
 from node.follow.sync_connection import LOOK_MS, SyncConnection
+from node.follow.wipe_guard import Origin, objection, with_origin
 from node.replication.actions import Load, Position
 
 if TYPE_CHECKING:
@@ -43,7 +45,6 @@ SMALL_BYTES: Final = 8 << 10
 SLOW_LINK_MS: Final = 5  # round trip
 SAMPLES_MAX: Final = 4_096
 REPEATED_SYNCS: Final = 3
-EMPTIED_FACTOR: Final = 10
 NO_LIMIT: Final = (1 << 63) - 1
 
 
@@ -70,6 +71,7 @@ class SourceLink:
         self._installing: SlotSet = 0
         self._grown_ms = self._lacking_ms = 0
         self._needs_snapshot = False
+        self._may_resume = True  # False after a handshake that no stream followed
         self._wasted_syncs = 0  # full syncs in a row that no lasting stream followed
 
     @property
@@ -159,9 +161,13 @@ class SourceLink:
             status.compressed = report.feeds and {"yes": True, "no": False}.get(
                 follower.setting.compress, slow
             )
+            valkey = report.cluster and not report.feeds and await follower.client.is_valkey(pipe)
+            resumes = self._may_resume and position is not None and position.offset >= report.backlog_from
+            self._may_resume = False
             connection = SyncConnection(
-                self._manager, pipe, self._address, position, status, feed=report.feeds
-            )
+                self._manager, pipe, self._address, position, status,
+                feed=report.feeds, valkey_cluster=valkey, resumes=resumes,
+            )  # fmt: skip
             while (begun := await connection.negotiate()) is None:
                 self._check()
             self._check()
@@ -210,9 +216,7 @@ class SourceLink:
         for what in staged.decoder.left_out:
             log.warning("skipped unsupported data from %s: %s", self._address, what)
         await self._confirm_snapshot(began_ms)
-        await self._follower.confirm_setting()
-        self._check()
-        self._refuse_emptied(staged)
+        await self._guard_copy(staged)
         await self._install(connection, staged)
         return staged.rest
 
@@ -229,27 +233,17 @@ class SourceLink:
                 "INFO does not confirm its snapshot: it failed, or the address leads to several servers"
             )
 
-    def _refuse_emptied(self, staged: StagedCopy) -> None:
-        """A source that restarted without its data must not wipe the last copy."""
-        groups, keyspace = self._follower.positions.covering(self.slots), self._engine.keyspace
-        if not groups or any(each.history in self._report.histories for each in groups):
-            return
-        databases = [number for number in range(keyspace.shown_count) if keyspace.size(number)]
-        if self._engine.cluster:
-            ours = sum(
-                keyspace.slot_size(number, slot) for number in databases for slot in members(self.slots)
-            )
-        else:
-            ours = (
-                sum(map(keyspace.size, databases)) * self.slots.bit_count() // self._follower.ours.bit_count()
-            )
-        theirs = staged.decoder.key_count + staged.decoder.other_count
-        if theirs * EMPTIED_FACTOR < ours:
-            self._status.state = "stopped"
-            raise CannotFollow(
-                f"it seems to have lost its data: it has a new history and {theirs} keys, and our copy has"
-                f" {ours}. FOLLOW STOP FORCE promotes the copy; FOLLOW START with REPLACE discards it"
-            )
+    async def _guard_copy(self, staged: StagedCopy) -> None:
+        """Returns when the voters know that the snapshot may replace our slots."""
+        follower, status = self._follower, self._status
+        setting = await follower.confirm_setting()
+        self._check()
+        origin = Origin(status.replid, status.address, self.slots)
+        if why := await objection(follower, setting, origin, self._report.histories, staged.decoder):
+            status.state = "stopped"
+            raise CannotFollow(why)
+        await follower.confirm_setting(partial(with_origin, origin))
+        self._check()
 
     async def _install(self, connection: SyncConnection, staged: StagedCopy) -> None:
         """Goes on if the source fails meanwhile."""
@@ -287,7 +281,7 @@ class SourceLink:
         )
         session = applying_session(self._engine)
         began_ms = self._lacking_ms = manager.now_ms()
-        status.state = "streaming"
+        status.state, self._may_resume = "streaming", True
         log.info("following %s from offset %d", self._address, copied.offset)
         while not self._needs_snapshot:
             await self._until_writable(connection)

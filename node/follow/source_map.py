@@ -29,6 +29,7 @@ class Report:
         slots: those that it serves as primary and that are not moving key by key.
         peers: other servers, with the slots that it believes them to serve.
         feeds: it has FOLLOW SYNC. serving: False for a Grapevine primary without a lease.
+        backlog_from: the first offset that it can resume from.
         hidden_from: its first database that holds migrating slots.
         lineage: the ids of its Grapevine cluster and of those that this one follows.
         asked_ms, asked_unix_ms: when the request was sent.
@@ -36,10 +37,12 @@ class Report:
 
     histories: tuple[str, ...] = ("",)
     offset: int = 0
+    backlog_from: int = 0
     slots: SlotSet = 0
     epoch: int = 0
     peers: dict[Address, SlotSet] = field(default_factory=dict)
     cluster: bool = False
+    primary: bool = True
     feeds: bool = False
     serving: bool = True
     hidden_from: int = NO_HIDDEN_DATABASES
@@ -61,6 +64,7 @@ def read_report(info: Mapping[str, str], nodes: str, asked: Address, *, by_hostn
     report = Report(
         histories=(info.get("master_replid", ""), info.get("master_replid2", "")),
         offset=int(info.get("master_repl_offset", "0")),
+        backlog_from=int(info.get("repl_backlog_first_byte_offset", "1")) - 1,
         epoch=int(info.get("grapevine_shard_epoch", "0")),
         cluster=bool(nodes),
         feeds="grapevine_follow_serving" in info,
@@ -74,7 +78,7 @@ def read_report(info: Mapping[str, str], nodes: str, asked: Address, *, by_hostn
         report.slots = ALL_SLOTS
         _read_replication(report, info)
     if info.get("role") != "master" or info.get("grapevine_election_state", "leading") != "leading":
-        report.slots = 0
+        report.slots, report.primary = 0, False
     if not is_replication_id(report.histories[0]) and (report.slots or not report.peers):
         raise ValueError(A_PROXY)
     if not (0 <= report.offset < 1 << 62 and 0 < report.hidden_from <= NO_HIDDEN_DATABASES):

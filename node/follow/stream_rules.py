@@ -79,6 +79,11 @@ class FollowedStream:
             return []
         if name == b"ping":
             return [(0, words)] if len(words) == 2 and words[1].startswith(INVALIDATED_TAGS) else []
+        if name in (b"eval", b"evalsha"):
+            raise CannotFollow(
+                "it replicates scripts instead of their writes, so each EVAL takes a full sync: set"
+                " lua-replicate-commands yes there"
+            )
         if name == b"script":  # scripts are replicated by their effects
             return []
         if is_command_of(name.decode("latin-1"), self._skip_types):
@@ -124,6 +129,8 @@ class FollowedStream:
                 *_,
             ]:
                 return from_ranges([(int(slot), int(slot))])
+            case [b"cluster", b"setslot", slot, change, *_]:  # Valkey replicates it
+                return from_ranges([(int(slot), int(slot))]) if change == b"migrating" else 0
             case [b"cluster", b"syncslots", b"shift", _, _, *slots]:
                 return from_ranges((int(slot), int(slot)) for slot in slots)
             case [b"trimslots", b"ranges", _, *ends] | [b"sflush", *ends]:

@@ -18,6 +18,12 @@ if TYPE_CHECKING:
 LOOK_MS: Final = 100
 ACK_MS: Final = 250
 FEED_SILENCE_MS: Final = 5_000  # FOLLOW SYNC sends a heartbeat every second
+# We hold a part of the source's keys, so WAIT and FAILOVER must not count us: we acknowledge offset 0.
+ACK: Final = command_bytes(b"REPLCONF", b"ACK", b"0")
+# A Valkey cluster waits until all replicas of version 8 or later acknowledge CLUSTER SETSLOT. The handshake
+# must name a recent version, which decides the snapshot's format, so we name an old one afterwards. Valkey
+# sends no reply to a REPLCONF that ends with ACK.
+ACK_AS_OLD_REPLICA: Final = command_bytes(b"REPLCONF", b"version", b"7.2.0", b"ACK", b"0")
 
 
 class SyncConnection:
@@ -26,6 +32,7 @@ class SyncConnection:
     Args:
         position: where to resume; None asks for a snapshot.
         feed: use FOLLOW SYNC in place of PSYNC. status: receives the byte counts.
+        valkey_cluster: the server is a member of one. resumes: it is expected to accept `position`.
     """
 
     def __init__(
@@ -37,9 +44,12 @@ class SyncConnection:
         status: LinkStatus,
         *,
         feed: bool,
+        valkey_cluster: bool,
+        resumes: bool,
     ) -> None:
         self._manager, self._pipe, self._status, self._feed = manager, pipe, status, feed
         self._frames: FrameReader | None = None
+        self._awaited_by_setslot, self._resumes = valkey_cluster, resumes
         self._ack_due_ms = self._silent_ms = 0
         self._link = Link(ReplicationSettings(), manager.rng)
         self._link.stands_at(position)
@@ -53,21 +63,32 @@ class SyncConnection:
             actions = link.connected(self._manager.now_ms())
         else:
             actions = link.received(await self.receive(), self._manager.now_ms())
+        if link.state in (LinkState.PREPARING, LinkState.LOADING, LinkState.ONLINE):
+            await self._send_old_version(b"")
         for action in actions:
             if isinstance(action, Load | Stream):
                 return action
             if isinstance(action, Report):
                 raise OSError(action.text)
             if isinstance(action, SendToPrimary):
-                asks_feed = self._feed and link.state is LinkState.ASKING
-                await self._pipe.send(self._feed_request() if asks_feed else action.data)
+                asks = link.state is LinkState.ASKING
+                data = self._feed_request() if asks and self._feed else action.data
+                # A replica that resumes is online at once, so its version must arrive with its PSYNC.
+                await (self._send_old_version(data) if asks and self._resumes else self._pipe.send(data))
         return None
+
+    async def _send_old_version(self, before: bytes) -> None:
+        data = before + ACK_AS_OLD_REPLICA * self._awaited_by_setslot
+        self._awaited_by_setslot = False
+        if data:
+            await self._pipe.send(data)
 
     def _feed_request(self) -> bytes:
         self._frames = FrameReader()
+        name = f"{self._manager.cluster_id()}/{self._manager.role.election.shard.id}"
         position = self._link.position or Position("?", -1)
         return command_bytes(
-            b"FOLLOW", b"SYNC", self._manager.role.election.shard.id.encode(), position.id.encode(),
+            b"FOLLOW", b"SYNC", name.encode(), position.id.encode(),
             b"%d" % position.offset, b"zlib" if self._status.compressed else b"plain",
         )  # fmt: skip
 
@@ -99,5 +120,5 @@ class SyncConnection:
             await self._pipe.send(b"\n")
         elif self._feed:
             await self._pipe.send(command_bytes(b"FOLLOW", b"ACK", b"%d" % offset))
-        else:  # we hold a part of its keys, so WAIT and FAILOVER must not count us
-            await self._pipe.send(command_bytes(b"REPLCONF", b"ACK", b"0"))
+        else:
+            await self._pipe.send(ACK)

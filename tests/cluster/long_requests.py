@@ -115,7 +115,7 @@ ADMINISTRATIVE = """
     latency|latest latency|reset save bgsave bgrewriteaof replicaof slaveof failover psync sync replconf
     backup|begin backup|commit backup|drop backup|file backup|finish backup|hold backup|keep backup|list
     backup|open backup|prepare backup|read backup|restore backup|seal backup|write follow|ack follow|fence
-    follow|start follow|status follow|stop follow|sync cluster|addslots cluster|addslotsrange
+    follow|start follow|status follow|stop follow|sync follow|ticket cluster|addslots cluster|addslotsrange
     cluster|addshard cluster|assignslots cluster|bumpepoch cluster|count-failure-reports cluster|delslots
     cluster|delslotsrange cluster|failover cluster|failover-log cluster|flushslots cluster|forget
     cluster|meet cluster|replicas cluster|replicate cluster|reset cluster|saveconfig
