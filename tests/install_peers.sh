@@ -13,6 +13,7 @@ install() {
     ln -sf "$peers/$1/bin/$3" "$peers/bin/$1"
 }
 
+install redis-server-6.2 redis-server=6.2 redis-server
 install redis-server-7.4 redis-server=7.4 redis-server
 install redis-server-8 redis-server=8.6 redis-server
 install redis-server-8.8 redis-server=8.8 redis-server

@@ -16,16 +16,17 @@ PROGRAMS = {
 }
 # These take part only in tests that name them.
 NEWEST = {"redis-8.8": "redis-server-8.8"}
+OLDEST = {f"redis-{version}": f"redis-server-{version}" for version in ("5.0", "6.0", "6.2")}
 
 
 def program(name: str) -> str:
     """The path of a peer's server; '' if it is not installed."""
-    return shutil.which((PROGRAMS | NEWEST)[name]) or ""
+    return shutil.which((PROGRAMS | NEWEST | OLDEST)[name]) or ""
 
 
 def needs(name: str) -> pytest.MarkDecorator:
     return pytest.mark.skipif(
-        not program(name), reason=f"{(PROGRAMS | NEWEST)[name]} is not on PATH (make peers)"
+        not program(name), reason=f"{(PROGRAMS | NEWEST | OLDEST)[name]} is not on PATH (make peers)"
     )
 
 

@@ -11,6 +11,7 @@
     cluster     machines with disks, crashes, restarts, pauses; whom the checkers hear from
     scenario    TOML files in chaos/scenarios: what is drawn before a run
     run         faults, then healing, then a bound in which everything has to work again
+    switches    several clusters, and switches that move the writes among them
     histories   what clients saw, and whether it was allowed
     checkers/   what must never be; each with a bug that can be planted and that it must find
 

@@ -90,7 +90,7 @@ class Cluster:
         one_machine: one kernel runs all processes, and knows at once which of them have ended.
         moving: slots go from shard to shard. reshaping: so do nodes, and shards come and go.
         bugs: planted in every process.
-        prefix: of its processes' names. A second cluster needs another one.
+        prefix: of its processes' names. A second cluster needs another one. subnet: of its addresses.
     """
 
     def __init__(
@@ -109,8 +109,9 @@ class Cluster:
         reshaping: bool = False,
         bugs: frozenset[str] = frozenset(),
         prefix: str = "n",
+        subnet: int = 0,
     ) -> None:
-        self.prefix = prefix
+        self.prefix, self.subnet = prefix, subnet
         self.dial_source: Callable[[Process, Address, Callable[[End | None], None]], None] | None = None
         """Connects to the cluster that this one follows."""
         self.events, self.network = events, network
@@ -494,7 +495,9 @@ class Cluster:
 
     def client_addresses(self) -> tuple[Address, ...]:
         """Where clients look for nodes: one port of each machine."""
-        return tuple((f"10.0.0.{machine.number + 1}", 7000 + machine.formats) for machine in self.machines)
+        return tuple(
+            (f"10.0.{self.subnet}.{machine.number + 1}", 7000 + machine.formats) for machine in self.machines
+        )
 
     def life_at(self, address: Address) -> str:
         """Who listens there now."""

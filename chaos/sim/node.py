@@ -556,6 +556,11 @@ class Node:
         self.replication.on_close(session)
         self.cluster.migrations.imports.on_close(session)
 
+    @property
+    def pump(self) -> Node:
+        """It does the pump's work itself."""
+        return self
+
     def interrupt(self) -> None:
         """Replicas are fed at the end of every event."""
 

@@ -122,7 +122,7 @@ class Process(Membership):
         self.joined = saved_state.registers is not None
         now_ms = self.now_ms()
         meta = Meta(
-            f"10.0.0.{machine.number + 1}", 7000 + machine.formats, 17000 + machine.formats,
+            f"10.0.{cluster.subnet}.{machine.number + 1}", 7000 + machine.formats, 17000 + machine.formats,
             "node", "", saved_state.shard_id, now_ms, "sim",
         )  # fmt: skip
         self.address: Address = meta.bus_address

@@ -17,6 +17,7 @@ from chaos.sim.faults import Faults
 from chaos.sim.network import Network, Weather
 from chaos.sim.scenario import ANY_NUMBER, Options, draw
 from chaos.sim.second_region import SecondRegion
+from chaos.sim.switches import Switches
 
 PLANTED: Final[Mapping[str, tuple[str, str]]] = {
     "skip-lease": ("row-07-minority", "one-serving"),
@@ -42,6 +43,9 @@ PLANTED: Final[Mapping[str, tuple[str, str]]] = {
     "give-bare": ("wanted-shape", "linearizable"),
     "take-copies": ("wanted-shape", "liveness"),
     "old-checkpoint": ("second-region", "followed"),
+    "any-link": ("switches", "switched"),
+    "no-replica-wait": ("switches", "switched"),
+    "any-fence": ("switches", "switched"),
 }
 """The bugs that can be planted: where each shows, and which checker has to speak."""
 BUGS: Final = tuple(PLANTED)
@@ -128,12 +132,14 @@ def _run(options: Options, seed: int, bugs: frozenset[str], tell: Callable[[str]
         clocks=options.clocks,
         durability=options.durability,
         one_machine=options.one_machine,
-        moving=any(fault.kind in ("migrate", "reshard", "reshape") for fault in options.faults),
+        moving=any(fault.kind in ("migrate", "reshard", "reshape") for fault in options.faults)
+        or bool(options.followers),
         reshaping=any(fault.kind == "reshape" for fault in options.faults),
         bugs=bugs,
     )
     faults = Faults(cluster, options.faults)
     second = SecondRegion(cluster, options, bugs) if options.follower_shards else None
+    switches = Switches(cluster, options, bugs) if options.followers else None
     violation, healed_ms, converged_ms = "", 0, -1
     try:
         if not _works_within(events, cluster, SETUP_MS):
@@ -142,12 +148,17 @@ def _run(options: Options, seed: int, bugs: frozenset[str], tell: Callable[[str]
         if second is not None:
             second.start()
         network.weather = options.weather
-        cluster.start_clients(options)
+        if switches is None:
+            cluster.start_clients(options)
+        else:  # it has clients of its own, which go wherever the writes are taken
+            switches.start()
         faults.start()
         events.run_until(events.now_ms + options.safety_ms)
         faults.stop()
         if second is not None:
             second.heal()
+        if switches is not None:
+            switches.heal()
         healed_ms = events.now_ms
         if not _works_within(events, cluster, options.liveness_ms):
             raise Violation(f"liveness: {options.liveness_ms} ms after healing: {cluster.trouble()}")
@@ -163,6 +174,8 @@ def _run(options: Options, seed: int, bugs: frozenset[str], tell: Callable[[str]
         cluster.check_histories()
         if second is not None:
             second.check_promotion()
+        if switches is not None:
+            switches.check_recovery()
     except Violation as broken:
         violation = str(broken)
         events.trace(violation)
@@ -173,8 +186,10 @@ def _run(options: Options, seed: int, bugs: frozenset[str], tell: Callable[[str]
         simulated_ms=events.now_ms - began_ms,
         converged_ms=converged_ms,
         events=events.count,
-        acknowledged=cluster.histories.count + cluster.invalidations.count,
-        faults=faults.injected,
+        acknowledged=cluster.histories.count
+        + cluster.invalidations.count
+        + (switches.writes if switches else 0),
+        faults=faults.injected + (switches.kills if switches else 0),
         failovers=cluster.failed_over,
         lost=cluster.reigns.lost,
         write_gap_ms=cluster.write_gaps.longest_ms,

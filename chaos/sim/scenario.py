@@ -11,6 +11,8 @@
     shards = 3
     voters = 5
     follower_shards = 2             # of a second cluster that follows this one; none when missing
+    followers = 2                   # clusters among which switches move the writes; none when missing
+    redis_source = true             # they begin with a model of Redis as their source; drawn when missing
     one_machine = true              # or false; drawn when missing
 
     [clients]                       # each does one thing at a time, and rests in between
@@ -133,6 +135,8 @@ class Options:
     weather: Weather
     faults: tuple[Fault, ...]
     follower_shards: int = 0
+    followers: int = 0
+    redis_source: bool = False
 
     def __str__(self) -> str:
         weather = self.weather
@@ -148,6 +152,7 @@ class Options:
             f" rest_ms={self.rest_ms[0]}-{self.rest_ms[1]}"
             + (f" lasts_ms={self.lasts_ms[0]}-{self.lasts_ms[1]}" if self.lasts_ms[1] else "")
             + (f" follower_shards={self.follower_shards}" if self.follower_shards else "")
+            + (f" followers={self.followers} redis_source={self.redis_source}" if self.followers else "")
             + (" tagged" if self.tagged else "")
             + f" one_machine={'yes' if self.one_machine else 'no'}"
             f" settings={','.join(self.settings) or 'none'}"
@@ -217,6 +222,8 @@ def draw_from(name: str, content: Mapping[str, object], rng: Random) -> Options:
         ),
         faults=tuple(_fault(name, table, rng) for table in top.tables("fault")),
         follower_shards=cluster.integer("follower_shards", None) if cluster.has("follower_shards") else 0,
+        followers=cluster.integer("followers", None) if cluster.has("followers") else 0,
+        redis_source=cluster.has("followers") and cluster.flag("redis_source", default=None),
     )
     for table in (top, cluster, network, clients, clocks):
         table.refuse_rest()

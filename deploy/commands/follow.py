@@ -20,8 +20,9 @@ from deploy.following.follower import FollowProgress, promote, read_progress, st
 from deploy.following.left_behind import list_left_behind
 from deploy.following.options import PASSWORD_VARIABLE
 from deploy.following.side import Layout, Side, for_each, survey
-from deploy.following.switch import SAMPLE_KEYS, TIMEOUT_S, switch
-from deploy.following.way_back import close_way_back, open_way_back
+from deploy.following.switch import switch
+from deploy.following.switch_core import SAMPLE_KEYS, TIMEOUT_S
+from deploy.following.way_back import close_way_back, open_way_back, restore_login
 from deploy.local.interrupts import until_interrupted
 
 if TYPE_CHECKING:
@@ -117,9 +118,12 @@ class _Follow:
             case "start":
                 return await self._start(cluster, stop)
             case "finish" if not following:
-                raise Failed(f"{self._ours} follows no source, so there is nothing to finish")
+                state = "is fenced" if progress.newest.mode == "fenced" else "takes writes"
+                raise Failed(f"{self._ours} follows no source and {state}, so there is nothing to finish")
             case "finish":
-                await self._switch(self._other(progress.newest.source), self._ours)
+                await self._switch(
+                    self._other(progress.newest.source), self._ours, progress.newest.skip_types
+                )
             case "back":
                 await self._switch(self._ours, self._other())
             case "release":
@@ -217,7 +221,7 @@ class _Follow:
             await trio.sleep(POLL_S)
         return False
 
-    async def _switch(self, source: Side, follower: Side) -> None:
+    async def _switch(self, source: Side, follower: Side, skip_types: Sequence[str] = ()) -> None:
         options = self._options
         done = await switch(
             source,
@@ -225,6 +229,7 @@ class _Follow:
             sample_keys=SAMPLE_KEYS if options.sample is None else options.sample,
             timeout_s=TIMEOUT_S if options.timeout is None else options.timeout,
             writers_stopped=options.writers_stopped,
+            accept=options.accept,
         )
         self._screen.note(
             f"{follower} takes writes: point the clients at it. Writers were paused for"
@@ -232,9 +237,17 @@ class _Follow:
         )
         for text in done.warnings:
             self._screen.note(f"warning: {text}")
-        if not options.no_way_back:
+        try:
+            await restore_login(done.new)
+        except Failed as error:
+            self._screen.note(f"warning: check masteruser and masterauth of {follower}: {error}")
+        await list_left_behind(done.old, skip_types, self._screen.note)
+        if skip_types and not options.no_way_back:
+            self._screen.note("warning: there is no way back: it would delete the keys that are left behind")
+        elif not options.no_way_back:
             try:
-                await open_way_back(done.old, done.new)
+                for text in await open_way_back(done.old, done.new):
+                    self._screen.note(f"warning: {text}")
                 old = done.old.primaries[0].address if done.old.is_single else source
                 self._screen.note(f"the way back is open: {old} follows {follower}")
             except Failed as error:

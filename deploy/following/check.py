@@ -8,16 +8,15 @@ from typing import Final
 from client.node_view import NodeView
 from client.resp import ErrorReply
 from client.topology import parse_info
-from deploy.following.fence import can_fence
 from deploy.following.findings import Finding, accepting, named
 from deploy.following.follower import read_progress, require_follow
+from deploy.following.hazards import can_fence, hazards, obstacle
 from deploy.following.side import Layout, databases, for_each, pairs
 from deploy.following.users import user_findings
-from deploy.following.way_back import obstacle
 from gossip.slots import SLOT_COUNT
 from node.engine.structures.foreign_types import is_command_of
 
-TESTED_MAJORS: Final = {"Redis": ("7", "8"), "Valkey": ("8", "9")}
+TESTED_MAJORS: Final = {"Redis": ("5", "6", "7", "8"), "Valkey": ("8", "9")}
 BACKLOG_S: Final = 10  # the shortest break of the link that the source's backlog should cover
 # Operators and the servers themselves send these; applications do not miss them.
 OPERATORS_COMMANDS: Final = (
@@ -80,6 +79,7 @@ async def check(
     found = [*_capacity(cluster, source)]
     found += [each async for each in _access(source)]
     found += [each async for each in _commands(cluster, source, skip_types)]
+    found += await hazards(source, cluster, way_back=way_back)
     if users:
         found += await user_findings(cluster, source, source.side.login.user, copied=False)
     if last := max((number for node in source.primaries for number in databases(node)), default=0):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -12,6 +12,7 @@ import trio
 from client.call import POLL_INTERVAL_S, Refused
 from client.errors import Failed
 from client.follow_status import FollowStatus, LinkStatus, parse_status
+from client.resp import Reply
 from client.topology import Address
 from deploy.following.side import Layout, for_each
 
@@ -85,16 +86,20 @@ def require_follow(cluster: Layout) -> None:
 async def read_progress(cluster: Layout) -> FollowProgress:
     """Asks each primary. Raises Failed if one does not answer."""
     require_follow(cluster)
-
-    async def ask(address: Address) -> FollowStatus:
-        reply = await cluster.side.call(address, "FOLLOW", "STATUS")
-        try:
-            return parse_status(reply if isinstance(reply, bytes) else b"")
-        except ValueError as error:
-            raise Failed(f"{address} sent an unreadable FOLLOW STATUS: {error}") from None
-
     addresses = [node.address for node in cluster.primaries]
-    return FollowProgress(dict(zip(addresses, await for_each(addresses, ask), strict=True)), cluster.is_whole)
+    replies = await for_each(addresses, lambda address: cluster.side.call(address, "FOLLOW", "STATUS"))
+    return progress_of(cluster, replies)
+
+
+def progress_of(cluster: Layout, replies: Sequence[Reply]) -> FollowProgress:
+    """Reads the primaries' replies to FOLLOW STATUS. Raises Failed."""
+    shards = {}
+    for node, reply in zip(cluster.primaries, replies, strict=True):
+        try:
+            shards[node.address] = parse_status(reply if isinstance(reply, bytes) else b"")
+        except ValueError as error:
+            raise Failed(f"{node.address} sent an unreadable FOLLOW STATUS: {error}") from None
+    return FollowProgress(shards, cluster.is_whole)
 
 
 async def send_follow(cluster: Layout, *words: str) -> None:

@@ -25,6 +25,8 @@ R = TypeVar("R")
 Words = Sequence[bytes | str | int]
 
 COMMAND_TIMEOUT_MS: Final = 20_000  # FOLLOW START probes the source, and waits for all nodes
+SEAL: Final = Address("127.0.0.1", 0)  # the primary of a sealed server (fence.py); nothing can listen there
+CHAIN_MAX: Final = 8
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,12 +57,29 @@ class Side:
         with self._entered():
             return await call_ok(address, *words, timeout_ms=COMMAND_TIMEOUT_MS)
 
-    async def pipeline(self, address: Address, commands: Iterable[Words]) -> list[Reply]:
-        """The replies, including errors. Raises Refused if the node does not answer."""
+    async def pipeline(
+        self,
+        address: Address,
+        commands: Iterable[Words],
+        then: Callable[[list[Reply]], Sequence[Words]] | None = None,
+    ) -> list[Reply]:
+        """The replies, including errors. Raises Refused if the node does not answer.
+
+        Args:
+            then: gets the replies, and returns more commands for the same connection.
+        """
+        commands = list(commands)
+        votes = any(words[0] == "FOLLOW" and words[1] != "STATUS" for words in commands)
         try:
             with self._entered():
                 async with connect(address) as node:
-                    return await node.pipeline([encode_command(*words) for words in commands])
+                    replies = await node.pipeline(
+                        [encode_command(*words) for words in commands],
+                        timeout_ms=COMMAND_TIMEOUT_MS if votes else None,
+                    )
+                    if more := then(replies) if then else ():
+                        replies += await node.pipeline([encode_command(*words) for words in more])
+                    return replies
         except NoAnswer as error:
             raise Refused(str(error)) from None
 
@@ -99,6 +118,11 @@ class Layout:
         return not self.primaries[0].cluster
 
     @property
+    def is_sealed(self) -> bool:
+        """Whether it is a single server that a switch has made the replica of SEAL."""
+        return _primary_of(self.primaries[0]) == SEAL
+
+    @property
     def is_whole(self) -> bool:
         """Whether the primary of every slot has answered."""
         owned = sum(last - first + 1 for node in self.primaries for first, last in node.owned)
@@ -120,13 +144,13 @@ async def survey(side: Side, *, ascend: bool = True) -> Layout:
         Failed: no seed answers, or no primary.
     """
     entry = await _first_answer(side, side.seeds)
-    if entry.cluster:
-        views = await side.observe(line.address for line in entry.lines)
-    else:
-        if ascend and entry.role == "replica":
-            primary = Address(entry.info.get("master_host", ""), entry.number("master_port"))
-            entry = await _first_answer(side, [primary])
-        views = await side.observe(_replicas_of(entry))
+    for _ in range(CHAIN_MAX * ascend):
+        if entry.cluster or entry.role != "replica" or _primary_of(entry) == SEAL:
+            break
+        entry = await _first_answer(side, [_primary_of(entry)])
+    views = await side.observe(
+        (line.address for line in entry.lines) if entry.cluster else _replicas_of(entry)
+    )
     nodes = [view for view in views.values() if isinstance(view, NodeView)]
     silent = tuple(view for view in views.values() if isinstance(view, str))
     owners = sorted((node for node in nodes if node.owned), key=lambda node: node.owned)
@@ -144,6 +168,10 @@ async def _first_answer(side: Side, addresses: Sequence[Address]) -> NodeView:
                 return view
             reasons.append(view)
     raise Failed(f"cannot use {addresses[0]} ({reasons[0]}): check the address, the password and TLS")
+
+
+def _primary_of(replica: NodeView) -> Address:
+    return Address(replica.info.get("master_host", ""), replica.number("master_port"))
 
 
 def _replicas_of(primary: NodeView) -> Iterator[Address]:

@@ -1,0 +1,123 @@
+"""Findings about the switch and the way back: fences that leak, and sources that cannot follow."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Final
+
+from client.errors import Failed
+from client.login import Login
+from client.resp import ErrorReply
+from deploy.following.fence import FENCE, REPLICAS, scripts_pass
+from deploy.following.findings import Finding
+from deploy.following.follower import read_progress
+from deploy.following.side import Layout, for_each
+
+WEAK_FENCE: Final = "weak-fence"
+FENCED_SOURCE: Final = "fenced-source"
+
+
+def weak_fence(old: Layout) -> list[Finding]:
+    """A cluster member cannot be sealed (fence.py). No I/O."""
+    if old.is_single or not scripts_pass(old):
+        return []
+    text = (
+        f"scripts can write to {old.side} behind the fence, because it is a cluster before Redis 7. Such"
+        " writes are lost: stop the clients that run scripts before the switch"
+    )
+    return [Finding(WEAK_FENCE, text, only_switch=True)]
+
+
+def fenced_source(old: Layout, writes_to: str) -> Finding:
+    """No I/O."""
+    text = (
+        f"{old.side} is fenced, and {writes_to or 'another cluster'} may have taken over its writes. Follow"
+        " that one instead, or both would take writes"
+    )
+    return Finding(FENCED_SOURCE, text, only_switch=True)
+
+
+def obstacle(old: Layout, new: Layout) -> str:
+    """Why `old` cannot follow `new`; '' if it can. No I/O."""
+    if old.is_grapevine:
+        return ""
+    if not old.is_single:
+        return f"the cluster at {old.side} cannot follow another cluster"
+    if len(new.primaries) > 1:
+        return f"{old.side} can replicate only one shard (see docs/migration.md)"
+    # Redis deletes its data before it looks at the snapshot.
+    if scripts_pass(old) and new.primaries[0].info.get("grapevine_follow_needs_redis_7") != "0":
+        return f"{old.side} is older than Redis 7, and cannot load the streams or functions of {new.side}"
+    return ""
+
+
+async def can_fence(old: Layout) -> bool:
+    """False if the side hides CONFIG, as hosted services do."""
+    return old.is_grapevine or await config_of(old, REPLICAS) is not None
+
+
+async def config_of(side: Layout, name: str, at: int = 0) -> str | None:
+    """A parameter of one of `side.nodes`; None if it lacks or hides it. Raises Failed."""
+    match await side.side.pipeline(side.nodes[at].address, [("CONFIG", "GET", name)]):
+        case [[_, bytes(value)]]:
+            return value.decode(errors="surrogateescape")
+    return None
+
+
+async def hazards(source: Layout, cluster: Layout, *, way_back: bool) -> list[Finding]:
+    """For the check. `way_back`: the source shall follow the cluster after the switch. Raises Failed."""
+    found = [*weak_fence(source), *await _not_writable(source)]
+    if await _replicates_scripts(source):
+        text = (
+            f"{source.side} replicates scripts instead of their writes, so each EVAL would cost it a full"
+            " sync. Set lua-replicate-commands yes there"
+        )
+        found.append(Finding("verbatim-scripts", text))
+    if source.side.login.password and not await _is_open(source) and await _is_open(cluster):
+        text = f"{source.side} needs a password, and {cluster.side} would serve its data without one"
+        found.append(Finding("open-target", f"{text}: set a password here first", blocks=False))
+    if source.side.tls is not None and cluster.side.tls is None:
+        text = f"{source.side} is reached with TLS, and {cluster.side} without"
+        found.append(Finding("plain-target", text, blocks=False))
+    if way_back and not source.is_grapevine and not obstacle(source, cluster):
+        wanted = "no" if cluster.side.tls is None else "yes"
+        if await config_of(source, "tls-replication") not in (None, wanted):
+            text = f"the way back needs tls-replication {wanted} at {source.side}"
+            found.append(Finding("way-back-tls", text, blocks=False))
+    return found
+
+
+async def _not_writable(source: Layout) -> list[Finding]:
+    """These are warnings: a copy is fine, and the switch decides by the state that it finds."""
+    if not source.is_grapevine:
+        replicas = await config_of(source, REPLICAS) or ""
+        fenced = replicas.isdecimal() and int(replicas) >= FENCE
+        return [fenced_source(source, "")._replace(blocks=False)] * fenced
+    newest = (await read_progress(source)).newest
+    if newest.mode == "following":
+        text = f"{source.side} follows {newest.writes_to}, so a switch must finish there first"
+        return [Finding("chain", text, blocks=False)]
+    return [fenced_source(source, newest.writes_to)._replace(blocks=False)] * (newest.mode == "fenced")
+
+
+async def _replicates_scripts(source: Layout) -> bool:
+    if not scripts_pass(source):
+        return False
+
+    async def verbatim(at: int) -> bool:
+        if (setting := await config_of(source, "lua-replicate-commands", at)) is not None:
+            return setting == "no"
+        # Redis 5 does not show the parameter. This call writes nothing, and fails if scripts are replicated.
+        script = ("EVAL", "redis.set_repl(redis.REPL_ALL)", 0)
+        (reply,) = await source.side.pipeline(source.nodes[at].address, [script])
+        return isinstance(reply, ErrorReply) and "replication" in reply.text
+
+    return any(await for_each(range(len(source.nodes)), verbatim))
+
+
+async def _is_open(side: Layout) -> bool:
+    try:
+        await replace(side.side, login=Login()).call(side.primaries[0].address, "DBSIZE")
+    except Failed:
+        return False
+    return True

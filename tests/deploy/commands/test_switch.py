@@ -1,0 +1,233 @@
+"""The switch with several followers, old Redis versions and logins."""
+
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from functools import partial
+from random import Random
+
+import pytest
+import redis
+import trio
+
+from client.errors import Failed
+from deploy.following import switch as shell
+from deploy.following.actions import Sleep
+from deploy.following.side import Side
+from deploy.following.switch_core import SwitchCore, SwitchOptions
+from tests.cluster.local import running_cluster
+from tests.deploy.commands.test_follow_command import ask, at, follow, url  # noqa: F401
+from tests.oracle import Server
+from tests.peers import OLDEST, needs, peers, program
+from tests.waiting import wait_until
+
+pytestmark = [pytest.mark.slow, needs("redis-7.0")]
+
+SCRIPT = "return redis.call('incr', KEYS[1])"
+
+
+class Peer(Server):
+    """With only those options that Redis 5 has too."""
+
+    def __init__(self, *options, name="redis-7.0"):
+        newer = () if name in OLDEST else ("--shutdown-timeout", "0", "--enable-debug-command", "yes")
+        super().__init__(
+            "--bind", "127.0.0.1", "--save", "", "--repl-diskless-sync-delay", "0", *newer, *options
+        )
+        self.name = name
+
+    def command(self, directory):
+        return [program(self.name), "--port", str(self.port), "--dir", str(directory)]
+
+
+@pytest.fixture(scope="module")
+def clusters(tmp_path_factory):
+    with ExitStack() as stack:
+        start = partial(running_cluster, shards=1, replicas=0)
+        yield [stack.enter_context(start(tmp_path_factory.mktemp(name))).port for name in "bc"]
+
+
+@pytest.fixture
+def two(clusters, follow):  # noqa: F811
+    """Two empty clusters that take writes, and the command."""
+    for port in clusters:
+        ask(port, "FOLLOW STOP FORCE; FLUSHALL")
+    return *clusters, follow
+
+
+def takes_writes(port, **options):
+    with redis.Redis("127.0.0.1", port, socket_timeout=20, **options) as client:
+        return _passes(lambda: client.incr("n")) or _passes(lambda: client.eval(SCRIPT, 1, "n"))
+
+
+def _passes(write):
+    try:
+        write()
+    except redis.ResponseError:
+        return False
+    return True
+
+
+def config(port, name, **options):
+    with redis.Redis("127.0.0.1", port, **options) as client:
+        return client.config_get(name)[name]
+
+
+def in_sync(port):
+    wait_until(lambda: b'"in_sync": true' in ask(port, "FOLLOW STATUS"))
+
+
+def test_a_source_hands_its_writes_to_one_follower(two):
+    b, c, run = two
+    with Peer() as a:
+        ask(a.port, "SET k v; CONFIG SET min-replicas-max-lag 0 min-replicas-to-write 2")
+        for port in (b, c):
+            run(port, url(a.port))
+        assert "called off" in run(c, "--finish", "--timeout", "0", status=1)
+        ask(a.port, "DEBUG POPULATE 1")
+        assert "called off" in run(c, "--finish", status=1)
+        assert [config(a.port, f"min-replicas-{name}") for name in ("to-write", "max-lag")] == ["2", "0"]
+        run(b, "--finish", "--no-way-back", "--sample", "0")
+        assert "--accept fenced-source" in run(c, "--finish", status=1)
+        assert [takes_writes(port) for port in (a.port, b, c)] == [False, True, False]
+        assert "keeps its earlier fence" in run(c, "--finish", "--accept", "fenced-source", status=1)
+        assert not takes_writes(a.port)
+
+
+def test_a_chain_is_finished_from_its_head(two):
+    b, c, run = two
+    with Peer() as a:
+        run(b, url(a.port))
+        assert "must finish there first" in run(c, url(b))
+        for words in ((), ("--timeout", "0")):
+            assert "Finish there first" in run(c, "--finish", *words, status=1)
+        assert [takes_writes(port) for port in (a.port, b, c)] == [True, False, False]
+        run(b, "--finish", "--no-way-back")
+        in_sync(c)
+        run(c, "--finish", "--no-way-back")
+        assert [takes_writes(port) for port in (a.port, b, c)] == [False, False, True]
+
+
+class Killed(BaseException):
+    pass
+
+
+class Mortal(SwitchCore):
+    """Its process ends before it learns the outcome of step `last`."""
+
+    def __init__(self, source, follower, last):
+        super().__init__(Side((at(source),)), Side((at(follower),)), SwitchOptions(sample_keys=0), Random())
+        self.left = last
+
+    def step(self, outcome, now_ms):
+        if self.left < 0:
+            raise Killed
+        action = super().step(outcome, now_ms)
+        self.left -= not isinstance(action, Sleep)
+        return action
+
+
+@pytest.mark.parametrize("name", peers("redis-6.2"))
+def test_a_switch_that_is_killed_at_each_step_can_be_repeated(two, name):
+    b, _, run = two
+    with Peer(name=name) as a:
+        ask(a.port, "SET k v")
+        run(b, url(a.port))
+        for last in range(200):
+            with pytest.raises((Killed, Failed)):
+                trio.run(shell.run, Mortal(a.port, b, last))
+            ask(a.port, "CLIENT UNPAUSE")
+            if takes_writes(b):
+                break
+        assert (last > 15, takes_writes(a.port), takes_writes(b), ask(b, "GET k")) == (
+            True,
+            False,
+            True,
+            b"v",
+        )
+
+
+@pytest.mark.parametrize("name", peers(*OLDEST))
+def test_the_fence_stops_scripts_before_redis_7(two, name):
+    b, _, run = two
+    stop, counts = threading.Event(), [0]
+
+    def write():
+        with redis.Redis("127.0.0.1", a.port, socket_timeout=30) as client:
+            while not stop.wait(0.002):
+                _passes(lambda: counts.append(client.eval(SCRIPT, 1, "count")))
+
+    with Peer(name=name) as a, ThreadPoolExecutor(1) as pool:
+        assert "problem" not in run(b, url(a.port))
+        ask(a.port, "DEBUG POPULATE 1")
+        assert f"and {at(a.port)} takes writes" in run(b, "--finish", status=1)
+        assert takes_writes(a.port)
+        in_sync(b)
+        writer = pool.submit(write)
+        try:
+            wait_until(lambda: len(counts) > 20 or writer.done())
+            run(b, "--finish", "--no-way-back", "--sample", "0", "--timeout", "60")
+            assert not takes_writes(a.port)
+        finally:
+            stop.set()
+        writer.result()
+        assert int(ask(b, "GET count")) == int(ask(a.port, "GET count")) == counts[-1]
+
+
+@pytest.mark.parametrize("name", peers(*OLDEST))
+def test_an_old_redis_gets_a_way_back_only_if_it_can_load_the_snapshot(two, name):
+    b, c, run = two
+    with Peer(name=name) as a:
+        run(b, url(a.port))
+        assert "the way back is open" in run(b, "--finish")
+        ask(b, "SET later 1")
+        wait_until(lambda: ask(a.port, "INFO replication")["master_link_status"] == "up")
+        run(b, url(a.port), "--back", "--no-way-back")
+        ask(a.port, "XADD s 1-1 a b")
+        run(c, url(a.port))
+        assert "cannot load the streams" in run(c, "--finish")
+        assert (ask(a.port, "DBSIZE"), takes_writes(a.port)) == (2, False)
+
+
+@pytest.mark.parametrize("name", peers(*OLDEST))
+def test_scripts_that_cannot_be_fenced_or_followed_are_problems(two, name):
+    b, _, run = two
+    with Peer("--lua-replicate-commands", "no", name=name) as a:
+        assert "[verbatim-scripts]" in run(b, url(a.port), "--check", status=1)
+    with Peer("--cluster-enabled", "yes", name=name) as a:
+        ask(a.port, "CLUSTER ADDSLOTS " + " ".join(map(str, range(16384))))
+        wait_until(lambda: "state:ok" in str(ask(a.port, "CLUSTER INFO")))
+        assert "[weak-fence]" in run(b, url(a.port))
+        assert "--accept weak-fence" in run(b, "--finish", status=1)
+        assert ask(a.port, "SET k v")
+        assert "scripts can write" in run(b, "--finish", "--accept", "weak-fence")
+
+
+@needs("redis-6.2")
+def test_a_fence_that_lets_a_write_pass_calls_the_switch_off(two):
+    b, _, run = two
+    with Peer("--replica-read-only", "no", name="redis-6.2") as a:
+        run(b, url(a.port))
+        assert "still accepts a write" in run(b, "--finish", status=1)
+        assert (takes_writes(a.port), takes_writes(b)) == (True, False)
+
+
+def test_a_source_with_a_password_and_a_replica_has_a_way_back_from_an_open_cluster(two):
+    b, _, run = two
+    with Peer() as a, Peer("--masterauth", "secret", "--replicaof", "127.0.0.1", str(a.port)) as replica:
+        for each in (a, replica):
+            ask(each.port, "CONFIG SET masterauth secret requirepass secret")
+        mine, source = partial(ask, a.port, password="secret"), f"redis://:secret@{at(a.port)}"
+        wait_until(lambda: "online" in str(mine("INFO replication")))
+        assert "without one" in run(b, source, "--check")
+        run(b, source)
+        assert "the way back is open" in run(b, source, "--finish")
+        ask(b, "SET later 1")
+        wait_until(lambda: mine("INFO replication")["master_link_status"] == "up" and mine("GET later"))
+        wait_until(lambda: "online" in str(mine("INFO replication")))
+        run(b, source, "--back")
+        assert [config(a.port, f"master{name}", password="secret") for name in ("user", "auth")] == [
+            "",
+            "secret",
+        ]
+        assert (takes_writes(a.port, password="secret"), takes_writes(b)) == (True, False)
