@@ -101,7 +101,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
     options = parser.parse_args(arguments)
     with tempfile.TemporaryDirectory() as name:
         settings = ("router-mode=proxy",)
-        with running_cluster(Path(name), settings=settings, memcached=True) as cluster:
+        with running_cluster(Path(name), settings=settings, memcached=True, secured=False) as cluster:
             measure(cluster, options.rounds)
 
 

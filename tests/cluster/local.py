@@ -1,16 +1,18 @@
 """A cluster of real processes on this machine, started by the launcher as a user would start it.
 
+It runs as production does, with passwords, a user for its members, TLS and an AOF. access.py connects to it.
+
 Ports are searched for below the kernel's ephemeral range, so that no client
 socket of another test takes one between the search and the bind.
 """
 
 import os
+import re
 import signal
-import socket
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -25,15 +27,23 @@ from client.ports import free_ports
 from client.topology import Address
 from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import read_record
+from tests.cluster.access import client_options, connect, grapevine_options, logged_in, open_socket, securing
 
 HERE = Path(__file__).resolve().parent.parent.parent
 START_LIMIT_S = 90.0  # beyond what the launcher itself allows
 
 
 def grapevine(*words: str, timeout_s: float = START_LIMIT_S) -> subprocess.CompletedProcess[str]:
-    """Runs the `grapevine` command of this tree to its end."""
+    """Runs the `grapevine` command of this tree to its end, with the credentials that its address needs."""
+    named = (
+        None
+        if words[:1] == ("up",)
+        else re.search(r" (?:--port |-u redis://127.0.0.1:)(\d+)", " ".join(words))
+    )
+    options, variables = grapevine_options(int(named[1]) if named else 0)
     return subprocess.run(
-        [sys.executable, "-m", "deploy.cli", *words],
+        [sys.executable, "-m", "deploy.cli", *words, *options],
+        env={**os.environ, **variables},
         cwd=HERE,
         stdin=subprocess.DEVNULL,
         capture_output=True,
@@ -55,22 +65,30 @@ class LocalCluster:
     settings: tuple[str, ...] = ()
     zones: tuple[str, ...] = ()
     memcached_port: int = 0  # of the router
+    secured: bool = False
     _clients: list[redis.Redis] = field(default_factory=list)
 
     @property
     def ports(self) -> list[int]:
         return list(range(self.port, self.port + self.shards * (1 + self.replicas)))
 
+    def all_ports(self) -> set[int]:
+        """Of every process, also after scaling."""
+        record = read_record(self.directory)
+        return {*self.ports, self.router_port, *(record.ports if record else ())}
+
     def node(self, port: int, **options: object) -> redis.Redis:
         """A plain connection to one process, closed with the fixture."""
-        client: redis.Redis = redis.Redis("127.0.0.1", port, socket_timeout=5, **options)  # type: ignore[arg-type]
+        client = connect(port, **{"socket_timeout": 5, **options})
         self._clients.append(client)
         return client
 
     @contextmanager
     def client(self, port: int | None = None) -> Iterator[RedisCluster]:
         """redis-py's cluster client, entering by `port` (the router when not given)."""
-        client = RedisCluster(host="127.0.0.1", port=port or self.router_port, socket_timeout=5)
+        client = RedisCluster(
+            host="127.0.0.1", port=port or self.router_port, socket_timeout=5, **client_options(self.port)
+        )
         try:
             yield client
         finally:
@@ -84,10 +102,12 @@ class LocalCluster:
             addresses = [Address("127.0.0.1", port) for port in self.ports]
             return await wait_whole(addresses, timeouts)
 
-        return trio.run(wait)
+        with logged_in(self.port):
+            return trio.run(wait)
 
     def member_addresses(self) -> list[Address]:
-        return trio.run(partial(members, Address("127.0.0.1", self.port), timeout_ms=2_000))
+        with logged_in(self.port):
+            return trio.run(partial(members, Address("127.0.0.1", self.port), timeout_ms=2_000))
 
     def primaries(self) -> list[Address]:
         """Owners of slots in slot order."""
@@ -120,20 +140,31 @@ def running_cluster(
     settings: tuple[str, ...] = (),
     zones: tuple[str, ...] = (),
     memcached: bool = False,
+    secured: bool = True,
 ) -> Iterator[LocalCluster]:
-    """Starts a cluster detached and ends it, whatever happens. `settings`: of all nodes, as `name=value`."""
+    """Starts a cluster detached and ends it, whatever happens.
+
+    Args:
+        settings: of all nodes, as `name=value`. `appendonly=no` turns the AOF off.
+        secured: with passwords and TLS. Turn it off for a test of their absence, or of a tool without them.
+    """
     first = free_ports(shards * (1 + replicas) + 2).start
     router_port = first + shards * (1 + replicas)
     memcached_port = router_port + 1 if memcached else 0
-    cluster = LocalCluster(directory, first, router_port, shards, replicas, settings, zones, memcached_port)
-    try:
-        started = up(cluster, restart=restart)
-        assert started.returncode == 0, f"{started.stdout}{started.stderr}\n{cluster.logs()}"
-        yield cluster
-    finally:
-        cluster.close()
-        ended = grapevine("down", "--dir", str(directory))
-        leftovers = kill_leftovers(directory)
+    if not any(each.startswith("appendonly=") for each in settings):
+        settings = ("appendonly=yes", *settings)
+    cluster = LocalCluster(
+        directory, first, router_port, shards, replicas, settings, zones, memcached_port, secured
+    )
+    with securing(directory, cluster.all_ports) if secured else nullcontext():
+        try:
+            started = up(cluster, restart=restart)
+            assert started.returncode == 0, f"{started.stdout}{started.stderr}\n{cluster.logs()}"
+            yield cluster
+        finally:
+            cluster.close()
+            ended = grapevine("down", "--dir", str(directory))
+            leftovers = kill_leftovers(directory)
     assert ended.returncode == 0, f"{ended.stdout}{ended.stderr}\n{cluster.logs()}"
     assert leftovers == []
 
@@ -167,6 +198,8 @@ def up(cluster: LocalCluster, *, restart: bool = True) -> subprocess.CompletedPr
     ]
     for setting in cluster.settings:
         words += ["--set", setting]
+    if cluster.secured:
+        words.append("--tls")
     if cluster.memcached_port:
         words += ["--memcached-port", str(cluster.memcached_port)]
     if cluster.zones:
@@ -188,8 +221,7 @@ def kill_leftovers(directory: Path) -> list[str]:
 
 def raw(port: int, *lines: str) -> list[str]:
     """Replies to inline commands, one line each, exactly as they come."""
-    with socket.create_connection(("127.0.0.1", port), timeout=5) as client:
-        file = client.makefile("rwb")
+    with open_socket(port, 5) as client, client.makefile("rwb") as file:
         replies = []
         for line in lines:
             file.write(line.encode() + b"\r\n")

@@ -99,7 +99,7 @@ def main(pods: bool) -> None:
                 words = made.machine.client(sys.executable, "-m", "tests.cluster.scale_load", CLIENTS)
                 found = under_load(words, [lambda n=n: resize(made, n) for n in SHARDS])  # type: ignore[misc]
         else:
-            with running_cluster(directory) as cluster:
+            with running_cluster(directory, secured=False) as cluster:
                 entry = f"127.0.0.1:{cluster.router_port}"
                 words = [sys.executable, "-m", "tests.cluster.scale_load", entry]
                 found = under_load(words, [lambda n=n: scale(directory, n) for n in SHARDS])  # type: ignore[misc]

@@ -24,6 +24,7 @@ from client.ports import free_ports
 from node.backups.manifest import MANIFEST
 from node.engine.data.keyspace import Keyspace
 from node.engine.data.rdb import Decoder
+from tests.cluster.access import grapevine_options
 from tests.cluster.local import HERE, LocalCluster, grapevine, kill_leftovers, running_cluster
 from tests.waiting import wait_until
 
@@ -243,7 +244,9 @@ def large(tmp_path: Path) -> Iterator[LocalCluster]:
 @contextmanager
 def saving(cluster: LocalCluster, directory: Path, **options: object) -> Iterator[subprocess.Popen[str]]:
     """`grapevine backup` in the midst of its work."""
-    words = ["backup", "--port", str(cluster.port), "--to", str(directory)]
+    access, variables = grapevine_options(cluster.port)
+    words = ["backup", "--port", str(cluster.port), "--to", str(directory), *access]
+    options["env"] = {**os.environ, **variables}
     pipe = subprocess.PIPE
     with subprocess.Popen(
         [sys.executable, "-m", "deploy.cli", *words], cwd=HERE, stdout=pipe, stderr=pipe, text=True, **options

@@ -8,6 +8,7 @@ from redis.cluster import RedisCluster
 
 from client.topology import Address, parse_slots
 from gossip.slots import slot_of
+from tests.cluster.access import cli_options
 from tests.cluster.local import LocalCluster
 
 pytestmark = pytest.mark.slow
@@ -64,10 +65,10 @@ def test_every_primary_gets_its_share(cluster: LocalCluster) -> None:
 
 def test_redis_cli_follows_redirections(entry: int) -> None:
     lines = "".join(f"SET cli:{index} value-{index}\n" for index in range(20))
-    written = shell("redis-cli", "-c", "-p", str(entry), stdin=lines)
+    written = shell("redis-cli", *cli_options(entry), "-c", "-p", str(entry), stdin=lines)
     assert written.stdout.count("OK") == 20, written.stdout + written.stderr
     lines = "".join(f"GET cli:{index}\n" for index in range(20))
-    read = shell("redis-cli", "-c", "-p", str(entry), stdin=lines)
+    read = shell("redis-cli", *cli_options(entry), "-c", "-p", str(entry), stdin=lines)
     for index in range(20):
         assert f"value-{index}" in read.stdout
 
@@ -80,7 +81,7 @@ def test_every_master_answers_what_clients_send_to_all_masters(cluster: LocalClu
     for port in masters:
         for words in (["DBSIZE"], ["KEYS", "*"], ["FLUSHALL"], ["RANDOMKEY"], ["SCAN", "0"]):
             cluster.node(port).execute_command(*words)
-    informed = shell("redis-cli", "--cluster", "info", f"127.0.0.1:{entry}")
+    informed = shell("redis-cli", *cli_options(cluster.port), "--cluster", "info", f"127.0.0.1:{entry}")
     assert informed.returncode == 0, informed.stdout + informed.stderr
     assert "[OK] 0 keys in 3 masters." in informed.stdout
 
@@ -94,7 +95,9 @@ def test_redis_py_reads_cluster_info(cluster: LocalCluster, entry: int) -> None:
 
 
 def test_redis_cli_check_finds_nothing_wrong(cluster: LocalCluster) -> None:
-    checked = shell("redis-cli", "--cluster", "check", f"127.0.0.1:{cluster.port}")
+    checked = shell(
+        "redis-cli", *cli_options(cluster.port), "--cluster", "check", f"127.0.0.1:{cluster.port}"
+    )
     assert checked.returncode == 0, checked.stdout + checked.stderr
     assert "[OK] All nodes agree about slots configuration." in checked.stdout
     assert "[OK] All 16384 slots covered." in checked.stdout
@@ -103,6 +106,7 @@ def test_redis_cli_check_finds_nothing_wrong(cluster: LocalCluster) -> None:
 def test_redis_benchmark_cluster(entry: int) -> None:
     ran = shell(
         "redis-benchmark",
+        *cli_options(entry),
         "--cluster",
         "-p",
         str(entry),
@@ -149,11 +153,15 @@ def test_the_router_tells_what_the_nodes_tell(cluster: LocalCluster) -> None:
     assert re.fullmatch("[0-9a-f]{40}", own_id)
     nodes = {port: cluster.node(port).execute_command("CLUSTER", "MYID").decode() for port in cluster.ports}
     assert own_id not in nodes.values()
-    told = shell("redis-cli", "-p", str(cluster.router_port), "CLUSTER", "NODES").stdout
+    told = shell(
+        "redis-cli", *cli_options(cluster.port), "-p", str(cluster.router_port), "CLUSTER", "NODES"
+    ).stdout
     for port, member_id in nodes.items():
         assert f"{member_id} 127.0.0.1:{port}@{port + 10_000}" in told
     assert router.execute_command("CLUSTER", "KEYSLOT", "{user}:1") == slot_of(b"user")
-    info = shell("redis-cli", "-p", str(cluster.router_port), "CLUSTER", "INFO").stdout
+    info = shell(
+        "redis-cli", *cli_options(cluster.port), "-p", str(cluster.router_port), "CLUSTER", "INFO"
+    ).stdout
     assert "cluster_state:ok" in info
     assert "cluster_slots_ok:16384" in info
 
@@ -161,7 +169,9 @@ def test_the_router_tells_what_the_nodes_tell(cluster: LocalCluster) -> None:
 def test_a_shard_has_one_primary_and_one_replica_in_cluster_shards(cluster: LocalCluster) -> None:
     cluster.whole()
     for port in (cluster.port, cluster.router_port):
-        reply = shell("redis-cli", "-p", str(port), "--json", "CLUSTER", "SHARDS").stdout
+        reply = shell(
+            "redis-cli", *cli_options(cluster.port), "-p", str(port), "--json", "CLUSTER", "SHARDS"
+        ).stdout
         assert reply.count('"master"') == 3, reply
         assert reply.count('"replica"') == 3, reply
         assert reply.count('"online"') == 6, reply

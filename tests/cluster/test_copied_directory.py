@@ -20,7 +20,9 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture(scope="module")
 def live(tmp_path_factory):
-    with running_cluster(tmp_path_factory.mktemp("live"), shards=1, replicas=2, restart=False) as cluster:
+    with running_cluster(
+        tmp_path_factory.mktemp("live"), shards=1, replicas=2, restart=False, secured=False
+    ) as cluster:
         cluster.whole()
         with cluster.client() as client:
             client.set("key", "kept")

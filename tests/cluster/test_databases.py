@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import socket
 from contextlib import ExitStack, closing, suppress
 
 import pytest
@@ -11,6 +10,7 @@ from client.ports import free_ports
 from gossip.slots import SLOT_COUNT, slot_of
 from node.commands.cluster_scan import tag_of
 from node.engine.requests.reply import Failure, Status
+from tests.cluster.access import PASSWORD, open_socket
 from tests.cluster.local import grapevine, process, running_cluster
 from tests.oracle import NodeServer, RedisServer, Wire
 from tests.peers import needs, program
@@ -34,7 +34,7 @@ def plain(reply):
 
 def ask(port, lines):
     """The replies to commands separated by `|`, on a new connection."""
-    with socket.create_connection(("127.0.0.1", port), timeout=30) as link, closing(Wire(link)) as wire:
+    with open_socket(port, 30) as link, closing(Wire(link)) as wire:
         return [plain(parse_reply(wire.call(*line.encode().split()))[0]) for line in lines.split("|")]
 
 
@@ -141,7 +141,8 @@ def test_a_slot_moves_key_by_key_only_with_all_its_databases(running, ports):
     assert "still hold keys" in last(first, assign)
     ask(second, assign)
     wait_until(lambda: f"slot {SLOT} stays" in running.logs(), "the target refuses too")
-    assert last(first, f"SELECT 2|MIGRATE 127.0.0.1 {second} b 2 9000|GET b").startswith("ASK")
+    migrate = f"MIGRATE 127.0.0.1 {second} b 2 9000 AUTH {PASSWORD}"
+    assert last(first, f"SELECT 2|{migrate}|GET b").startswith("ASK")
     assert last(first, "MULTI|SELECT 2|GET b|EXEC").startswith("ASK")
     assert last(second, assign) == last(first, assign) == "OK"
     until(second, "SELECT 2|GET b", ["2"])
@@ -179,7 +180,7 @@ def test_clients_find_the_same_zone_in_every_reply(running):
     def announced():
         shards, slots = ask(running.router_port, "CLUSTER SHARDS|CLUSTER SLOTS")
         nodes = [fields(node) for shard in shards for node in fields(shard)["nodes"]]
-        return {(node["port"], node["availability-zone"]) for node in nodes} | {
+        return {(node["tls-port"], node["availability-zone"]) for node in nodes} | {
             (node[1], fields(node[3])["availability-zone"]) for row in slots for node in row[2:]
         }
 

@@ -6,6 +6,7 @@ import trio
 from chaos.scenarios.hurt_primary import Plan, Result, run
 from client.connection import WriteOutcome
 from client.topology import Address
+from tests.cluster.access import logged_in
 from tests.cluster.local import LocalCluster
 
 pytestmark = pytest.mark.slow
@@ -14,7 +15,8 @@ GAP_LIMIT_MS = 2_000
 
 
 def scenario(cluster: LocalCluster, rounds: int, seed: int) -> Result:
-    return trio.run(run, Plan(Address("127.0.0.1", cluster.port), rounds=rounds, seed=seed), print)
+    with logged_in(cluster.port):
+        return trio.run(run, Plan(Address("127.0.0.1", cluster.port), rounds=rounds, seed=seed), print)
 
 
 def test_killed_primaries(cluster: LocalCluster) -> None:

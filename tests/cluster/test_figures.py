@@ -2,6 +2,7 @@
 
 import os
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -37,6 +38,13 @@ def wakes(pid: int) -> int:
     raise AssertionError(f"/proc/{pid}/status does not count context switches")
 
 
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[LocalCluster]:
+    """The figures are those of the default settings."""
+    with running_cluster(tmp_path, settings=("appendonly=no",), secured=False) as running:
+        yield running
+
+
 def test_an_idle_cluster_costs_little(cluster: LocalCluster) -> None:
     cluster.whole()
     pids = {port: cluster.pid(port) for port in [*cluster.ports, cluster.router_port]}
@@ -55,7 +63,7 @@ def test_an_idle_cluster_costs_little(cluster: LocalCluster) -> None:
 
 def test_ready_in_time(tmp_path: Path) -> None:
     began = time.monotonic()
-    with running_cluster(tmp_path) as started:
+    with running_cluster(tmp_path, settings=("appendonly=no",), secured=False) as started:
         took_s = time.monotonic() - began
         print(f"3 shards with a replica each and a router: ready after {took_s:.1f} s")
         assert took_s <= READY_LIMIT_S, started.logs()

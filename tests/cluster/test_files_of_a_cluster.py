@@ -15,7 +15,9 @@ pytestmark = pytest.mark.slow
 def test_down_does_not_kill_a_primary_that_cannot_save(tmp_path):
     with (
         small_disk(tmp_path / "disk") as disk,
-        running_cluster(disk / "cluster", shards=1, replicas=0, settings=("save=3600 1",)) as cluster,
+        running_cluster(
+            disk / "cluster", shards=1, replicas=0, settings=("save=3600 1", "appendonly=no"), secured=False
+        ) as cluster,
     ):
         words = ("down", "--dir", str(cluster.directory))
         cluster.node(cluster.port).set("kept", 1)
@@ -63,10 +65,9 @@ def test_logs_are_restored_after_a_scale(tmp_path):
 
 
 def test_a_cluster_with_a_password_takes_automatic_backups(tmp_path):
-    settings = ("requirepass=secret-for-tests", "masterauth=secret-for-tests")
-    with running_cluster(tmp_path, shards=2, replicas=0, settings=settings) as cluster:
+    with running_cluster(tmp_path, shards=2, replicas=0) as cluster:
         window = "-".join(time.strftime("%H:%M", time.gmtime(time.time() + by_s)) for by_s in (-3600, 3600))
-        nodes = [cluster.node(port, password="secret-for-tests") for port in cluster.ports]
+        nodes = [cluster.node(port) for port in cluster.ports]
         for node in nodes:
             node.config_set("snapshot-window", window, "snapshot-retention-limit", 1)
         wait_until(

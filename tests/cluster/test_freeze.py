@@ -1,6 +1,5 @@
 """A primary that stands still for longer than its lease: replaced meanwhile, and harmless when it goes on."""
 
-import socket
 import time
 
 import pytest
@@ -8,6 +7,7 @@ import pytest
 from chaos.faults.processes import freeze, prove, thaw
 from client.topology import Address
 from gossip.slots import slot_of
+from tests.cluster.access import open_socket
 from tests.cluster.local import LocalCluster, raw
 from tests.waiting import wait_until
 
@@ -35,7 +35,7 @@ def test_commands_that_waited_through_a_freeze_are_refused(cluster: LocalCluster
     assert raw(victim.address.port, f"SET {key} before") == ["+OK"]
     cluster.whole()
     target = prove(Address("127.0.0.1", victim.address.port), cluster.pid(victim.address.port))
-    with socket.create_connection(("127.0.0.1", victim.address.port), timeout=10) as waiting:
+    with open_socket(victim.address.port, 10) as waiting:
         waiting.sendall(b"PING\r\n")
         assert waiting.recv(100) == b"+PONG\r\n"
         freeze(target)

@@ -33,7 +33,7 @@ def running(directory: Path) -> dict[str, ProcessKey]:
 
 
 def test_a_cluster_that_cannot_write_goes_on(tmp_path: Path) -> None:
-    with running_cluster(tmp_path, shards=1) as cluster:
+    with running_cluster(tmp_path, shards=1, settings=("appendonly=no",)) as cluster:
         wait_until(
             lambda: (told := read_record(tmp_path)) is not None and told.formed, "record of a formed cluster"
         )

@@ -16,6 +16,7 @@ import pytest
 import redis
 
 from client.ports import BUS_OFFSET, free_port
+from tests.cluster.access import connect
 from tests.cluster.local import LocalCluster, grapevine, process, raw, running_cluster, up
 from tests.waiting import wait_until
 
@@ -53,7 +54,7 @@ def load(cluster: LocalCluster) -> Iterator[list[int]]:
 
 
 def cluster_info(port: int) -> dict[str, Any]:
-    client = redis.Redis(port=port, socket_timeout=5)
+    client = connect(port, socket_timeout=5)
     try:
         told: dict[str, Any] = client.info("cluster")
         return told
@@ -78,7 +79,9 @@ def test_keys_change_under_load_without_a_suspicion(tmp_path: Path) -> None:
     file.write_text(f"{old}\n")
     file.chmod(0o600)
     settings = (f"gossip-key-file={file}",)
-    with running_cluster(tmp_path / "cluster", settings=settings, zones=("a", "b", "c")) as cluster:
+    with running_cluster(
+        tmp_path / "cluster", settings=settings, zones=("a", "b", "c"), secured=False
+    ) as cluster:
         ports = [*cluster.ports, cluster.router_port]
         cluster.whole()
         marks = {path: path.stat().st_size for path in cluster.directory.glob("*/node.log")}
@@ -120,7 +123,7 @@ def test_hangup_ends_nobody_and_a_key_file_that_was_set_outlives_restarts(tmp_pa
     def sealed() -> bool:
         return all(cluster_info(port)["grapevine_gossip_sealed"] == 1 for port in ports)
 
-    with running_cluster(tmp_path / "cluster", shards=1) as cluster:
+    with running_cluster(tmp_path / "cluster", shards=1, secured=False) as cluster:
         ports = [*cluster.ports, cluster.router_port]
         with cluster.client() as client:
             client.set("data", "there")

@@ -6,8 +6,8 @@ import time
 from pathlib import Path
 
 import pytest
-import redis
 
+from tests.cluster.access import connect
 from tests.cluster.local import running_cluster
 from tests.waiting import wait_until
 
@@ -42,5 +42,5 @@ def test_an_orphaned_primary_gets_a_replica(tmp_path: Path) -> None:
         assert moved == {min(before)}
         assert replicas_of(giver.id) == before - moved
         patience_ms = int((deadline - time.monotonic()) * 1000)
-        with redis.Redis("127.0.0.1", orphan.address.port, socket_timeout=MOVE_LIMIT_S + 5) as waiting:
+        with connect(orphan.address.port, socket_timeout=MOVE_LIMIT_S + 5) as waiting:
             assert waiting.execute_command("WAIT", 1, patience_ms) == 1, cluster.logs()

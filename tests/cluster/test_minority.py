@@ -3,11 +3,11 @@
 from pathlib import Path
 
 import pytest
-import redis
 
 from chaos.faults.processes import freeze, kill, prove, thaw
 from client.topology import Address
 from gossip.slots import slot_of
+from tests.cluster.access import connect
 from tests.cluster.local import LocalCluster, raw, running_cluster
 from tests.waiting import wait_until
 
@@ -18,7 +18,7 @@ LEASE_LIMIT_S = 3.0  # the lease is one second; the rest is for a busy machine
 
 def state_at(port: int) -> str:
     """`cluster_state` of CLUSTER INFO."""
-    client = redis.Redis("127.0.0.1", port, socket_timeout=5)
+    client = connect(port, socket_timeout=5)
     with client:
         text = client.execute_command("CLUSTER", "INFO", NEVER_DECODE=[]).decode()
     return dict(line.split(":", 1) for line in text.split())["cluster_state"]

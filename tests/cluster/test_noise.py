@@ -13,6 +13,7 @@ import pytest
 import redis
 
 from client.ports import BUS_OFFSET
+from tests.cluster.access import open_socket
 from tests.cluster.local import LocalCluster, running_cluster
 
 pytestmark = pytest.mark.slow
@@ -95,9 +96,9 @@ def test_malformed_commands_get_an_error_or_a_close(cluster: LocalCluster) -> No
     with undisturbed(cluster):
         for port in (cluster.port, cluster.router_port):
             for data in hostile:
-                with socket.create_connection(("127.0.0.1", port), timeout=5) as client:
+                with open_socket(port, 5) as client:
                     client.sendall(data)
-                    client.shutdown(socket.SHUT_WR)
+                    socket.socket.shutdown(client, socket.SHUT_WR)  # its own would end TLS for reading too
                     reply = b""
                     try:
                         while piece := client.recv(4_096):
@@ -112,7 +113,7 @@ def test_half_a_command_and_leaving(cluster: LocalCluster) -> None:
     with undisturbed(cluster):
         for port in (cluster.port, cluster.router_port):
             for length in range(1, len(whole)):
-                with socket.create_connection(("127.0.0.1", port), timeout=5) as client:
+                with open_socket(port, 5) as client:
                     client.sendall(whole[:length])
         with cluster.client() as client:
             assert client.get("half") is None
@@ -120,7 +121,7 @@ def test_half_a_command_and_leaving(cluster: LocalCluster) -> None:
 
 def test_many_silent_connections_do_not_keep_others_out(cluster: LocalCluster) -> None:
     with undisturbed(cluster):
-        silent = [socket.create_connection(("127.0.0.1", cluster.port), timeout=5) for _ in range(300)]
+        silent = [open_socket(cluster.port, 5) for _ in range(300)]
         try:
             assert cluster.node(cluster.port).ping()
         finally:

@@ -1,6 +1,5 @@
 """CLUSTER FAILOVER with real processes under writers: nobody sees an error, and the pause is short."""
 
-import socket
 import statistics
 import time
 
@@ -13,6 +12,7 @@ from chaos.workloads.writers import Load
 from client.connection import WriteOutcome
 from client.topology import Address
 from gossip.slots import slot_of
+from tests.cluster.access import logged_in, open_socket
 from tests.cluster.local import LocalCluster
 
 pytestmark = pytest.mark.slow
@@ -55,7 +55,8 @@ def pause_and_limit_ms(cluster: LocalCluster) -> tuple[float, float]:
         warm_up_ms=300,
         settle_ms=300,
     )
-    result = trio.run(run, plan, print)
+    with logged_in(cluster.port):
+        result = trio.run(run, plan, print)
     votes_ms = max(votes_ms, vote_ms(cluster))
     assert (result.ended_early, result.unread, len(result.rounds)) == ("", "", ROUNDS), cluster.logs()
     for each in result.rounds:
@@ -76,7 +77,7 @@ def test_who_waits_for_copies_is_told_that_the_office_went(cluster: LocalCluster
     key = next(
         b"w%d" % n for n in range(100_000) if 0 <= slot_of(b"w%d" % n) - old.first_slot < old.slot_count
     )
-    with socket.create_connection(old.address, timeout=10) as client:
+    with open_socket(old.address.port, 10) as client:
         client.sendall(b"SET %b v\r\nWAIT 5 0\r\n" % key)
         assert client.recv(100) == b"+OK\r\n"
         assert cluster.node(heir.port).execute_command("CLUSTER", "FAILOVER")
@@ -91,7 +92,8 @@ def test_who_waits_for_copies_is_told_that_the_office_went(cluster: LocalCluster
 def test_members_that_stand_still_for_moments_are_not_replaced(cluster: LocalCluster) -> None:
     """A second process for each core wants it all the while. `grapevine chaos stutter` runs for longer."""
     plan = stutter.Plan(Address("127.0.0.1", cluster.port), seconds=8.0, pause_ms=300.0, seed=5)
-    result = trio.run(stutter.run, plan, print)
+    with logged_in(cluster.port):
+        result = trio.run(stutter.run, plan, print)
     assert (result.ended_early, result.unread) == ("", "")
     assert result.freezes >= 5
     assert result.failovers == (), cluster.logs()

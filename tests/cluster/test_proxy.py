@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import socket
 import subprocess
 import threading
 from collections.abc import Callable, Iterator
@@ -15,6 +14,7 @@ import redis
 from redis.cache import CacheConfig
 
 from node.commands import all_commands
+from tests.cluster.access import PASSWORD, cli_options, open_socket
 from tests.cluster.local import LocalCluster, running_cluster
 from tests.node.collections_oracle import Rolled, families
 from tests.node.strategies import Command
@@ -42,7 +42,7 @@ def client(cluster: LocalCluster) -> redis.Redis:
 
 @contextmanager
 def wire(port: int) -> Iterator[Wire]:
-    with socket.create_connection(("127.0.0.1", port), timeout=30) as link, closing(Wire(link)) as made:
+    with open_socket(port, 30) as link, closing(Wire(link)) as made:
         yield made
 
 
@@ -392,15 +392,17 @@ def test_random_sequences_are_answered_as_by_one_server(cluster: LocalCluster, d
                 if is_comparable(words, database):
                     commands.append(words)
             resp = b"%d" % chooser.pick((2, 3))
+            ours.pipeline([[b"RESET"], [b"AUTH", PASSWORD.encode()]])
+            theirs.call(b"RESET")
             for side in (ours, theirs):
-                side.pipeline([[b"RESET"], [b"FLUSHALL"], [b"HELLO", resp], [b"SELECT", b"%d" % database]])
+                side.pipeline([[b"FLUSHALL"], [b"HELLO", resp], [b"SELECT", b"%d" % database]])
             compare(ours, theirs, commands)
 
 
 def test_a_plain_benchmark_runs(cluster: LocalCluster) -> None:
     done = subprocess.run(
         ["redis-benchmark", "-p", str(cluster.router_port), "-t", "set,get,incr,lpush,mset", "-n", "2000",
-         "-P", "8", "-q"],
+         "-P", "8", "-q", *cli_options(cluster.port)],
         capture_output=True, text=True, check=False, timeout=60,
     )  # fmt: skip
     assert done.returncode == 0, done.stderr
@@ -417,8 +419,10 @@ def test_replicas_help_with_a_hot_key(cluster: LocalCluster, client: redis.Redis
                 pipeline.get(key)
             return set(pipeline.execute())
 
+    nodes = {port: cluster.node(port) for port in cluster.ports}  # a handshake for each look cools the key
+
     def answers(port: int) -> int:
-        return int(cluster.node(port).info("cluster")["grapevine_hot_key_answers"])
+        return int(nodes[port].info("cluster")["grapevine_hot_key_answers"])
 
     def helped() -> bool:
         assert everybody_asks() == {"first"}
@@ -439,3 +443,30 @@ def test_replicas_help_with_a_hot_key(cluster: LocalCluster, client: redis.Redis
 
     wait_until(is_told_there, "any client may ask it", within_s=20)
     wait_until(lambda: isinstance(said(plain.get, key), redis.exceptions.MovedError), "its time is over")
+
+
+@pytest.mark.parametrize(
+    ("blocks", "adds", "counts"),
+    [
+        ("BLPOP q 0", "RPUSH q a", "LLEN q"),
+        ("BRPOP q 0", "RPUSH q a", "LLEN q"),
+        ("BLMOVE q {q}to LEFT LEFT 0", "RPUSH q a", "LLEN q"),
+        ("BRPOPLPUSH q {q}to 0", "RPUSH q a", "LLEN q"),
+        ("BLMPOP 0 1 q LEFT", "RPUSH q a", "LLEN q"),
+        ("BZPOPMIN q 0", "ZADD q 1 a", "ZCARD q"),
+        ("BZPOPMAX q 0", "ZADD q 1 a", "ZCARD q"),
+        ("BZMPOP 0 1 q MIN", "ZADD q 1 a", "ZCARD q"),
+    ],
+)
+def test_a_client_that_has_gone_takes_no_element(cluster, client, blocks, adds, counts) -> None:
+    primaries = [cluster.node(each.port) for each in cluster.primaries()]
+
+    def blocked() -> int:
+        return sum(each.info("clients")["blocked_clients"] for each in primaries)
+
+    with open_socket(cluster.router_port) as link:
+        link.sendall(f"{blocks}\r\n".encode())
+        wait_until(lambda: blocked() == 1, "the command waits at its node")
+    wait_until(lambda: blocked() == 0, "the router has ended the wait")
+    client.execute_command(*adds.split())
+    assert client.execute_command(*counts.split()) == 1

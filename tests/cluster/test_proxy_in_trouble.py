@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import signal
-import socket
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -18,6 +17,7 @@ from pymemcache.exceptions import MemcacheError
 
 from bench.measure import resident_bytes
 from client.ports import free_port
+from tests.cluster.access import connect, open_socket
 from tests.cluster.local import LocalCluster, running_cluster
 from tests.cluster.test_reshard import move
 from tests.oracle import Wire
@@ -43,7 +43,7 @@ class Workers:
         self.longest_s = 0.0
 
     def __call__(self, work: Callable[[redis.Redis, int], None]) -> None:
-        with closing(redis.Redis(port=self._port, decode_responses=True, retry=None)) as client:
+        with closing(connect(self._port, decode_responses=True, retry=None)) as client:
             self._repeat(lambda number: work(client, number))
 
     def cache(self, port: int) -> None:
@@ -99,10 +99,14 @@ def scripted(client: redis.Redis, number: int) -> None:
     assert digest == LOOK
     key = f"scripted:{number % 50}"
     assert client.set(key, number)
-    assert client.evalsha_ro(LOOK, 1, key) == str(number)
-    with client.pipeline() as pipeline:
-        pipeline.execute_command("EVALSHA_RO", LOOK, 1, key)
-        assert pipeline.execute() == [str(number)]
+    try:
+        assert client.evalsha_ro(LOOK, 1, key) == str(number)
+        with client.pipeline() as pipeline:
+            pipeline.execute_command("EVALSHA_RO", LOOK, 1, key)
+            assert pipeline.execute() == [str(number)]
+    except redis.ResponseError as error:  # a script that was in flight at a crash is not resent
+        if "may have been the cause" not in str(error):
+            raise
 
 
 def cached(client: Client, number: int) -> None:
@@ -135,8 +139,7 @@ def working(cluster: LocalCluster) -> Iterator[Workers]:
 @contextmanager
 def hearing(cluster: LocalCluster) -> Iterator[Wire]:
     """Somebody who listens, at the node of the first slots: the router chooses it by the client's number."""
-    address = ("127.0.0.1", cluster.router_port)
-    with socket.create_connection(address, timeout=30) as link, closing(Wire(link)) as wire:
+    with open_socket(cluster.router_port) as link, closing(Wire(link)) as wire:
         assert int(wire.call(b"CLIENT", b"ID")[1:]) < 16384 // cluster.shards
         assert wire.call(b"SUBSCRIBE", b"news").endswith(b":1\r\n")
         yield wire
@@ -144,7 +147,7 @@ def hearing(cluster: LocalCluster) -> Iterator[Wire]:
 
 def test_dead_and_frozen_primaries_are_not_noticed(tmp_path: Path) -> None:
     with (
-        running_cluster(tmp_path, settings=CARRIES, memcached=True) as cluster,
+        running_cluster(tmp_path, settings=CARRIES, memcached=True, secured=False) as cluster,
         hearing(cluster) as listener,
         working(cluster) as workers,
     ):
@@ -164,7 +167,9 @@ def test_dead_and_frozen_primaries_are_not_noticed(tmp_path: Path) -> None:
 
 def test_slots_move_under_clients(tmp_path: Path) -> None:
     """One by one, as redis-cli moves them: half of a slot's keys are here, half are there."""
-    with running_cluster(tmp_path, shards=2, replicas=0, settings=CARRIES, memcached=True) as cluster:
+    with running_cluster(
+        tmp_path, shards=2, replicas=0, settings=CARRIES, memcached=True, secured=False
+    ) as cluster:
         client = cluster.node(cluster.router_port, decode_responses=True)
         ids = {port: cluster.node(port).execute_command("CLUSTER MYID").decode() for port in cluster.ports}
         with working(cluster) as workers:
@@ -227,7 +232,9 @@ def answered(client: redis.Redis, key: str) -> bool:
 
 def test_replicas_answer_those_who_only_read(tmp_path: Path) -> None:
     port = free_port()
-    with running_cluster(tmp_path, settings=(*CARRIES, f"router-reader-port={port}")) as cluster:
+    with running_cluster(
+        tmp_path, settings=(*CARRIES, f"router-reader-port={port}"), secured=False
+    ) as cluster:
         reader = cluster.node(port, decode_responses=True)
         assert reader.set("k", "v")
 

@@ -13,6 +13,7 @@ from chaos.scenarios.hurt_primary import Fault, Plan, Result, run
 from chaos.scenarios.watch import CannotBegin
 from client.connection import WriteOutcome
 from client.topology import Address
+from tests.cluster.access import logged_in
 from tests.cluster.local import LocalCluster, grapevine, raw, running_cluster
 from tests.waiting import wait_until
 
@@ -32,7 +33,8 @@ def quorum_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCl
 
 def scenario(cluster: LocalCluster, **more: object) -> Result:
     plan = Plan(Address("127.0.0.1", cluster.port), durability="quorum", seed=3, **more)  # type: ignore[arg-type]
-    return trio.run(run, plan, print)
+    with logged_in(cluster.port):
+        return trio.run(run, plan, print)
 
 
 @pytest.mark.parametrize("fault", [Fault.KILL, Fault.FREEZE])

@@ -107,7 +107,7 @@ def test_the_router_says_what_it_is(cluster: LocalCluster) -> None:
     info = router.info()
     assert info["grapevine_kind"] == "router"
     assert info["redis_version"] == REDIS_VERSION
-    assert info["tcp_port"] == cluster.router_port
+    assert info["tcp_port"] == 0, "it has only a TLS port"
     assert info["cluster_enabled"] == 1
     assert router.ping()
     assert router.client_id() > 0

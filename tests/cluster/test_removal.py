@@ -4,6 +4,7 @@ import subprocess
 
 import pytest
 
+from tests.cluster.access import cli_options
 from tests.cluster.local import LocalCluster, raw
 from tests.waiting import wait_until
 
@@ -30,7 +31,7 @@ def test_what_del_node_and_forget_remove_stays_away(own_cluster: LocalCluster) -
         for number in range(300):
             client.set(f"key:{number}", number)
     deleted = subprocess.run(
-        ["redis-cli", "--cluster", "del-node", f"127.0.0.1:{entry}", ids[first]],
+        ["redis-cli", *cli_options(entry), "--cluster", "del-node", f"127.0.0.1:{entry}", ids[first]],
         capture_output=True, text=True, timeout=60, check=False,
     )  # fmt: skip
     assert deleted.returncode == 0, deleted.stdout + deleted.stderr
@@ -54,13 +55,13 @@ def test_what_del_node_and_forget_remove_stays_away(own_cluster: LocalCluster) -
         assert listed(cluster, port) == {ids[port]}
         assert raw(port, "GET key:7")[0].startswith("-CLUSTERDOWN ")
     checked = subprocess.run(
-        ["redis-cli", "--cluster", "check", f"127.0.0.1:{entry}"],
+        ["redis-cli", *cli_options(entry), "--cluster", "check", f"127.0.0.1:{entry}"],
         capture_output=True, text=True, timeout=60, check=False,
     )  # fmt: skip
     assert checked.returncode == 0, checked.stdout + checked.stderr
     assert checked.stdout.count("\nS: ") == 1
     refused = subprocess.run(
-        ["redis-cli", "-p", str(last), "CLUSTER", "FORGET", ids[max(primaries)]],
+        ["redis-cli", *cli_options(entry), "-p", str(last), "CLUSTER", "FORGET", ids[max(primaries)]],
         capture_output=True, text=True, timeout=60, check=False,
     )  # fmt: skip
     assert refused.stdout.startswith("ERR"), refused.stdout

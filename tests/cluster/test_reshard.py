@@ -12,6 +12,7 @@ import redis
 from redis.cluster import RedisCluster
 
 from client.ports import free_ports
+from tests.cluster.access import cli_options
 from tests.cluster.local import LocalCluster, process, running_cluster
 from tests.oracle import RedisServer
 from tests.waiting import wait_until
@@ -52,7 +53,8 @@ def test_redis_cli_moves_slots_while_clients_write(tmp_path: Path) -> None:
             move(cluster, slot, source, target, ids)
             cluster.whole()  # replicas hear of the slot a moment later, and redis-cli wants all to agree
             resharded = subprocess.run(
-                ["redis-cli", "--cluster", "reshard", f"127.0.0.1:{first}", "--cluster-from", ids[source],
+                ["redis-cli", *cli_options(first), "--cluster", "reshard", f"127.0.0.1:{first}",
+                 "--cluster-from", ids[source],
                  "--cluster-to", ids[target], "--cluster-slots", "5", "--cluster-yes"],
                 capture_output=True, text=True, timeout=120, check=False,
             )  # fmt: skip
@@ -111,7 +113,7 @@ def test_redis_cli_brings_keys_together_whose_move_was_given_up(cluster: LocalCl
         third.execute_command("CLUSTER SETSLOT", slot, "NODE", ids[target])
         third.execute_command("CLUSTER SLOTS")
         assert here.execute_command("CLUSTER COUNTKEYSINSLOT", slot) == 20 - part
-        words = ["redis-cli", "--cluster", "fix", f"127.0.0.1:{source}"]
+        words = ["redis-cli", *cli_options(source), "--cluster", "fix", f"127.0.0.1:{source}"]
         fixed = subprocess.run(words, capture_output=True, text=True, timeout=60, check=False)
         assert fixed.returncode == 0, fixed.stdout + fixed.stderr
         assert [client.get(key) for key in keys] == [key.encode() for key in keys]

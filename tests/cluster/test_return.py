@@ -15,6 +15,7 @@ from client.topology import NodeLine
 from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import read_record
 from gossip.slots import slot_of
+from tests.cluster.access import connect
 from tests.cluster.local import LocalCluster, grapevine, running_cluster, up
 from tests.power_switch import PowerSwitch
 from tests.waiting import wait_until
@@ -23,7 +24,7 @@ pytestmark = pytest.mark.slow
 
 
 def test_data_is_there_after_down_and_up(tmp_path: Path) -> None:
-    with running_cluster(tmp_path, shards=2, settings=("save=3600 1",)) as cluster:
+    with running_cluster(tmp_path, shards=2, settings=("save=3600 1", "appendonly=no")) as cluster:
         with cluster.client() as client:
             for number in range(200):
                 client.set(f"key:{number}", number)
@@ -44,7 +45,7 @@ class Counter(threading.Thread):
         super().__init__(daemon=True)
         self.key = next(f"c{n}" for n in range(1_000_000) if slot_of(b"c%d" % n) == primary.first_slot)
         # Of its own: redis-py fails in unexpected ways when somebody else closes it within a request.
-        self.client = redis.Redis(port=primary.address.port, socket_timeout=10)
+        self.client = connect(primary.address.port, socket_timeout=10)
         self.count = 0
         self.start()
 

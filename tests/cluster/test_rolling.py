@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import signal
-import socket
 import statistics
 import threading
 import time
@@ -14,6 +13,7 @@ import redis
 
 from deploy.local.processes import identify, is_alive, send_signal
 from gossip.slots import slot_of
+from tests.cluster.access import open_socket
 from tests.cluster.local import LocalCluster
 from tests.waiting import wait_until
 
@@ -66,7 +66,7 @@ def end(cluster: LocalCluster, port: int, how: str) -> tuple[float, float]:
     if how == "SIGTERM":
         assert send_signal(key, signal.SIGTERM)
     else:
-        with socket.create_connection(("127.0.0.1", port), timeout=10) as client:
+        with open_socket(port, 10) as client:
             client.sendall(how.encode() + b"\r\n")
             assert client.recv(100) == b"", "never answered: the connection ends"
     wait_until(lambda: not is_alive(key))

@@ -3,10 +3,10 @@
 import threading
 
 import pytest
-import redis
 from redis.exceptions import ResponseError
 
 from client.topology import Address
+from tests.cluster.access import connect
 from tests.cluster.local import LocalCluster
 from tests.waiting import wait_until
 
@@ -37,7 +37,7 @@ def test_a_script_of_three_seconds_causes_no_failover(cluster: LocalCluster) -> 
     answers: list[object] = []
 
     def run() -> None:
-        with redis.Redis(port=owner.port, socket_timeout=30) as client:
+        with connect(owner.port, socket_timeout=30) as client:
             answers.append(client.eval(SPIN % 3, 1, "long"))
 
     script = threading.Thread(target=run)

@@ -15,6 +15,7 @@ from redis.commands.search.field import NumericField, TagField, VectorField
 from redis.commands.search.index_definition import IndexDefinition, IndexType
 from redis.commands.search.query import Query
 
+from tests.cluster.access import client_options, connect
 from tests.cluster.group import running_group
 from tests.cluster.local import LocalCluster, grapevine, raw, running_cluster
 
@@ -56,9 +57,13 @@ def searching(cluster: LocalCluster) -> Iterator[None]:
     over = threading.Event()
 
     def search() -> None:
-        with redis.Redis(port=cluster.router_port, protocol=2, socket_timeout=30) as client:
+        with connect(cluster.router_port, protocol=2, socket_timeout=30) as client:
             while not over.wait(0.1):
-                check(client)
+                try:
+                    check(client)
+                except redis.ResponseError as error:  # a query that was in flight at a crash is not resent
+                    if "may have been the cause" not in str(error):
+                        raise
             check(client)
 
     with ThreadPoolExecutor() as pool:
@@ -76,7 +81,9 @@ def succeed(*words: object) -> None:
 
 
 def test_plain_and_cluster_clients_see_all_shards(indexed: LocalCluster) -> None:
-    with redis.RedisCluster(host="127.0.0.1", port=indexed.port, protocol=2) as cluster_client:
+    with redis.RedisCluster(
+        "127.0.0.1", indexed.port, protocol=2, **client_options(indexed.port)
+    ) as cluster_client:
         for client in (cluster_client, indexed.node(indexed.router_port, protocol=2)):
             check(client)
             assert int(client.ft("i").info()["num_docs"]) == len(KEYS)
@@ -120,7 +127,7 @@ def test_json_documents_of_all_shards_are_found(indexed: LocalCluster) -> None:
 def test_vector_sets_and_bloom_filters_work_through_the_proxy(
     indexed: LocalCluster, protocol: int, database: int
 ) -> None:
-    with redis.Redis(port=indexed.router_port, protocol=protocol, db=database) as proxy:
+    with connect(indexed.router_port, protocol=protocol, db=database) as proxy:
         for key in "ab":  # one on each shard
             assert proxy.vset().vadd(key, [1, 0], "x", attributes={"n": 1})
             assert proxy.vset().vadd(key, [0, 1], "y", attributes={"n": 2})

@@ -33,7 +33,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
         "slowlog-log-slower-than=500",
     )
     place = tmp_path_factory.mktemp("cluster")
-    with running_cluster(place, settings=settings, zones=("a", "b", "c")) as cluster:
+    with running_cluster(place, settings=settings, zones=("a", "b", "c"), secured=False) as cluster:
         cluster.http_port = port + 6  # the router's
         yield cluster
 

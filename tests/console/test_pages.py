@@ -31,7 +31,7 @@ def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[LocalClu
     port = free_ports(5)[0]
     place = tmp_path_factory.mktemp("cluster")
     settings = (f"http-port={port}", "slowlog-log-slower-than=0")
-    with running_cluster(place, shards=2, settings=settings, zones=("a", "b")) as cluster:
+    with running_cluster(place, shards=2, settings=settings, zones=("a", "b"), secured=False) as cluster:
         yield cluster, Page(f"http://127.0.0.1:{port + 4}")
 
 

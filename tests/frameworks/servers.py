@@ -69,10 +69,12 @@ def serving(mode: str) -> Iterator[int]:
             elif mode == "memcached-cluster":
                 yield stack.enter_context(threaded_cache(directory, 2))
             elif mode == "proxy":
-                carries = running_cluster(directory, settings=("router-mode=proxy",))
+                carries = running_cluster(directory, settings=("router-mode=proxy",), secured=False)
                 yield stack.enter_context(carries).router_port
             elif mode == "cluster":
-                cluster = running_cluster(directory, settings=("cluster-databases=2",), zones=("a", "b"))
+                cluster = running_cluster(
+                    directory, settings=("cluster-databases=2",), zones=("a", "b"), secured=False
+                )
                 yield stack.enter_context(cluster).port
             else:
                 yield stack.enter_context(running_group(directory, replicas=1)).primary

@@ -72,7 +72,7 @@ def follow(capsys):
 
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory):
-    with running_cluster(tmp_path_factory.mktemp("new"), shards=2, replicas=1) as cluster:
+    with running_cluster(tmp_path_factory.mktemp("new"), shards=2, replicas=1, secured=False) as cluster:
         yield cluster
 
 
@@ -157,7 +157,7 @@ def test_a_server_takes_the_writes_back_until_it_is_released(tmp_path, follow):
 
 
 def test_a_second_region_takes_over_and_the_first_returns_as_follower(tmp_path, new, follow):
-    with running_cluster(tmp_path, shards=1, replicas=0) as first:
+    with running_cluster(tmp_path, shards=1, replicas=0, secured=False) as first:
         old = first.router_port
         ask(first.port, "SET early 1")
         follow(new, url(old))

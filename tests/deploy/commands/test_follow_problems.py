@@ -26,7 +26,7 @@ pytestmark = [pytest.mark.slow]
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    with running_cluster(tmp_path_factory.mktemp("new"), shards=1, replicas=0) as running:
+    with running_cluster(tmp_path_factory.mktemp("new"), shards=1, replicas=0, secured=False) as running:
         yield running
 
 

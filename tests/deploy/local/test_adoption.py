@@ -119,7 +119,7 @@ def test_up_takes_a_running_cluster_over(tmp_path: Path) -> None:
 @pytest.mark.parametrize("with_launcher", [True, False])
 def test_down_ends_a_node_that_was_started_by_hand(tmp_path: Path, with_launcher: bool) -> None:
     directory = tmp_path / "cluster"
-    with running_cluster(directory, shards=1, restart=False) as cluster:
+    with running_cluster(directory, shards=1, restart=False, secured=False) as cluster:
         port = cluster.port + 1
         kill(running(directory)[f"node-{port}"])
         if not with_launcher:

@@ -1,0 +1,64 @@
+"""Real pods with the chart's Secrets, as processes on loopback addresses. Only their names are made up."""
+
+import subprocess
+import sys
+from contextlib import ExitStack, suppress
+
+import pytest
+import redis
+
+from client.ports import free_ports
+from deploy.local.certificates import make_certificates
+from tests.cluster.local import HERE
+from tests.waiting import wait_until
+
+pytestmark = pytest.mark.slow
+
+PASSWORD = "of-the-secret"
+POD = """
+import socket, sys
+from deploy.kubernetes.pod import main
+name, look_up = sys.argv[1], socket.getaddrinfo
+socket.gethostname = lambda: name
+socket.getfqdn = lambda: name + ".pods"
+def getaddrinfo(host, *rest, **options):
+    text = host.decode() if isinstance(host, bytes) else host or ""
+    return look_up(f"127.0.0.{int(text[5:-5]) + 2}" if text.endswith(".pods") else host, *rest, **options)
+socket.getaddrinfo = getaddrinfo
+sys.exit(main(sys.argv[2:]))
+"""
+
+
+def test_replicas_sync_with_a_password_tls_and_an_aof(tmp_path):
+    port = free_ports(1).start
+    secret = tmp_path / "secret"
+    secret.mkdir()
+    (secret / "password").write_text(PASSWORD + "\n")
+    make_certificates(tmp_path, ["127.0.0.2"])
+    for made, mounted in (("node.crt", "tls.crt"), ("node.key", "tls.key"), ("ca.crt", "ca.crt")):
+        (tmp_path / "tls" / made).rename(secret / mounted)
+    hosts = [f"127.0.0.{number + 2}" for number in range(4)]
+    with ExitStack() as stack:
+        log = stack.enter_context((tmp_path / "log").open("w"))
+        for number, host in enumerate(hosts):
+            words = ["node", "--port", str(port), "--nodes", f"pods:{port}", "--shards", "2"]
+            words += ["--dir", str(tmp_path / host), "--set", f"bind={host}", "--set", "appendonly=yes"]
+            words += ["--password-file", str(secret / "password"), "--tls-dir", str(secret)]
+            pod = subprocess.Popen(
+                [sys.executable, "-c", POD, f"pods-{number}", *words], cwd=HERE, stderr=log
+            )
+            stack.enter_context(pod)
+            stack.callback(pod.kill)
+        options = {"password": PASSWORD, "ssl": True, "ssl_cert_reqs": "none", "retry": None}
+        clients = [stack.enter_context(redis.Redis(host, port, **options)) for host in hosts]
+
+        def links():
+            with suppress(redis.ConnectionError):
+                return [client.info("replication").get("master_link_status") for client in clients]
+            return []
+
+        wait_until(
+            lambda: links().count("up") == 2,
+            "both replicas have synced",
+            describe=(tmp_path / "log").read_text,
+        )
