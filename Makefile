@@ -1,7 +1,7 @@
 # Every target prepares .venv first (deploy/prepare.sh: quick when nothing changed).
 # Options for a target's command go into ARGS: make test ARGS="-k router -x"
 .DEFAULT_GOAL := help
-.PHONY: help up manage test quick peers frameworks awsclients console sanitize mutants kubernetes partitions lifecycle site image build wheel bench lint clean
+.PHONY: help up manage test quick peers lowest frameworks awsclients console sanitize mutants kubernetes partitions lifecycle site image build wheel bench lint clean
 ARGS ?=
 BIN := .venv/bin
 export PATH := $(PATH):$(CURDIR)/.venv/peers/bin
@@ -35,6 +35,10 @@ quick: ## build and run only the fast tests
 
 peers: ## install Redis 7.4, Redis 8, Valkey 9 and Helm for the tests that use them (needs micromamba)
 	@sh tests/install_peers.sh
+
+lowest: ## run a node and a cluster with the lowest declared version of each dependency
+	$(PREPARE) test
+	@$(BIN)/python -m tests.lowest_versions $(ARGS)
 
 frameworks: ## run Celery, BullMQ, Jedis and others against Grapevine; installs them below .frameworks
 	$(PREPARE) test
