@@ -87,8 +87,7 @@ class FollowManager:
         elif setting.mode != "following":
             return
         has_own_data = not (replication.is_replica or replication.loading)
-        if has_own_data:  # the source decides what expires and what is evicted
-            role.engine.keyspace.follower = setting.mode == "following"
+        replication.note_source(setting.mode == "following")
         copies = setting.mode == "following" and role.election.leads and has_own_data and replication.complete
         term = (
             (setting.generation, shard.id, replication.history.id, role.engine.effects.breaks)

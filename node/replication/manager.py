@@ -100,7 +100,7 @@ class ReplicationManager:
         self.resumed = False
         self.loading = False
         self._take_back: Callable[[], None] = lambda: None  # undoes the beginning of a full sync
-        self._replaying = False
+        self._replaying = self._has_source = False
         self._withheld = False
         self._syncing = False
         self._restoring = False
@@ -396,9 +396,14 @@ class ReplicationManager:
                 self.follower.follow(self._target, self._myself())
         self._update_loading()
 
+    def note_source(self, following: bool) -> None:
+        """Records whether our cluster follows another, which then decides what expires and is evicted."""
+        self._has_source = following
+        self._update_follower()
+
     def _update_follower(self) -> None:
         """The only place that decides whether this node may expire and evict keys by itself."""
-        self._engine.keyspace.follower = self.is_replica or self._replaying
+        self._engine.keyspace.follower = self.is_replica or self._replaying or self._has_source
 
     def _update_loading(self) -> None:
         self._engine.loading = self.loading or self._withheld or self._syncing or self._restoring

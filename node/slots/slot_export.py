@@ -1,6 +1,6 @@
 """The source's side of one slot migration. Runs as a background job, also in the simulator.
 
-    clients served    what we have besides keys goes to the target (../shard_state.py), then a picture of the
+    clients served    our state besides keys goes to the target (node/shard_state.py), then a picture of the
                       slots, then what has changed, again and again
                       everybody learns that these slots may go (ShardView.giving); the voters promise
     writes held       the last changes; the target's replicas have all of it
