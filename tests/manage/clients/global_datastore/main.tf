@@ -1,5 +1,6 @@
 # A primary with its own parameter group, and a secondary in another region.
 variable "url" { type = string }
+variable "port" { type = number }
 
 provider "aws" {
   region                      = "us-east-1"
@@ -37,6 +38,7 @@ resource "aws_elasticache_replication_group" "primary" {
   replication_group_id = "east"
   description          = "East"
   node_type            = "cache.t4g.micro"
+  port                 = var.port
   parameter_group_name = aws_elasticache_parameter_group.shop.name
 }
 
@@ -49,5 +51,6 @@ resource "aws_elasticache_replication_group" "secondary" {
   provider                    = aws.west
   replication_group_id        = "west"
   description                 = "West"
+  port                        = var.port
   global_replication_group_id = aws_elasticache_global_replication_group.shop.global_replication_group_id
 }
