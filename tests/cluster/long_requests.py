@@ -11,20 +11,21 @@ from functools import cache
 from tests.protocol import request
 
 VALUES = """
-    set @string <text> | set @short <letters> | set @small <kilobyte> | set <long_name> 1 | sadd @one <kilobyte>
-    hset @field f <kilobyte> | zadd @member 1 <kilobyte> | rpush @list <members> | sadd @set <members>
-    hset @hash <pairs> | zadd @zset <scored> | geoadd @geo <places> | pfadd @hll <members> | <entries>
-    xgroup create @stream g 0 | xreadgroup group g c streams @stream > | json.set @json $ <document>
-    bf.madd @bloom <members> | <vectors> | sadd @longs <letters> | hset @longh <letters> 1
-    zadd @longz 1 <letters> | ft.create index on json prefix 1 @json schema $[0].a as a numeric
+    set @string <text> | set @short <letters> | set @small <kilobyte> | set <long_name> 1
+    sadd @one <kilobyte> | hset @field f <kilobyte> | zadd @member 1 <kilobyte> | rpush @list <members>
+    sadd @set <members> | hset @hash <pairs> | zadd @zset <scored> | geoadd @geo <places>
+    pfadd @hll <members> | <entries> | xgroup create @stream g 0 | xreadgroup group g c streams @stream >
+    json.set @json $ <document> | bf.madd @bloom <members> | <vectors> | sadd @longs <letters>
+    hset @longh <letters> 1 | zadd @longz 1 <letters>
+    ft.create index on json prefix 1 @json schema $[0].a as a numeric
 """
 
 REQUESTS = """
     mset <keys_values> | msetnx <keys_values> | msetex <count> <keys_values> ex 1000 | mget <keys>
     mget <small_often> | exists <keys> | touch <keys> | keys * | keys <pattern> | scan 0 count <count>
     scan 0 count <count> match <pattern> | watch <keys>; unwatch | unlink <keys> | del <keys>
-    lcs @short @short | bitop xor @t <string_often> | bitfield @t <bit_writes> | bitfield_ro @string <bit_reads>
-    pfadd @t <members> | pfcount <hll_often> | pfmerge @t <hll_often>
+    lcs @short @short | bitop xor @t <string_often> | bitfield @t <bit_writes>
+    bitfield_ro @string <bit_reads> | pfadd @t <members> | pfcount <hll_often> | pfmerge @t <hll_often>
     hset @t <pairs> | hmset @t <pairs> | hmget @hash <members> | hmget @field <f_often> | hgetall @hash
     hkeys @hash | hvals @hash | hash > hdel @t <members> | hrandfield @hash <most> withvalues
     hrandfield @field -<count> withvalues | hscan @hash 0 count <count> | hscan @longh 0 match <pattern>
@@ -43,26 +44,26 @@ REQUESTS = """
     zset > zpopmin @t <half> | zset > zpopmax @t <most> | zset > zmpop 1 @t min count <most>
     zset > bzmpop 1 1 @t max count <half> | bzpopmin <missing> 0.01 | bzpopmax <missing> 0.01
     zunion 2 @zset @set | zunionstore @t 2 @zset @set | zinter 2 @zset @set | zinterstore @t 2 @zset @set
-    zintercard 2 @zset @set | zdiff 2 @zset @member | zdiffstore @t 2 @zset @member
-    zrandmember @zset <half> | zrandmember @member -<count> | zscan @zset 0 count <count>
-    zscan @longz 0 match <pattern> | geoadd @t <places> | geopos @geo <members> | geohash @geo <members>
+    zintercard 2 @zset @set | zdiff 2 @zset @member | zdiffstore @t 2 @zset @member | zrandmember @zset <half>
+    zrandmember @member -<count> | zscan @zset 0 count <count> | zscan @longz 0 match <pattern>
+    geoadd @t <places> | geopos @geo <members> | geohash @geo <members>
     geosearch @geo fromlonlat 1 1 byradius 9000 km asc withdist | georadius @geo 1 1 9000 km desc
     geosearchstore @t @geo fromlonlat 1 1 byradius 9000 km | georadius_ro @geo 1 1 9000 km
-    georadiusbymember @geo 1 9000 km | georadiusbymember_ro @geo 1 9000 km
-    sort @list alpha store @t | sort_ro @list by {w}k* get {w}k* get # | sort @set by nosort get {w}small*
-    dump @hash | dump @zset | dump @list | dump @stream | dump @json | restore @t 0 <payload>
-    copy @hash @t | copy @zset @t | copy @list @t | copy @stream @t | copy @set @t
-    lpush @t <members> | rpush @t <members> | list > lpushx @t <members> | list > rpushx @t <members>
-    list > linsert @t before none x | list > lpop @t <most> | list > rpop @t <most> | list > lrem @t 0 none
-    list > ltrim @t <half> <half> | lrange @list 0 -1 | lpos @list none | lpos @list none rank -1
-    list > lmpop 1 @t left count <most> | list > blmpop 1 1 @t right count <most> | blpop <missing> 0.01
-    brpop <missing> 0.01 | xadd @t * <pairs> | xrange @stream - + | xrevrange @stream + -
-    stream > xtrim @t maxlen 1 acked | stream > xdel @t <ids> | stream > xdelex @t delref ids <tenth> <ids>
-    stream > xackdel @t g ids <tenth> <ids> | xread streams @stream 0 | stream > xack @t g <ids>
-    xreadgroup group g c streams @stream 0 | xpending @stream g - + <count> | xinfo stream @stream full count 0
-    stream > xclaim @t g d 0 <ids> | stream > xautoclaim @t g d 0 0 count <count>
-    stream > xgroup delconsumer @t g c | json.set @t $ <document> | json.get @json <filter>
-    json.get @json <roots> | json.mget @json @json @json $ | json.mset @t $ <document> | json.type @json <filter>
+    georadiusbymember @geo 1 9000 km | georadiusbymember_ro @geo 1 9000 km | sort @list alpha store @t
+    sort_ro @list by {w}k* get {w}k* get # | sort @set by nosort get {w}small* | dump @hash | dump @zset
+    dump @list | dump @stream | dump @json | restore @t 0 <payload> | copy @hash @t | copy @zset @t
+    copy @list @t | copy @stream @t | copy @set @t | lpush @t <members> | rpush @t <members>
+    list > lpushx @t <members> | list > rpushx @t <members> | list > linsert @t before none x
+    list > lpop @t <most> | list > rpop @t <most> | list > lrem @t 0 none | list > ltrim @t <half> <half>
+    lrange @list 0 -1 | lpos @list none | lpos @list none rank -1 | list > lmpop 1 @t left count <most>
+    list > blmpop 1 1 @t right count <most> | blpop <missing> 0.01 | brpop <missing> 0.01 | xadd @t * <pairs>
+    xrange @stream - + | xrevrange @stream + - | stream > xtrim @t maxlen 1 acked | stream > xdel @t <ids>
+    stream > xdelex @t delref ids <tenth> <ids> | stream > xackdel @t g ids <tenth> <ids>
+    xread streams @stream 0 | stream > xack @t g <ids> | xreadgroup group g c streams @stream 0
+    xpending @stream g - + <count> | xinfo stream @stream full count 0 | stream > xclaim @t g d 0 <ids>
+    stream > xautoclaim @t g d 0 0 count <count> | stream > xgroup delconsumer @t g c
+    json.set @t $ <document> | json.get @json <filter> | json.get @json <roots>
+    json.mget @json @json @json $ | json.mset @t $ <document> | json.type @json <filter>
     json.strlen @json $..* | json.arrlen @json $..* | json.objlen @json $..* | json.objkeys @json $..*
     json.resp @json | json.arrindex @json $ <object> | json > json.merge @t $[*] <object>
     json > json.del @t <filter> | json > json.forget @t $[*].a | json > json.clear @t $..*
@@ -72,15 +73,17 @@ REQUESTS = """
     json.debug depth @json | json.debug fields @json $..* | json.debug memory @json $..*
     bf.madd @t <members> | bf.insert @t items <members> | bf.mexists @bloom <members>
     vsim @vectors ele 0 count 64 filter <terms> | vrandmember @vectors -<count> | vrange @vectors - +
-    ft.search index <query> timeout 100 return 128 <filters> | ft.aggregate index <query> load 4 <some_filters>
-    multi; <commands>; exec | multi; lcs @short @short; exec | eval <endless> 1 @short | eval_ro <endless> 1 @short
+    ft.search index <query> timeout 100 return 128 <filters>
+    ft.aggregate index <query> load 4 <some_filters> | multi; <commands>; exec
+    multi; lcs @short @short; exec | eval <script> 1 @short | eval_ro <script> 1 @short
     script exists <members> | pubsub numsub <members> | pubsub shardnumsub <members>
-    subscribe <channels>; unsubscribe | psubscribe <channels>; punsubscribe | ssubscribe <channels>; sunsubscribe
-    psubscribe <pattern>; publish <letters> x; punsubscribe | subscribe <letters>; pubsub channels <pattern>; reset
+    subscribe <channels>; unsubscribe | psubscribe <channels>; punsubscribe
+    ssubscribe <channels>; sunsubscribe | psubscribe <pattern>; publish <letters> x; punsubscribe
+    subscribe <letters>; pubsub channels <pattern>; reset
     ssubscribe <letters>; pubsub shardchannels <pattern>; reset | config get <stars> | command info <gets>
     command docs <gets> | command getkeys mget <keys> | command getkeysandflags mget <keys> | info <members>
-    clusterscan 0-{w}-0 count <count> match <pattern>
-    latency histogram <gets> | client list id <numbers> | tag @small <tags> | invalidate <tags>
+    clusterscan 0-{w}-0 count <count> match <pattern> | latency histogram <gets> | client list id <numbers>
+    tag @small <tags> | invalidate <tags>
 """
 
 # Their work is constant, or linear in one string or in what the node's limits allow.
@@ -178,7 +181,7 @@ def words(count: int) -> dict[str, Callable[[], list[bytes]]]:
         "roots": lambda: [b"$"] * 8,
         "query": lambda: [b"@a:[-inf inf]"],
         "terms": lambda: [b" or ".join(b".z==%d" % number for number in range(10_000))],
-        "endless": lambda: [b"return #redis.call('lcs', KEYS[1], KEYS[1])"],
+        "script": lambda: [b"return #redis.call('lcs', KEYS[1], KEYS[1])"],
         "stars": lambda: [b"*a*b%d" % number for number in range(count // 100)],
         "gets": lambda: [b"get"] * tenth,
     }

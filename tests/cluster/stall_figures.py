@@ -70,6 +70,7 @@ class Probe:
         if self.client.info("cluster")["cluster_enabled"]:
             self.client.execute_command("READONLY")
         self.longest_ms = 0.0
+        self.errors: list[str] = []
 
     def _run(self, done: threading.Event) -> None:
         while not done.wait(0.002):
@@ -77,7 +78,8 @@ class Probe:
             try:
                 self.client.get("other")
             except redis.ResponseError as error:
-                assert str(error).startswith("BUSY"), error
+                if not str(error).startswith("BUSY"):
+                    self.errors.append(str(error))
             self.longest_ms = max(self.longest_ms, processor_ms(self.pid) - before_ms)
 
     @contextmanager
@@ -91,6 +93,7 @@ class Probe:
         finally:
             done.set()
             thread.join()
+        assert self.errors == []
 
 
 def measure(

@@ -193,5 +193,5 @@ def test_a_search_times_out_while_it_loads_fields(client):
     found = client.execute_command(*search, "timeout", 60_000, "return", 2, "$[?(@.a==19999)]", "$[?(@.a<0)]")
     assert found == [1, b"json", [b"$[?(@.a==19999)]", b'{"a":19999}']]
     paths = [f"$[?({'||'.join(['@.a==-1'] * 15)})].f{number}" for number in range(128)]
-    with pytest.raises(redis.ResponseError, match="(?i)time"):
+    with pytest.raises(redis.ResponseError, match=r"(?i)time"):
         client.execute_command(*search, "timeout", 20, "return", 128, *paths)

@@ -189,7 +189,7 @@ cdef class Call(HeldReplies):
         cdef bint brief = command.brief and self.argc <= BRIEF_ARGUMENTS_MAX
         cdef uint64_t begun_ticks
         cdef int64_t hits = self.keyspace.hits
-        cdef bint indexed = False, outermost
+        cdef bint indexed = False, outermost, any_key
         if not brief and engine.timed_count:
             self.timed(False)
         begun_ticks = engine.ticks_mark  # kept here, because EXEC calls others
@@ -213,8 +213,9 @@ cdef class Call(HeldReplies):
             if self.dirty:
                 self._propagate()
                 if self.keyspace.indexer is not None and progress.halted == 0:  # a halted write's value may be incomplete
-                    progress.any_key = True
+                    any_key, progress.any_key = progress.any_key, True
                     indexed = self.keyspace.indexer.catch_up(not self.running_script_or_multi)
+                    progress.any_key = any_key
             elif command.flags & FLAG_WRITE and self.keyspace.hits == hits:
                 _use_key(self, command)
         finally:
