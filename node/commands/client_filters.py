@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from node.commands.arguments import SYNTAX_ERROR, integer, shown
 from node.context import process_of
+from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.requests.reply import CommandError
 
 if TYPE_CHECKING:
@@ -80,7 +81,10 @@ def _read_filter(caller: Session, option: str, values: list[bytes]) -> Filter:
     name, value, text = option.removeprefix("not-"), values[0], shown(values[0])
     match name:
         case "id":
-            ids = {integer(word, "ERR client-id should be greater than 0", low=1) for word in values}
+            ids = {
+                integer(word, "ERR client-id should be greater than 0", low=1)
+                for word in with_checkpoints(values)
+            }
             return lambda other: other.id in ids
         case "type":
             if value.lower() not in _TYPES:

@@ -83,7 +83,7 @@ REQUESTS = """
     ssubscribe <letters>; pubsub shardchannels <pattern>; reset | config get <stars> | command info <gets>
     command docs <gets> | command getkeys mget <keys> | command getkeysandflags mget <keys> | info <members>
     clusterscan 0-{w}-0 count <count> match <pattern> | latency histogram <gets> | client list id <numbers>
-    tag @small <tags> | invalidate <tags>
+    tag @small <tags> | invalidate gone <tags>
 """
 
 # Their work is constant, or linear in one string or in what the node's limits allow.

@@ -165,7 +165,7 @@ def main() -> int:
     began_s = time.monotonic()
     with (
         tempfile.TemporaryDirectory() as directory,
-        running_cluster(Path(directory), shards=1, settings=tuple(options.set)) as cluster,
+        running_cluster(Path(directory), shards=1, secured=False, settings=tuple(options.set)) as cluster,
     ):
         port = cluster.primaries()[0].port
         probes = [Probe(each) for each in sorted(cluster.ports, key=lambda each: each != port)]

@@ -1,11 +1,10 @@
-from node.commands.table import CommandSpec
 from node.engine.sockets.pump import Pump
 
 class LongWork:
     """Runs the pump on stacks of its own, so that long commands and scripts can halt. See long_work.pyx."""
 
     first_slice_us: int
-    def __init__(self, pump: Pump, busy_row: CommandSpec) -> None: ...
+    def __init__(self, pump: Pump, busy_row: object) -> None: ...
     @property
     def halted(self) -> bool:
         """Whether a command or a script stands still."""
