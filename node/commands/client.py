@@ -21,6 +21,7 @@ from node.commands.help import answer_help
 from node.commands.table import command
 from node.commands.tracking import caching, getredir, tracking, trackinginfo
 from node.context import node_of, process_of
+from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.requests.reply import NO_REPLY, OK, UNBLOCK_NOTE, UNBLOCKED, CommandError, Reply, Verbatim
 from node.engine.sockets.census import memory_of
 from node.replication.standalone_failover import Phase
@@ -78,7 +79,8 @@ def info(session: Session, _args: list[bytes]) -> Reply:
 def listing(session: Session, args: list[bytes]) -> Reply:
     """CLIENT LIST [filter ...]."""
     options = dict(split_options(args[2:], _INVALID_ID))
-    ids = [integer(word, _INVALID_ID) for word in options.pop("id", ())]  # the reply has their order
+    id_words = with_checkpoints(options.pop("id", ()))
+    ids = [integer(word, _INVALID_ID) for word in id_words]  # the reply has their order
     fits = read_filters(session, options.items())
     return session.reply_in_steps(
         _list_in_steps(session, ids or sorted(process_of(session).pump.sessions), fits)
