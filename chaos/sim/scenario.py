@@ -189,6 +189,7 @@ def draw_from(name: str, content: Mapping[str, object], rng: Random) -> Options:
     clocks = _Table(name, "clocks.", top.table("clocks"), rng)
     spread_ms, drift_ppm = clocks.whole("spread_ms"), clocks.whole("drift_ppm")
     nodes = cluster.integer("nodes", 6)
+    followers = cluster.integer("followers", None) if cluster.has("followers") else 0
     settings = top.table("settings")
     options = Options(
         scenario=name,
@@ -222,8 +223,8 @@ def draw_from(name: str, content: Mapping[str, object], rng: Random) -> Options:
         ),
         faults=tuple(_fault(name, table, rng) for table in top.tables("fault")),
         follower_shards=cluster.integer("follower_shards", None) if cluster.has("follower_shards") else 0,
-        followers=cluster.integer("followers", None) if cluster.has("followers") else 0,
-        redis_source=cluster.has("followers") and cluster.flag("redis_source", default=None),
+        followers=followers,
+        redis_source=bool(followers) and cluster.flag("redis_source", default=None),
     )
     for table in (top, cluster, network, clients, clocks):
         table.refuse_rest()

@@ -78,8 +78,9 @@ class ClusterFence:
         if not beside_others:
             yield from send_follow(self.old, "FENCE", writes_to, *self._showing(tickets))
 
-    def lift(self, tickets: Sequence[int]) -> Steps[None]:
-        yield from send_follow(self.old, "STOP", "FORCE", *self._showing(tickets))
+    def lift(self, tickets: Sequence[int], *, beside_others: bool = False) -> Steps[None]:
+        if not beside_others:
+            yield from send_follow(self.old, "STOP", "FORCE", *self._showing(tickets))
 
     def save(self) -> Steps[list[str]]:
         """The voters have stored it."""
@@ -140,14 +141,14 @@ class ServerFence:
         yield from self._change(self.old.nodes[:1], change)
         yield from self._change(self.old.nodes[1:], change)
 
-    def lift(self, tickets: Collection[int]) -> Steps[None]:
+    def lift(self, tickets: Collection[int], *, beside_others: bool = False) -> Steps[None]:
         """Restores the nodes' own settings. `tickets`: whose fence to lift; empty: anybody's."""
 
         def change(found: _Setting) -> list[Words] | None:
             if found.ticket is None:
                 return []
             if tickets and found.ticket not in tickets:
-                return None
+                return [] if beside_others else None
             lag_was_off, own = divmod(found.replicas % PER_TICKET, LAG_WAS_OFF)
             lag: list[Words] = [("CONFIG", "SET", LAG, 0)] if lag_was_off else []
             return [*lag, ("CONFIG", "SET", REPLICAS, own)]

@@ -215,7 +215,7 @@ class SwitchCore(Core[Switched]):
         pause_ms = int(self._options.timeout_s * 1000) + PAUSE_MARGIN_MS
         yield from self._send_to_primaries(("CLIENT", "PAUSE", pause_ms, "WRITE"))
         if self._can_fence:
-            self._fenced = self._fenced or not (self._beside_others and self._old.is_grapevine)
+            self._fenced = True
             yield from self._fence.close(
                 self._tickets, str(self._follower), beside_others=self._beside_others
             )
@@ -421,7 +421,7 @@ class SwitchCore(Core[Switched]):
                 yield from self._fence.unseal()
             if (yield Survey(self._source)).is_sealed:
                 raise Failed("it refuses REPLICAOF NO ONE")
-        yield from self._fence.lift(self._tickets)
+        yield from self._fence.lift(self._tickets, beside_others=self._beside_others)
         if self._saved:
             yield from self._fence.save()
 
