@@ -9,6 +9,7 @@ import pytest
 
 from deploy.cli import main
 from deploy.site import first_page, menu
+from node.monitoring.metrics import BUDGET_GAUGES
 
 ROOT = Path(__file__).resolve().parents[1]
 DOCUMENTS = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]
@@ -120,6 +121,7 @@ def test_an_operator_can_look_up_every_alert_and_grapevine_metric() -> None:
     rules = (ROOT / "deploy" / "monitoring" / "alarms.yaml").read_text()
     code = "".join(path.read_text() for path in (ROOT / "node" / "monitoring").glob("*metrics.py"))
     names = re.findall(r"alert: (\w+)", rules) + re.findall(r'out\.\w+\(\s*"(grapevine_\w+)"', code)
+    names += [f"grapevine_{name}_bytes" for name in BUDGET_GAUGES]
     assert set(re.findall(r"`(Grapevine\w+|grapevine_\w+)`", page)) == set(names)
 
 

@@ -158,9 +158,7 @@ class RollingRestart:
                 if is_alive(key) and await _refuses_to_end(view.address):
                     break
         if is_alive(key):
-            raise Failed(
-                f"{process.name} does not exit, or cannot save: see {log_path(self._plan, process)}"
-            )
+            raise Failed(f"{process.name} does not exit, or cannot save: see {log_path(self._plan, process)}")
         await self.wait_healthy((process, key))
         # A voter that has just started helps nobody take over until the leases it may have granted are over.
         await trio.sleep(int((await _parameters(view.address))["lease-ms"]) / 1000)

@@ -12,7 +12,7 @@ from deploy.following.findings import Finding, accepting, named
 from deploy.following.follower import read_progress, require_follow
 from deploy.following.hazards import can_fence, hazards, obstacle
 from deploy.following.side import Layout, databases, for_each, pairs
-from deploy.following.users import user_findings
+from deploy.following.users import extra_users, user_findings
 from gossip.slots import SLOT_COUNT
 from node.engine.structures.foreign_types import is_command_of
 
@@ -82,6 +82,7 @@ async def check(
     found += await hazards(source, cluster, way_back=way_back)
     if users:
         found += await user_findings(cluster, source, source.side.login.user, copied=False)
+        found += await extra_users(cluster, source)
     if last := max((number for node in source.primaries for number in databases(node)), default=0):
         (selected,) = await cluster.side.pipeline(cluster.primaries[0].address, [("SELECT", last)])
         if isinstance(selected, ErrorReply):

@@ -53,6 +53,16 @@ async def user_findings(cluster: Layout, source: Layout, login: str, *, copied: 
         await trio.sleep(POLL_S)
 
 
+async def extra_users(cluster: Layout, source: Layout) -> list[Finding]:
+    """A warning about the users that only the cluster has. A returning region may keep revoked ones."""
+    try:
+        names = (await _listed(cluster)).keys() - (await _listed(source)).keys() - {"default"}
+    except _Unlisted:  # `user_findings` reports that
+        return []
+    text = f"{cluster.side} keeps users that the source lacks: {', '.join(sorted(names))}"
+    return [Finding("extra-users", f"{text}. Delete any that were revoked", blocks=False)] if names else []
+
+
 async def _compare(
     cluster: Layout, source: Layout, login: str, *, copied: bool
 ) -> tuple[list[Finding], list[Finding]]:

@@ -72,7 +72,7 @@ def test_the_dashboard_asks_what_prometheus_understands(tmp_path: Path) -> None:
 def test_processes_tell_what_alarms_and_dashboard_ask_for(tmp_path: Path) -> None:
     port = free_ports(3)[0]
     with (
-        running_cluster(tmp_path, shards=1, settings=(f"http-port={port}",)) as cluster,
+        running_cluster(tmp_path, shards=1, settings=(f"http-port={port}",), secured=False) as cluster,
         NodeServer() as source,
     ):
         with cluster.client() as client:

@@ -204,7 +204,9 @@ def fail(cluster, prometheus):
 def test_operators_see_a_cluster_work_and_fail(tmp_path):
     ports = free_ports(7)
     with (
-        running_cluster(tmp_path / "cluster", restart=False, settings=(f"http-port={ports[0]}",)) as cluster,
+        running_cluster(
+            tmp_path / "cluster", restart=False, settings=(f"http-port={ports[0]}",), secured=False
+        ) as cluster,
         scraping(tmp_path, ports) as prometheus,
     ):
         check_dashboard(cluster, prometheus)

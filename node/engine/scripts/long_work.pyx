@@ -107,7 +107,7 @@ cdef list _pattern_prefixes(Command command, const Span *argv, int argc):
     if command.name != "sort" and command.name != "sort_ro":
         return []
     words = [span_bytes(argv[index + 1]) for index in range(2, argc - 1) if span_is(argv[index], "BY") or span_is(argv[index], "GET")]
-    return list({word.partition(b"*")[0] for word in words if b"*" in word})
+    return [*{word.partition(b"*")[0] for word in words if b"*" in word}]
 
 
 @cython.final

@@ -349,15 +349,15 @@ cdef class _Indexer(KeyIndexer):
                         break
             index = index.next
 
-    cdef bint compact(self, Mover *mover, uint32_t *number, Progress *progress) noexcept:
+    cdef bint compact(self, Mover *mover, uint32_t *number, Progress *position) noexcept:
         cdef Index index = self.first
         cdef uint32_t at = 0
         while index is not None:
             if at == number[0]:
-                if index.documents is not None and documents_compact(index.documents, mover, progress):
+                if index.documents is not None and documents_compact(index.documents, mover, position):
                     return True
                 number[0] += 1
-                progress[0] = Progress(0, 0, 0, 0, 0)
+                position[0] = Progress(0, 0, 0, 0, 0)
             at += 1
             index = index.next
         return False

@@ -51,7 +51,9 @@ def test_a_user_that_is_not_copied_whole_stops_the_switch(new, follow):
             old.port,
             "ACL SETUSER app on >one ~* +@all -module|load; ACL SETUSER tenant on >one ~* +@all db=1",
         )
+        ask(new, "ACL SETUSER revoked on >one")
         said = follow(new, url(old.port), "--check", status=1)
+        assert "keeps users that the source lacks: revoked" in said
         assert "[user:tenant]" in said
         assert "'app'" not in said
         assert "stops the switch" in follow(new, url(old.port))

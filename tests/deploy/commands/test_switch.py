@@ -43,7 +43,7 @@ class Peer(Server):
 @pytest.fixture(scope="module")
 def clusters(tmp_path_factory):
     with ExitStack() as stack:
-        start = partial(running_cluster, shards=1, replicas=0)
+        start = partial(running_cluster, shards=1, replicas=0, secured=False)
         yield [stack.enter_context(start(tmp_path_factory.mktemp(name))).port for name in "bc"]
 
 
