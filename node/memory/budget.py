@@ -162,20 +162,26 @@ class Budget:
         """
         lack = -self.free_bytes(usage)
         untidy = self._is_untidy(usage) and lack > -NEAR_BYTES
-        borrowed = usage.clients - self.share_bytes
-        # A buffer is copied when it grows, and one PUBLISH makes all subscribers' buffers grow at once. So
-        # clients must leave as much free as they have borrowed.
-        over_share = min(max(lack, (lack + borrowed) // 2), borrowed)
+        over_share = self._excess_bytes(usage.clients, lack)
         wanted = {
             Step.RETURN_PAGES: untidy and lack + NEAR_BYTES,
             Step.COMPACT: untidy and lack + NEAR_BYTES,
             Step.CLOSE_CLIENTS: over_share,
-            Step.ABANDON_SNAPSHOTS: min(lack, usage.snapshots - self.share_bytes),
+            Step.ABANDON_SNAPSHOTS: self._excess_bytes(usage.snapshots, lack),
             Step.DROP_REPLICAS: min(lack, usage.replication - self.replication_share_bytes),
             Step.CLOSE_PROTECTED_CLIENTS: self.at_brink(usage) and over_share,
             Step.ABANDON_LOAD: self.at_brink(usage) and loading and usage.data > self.share_bytes and lack,
         }
         return next(((step, size) for step, size in wanted.items() if size > 0 and step not in taken), None)
+
+    def _excess_bytes(self, buffer_bytes: int, lack_bytes: int) -> int:
+        """What an account of buffers has to free.
+
+        A buffer is copied when it grows, and one PUBLISH makes all subscribers' buffers grow at once. So such
+        an account must leave as much free as it has borrowed.
+        """
+        borrowed = buffer_bytes - self.share_bytes
+        return min(max(lack_bytes, (lack_bytes + borrowed) // 2), borrowed)
 
     def tidied(self, usage: Usage) -> None:
         """Pages were returned and compaction has come to its end: the waste that is left will stay."""

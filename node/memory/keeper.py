@@ -63,6 +63,7 @@ class MemoryKeeper:
         self._statm = -1  # open while `run` runs: clients may take all descriptors
         self._usage = Usage()
         self._is_due = True  # a parameter has changed, and the engine does not know yet
+        self._pause, self._planned_beat_ms = trio.CancelScope(), 0  # of `run`, until its next check
         self._next_trim_s = 0.0
         self._next_warning_ms: dict[str, int] = {}
         pump.on_growth = self.check
@@ -84,7 +85,9 @@ class MemoryKeeper:
             alarm, cgroup_due_ms = Alarm(), 0
             while True:
                 now_ms = boottime_ms()
-                await alarm.sleep(next_beat_ms(now_ms, self._beat_ms()) - now_ms)
+                self._planned_beat_ms = self._beat_ms()
+                with trio.CancelScope() as self._pause:
+                    await alarm.sleep(next_beat_ms(now_ms, self._planned_beat_ms) - now_ms)
                 if now_ms >= cgroup_due_ms:
                     cgroup_due_ms = now_ms + CGROUP_BEAT_MS - IDLE_BEAT_MS
                     if self._read_cgroup() != self._cgroup_limit:
@@ -119,6 +122,8 @@ class MemoryKeeper:
                 budget.tidied(usage)
         self._usage = usage
         self._apply(budget.limits(usage), usage)
+        if self._beat_ms() < self._planned_beat_ms:  # a snapshot has begun, for example
+            self._pause.cancel()
 
     def info_fields(self) -> Iterator[tuple[str, object]]:
         """For the memory section of INFO."""

@@ -12,7 +12,7 @@ import redis
 from redis.cluster import RedisCluster
 
 from client.ports import free_ports
-from tests.cluster.access import cli_options
+from tests.cluster.access import PASSWORD, cli_options
 from tests.cluster.local import LocalCluster, process, running_cluster
 from tests.oracle import RedisServer
 from tests.waiting import wait_until
@@ -73,10 +73,11 @@ def move(cluster: LocalCluster, slot: int, source: int, target: int, ids: dict[i
     """One slot, as redis-cli does it."""
     there, here = cluster.node(target), cluster.node(source)
     there.execute_command("CLUSTER SETSLOT", slot, "IMPORTING", ids[source])
+    login = ("AUTH", PASSWORD) if cluster.secured else ()
     here.execute_command("CLUSTER SETSLOT", slot, "MIGRATING", ids[target])
     while keys := here.execute_command("CLUSTER GETKEYSINSLOT", slot, 50):
         assert (
-            here.execute_command("MIGRATE", "127.0.0.1", target, "", 0, 5000, "REPLACE", "KEYS", *keys)
+            here.execute_command("MIGRATE", "127.0.0.1", target, "", 0, 5000, "REPLACE", *login, "KEYS", *keys)
             == b"OK"
         )
     there.execute_command("CLUSTER SETSLOT", slot, "NODE", ids[target])
@@ -102,7 +103,7 @@ def test_redis_cli_brings_keys_together_whose_move_was_given_up(cluster: LocalCl
         there.execute_command("CLUSTER SETSLOT", slot, "IMPORTING", ids[source])
         here.execute_command("CLUSTER SETSLOT", slot, "MIGRATING", ids[target])
         moved = here.execute_command("CLUSTER GETKEYSINSLOT", slot, part)
-        here.execute_command("MIGRATE", "127.0.0.1", target, "", 0, 5000, "KEYS", *moved)
+        here.execute_command("MIGRATE", "127.0.0.1", target, "", 0, 5000, "AUTH", PASSWORD, "KEYS", *moved)
         there.execute_command("CLUSTER SETSLOT", slot, "NODE", ids[target])  # too early
         there.execute_command("CLUSTER SLOTS")
         assert here.execute_command("CLUSTER COUNTKEYSINSLOT", slot) == 20 - part

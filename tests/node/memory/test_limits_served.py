@@ -143,9 +143,9 @@ def test_a_sync_whose_replica_does_not_read_gives_way_before_keys(tmp_path):
     with node(tmp_path, "memory-limit=128mb", "maxmemory=40mb") as server, Client(server.port) as client:
         write(client, b"a", 4000, 35 * MB)
         with ExitStack() as stack:
-            holding(
-                stack, server.port, command(b"REPLCONF", b"capa", b"eof") + command(b"PSYNC", b"?", b"-1")
-            )
+            link = holding(stack, server.port, command(b"REPLCONF", b"capa", b"eof"))
+            assert link.recv(100) == b"+OK\r\n"  # PSYNC is refused while a reply is pending
+            link.sendall(command(b"PSYNC", b"?", b"-1"))
             wait_until(lambda: client.info("stats")["sync_full"] == "1")
             for _ in range(3):
                 assert set(write(client, b"a", 4000, 35 * MB)) == {b"+OK"}
@@ -156,13 +156,17 @@ def test_a_sync_whose_replica_does_not_read_gives_way_before_keys(tmp_path):
 
 def test_a_replica_without_room_for_two_copies_syncs_with_one(tmp_path):
     with (
+        node(tmp_path / "first") as first,
         node(tmp_path / "primary") as primary,
         node(tmp_path / "replica", "memory-limit=128mb", "repl-diskless-load=swapdb") as replica,
         Client(primary.port) as writer,
         Client(replica.port) as reader,
     ):
         write(writer, b"new", 4000, 50 * MB)
-        write(reader, b"old", 4000, 45 * MB)
+        with Client(first.port) as old:  # a replica keeps only data that it got from a primary
+            write(old, b"old", 4000, 45 * MB)
+        reader.ask([command(b"REPLICAOF", b"127.0.0.1", b"%d" % first.port)])
+        wait_until(lambda: reader.info("replication")["master_link_status"] == "up")
         reader.ask([command(b"REPLICAOF", b"127.0.0.1", b"%d" % primary.port)])
         wait_until(lambda: reader.info("memory")["memory_limit_syncs_abandoned"] != "0")
         reader.ask([command(b"CONFIG", b"SET", b"repl-diskless-load", b"auto")])
