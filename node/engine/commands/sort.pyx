@@ -332,7 +332,7 @@ cdef int _sort_generic(Session s, bint may_store) except -1:
                 values.append(value)
                 stored_bytes += STORED_ITEM_BYTES + (0 if value is None else len(value))
                 if 0 < limit_bytes < stored_bytes:
-                    return s.reply_error("OOM the result of SORT would exceed 'maxmemory'")
+                    return s.reply_error("OOM command not allowed: the value does not fit into 'maxmemory'")
             elif value is None:
                 s.reply_null()
             else:

@@ -43,6 +43,7 @@ def test_replicas_sync_with_a_password_tls_and_an_aof(tmp_path):
         for number, host in enumerate(hosts):
             words = ["node", "--port", str(port), "--nodes", f"pods:{port}", "--shards", "2"]
             words += ["--dir", str(tmp_path / host), "--set", f"bind={host}", "--set", "appendonly=yes"]
+            words += ["--set", f"gossip-key-file={tmp_path / 'tls' / 'gossip.keys'}"]
             words += ["--password-file", str(secret / "password"), "--tls-dir", str(secret)]
             pod = subprocess.Popen(
                 [sys.executable, "-c", POD, f"pods-{number}", *words], cwd=HERE, stderr=log
