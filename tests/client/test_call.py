@@ -25,6 +25,8 @@ def files_with(pattern: str, *folders: str) -> set[str]:
 
 def test_only_long_lived_connections_are_opened_by_hand() -> None:
     assert files_with(r"\bConnection\.open\(", *FOLDERS) == {
+        "chaos/lifecycle/region.py",  # writers keep theirs through an event
+        "chaos/soak/load.py",  # long-lived clients and subscribers are part of the load
         "client/call.py",
         "client/connection.py",  # one for each node of a ClusterClient
         "node/backups/primaries.py",  # a backup lasts as long as its connections

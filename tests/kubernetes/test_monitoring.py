@@ -75,10 +75,11 @@ def test_processes_tell_what_alarms_and_dashboard_ask_for(tmp_path: Path) -> Non
         running_cluster(tmp_path, shards=1, settings=(f"http-port={port}",), secured=False) as cluster,
         NodeServer() as source,
     ):
-        with cluster.client() as client:
-            client.set("key", "value")
-            client.get("key")
+        with source.connect() as wire:
+            wire.call(b"SET", b"key", b"value")
         follow(cluster, source)
+        with cluster.client() as client:
+            wait_until(lambda: client.get("key"))
         authority = Authority(tmp_path, "ca")
         certificate, key = authority.vouch("node")
         cluster.node(cluster.router_port).config_set(
