@@ -550,9 +550,12 @@ cdef class LongWork(Supervisor):
 
     cdef bint holds(self, uint64_t key_hash) noexcept:
         cdef Stack stack
-        for stack in self.waiting:
-            if stack.in_command and stack.holds(key_hash):
-                return True
+        try:
+            for stack in self.waiting:
+                if stack.in_command and stack.holds(key_hash):
+                    return True
+        except MemoryError:  # for the iterator; a key that counts as held is left alone
+            return True
         return False
 
     cdef int finish(self, bint writes_only) except -1:

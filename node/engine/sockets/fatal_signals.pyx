@@ -3,6 +3,7 @@
 The handler allocates nothing and takes no lock. It costs commands nothing: it looks for the sessions that are inside one.
 """
 
+from cpython.bytes cimport PyBytes_AS_STRING
 from cpython.dict cimport PyDict_Next
 from cpython.object cimport PyObject
 from libc.signal cimport SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV
@@ -26,9 +27,34 @@ cdef extern from *:
     #define backtrace(frames, count) 0
     #define backtrace_symbols_fd(frames, count, fd)
     #endif
+    #include <setjmp.h>
+    #include <signal.h>
+    static sigjmp_buf walk_failed;
+    static void on_walk_fault(int number) { siglongjmp(walk_failed, 1); }
+    /* The walk faults at a frame without unwind data. It then returns the frames before that one. */
+    static int guarded_backtrace(void **frames, int room) {
+        struct sigaction guard = {.sa_handler = on_walk_fault, .sa_flags = SA_ONSTACK}, segv, bus;
+        sigset_t faults;
+        memset(frames, 0, room * sizeof *frames);
+        sigemptyset(&faults);
+        sigaddset(&faults, SIGSEGV);
+        sigaddset(&faults, SIGBUS);
+        sigaction(SIGSEGV, &guard, &segv);
+        sigaction(SIGBUS, &guard, &bus);
+        if (!sigsetjmp(walk_failed, 1)) {
+            sigprocmask(SIG_UNBLOCK, &faults, NULL);
+            (void) backtrace(frames, room);
+        }
+        sigaction(SIGSEGV, &segv, NULL);
+        sigaction(SIGBUS, &bus, NULL);
+        int count = 0;
+        while (count < room && frames[count]) count++;
+        return count;
+    }
     #define ascii_of(text) (PyUnicode_Check(text) && PyUnicode_IS_ASCII(text) ? (const char *) PyUnicode_DATA(text) : "?")
     """
     int backtrace(void **frames, int count) noexcept
+    int guarded_backtrace(void **frames, int room) noexcept
     void backtrace_symbols_fd(void **frames, int count, int fd) noexcept
     const char *ascii_of(PyObject *text) noexcept
     int raise_signal "raise"(int number) noexcept
@@ -125,7 +151,7 @@ cdef void _put_commands(Writer *writer) noexcept:
         _put(writer, ascii_of(<PyObject *> (<Session> session).address))
         if (<Session> session).name is not None:
             _put(writer, b" name=")
-            name = (<Session> session).name
+            name = PyBytes_AS_STRING((<Session> session).name)
             for index in range(min(strlen(name), <size_t> NAME_BYTES_MAX)):
                 _put_byte(writer, name[index])
         _put_byte(writer, c'\n')
@@ -145,9 +171,9 @@ cdef void _write_file(const char *path, int flags, const char *text, const char 
 cdef void _write_log(const char *end, int64_t now_s) noexcept:
     cdef Writer writer = Writer(&line[0], &line[0] + sizeof(line))
     cdef const char *at = report
-    _put(&writer, log_before_time)
+    _put(&writer, PyBytes_AS_STRING(log_before_time))
     _put_time(&writer, now_s)
-    _put(&writer, log_after_time)
+    _put(&writer, PyBytes_AS_STRING(log_after_time))
     while at < end:
         if log_quoted and at[0] in (c'\n', c'"', c'\\'):
             _put_byte(&writer, c'\\')
@@ -155,8 +181,8 @@ cdef void _write_log(const char *end, int64_t now_s) noexcept:
         else:
             _put_byte(&writer, at[0] if at[0] == c'\n' or 32 <= at[0] < 127 else c'?')
         at += 1
-    _put(&writer, log_end)
-    _write_file(log_path, O_APPEND, line, writer.at)
+    _put(&writer, PyBytes_AS_STRING(log_end))
+    _write_file(PyBytes_AS_STRING(log_path), O_APPEND, line, writer.at)
 
 
 cdef const char *_signal_name(int number) noexcept:
@@ -186,15 +212,15 @@ cdef void _on_signal(int number) noexcept:
         _put(&writer, b"\ntime: ")
         _put_time(&writer, now.tv_sec)
         _put(&writer, b"\nprocess: ")
-        _put(&writer, process_name)
+        _put(&writer, PyBytes_AS_STRING(process_name))
         _put_byte(&writer, c'\n')
         _put_commands(&writer)
-        _write_file(report_path, O_TRUNC, report, writer.at)  # walking a damaged stack may fault again
+        _write_file(PyBytes_AS_STRING(report_path), O_TRUNC, report, writer.at)  # walking a damaged stack may hang
         write(scratch, <const char *> b"\nNative stack:\n", 15)
-        backtrace_symbols_fd(frames, backtrace(frames, FRAMES_MAX), scratch)
+        backtrace_symbols_fd(frames, guarded_backtrace(frames, FRAMES_MAX), scratch)
         writer.at += max(pread(scratch, writer.at, <size_t> (writer.end - writer.at), 0), 0)
         _write_log(writer.at, now.tv_sec)
-        _write_file(report_path, O_TRUNC, report, writer.at)
+        _write_file(PyBytes_AS_STRING(report_path), O_TRUNC, report, writer.at)
     raise_signal(number)  # the default action is back: the exit status and the core file are the signal's
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import random
 import struct
 
@@ -16,6 +17,7 @@ from tests.node import collections_oracle
 from tests.oracle import Ours, decoded
 
 EVERY_BLOCK = "debug-compaction=1000000"
+needs_arenas = pytest.mark.skipif("asan" in os.environ.get("LD_PRELOAD", ""), reason="blocks come from malloc")
 
 
 def _stream(count):
@@ -106,6 +108,7 @@ def test_a_snapshot_gets_the_old_value_while_it_changes_and_moves(name):
 
 
 @pytest.mark.parametrize("size_bytes", [20, 300, 3000, 9000, 20_000, 200_000])
+@needs_arenas
 def test_memory_returns_after_nine_of_ten_keys_are_deleted(size_bytes):
     node, roll = Ours(), random.Random(size_bytes)
     keyspace = node.engine.keyspace
@@ -126,6 +129,7 @@ def test_memory_returns_after_nine_of_ten_keys_are_deleted(size_bytes):
     assert audit(keyspace) == []
 
 
+@needs_arenas
 def test_blocks_of_all_sizes_survive_writes_between_the_steps():
     node, roll, model = (
         Ours("active-defrag-ignore-bytes=1", "active-defrag-threshold-lower=0"),
@@ -174,6 +178,7 @@ def fragmented(*settings):
         ("active-defrag-threshold-lower", "120", "80"),
     ],
 )
+@needs_arenas
 def test_each_threshold_holds_compaction_back(name, holds, releases):
     node = fragmented(f"{name}={holds}")
     settle(node)
@@ -190,6 +195,7 @@ def test_each_threshold_holds_compaction_back(name, holds, releases):
     assert set(info(node).values()) == {"0"}
 
 
+@needs_arenas
 def test_turning_it_off_ends_the_pass_and_frees_the_marked_arenas_for_use():
     node = fragmented()
     node.engine.compactor.work_some()
@@ -202,6 +208,7 @@ def test_turning_it_off_ends_the_pass_and_frees_the_marked_arenas_for_use():
 
 
 @pytest.mark.parametrize("lines", [["MEMORY PURGE"], ["MULTI", "MEMORY PURGE", "EXEC"]])
+@needs_arenas
 def test_memory_purge_compacts_even_if_activedefrag_is_off(lines):
     node = fragmented("activedefrag=no")
     run(node, lines)
