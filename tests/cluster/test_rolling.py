@@ -14,13 +14,20 @@ import redis
 from deploy.local.processes import identify, is_alive, send_signal
 from gossip.slots import slot_of
 from tests.cluster.access import open_socket
-from tests.cluster.local import LocalCluster
+from tests.cluster.local import LocalCluster, running_cluster
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
 PAUSE_LIMIT_MS = 50.0  # on a machine that is not busy
 NOISE_MAX = 3  # elsewhere: so many of the pauses that the other shards saw in the same moments come on top
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    """Without TLS: redis-py loads the system's CAs for each connection, which takes longer than the pause."""
+    with running_cluster(tmp_path_factory.mktemp("cluster"), secured=False) as running:
+        yield running
 
 
 class Writer:

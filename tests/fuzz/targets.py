@@ -169,12 +169,15 @@ class Commands(Target):
         """A replica applies what the commands left in the effects, and holds the same data then."""
         replica, effects = self._replica.engine, engine.effects
         replica.set_clock_ms(engine.now_ms, engine.monotonic_now_ms)
-        while self._link.applied_offset < effects.offset:
-            before = self._link.applied_offset
-            stream = effects.read(before, 1 << 20)
+        # A command or a transaction may be longer than one read, and counts as applied only at its end.
+        offset = self._link.applied_offset
+        while offset < effects.offset:
+            stream = effects.read(offset, 1 << 20)
+            must(stream, f"the stream has nothing at {offset}")
+            offset += len(stream)
             with fed(stream) as block:
                 must(self._link.feed(block) == b"", "a replica answered its primary")
-            must(self._link.applied_offset > before, "a replica stands still")
+        must(self._link.applied_offset == offset, f"a replica stands still: {self._link.close_reason}")
         must(not self._replica.errors, [repr(error) for error in self._replica.errors])
         must(digest(replica.keyspace) == digest(engine.keyspace), "a replica holds other data")
         wrong = audit(replica.keyspace)
