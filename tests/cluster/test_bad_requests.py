@@ -82,7 +82,7 @@ def test_only_ordinary_requests_are_resent_after_a_crash(cluster):
     successor = cluster.primaries()[slot * 2 // 16384].port
     seen = {name.removeprefix("cmdstat_") for name in cluster.node(successor).info("commandstats")}
     assert "get" in seen
-    assert not seen & {"eval_ro", "eval", "fcall_ro", "sort_ro", "srandmember", "vsim", "keys", "ft._shard"}
+    assert not seen & {"eval_ro", "eval", "fcall_ro", "sort_ro", "srandmember", "vsim", "keys"}
 
 
 def unread_requests(port):

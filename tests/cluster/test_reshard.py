@@ -77,7 +77,9 @@ def move(cluster: LocalCluster, slot: int, source: int, target: int, ids: dict[i
     here.execute_command("CLUSTER SETSLOT", slot, "MIGRATING", ids[target])
     while keys := here.execute_command("CLUSTER GETKEYSINSLOT", slot, 50):
         assert (
-            here.execute_command("MIGRATE", "127.0.0.1", target, "", 0, 5000, "REPLACE", *login, "KEYS", *keys)
+            here.execute_command(
+                "MIGRATE", "127.0.0.1", target, "", 0, 5000, "REPLACE", *login, "KEYS", *keys
+            )
             == b"OK"
         )
     there.execute_command("CLUSTER SETSLOT", slot, "NODE", ids[target])

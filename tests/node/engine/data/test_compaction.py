@@ -17,7 +17,9 @@ from tests.node import collections_oracle
 from tests.oracle import Ours, decoded
 
 EVERY_BLOCK = "debug-compaction=1000000"
-needs_arenas = pytest.mark.skipif("asan" in os.environ.get("LD_PRELOAD", ""), reason="blocks come from malloc")
+needs_arenas = pytest.mark.skipif(
+    "asan" in os.environ.get("LD_PRELOAD", ""), reason="blocks come from malloc"
+)
 
 
 def _stream(count):
