@@ -13,7 +13,7 @@ from client.connection import WriteOutcome
 from client.topology import Address
 from gossip.slots import slot_of
 from tests.cluster.access import logged_in, open_socket
-from tests.cluster.local import LocalCluster
+from tests.cluster.local import LocalCluster, running_cluster
 
 pytestmark = pytest.mark.slow
 
@@ -21,6 +21,15 @@ ROUNDS = 5
 PAUSE_LIMIT_MS = 50.0  # on a machine that is not busy, where a vote takes some 10 ms
 VOTES_MAX = 3  # elsewhere: so many plain votes, measured in the same run, come on top
 RUNS_MAX = 3  # a burst of load can fall between the measured votes; a slow failover fails every run
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    """The limits are those of the default settings: a TLS handshake or an AOF's flush would add to them."""
+    directory = tmp_path_factory.mktemp("cluster")
+    with running_cluster(directory, settings=("appendonly=no",), secured=False) as running:
+        running.whole()
+        yield running
 
 
 def vote_ms(cluster: LocalCluster) -> float:

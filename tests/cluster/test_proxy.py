@@ -312,7 +312,7 @@ def test_copies_of_writes_are_counted(client: redis.Redis) -> None:
         client.set(key, 1)
     assert client.wait(1, 5_000) == 1
     assert client.wait(2, 50) == 1
-    assert client.waitaof(0, 0, 50) == [0, 0]
+    assert client.waitaof(1, 1, 4_500) == [1, 1]
 
 
 INVALIDATE = b"__redis__:invalidate"

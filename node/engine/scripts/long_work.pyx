@@ -48,6 +48,18 @@ from node.engine.memory.checkpoints import Stopped
 from node.engine.requests.replica_apply import APPLYING_NOTE
 from node.engine.sockets.pump import boottime_ms
 
+cdef extern from *:
+    """
+    /* greenlet copies stacks, so the address sanitizer has to forget the red zones of the frames that exist. */
+    #ifdef __SANITIZE_ADDRESS__
+    void __asan_handle_no_return(void);
+    #define before_stack_switch() __asan_handle_no_return()
+    #else
+    #define before_stack_switch() ((void) 0)
+    #endif
+    """
+    void before_stack_switch() noexcept
+
 cdef enum:
     READ_BYTES = 65536  # as the pump's own buffer
     FIRST_SLICE_US = 20000  # nearly all commands end within it
@@ -300,6 +312,7 @@ cdef class LongWork(Supervisor):
         for stack in [*self.waiting, *self.idle]:
             self.caller, self.current = getcurrent(), stack
             while stack.greenlet:
+                before_stack_switch()
                 stack.greenlet.throw(GreenletExit)
         self.current = None
         supervise(None)
@@ -350,6 +363,7 @@ cdef class LongWork(Supervisor):
             self.memory_limit_bytes, self.engine.evictor.limit_bytes = self.engine.evictor.limit_bytes, 0
         self.caller, self.current, pump._readbuf = getcurrent(), stack, stack.readbuf
         try:
+            before_stack_switch()
             error = stack.greenlet.switch()
         finally:
             self.caller, self.current, pump._readbuf = caller, before, readbuf
@@ -370,6 +384,7 @@ cdef class LongWork(Supervisor):
                 error = caught
             stack.kept = None
             self.idle.append(stack)
+            before_stack_switch()
             self.caller.switch(error)
 
     # --------------------------------------------------------------------------------------------- halting
@@ -385,6 +400,7 @@ cdef class LongWork(Supervisor):
         progress.session, progress.noted = NULL, False
         self.engine.keyspace.applying = False
         try:
+            before_stack_switch()
             self.caller.switch(None)
         finally:
             self.waiting.remove(stack)
