@@ -1,7 +1,7 @@
 #!/bin/sh
 # Makes the checkout runnable: .venv, the packages Grapevine needs, the compiled engine, the `grapevine` command.
 #
-#   deploy/prepare.sh [run|manage|kubernetes|test|lint|browser|site]...     (run is always included)
+#   deploy/prepare.sh [run|manage|s3|kubernetes|test|lint|browser|site]...     (run is always included)
 #
 # Called by every target of the Makefile, so it has to be quick when there is nothing to do: two stamps in .venv
 # remember what was installed and what was built, and `find -newer` is all that a second run costs.
@@ -123,7 +123,7 @@ extras=
 for part in "$@"; do
     case $part in
         run) ;;
-        manage | kubernetes | browser | site) extras="$extras $part" ;;
+        manage | s3 | kubernetes | browser | site) extras="$extras $part" ;;
         test | lint) extras="$extras manage kubernetes $part" ;;
         *) fail "prepare.sh: unknown part '$part': choose run, manage, kubernetes, test, lint, browser or site" ;;
     esac
