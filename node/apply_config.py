@@ -176,6 +176,7 @@ def follow_compaction(engine: Engine, config: Config) -> None:
             upper_percent=config.integer("active-defrag-threshold-upper"),
             effort_min_percent=config.integer("active-defrag-cycle-min"),
             effort_max_percent=config.integer("active-defrag-cycle-max"),
+            slice_elements=config.integer("active-defrag-max-scan-fields"),
         )
         engine.set_debug_compaction(config.integer("debug-compaction"))
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from node.config.parameters import Integer, Memory, Parameter, YesNo
+from node.config.parameters import INT64_MAX, Integer, Memory, Parameter, YesNo
 
 COMPACTION_PARAMETERS: Final = (
     Parameter(
@@ -32,6 +32,11 @@ COMPACTION_PARAMETERS: Final = (
         "active-defrag-cycle-max", Integer(1, 99), 50, unit="percent",
         doc="Share of the time that compaction may use at the upper threshold. With less than the default,"
         " clients that write at full speed can fragment memory faster than it is compacted.",
+    ),
+    Parameter(
+        "active-defrag-max-scan-fields", Integer(1, INT64_MAX), 1000, unit="elements",
+        doc="Compaction visits about so many keys or elements without a pause; a larger collection takes"
+        " several steps. Values count as at least 100 and at most 100,000.",
     ),
     Parameter(
         "debug-compaction", Integer(0, 1 << 30), 0, unit="blocks",

@@ -103,9 +103,7 @@ MOOT: Final = (
         ("replica-lazy-flush slave-lazy-flush", _YES_NO, True),
     ),
     _moot(
-        "Compaction works in short steps within collections of any size, and the allocator asks for no huge"
-        " pages (docs/memory.md). There is no jemalloc to tune.",
-        ("active-defrag-max-scan-fields", Integer(1, INT64_MAX), 1000),
+        "The allocator asks for no huge pages (docs/memory.md), and there is no jemalloc to tune.",
         ("jemalloc-bg-thread", _YES_NO, True),
         ("disable-thp", _YES_NO, True),
         ("list-compress-depth", _COUNT, 0),

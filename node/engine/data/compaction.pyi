@@ -14,6 +14,7 @@ class Compactor(BaseCompactor):
         upper_percent: int,
         effort_min_percent: int,
         effort_max_percent: int,
+        slice_elements: int,
     ) -> None: ...
     @property
     def running_percent(self) -> int: ...

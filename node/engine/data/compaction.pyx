@@ -40,7 +40,9 @@ cdef enum:
     IDLE, MARKING, WALKING, UNMARKING, RETURNING
 
 cdef enum:
-    SLICE_NS = 8000
+    ELEMENT_NS = 8
+    SLICE_ELEMENTS_MIN = 100  # a shorter slice would end before it has found its place in a collection
+    SLICE_ELEMENTS_MAX = 100000
     TURN_US_MIN = 15  # of work after a turn
     TURN_US_MAX = 3000
     STEP_US = 100
@@ -166,6 +168,7 @@ cdef class Compactor(BaseCompactor):
     cdef bint enabled
     cdef uint64_t ignore_bytes
     cdef int lower_percent, upper_percent, effort_min_percent, effort_max_percent
+    cdef int64_t slice_ns
     cdef int phase
     cdef bint purging  # the running pass is a purge
     cdef bint purge_wanted  # the next one is
@@ -182,11 +185,12 @@ cdef class Compactor(BaseCompactor):
         self.keyspace = keyspace
         self.heap = keyspace.store.heap
         self.walk = _Walk(keyspace, False)
+        self.slice_ns = SLICE_ELEMENTS_MIN * ELEMENT_NS
         self.due_bytes = UINT64_MAX
 
     def configure(
         self, *, bint enabled, uint64_t ignore_bytes, int lower_percent, int upper_percent, int effort_min_percent,
-        int effort_max_percent,
+        int effort_max_percent, int64_t slice_elements,
     ):
         """Takes `activedefrag` and the `active-defrag-*` parameters. Turning it off ends the running pass."""
         self.enabled = enabled
@@ -195,6 +199,7 @@ cdef class Compactor(BaseCompactor):
         self.upper_percent = upper_percent
         self.effort_min_percent = effort_min_percent
         self.effort_max_percent = max(effort_min_percent, effort_max_percent)
+        self.slice_ns = min(max(slice_elements, <int64_t> SLICE_ELEMENTS_MIN), <int64_t> SLICE_ELEMENTS_MAX) * ELEMENT_NS
         self.retry_bytes = 0
         if not enabled and not self.purging and self.phase in (MARKING, WALKING):
             self.phase = UNMARKING
@@ -282,7 +287,7 @@ cdef class Compactor(BaseCompactor):
             self.purging = False
             malloc_trim(0)  # buffers of clients; no keys are there
 
-    # About 10 us of work. False: there was none.
+    # About 10 us of work by default. False: there was none.
     cdef bint _slice(self) except -1:
         cdef Mover *mover = &self.walk.mover
         if self.phase == IDLE and not self.purge_wanted and not self.enabled:
@@ -291,7 +296,7 @@ cdef class Compactor(BaseCompactor):
             heap_trim(self.heap, self._kept_arenas(), 1)
             if self.phase == IDLE and self._fragmented_bytes() < self._threshold_bytes() and not self.purge_wanted:
                 return True
-        mover.budget_ns = SLICE_NS
+        mover.budget_ns = self.slice_ns
         if self.phase == IDLE:
             if not self.purge_wanted and self._fragmented_bytes() < self._threshold_bytes():
                 return False
@@ -323,7 +328,7 @@ cdef class Compactor(BaseCompactor):
         if self.tick_source == NULL:
             while more and took_us < limit_us:
                 more = self._slice()
-                took_us += SLICE_NS / 1000.0
+                took_us += self.slice_ns / 1000.0
             self._set_due()
             return more
         began_ticks = self.tick_source()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 import random
 import struct
@@ -195,6 +196,40 @@ def test_each_threshold_holds_compaction_back(name, holds, releases):
     assert int(fields["active_defrag_key_misses"]) > 2000
     run(node, ["CONFIG RESETSTAT"])
     assert set(info(node).values()) == {"0"}
+
+
+@pytest.mark.parametrize("name", TYPES)
+@needs_arenas
+def test_a_pass_ends_even_with_the_fewest_fields_per_step(name):
+    node = fragmented("active-defrag-max-scan-fields=1")
+    run(node, VALUES[name][0](300))
+    assert not all(node.engine.compactor.purge_some() for _ in range(10_000))
+    assert node.engine.compactor.fragmented_bytes < 2 << 20
+
+
+@needs_arenas
+def test_max_scan_fields_sets_the_length_of_a_step():
+    def most_moved(fields):
+        compactor, hits = fragmented(f"active-defrag-max-scan-fields={fields}").engine.compactor, [0]
+        while compactor.purge_some():
+            hits.append(compactor.statistics()["active_defrag_hits"])
+        return max(after - before for before, after in itertools.pairwise(hits))
+
+    assert most_moved(100_000) > 3 * most_moved(1000) > 0
+
+
+@needs_arenas
+def test_freeing_in_steps_leaves_little_for_trim():
+    """The memory keeper calls `trim` afterwards, without a time limit."""
+    keyspace = fragmented().engine.keyspace
+    for n in range(100):
+        keyspace.set(0, b"large%d" % n, bytes(300_000))
+    keyspace.clear(-1)
+    while keyspace.free_some(500):
+        pass
+    held_bytes = keyspace.memory()["held_bytes"]
+    keyspace.trim()
+    assert held_bytes - keyspace.memory()["held_bytes"] <= 1 << 20
 
 
 @needs_arenas
