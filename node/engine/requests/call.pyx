@@ -21,6 +21,7 @@ from node.engine.memory.checkpoints cimport LOOKUP_WORK, begin_work, checkpoint_
 from node.engine.requests.engine cimport PAUSE_NONE, Engine
 from node.engine.memory.entry cimport TYPE_STREAM, Entry, entry_type
 from node.engine.structures.recency cimport heat_touch
+from node.engine.data.evictable cimport volatile_refusal
 from node.engine.data.keyspace cimport Key
 from node.engine.requests.key_prefix cimport KeyPrefix
 from node.engine.requests.key_profile cimport Cost, KeyProfile
@@ -246,6 +247,10 @@ cdef class Call(HeldReplies):
     cdef int _call_guarded(self, Command command) except -1:
         """Runs a write that may need memory, and refuses a value that cannot fit (evictor.pyx)."""
         cdef Engine engine = self.engine
+        if engine.evictor.volatile_only and engine.evictor.maxmemory_bytes > 0:
+            refusal = volatile_refusal(self.keyspace, self.database, self.argv, self.argc, engine.evictor.limit_bytes)
+            if refusal is not None:
+                return self.reply_error_bytes(refusal)
         if not engine.evictor.guard(self.argv, self.argc):
             return self.reply_error_bytes(engine.evictor.too_large())
         try:

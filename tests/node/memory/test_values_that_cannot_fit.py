@@ -152,6 +152,57 @@ def test_a_value_that_fits_still_evicts():
     assert ours.engine.keyspace.evicted > 0
 
 
+LARGE = 3 * MB
+BESIDE_LASTING_KEYS = [
+    [b"SET", b"new", bytes(LARGE)],
+    [b"SET", b"new", bytes(LARGE), b"EX", b"100"],
+    [b"MSET", b"a", b"1", b"new", bytes(LARGE)],
+    [b"RPUSH", b"new", *[bytes(LARGE // 100)] * 100],
+    [b"SETRANGE", b"new", b"%d" % LARGE, b"x"],
+    [b"SETBIT", b"new", b"%d" % (8 * LARGE), b"1"],
+    [b"BITFIELD", b"new", b"SET", b"u8", b"%d" % (8 * LARGE), b"1"],
+    [b"BF.RESERVE", b"new", b"0.01", b"2600000"],
+    [b"BF.INSERT", b"new", b"CAPACITY", b"2600000", b"ITEMS", b"a"],
+    [b"COPY", b"string", b"new"],
+    [b"BITOP", b"NOT", b"new", b"string"],
+    [b"SUNIONSTORE", b"new", b"set"],
+    [b"ZUNIONSTORE", b"new", b"1", b"set"],
+]
+
+
+def volatile_cache(policy, volatile_bytes):
+    """Full, with some 5 MB that have no TTL."""
+    ours = ready([b"set"])
+    ours.call(b"SET", b"string", bytes(LARGE))
+    ours.call(b"SELECT", b"1")
+    ours.pipeline([[b"SETEX", b"%d" % key, b"999", bytes(4000)] for key in range(volatile_bytes // 4000)])
+    ours.call(b"SELECT", b"0")
+    ours.engine.evictor.set_policy(policy)
+    ours.engine.evictor.set_limit(ours.engine.keyspace.memory()["used_bytes"])
+    return ours
+
+
+@pytest.mark.parametrize("words", BESIDE_LASTING_KEYS, ids=lambda words: f"{words[0].decode()}-{len(words)}")
+def test_a_value_must_fit_beside_the_keys_without_a_ttl(words):
+    ours = volatile_cache("volatile-lru", MB)
+    before = state(ours)
+    assert b"does not fit into what the keys without a TTL leave" in ours.call(*words)
+    assert state(ours) == before
+    assert not volatile_cache("volatile-lru", LARGE + MB).call(*words).startswith(b"-")
+
+
+@pytest.mark.parametrize("kind", ["lru", "lfu", "random", "ttl", "s3fifo"])
+def test_under_each_volatile_policy_a_large_value_can_be_changed_and_replaced(kind):
+    ours = volatile_cache(f"volatile-{kind}", MB // 2)
+    assert ours.call(b"SET", b"new", bytes(LARGE)).startswith(b"-OOM")
+    for words in (
+        [b"SETRANGE", b"string", b"%d" % (LARGE - 1), b"x"],
+        [b"SET", b"string", bytes(LARGE)],
+        [b"MSET", b"a", b"1", b"string", bytes(LARGE)],
+    ):
+        assert not ours.call(*words).startswith(b"-")
+
+
 @pytest.mark.parametrize("from_file", [False, True], ids=["replica", "log"])
 def test_what_a_primary_took_is_applied(from_file):
     ours = full_cache()
