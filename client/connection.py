@@ -14,7 +14,7 @@ way that nobody waits for, so the connection is closed then: replies never shift
 import enum
 import os
 import socket
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from types import TracebackType
 from typing import Final, Self
@@ -74,7 +74,11 @@ class WriteResult:
 
 
 class Connection:
-    """One connection to one node; requests one after another or in a pipeline."""
+    """One connection to one node; requests one after another or in a pipeline.
+
+    Attributes:
+        on_received: called with the size of each piece of a reply. If it raises, the connection is closed.
+    """
 
     def __init__(self, stream: Stream, address: Address, timeout_ms: float = TIMEOUT_MS) -> None:
         self.address = address
@@ -82,6 +86,7 @@ class Connection:
         self._stream = stream
         self._parser = ReplyParser()
         self.usable = True
+        self.on_received: Callable[[int], object] | None = None
 
     @classmethod
     async def open(cls, address: Address, timeout_ms: float = TIMEOUT_MS) -> Self:
@@ -172,6 +177,8 @@ class Connection:
                     data = await self._stream.receive_some(RECEIVE_BYTES)
                     if not data:
                         raise ConnectionLost(f"{self.address} closed the connection")
+                    if self.on_received is not None:
+                        self.on_received(len(data))
                     replies += self._parser.feed(data)
             whole = len(replies) == len(commands)
         except trio.TooSlowError:

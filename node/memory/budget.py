@@ -11,6 +11,8 @@ Any account may use free memory. When none is left, the process takes these step
     4. abandon snapshots and drop lagging replicas, down to their shares; both can start again
     5. lower the ceiling of the keys: evict, or refuse writes
 
+Queries need no step: their limit shrinks with the free memory, and a query above it fails.
+
 The shares let a full node serve clients and feed replicas: below its share, an account makes keys give way.
 The reserve takes up what grows between two checks. At the brink writes are refused, CLIENT NO-EVICT protects
 nobody, and a full sync that is being loaded is abandoned.
@@ -46,7 +48,8 @@ class Usage:
         replication: the backlog, and the buffers of replicas.
         snapshots: what running snapshots have set aside.
         scripts: Lua, with the texts of scripts and functions.
-        process: the rest of the resident memory: interpreter, code, running queries, malloc's free pages.
+        queries: the matches and results of running searches, VSIM and JSON commands.
+        process: the rest of the resident memory: interpreter, code, malloc's free pages.
         outside: what other processes and the kernel hold in the same cgroup.
     """
 
@@ -58,6 +61,7 @@ class Usage:
     replication: int = 0
     snapshots: int = 0
     scripts: int = 0
+    queries: int = 0
     process: int = 0
     outside: int = 0
 
@@ -70,6 +74,7 @@ class Usage:
             + self.replication
             + self.snapshots
             + self.scripts
+            + self.queries
             + self.outside
         )
 
@@ -103,9 +108,10 @@ class Limits:
     Attributes:
         data: the ceiling for keys and indexes.
         heap_room: by how much the heap may grow before writes are refused, whatever could be evicted.
-        request: one reply or query, or the messages of one turn.
+        request: one reply, or the messages of one turn.
         window: the backlog, and what one snapshot sets aside. A power of two, so that it seldom changes.
         scripts: all of Lua.
+        queries: all running queries.
         second_copy: whether a full sync may keep the old data until it is complete.
         growth_step: check again when the process has grown by this much.
     """
@@ -115,6 +121,7 @@ class Limits:
     request: int
     window: int
     scripts: int
+    queries: int
     second_copy: bool
     growth_step: int
 
@@ -194,6 +201,7 @@ class Budget:
         # Keys may grow into what others have borrowed: those give way first.
         borrowed = max(0, usage.clients - share) + max(0, usage.snapshots - share)
         borrowed += max(0, usage.replication - self.replication_share_bytes)
+        borrowed += max(0, usage.queries - share // 4)
         data = usage.data + free + borrowed
         if self._is_untidy(
             usage
@@ -207,9 +215,14 @@ class Budget:
             request=max(share // 2, room),
             window=1 << window.bit_length() - 1,
             scripts=max(share // 2, usage.scripts + room),
+            queries=self.query_bytes(usage),
             second_copy=usage.data <= room + usage.fragmentation + borrowed,
             growth_step=min(max(room // 8, share // 32, STEP_BYTES_MIN), STEP_BYTES_MAX),
         )
+
+    def query_bytes(self, usage: Usage) -> int:
+        """All queries leave as much free as they take, because a result is copied into its reply."""
+        return max(self.share_bytes // 4, (usage.queries + self._mark_bytes - usage.total) // 2)
 
     def _is_untidy(self, usage: Usage) -> bool:
         self._tidy_waste_bytes = min(self._tidy_waste_bytes, usage.waste)

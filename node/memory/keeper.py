@@ -18,6 +18,7 @@ from gossip.alarm import Alarm
 from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms
 from node.config.config import Config
 from node.engine.data.accounts import trim_malloc
+from node.engine.memory.queries import QUERIES
 from node.engine.scripts.scripts import scripts_in
 from node.engine.sockets.pump import Pump, boottime_ms
 from node.memory.budget import Budget, Limits, Step, Usage
@@ -95,6 +96,7 @@ class MemoryKeeper:
                 self.check()
         finally:
             self._pump.set_budget(0, 0)
+            QUERIES.limit_bytes, QUERIES.on_shortage = 0, None
             os.close(self._statm)
             self._statm = -1
 
@@ -132,8 +134,8 @@ class MemoryKeeper:
         yield "memory_limit_source", "none" if not budget else "cgroup" if self._cgroup_limit else "config"
         yield "memory_limit_for_data", self._engine.evictor.ceiling_bytes
         yield "mem_account_outside", self._usage.outside if budget else 0
-        for step in Step:
-            yield f"memory_limit_{step.value}", self._engine.event_counts[f"memory_limit_{step.value}"]
+        for event in (*(step.value for step in Step), "queries_refused"):
+            yield f"memory_limit_{event}", self._engine.event_counts[f"memory_limit_{event}"]
 
     def _beat_ms(self) -> int:
         if self.budget is None:
@@ -206,7 +208,7 @@ class MemoryKeeper:
             while keyspace.free_some(SLICE_ELEMENTS) | self._engine.effects.release_some():
                 if time.monotonic() >= until_s:
                     return False
-            keyspace.trim()
+            keyspace.trim()  # only the 16 arenas that free_some leaves
             return self._trim_malloc(hurry)
         if step is Step.COMPACT:
             while self._engine.compactor.purge_some():
@@ -235,8 +237,16 @@ class MemoryKeeper:
         self._next_trim_s = began_s + (time.monotonic() - began_s) / TRIM_SHARE
         return True
 
+    def _review_queries(self, wanted_bytes: int) -> None:
+        """A query is about to be refused. Its limit may be old, or low because of earlier queries' pages."""
+        if self.budget is not None:
+            self._trim_malloc(hurry=False)
+            QUERIES.limit_bytes = self.budget.query_bytes(self._measure())
+            self._engine.event_counts["memory_limit_queries_refused"] += wanted_bytes > QUERIES.limit_bytes
+
     def _apply(self, limits: Limits, usage: Usage) -> None:
         self._pump.set_budget(limits.request, limits.growth_step)
+        QUERIES.limit_bytes, QUERIES.on_shortage = limits.queries, self._review_queries
         self._scripts.memory_limit_bytes = min(limits.scripts, self._config.integer("script-memory-limit"))
         if self._replication is None or self._scripts.halted:  # the halt has set the evictor's limit aside
             return
@@ -252,6 +262,7 @@ class MemoryKeeper:
 
     def _lift_limits(self) -> None:
         self._is_due = False
+        QUERIES.limit_bytes, QUERIES.on_shortage = 0, None
         self._pump.set_budget(0, 0)
         self._scripts.memory_limit_bytes = self._config.integer("script-memory-limit")
         self._engine.evictor.set_ceiling(0, 0)

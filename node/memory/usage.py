@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from node.engine.data.accounts import HeapAccounts
+from node.engine.memory.queries import QUERIES
 from node.engine.scripts.scripts import scripts_in
 from node.memory.budget import Usage
 from node.persistence.paced_snapshot import open_snapshots
@@ -24,6 +25,7 @@ def measure(pump: Pump, resident_bytes: int, outside_bytes: int = 0) -> Usage:
     replication = engine.effects.held_bytes + counts.replica_bytes
     set_aside = sum(each.waiting_bytes for each in open_snapshots(engine))
     lua = scripts.used_bytes + scripts.cache.text_bytes + scripts.library_bytes
+    known = heap.held + buffers + replication + set_aside + lua + QUERIES.used_bytes
     return Usage(
         keys=max(0, heap.wanted - heap.indexes - heap.old_copy),
         indexes=heap.indexes,
@@ -33,6 +35,7 @@ def measure(pump: Pump, resident_bytes: int, outside_bytes: int = 0) -> Usage:
         replication=replication,
         snapshots=set_aside + heap.kept_for_snapshots,
         scripts=lua,
-        process=max(0, resident_bytes - heap.held - buffers - replication - set_aside - lua),
+        queries=QUERIES.used_bytes,
+        process=max(0, resident_bytes - known),
         outside=outside_bytes,
     )

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any, Final, TypeAlias
 
+from node.engine.memory.queries import QueryMemory
 from node.engine.requests.reply import CommandError
 from node.search.expressions import Expression, Row, Value, as_number
 from node.search.merging import Pace, Steps, drain, sort, sort_key, truncate
@@ -20,20 +21,21 @@ _VALUE_BYTES: Final = 64  # a Python object and the reference to it
 class Run(Pace):
     """The time and the memory of one aggregation."""
 
-    __slots__ = ("_bytes",)
+    __slots__ = ("_memory",)
 
     def __init__(self) -> None:
         super().__init__()
-        self._bytes = 0
+        self._memory = QueryMemory()
 
     def keep(self, value: Value) -> Value:
-        """Counts a value that a stage stores. Raises CommandError when all of them exceed the limit."""
-        self._bytes += _VALUE_BYTES
+        """Counts a value that a stage stores. Raises CommandError when all of them exceed a limit."""
+        size_bytes = _VALUE_BYTES
         if isinstance(value, bytes):
-            self._bytes += len(value)
+            size_bytes += len(value)
         elif isinstance(value, tuple):
-            self._bytes += len(value) * _VALUE_BYTES
-        if self._bytes > COMPUTED_BYTES_MAX:
+            size_bytes += len(value) * _VALUE_BYTES
+        self._memory.add(size_bytes)
+        if self._memory.held_bytes > COMPUTED_BYTES_MAX:
             raise CommandError(
                 f"ERR the aggregation computes more than {COMPUTED_BYTES_MAX} bytes; narrow the query"
             )
@@ -217,9 +219,8 @@ class GroupBy:
 Stage: TypeAlias = Apply | FilterRows | Limit | SortBy | GroupBy
 
 
-def aggregate(rows: list[Row], stages: Iterable[Stage]) -> Steps[list[Row]]:
+def aggregate(rows: list[Row], stages: Iterable[Stage], run: Run) -> Steps[list[Row]]:
     """Runs the stages. Raises CommandError if they compute too much."""
-    run = Run()
     for stage in stages:
         rows = yield from stage(rows, run)
     return rows

@@ -129,7 +129,7 @@ class FanOut:
             reason = "slots kept moving"
             for shard_id, error in errors.items():
                 if not error.text.startswith(TEMPORARY):
-                    raise error
+                    raise CommandError(error.text)  # its traceback must not lead back to `errors`
                 detail = error.text.decode("utf-8", "replace").partition(" ")[2]
                 reason = f"shard {shard_id} did not answer ({detail})"
             retry_until_s = min(retry_until_s, trio.current_time() + RETRY_FOR_S)
@@ -156,7 +156,7 @@ class FanOut:
             try:
                 answers[shard_id] = await self._ask(shard_id, request, as_replica)
             except CommandError as error:
-                errors[shard_id] = error
+                errors[shard_id] = CommandError(error.text)  # a traceback would keep the hits alive
 
         async with trio.open_nursery() as nursery:
             nursery.cancel_scope.deadline = deadline_s
@@ -213,3 +213,5 @@ class FanOut:
                         step.result()
                     except StopIteration as end:
                         return cast("T", end.value)
+                    finally:
+                        del step  # its exception refers to this frame: a cycle that would keep the result

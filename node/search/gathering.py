@@ -16,10 +16,13 @@ from typing import Final, Literal
 
 import msgspec
 
+from node.engine.memory.queries import CountedList
 from node.follow.slot_set import SlotSet, from_ranges, union
 from node.search.query import Hit, IndexStats, Query, ShardResult
 
 HITS_PER_STEP: Final = 500
+HIT_BYTES: Final = 512  # what Python's objects take for a hit, and for each of its values
+VALUE_BYTES: Final = 96
 FOLLOW_UPS_MAX: Final = 3  # shards that send keys to each other would be asked in turn forever
 
 
@@ -65,10 +68,16 @@ def pack(answer: ShardAnswer) -> Generator[None, None, bytes]:
 
 
 def unpack(data: bytes) -> Generator[None, None, ShardAnswer]:
-    """The inverse of `pack`. Raises msgspec.DecodeError."""
+    """The inverse of `pack`. Raises msgspec.DecodeError, or CommandError if the hits have no room."""
     answer = _ANSWER.decode(data)
+    hits: CountedList[Hit] = CountedList()
+    hits.extend(answer.hits)
+    answer.hits = hits
     while answer.packed:
-        answer.hits += _HITS.decode(answer.packed.pop())
+        hits.memory.add(len(answer.packed[-1]))
+        piece = _HITS.decode(answer.packed.pop())
+        hits.memory.add(sum(HIT_BYTES + VALUE_BYTES * len(hit[3]) for hit in piece))
+        hits += piece
         if answer.packed:
             yield
     return answer

@@ -11,6 +11,7 @@ import trio
 from client.connection import Connection, ConnectionLost, NotConnected
 from client.login import Login, acting_as
 from client.resp import ErrorReply, Reply
+from node.engine.memory.queries import QueryMemory
 
 if TYPE_CHECKING:
     from client.topology import Address
@@ -41,6 +42,7 @@ class MemberConnections:
 
         Raises:
             NotConnected: the member has not received it. ConnectionLost: it may have.
+            CommandError: memory-limit has no room for the reply.
         """
         pool = self._pools.get(address) or self._pools.setdefault(address, _Pool())
         pool.used_s = trio.current_time()
@@ -62,7 +64,11 @@ class MemberConnections:
                 if kept:
                     continue
                 raise NotConnected(f"{address} closed the connection")
-            reply = await connection.request(*words, timeout_ms=float("inf"))
+            connection.on_received = QueryMemory().add
+            try:
+                reply = await connection.request(*words, timeout_ms=float("inf"))
+            finally:
+                connection.on_received = None
             refused = isinstance(reply, ErrorReply) and reply.code in ("NOAUTH", "NOPERM")
             if refused or self._pools.get(address) is not pool:
                 connection.abandon()  # the next one uses the current credentials

@@ -11,6 +11,7 @@ import msgspec
 
 from client.resp import encode_command
 from gossip.slots import slot_of
+from node.engine.memory.queries import QUERIES
 from node.engine.requests.followed_stream import applying_session
 from node.engine.requests.reply import CommandError
 from node.engine.scripts.scripts import scripts_in
@@ -31,6 +32,7 @@ Steps: TypeAlias = Generator[None, None, T]
 
 KEYS_PER_SEARCH: Final = 50_000
 KEYS_PER_STEP: Final = 100
+ROOM_PER_KEY_BYTES: Final = 2048  # of the queries' limit, so that a full node can still delete
 
 
 def timed_out(timeout_ms: int, detail: str = "") -> CommandError:
@@ -111,7 +113,8 @@ class NodeIndexes:
         spares = engine.context.cluster is not None and not index.database and b"" in index.schema.prefixes
         spared = 0
         while True:
-            found = yield from index.search(Query(limit=KEYS_PER_SEARCH + 2 * spared, load=()))
+            count = min(KEYS_PER_SEARCH, QUERIES.limit_bytes // ROOM_PER_KEY_BYTES or KEYS_PER_SEARCH)
+            found = yield from index.search(Query(limit=count + 2 * spared, load=()))
             spared = 0
             for at in range(0, len(found.hits), KEYS_PER_STEP):
                 yield

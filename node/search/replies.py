@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Any
 
 from node.engine.requests.reply import CommandError, Reply
-from node.search.aggregation import ROWS_MAX, aggregate
+from node.search.aggregation import ROWS_MAX, Run, aggregate
 from node.search.expressions import Row, Value, as_number, number_text
 from node.search.merging import Pace, Steps, drain, merge, truncate
 from node.search.query import Hit, IndexStats, ShardResult
@@ -63,7 +63,8 @@ def aggregate_reply(plan: Plan, maps: bool, results: list[ShardResult]) -> Steps
         rows.append(row)
         if pace.due():
             yield
-    rows = yield from aggregate(rows, plan.stages)
+    run = Run()  # counts the computed values until the reply is complete
+    rows = yield from aggregate(rows, plan.stages, run)
     if (count := len(rows)) > RESULTS_MAX:
         yield from truncate(rows, 0)
         raise CommandError(

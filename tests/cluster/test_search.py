@@ -18,6 +18,7 @@ from redis.commands.search.query import Query
 from tests.cluster.access import client_options, connect
 from tests.cluster.group import running_group
 from tests.cluster.local import LocalCluster, grapevine, raw, running_cluster
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -49,6 +50,27 @@ def check(client: redis.Redis) -> None:
     assert (found.total, [each.id for each in found.docs]) == (len(KEYS), KEYS)
     nearest = Query("*=>[KNN 3 @v $q]").no_content().dialect(2)
     assert [each.id for each in client.ft("i").search(nearest, {"q": vector(-1)}).docs] == KEYS[:3]
+
+
+def test_the_answers_of_other_shards_count_in_the_memory_budget(indexed: LocalCluster) -> None:
+    proxy, port = indexed.node(indexed.router_port), indexed.primaries()[0].port
+    asking = indexed.node(port)
+    tag = next(tag for tag in "abc" if raw(port, f"EXISTS {{{tag}}}")[0].startswith("-MOVED"))
+    keys = [f"{{{tag}}}{number}" for number in range(24)]
+    for key in keys:
+        proxy.hset(key, mapping={"n": -1, "text": bytes(1 << 20)})
+    search = ("FT.SEARCH", "i", "@n:[-1 -1]", "LIMIT", 0, 100, "TIMEOUT", 0)
+    try:
+        asking.config_set("memory-limit", asking.info("memory")["used_memory_rss"] + (32 << 20))
+        with pytest.raises(redis.OutOfMemoryError, match="running queries"):
+            asking.execute_command(*search)
+        assert asking.ft("i").search(Query("*").no_content()).total == len(KEYS) + len(keys)
+        asking.config_set("memory-limit", "1gb")
+        assert asking.execute_command(*search)
+        wait_until(lambda: asking.info("memory")["mem_account_queries"] == 0)
+    finally:
+        asking.config_set("memory-limit", "auto")
+        proxy.delete(*keys)
 
 
 @contextmanager

@@ -17,8 +17,8 @@ from node.engine.json.layout cimport (
 )
 from node.engine.json.paths cimport ABSENT, DELETE, READ, TRY_UPDATE, UPDATE, UPSERT, Match, match_at, values_equal
 from node.engine.json.request cimport (
-    NO_PATH, SYNTAX, Request, begin_get, get_in_steps, get_some, may_step, parsed_in_steps, print_value, refuse, set_limits,
-    span_in,
+    NO_PATH, SYNTAX, Request, begin_get, count_texts, get_in_steps, get_some, may_step, parsed_in_steps, print_value, refuse,
+    set_limits, span_in,
 )
 from node.engine.json.text cimport double_of, put_scalar, refuse_depth, refuse_size
 from node.engine.memory.buf cimport Buf, buf_append, buf_reserve
@@ -61,6 +61,7 @@ cdef int _run(Session s, handler_fn handler) except -1:
     cdef Request r = spare if spare is not None else Request()
     cdef Py_ssize_t mark = s.out.used_bytes
     spare = None
+    r.memory.never_refused = s.apply_stream
     try:
         handler(s, r)
     except CommandError as error:
@@ -70,6 +71,8 @@ cdef int _run(Session s, handler_fn handler) except -1:
         r.parser.out.cap_bytes + r.printer.out.cap_bytes + r.editor.data.cap_bytes + r.editor.splices.cap_bytes
         + r.path.ops.cap_bytes + r.path.frames.cap_bytes + r.path.matches.cap_bytes
     ) <= KEPT_BYTES_MAX:
+        r.memory.release()
+        r.counted_bytes = r.path.counted_bytes = r.editor.counted_bytes = 0
         spare = r
     return 0
 
@@ -156,6 +159,7 @@ cdef int _parse(Session s, Request r, int first, int count) except -1:
     for index in range(first, first + count):
         r.parser.begin(s.argv[index])
         while r.parser.step(PARSED_BYTES_PER_STEP):
+            count_texts(r)
             checkpoint(CHECK_WORK)
         checkpoint(LOOKUP_WORK + s.argv[index].len_bytes)
         r.depth = max(r.depth, r.parser.depth)
@@ -240,7 +244,7 @@ cdef int _get(Session s, Request r) except -1:
 
 cdef int _reply_text(Session s, Request r, const uint8_t *value) except -1:
     r.printer.reset()
-    print_value(r.printer, value)
+    print_value(r, value)
     return s.reply_bulk(_filled(&r.printer.out))
 
 
@@ -358,12 +362,14 @@ cdef int _mset(Session s, Request r) except -1:
             refuse(SYNTAX)
         _parse(s, r, index + 2, 1)
         if r.path.first == 0:
+            r.memory.add(r.parser.out.used_bytes)
             copies[name], expiries[name] = span_bytes(_filled(&r.parser.out)), EXPIRY_NONE
             continue
         _select(r, UPSERT)
         _upsert(r, False)
         if _plan(s, r):
             checkpoint(r.editor.new_bytes)
+            r.memory.add(r.editor.new_bytes - len(copies.get(name, b"")))
             buf_reserve(&r.parser.out, r.editor.new_bytes)
             r.editor.apply(r.document, r.parser.out.data)
             copies[name] = span_bytes(span_of(r.parser.out.data, r.editor.new_bytes))

@@ -4,6 +4,7 @@ from libc.stdint cimport int32_t, int64_t, uint8_t
 
 from node.engine.json.paths cimport Match
 from node.engine.memory.buf cimport Buf
+from node.engine.memory.queries cimport QueryMemory
 
 # A run of bytes in Editor.data.
 cdef struct Piece:
@@ -21,6 +22,8 @@ cdef struct Splice:
 
 @cython.final
 cdef class Editor:
+    cdef QueryMemory memory
+    cdef int64_t counted_bytes
     cdef const uint8_t *document  # borrowed; unchanged until `apply`
     cdef Buf data  # the new bytes of all splices
     cdef Buf splices  # as they were requested

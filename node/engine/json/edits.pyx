@@ -15,11 +15,18 @@ from node.engine.json.layout cimport (
 from node.engine.json.paths cimport ABSENT
 from node.engine.json.text cimport Names, close_value, names_of, open_value, refuse_size
 from node.engine.memory.buf cimport buf_append, buf_free
+from node.engine.memory.queries cimport count_peak
 from node.engine.memory.span cimport Span
 
 
 cdef inline Splice *_end_of(Buf *splices) noexcept:
     return <Splice *> (splices.data + splices.used_bytes)
+
+
+# `plan` copies the splices.
+cdef inline int _count_memory(Editor e) except -1:
+    cdef int64_t planned_bytes = max(e.splices.used_bytes, e.planned.used_bytes)
+    return count_peak(e.memory, &e.counted_bytes, e.data.used_bytes + e.splices.used_bytes + planned_bytes)
 
 
 # At one offset, an inner container ends before the outer one continues, and an insertion precedes a replacement.
@@ -97,10 +104,12 @@ cdef class Editor:
     cdef Piece since(self, Py_ssize_t mark) except *:
         if self.data.used_bytes > 2 * DOCUMENT_BYTES_MAX:
             refuse_size()
+        _count_memory(self)
         return Piece(<int32_t> mark, <int32_t> (self.data.used_bytes - mark))
 
     cdef int splice(self, int32_t owner, const uint8_t *at, const uint8_t *end, Piece new, Py_ssize_t more_items) except -1:
         cdef Splice splice = Splice(<int32_t> (at - self.document), <int32_t> (end - at), owner, <int32_t> more_items, new)
+        _count_memory(self)
         return buf_append(&self.splices, &splice, sizeof(Splice)) if at < end or new.len_bytes else 0
 
     cdef int replace(self, const Match *match, Piece new) except -1:

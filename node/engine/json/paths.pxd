@@ -4,6 +4,7 @@ from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t
 
 from node.engine.json.text cimport Parser
 from node.engine.memory.buf cimport Buf
+from node.engine.memory.queries cimport QueryMemory
 from node.engine.memory.span cimport Span
 
 # The purpose of a selection. All but READ match a value only once. From UPDATE on, commands report `Path.miss`.
@@ -46,6 +47,8 @@ cdef class Path:
     cdef Py_ssize_t count
     cdef uint8_t *seen  # a bit for each offset; NULL if duplicates are impossible or wanted
     cdef int64_t work_left
+    cdef QueryMemory memory  # None for an index's path, which must not fail for memory-limit
+    cdef int64_t counted_bytes
     cdef const char *miss  # the error if a path that had not branched yet could not be followed; else NULL
 
     cdef int compile(self, Span text) except -1  # raises CommandError with the offset

@@ -13,6 +13,7 @@ from node.engine.json.layout cimport ARRAY, NUMBER, NUMBER_BYTES_MAX, OBJECT, ST
 from node.engine.json.text cimport Names, double_of, names_of, put_scalar
 from node.engine.memory.buf cimport buf_append, buf_free, buf_reserve
 from node.engine.memory.checkpoints cimport ITEM_WORK, checkpoint, checkpoint_quietly
+from node.engine.memory.queries cimport count_peak
 from node.engine.memory.span cimport span_equal, span_of, span_to_int64
 
 from node.engine.requests.reply import CommandError
@@ -414,6 +415,7 @@ cdef bint _holds(Path p, Op *op, int32_t current) except -1:
 
 cdef inline int _spend(Path p, int64_t work) except -1:
     checkpoint(NS_PER_WORK * work)
+    count_peak(p.memory, &p.counted_bytes, p.frames.used_bytes + p.matches.used_bytes)
     p.work_left -= work
     if p.work_left < 0:
         _refuse("LIMIT The path visits the same values too often: use fewer unions, filters or recursive descents")
@@ -600,6 +602,7 @@ cdef inline int _collect(Path p, Match *found) except -1:
     if p.count == MATCHES_MAX:
         _refuse_matches()
     p.count += 1
+    count_peak(p.memory, &p.counted_bytes, p.frames.used_bytes + p.matches.used_bytes)
     return buf_append(&p.matches, found, sizeof(Match))
 
 
@@ -642,6 +645,7 @@ cdef class Path:
         self.miss = NULL
         _forget_seen(self)
         if self.descents > 1 or (self.may_repeat and (self.descents > 0 or purpose != READ)):
+            count_peak(self.memory, &self.counted_bytes, len_bytes // 8)
             self.seen = <uint8_t *> calloc(<size_t> len_bytes // 8 + 1, 1)
             if self.seen == NULL:
                 raise MemoryError("no memory to select from a JSON document")

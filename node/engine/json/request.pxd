@@ -7,6 +7,7 @@ from node.engine.json.edits cimport Editor, Piece
 from node.engine.json.paths cimport Path
 from node.engine.json.text cimport Parser, Printer
 from node.engine.memory.entry cimport Entry
+from node.engine.memory.queries cimport QueryMemory, count_peak
 from node.engine.memory.span cimport Span, span_of
 from node.engine.memory.value cimport Value
 from node.engine.requests.session cimport Session
@@ -28,6 +29,8 @@ cdef class Request:
     cdef Parser parser
     cdef Printer printer
     cdef Editor editor
+    cdef QueryMemory memory  # of all four
+    cdef int64_t counted_bytes  # of the parser and the printer
     cdef Key key
     cdef Entry *entry
     cdef const uint8_t *document
@@ -52,6 +55,10 @@ cdef inline Span span_in(bytes word):
     return span_of(<const char *> word, len(word))
 
 
+cdef inline int count_texts(Request r) except -1:
+    return count_peak(r.memory, &r.counted_bytes, r.parser.out.used_bytes + r.printer.out.used_bytes)
+
+
 cdef inline bint may_step(Session s) noexcept:
     return s.waker is not None and not s.running_script_or_multi and not s.apply_stream
 
@@ -60,7 +67,7 @@ cdef int refuse(const char *text) except -1  # raises CommandError
 cdef void set_limits(Session s, Parser parser) noexcept
 cdef int begin_get(Request r, const Span *words, Py_ssize_t count) except -1  # the options and paths of JSON.GET
 cdef bint get_some(Request r) except -1  # prints a part of the reply to r.printer. True: more follows
-cdef int print_value(Printer printer, const uint8_t *value) except -1  # Printer.write, with checkpoints
+cdef int print_value(Request r, const uint8_t *value) except -1  # r.printer.write, with checkpoints
 cdef int get_in_steps(Session s, Entry *entry) except -1  # starts the running JSON.GET over, and blocks the session
 # The Request whose `result` is the value of the running JSON.SET. None: the session is blocked while the value is
 # parsed, and then the command runs again.

@@ -45,6 +45,7 @@ cdef class Request:
 
     def __cinit__(self):
         self.path, self.parser, self.printer, self.editor = Path(), Parser(), Printer(), Editor()
+        self.memory = self.path.memory = self.editor.memory = QueryMemory.__new__(QueryMemory)
 
 
 cdef int refuse(const char *text) except -1:
@@ -110,6 +111,7 @@ cdef int _next_path(Request r) except -1:
 cdef bint get_some(Request r) except -1:
     cdef int64_t budget = STEP_WORK
     while budget > 0:
+        count_texts(r)
         checkpoint_draft(ITEM_WORK, r.printer.out.used_bytes)
         if r.printer.out.used_bytes > DOCUMENT_BYTES_MAX:
             refuse("LIMIT The reply would exceed 512 MiB")
@@ -137,6 +139,7 @@ cdef bint get_some(Request r) except -1:
             if r.paths_done >= r.path_count:
                 checkpoint(STEP_WORK - budget)
                 return r.printer.close(c'}', False) if r.path_count > 1 else False
+    count_texts(r)
     checkpoint_draft(CHECK_WORK, r.printer.out.used_bytes)
     return True
 
@@ -145,12 +148,14 @@ cdef inline Py_ssize_t _buffered(Request r) noexcept:
     return <size_t> r.path.matches.used_bytes // sizeof(Match)
 
 
-cdef int print_value(Printer printer, const uint8_t *value) except -1:
+cdef int print_value(Request r, const uint8_t *value) except -1:
+    cdef Printer printer = r.printer
     cdef int64_t budget
     printer.begin(value)
     while printer.busy:
         budget = STEP_WORK
         printer.step(&budget)
+        count_texts(r)
         checkpoint_draft(4 * (STEP_WORK - budget), printer.out.used_bytes)
     return 0
 
@@ -230,11 +235,13 @@ def _set_steps(Session s, list words, Pin text, Py_ssize_t text_bytes):
     yield
     try:
         while r.parser.step(STEP_WORK):
+            count_texts(r)
             yield
     except CommandError as error:
         return error.failure
     while _move_some(s, r, &r.parser.out):
         yield
+    r.memory.release()  # the value is in the keyspace's heap now
     r.operand, r.depth = value_bytes(r.result.block), r.parser.depth
     if command.calls > 0:  # it is still the same call
         command.calls -= 1
@@ -282,6 +289,7 @@ def _texts(Pin large, bytes small, tuple paths, int64_t room_bytes):
     cdef Request r = Request()
     cdef const uint8_t *document = span_in(small).at if large.block == NULL else value_bytes(large.block)
     cdef const uint8_t *value
+    cdef Span found
     texts = []
     for path in paths:
         r.path.compile(span_in(path))
@@ -292,8 +300,10 @@ def _texts(Pin large, bytes small, tuple paths, int64_t room_bytes):
         value = document + match_at(r.path, 0).at
         r.printer.reset()
         if kind_of(value) != STRING:
-            print_value(r.printer, value)
-        text = span_bytes(content_of(value) if kind_of(value) == STRING else span_of(r.printer.out.data, r.printer.out.used_bytes))
+            print_value(r, value)
+        found = content_of(value) if kind_of(value) == STRING else span_of(r.printer.out.data, r.printer.out.used_bytes)
+        r.memory.add(found.len_bytes)
+        text = span_bytes(found)
         texts.append(text)
         room_bytes -= len(text)
         checkpoint(len(text) + len(path))

@@ -28,6 +28,7 @@ from node.engine.search.documents cimport (
     section_vector,
 )
 from node.engine.memory.entry cimport TYPE_JSON, Entry, entry_key
+from node.engine.memory.queries cimport CountedList, QueryMemory, count_peak
 from node.engine.search.filters cimport Filter
 from node.engine.data.hashes cimport Fields, fields_begin, fields_next, hash_get
 from node.engine.search.indexer cimport Index
@@ -42,6 +43,7 @@ from node.engine.vectors.search cimport (
     VectorQuery,
     VectorSearch,
     vector_query,
+    vector_search_bytes,
     vector_search_distance,
     vector_search_free,
     vector_search_new,
@@ -70,6 +72,11 @@ cdef enum:
     JSON_VALUE_NS = 1500
     JSON_BYTE_NS = 10
 
+cdef enum:
+    # What Python's objects take beside the bytes of the key, from loading to the reply or the row of an aggregation
+    LOADED_HIT_BYTES = 512
+    LOADED_VALUE_BYTES = 96
+
 # In the heap, the bytes of both spans follow in the same block.
 cdef struct Hit:
     Span name
@@ -86,6 +93,11 @@ cdef inline int _compare_spans(Span left, Span right) noexcept:
     return order if order != 0 else -1 if left.len_bytes < right.len_bytes else left.len_bytes > right.len_bytes
 
 
+# With its pointer in the heap, and malloc's header.
+cdef inline int64_t _hit_bytes(const Hit *hit) noexcept:
+    return <int64_t> (sizeof(Hit) + 3 * sizeof(Hit *)) + hit.name.len_bytes + hit.text.len_bytes
+
+
 cdef bint _accepts(void *search, void *document) noexcept:
     return (<Search> search).accepts(<Document *> document)
 
@@ -98,7 +110,10 @@ def make_current(Index index not None, bint partial, int64_t budget_ns):
 
 cdef class Search(Filter):
     cdef readonly int64_t total
-    cdef readonly list hits
+    cdef readonly CountedList hits
+    cdef QueryMemory memory  # for finding; the loaded hits have their own
+    cdef int64_t counted_bytes
+    cdef int64_t heap_bytes
     cdef bint partial
     cdef int phase
     cdef uint64_t version  # of the documents, when the search began
@@ -128,6 +143,7 @@ cdef class Search(Filter):
         self.index = index
         self.documents = index.documents
         self.version = index.documents.version
+        self.memory = QueryMemory.__new__(QueryMemory)
         self.partial = partial
         self.limit = limit
         self.load = load
@@ -191,6 +207,7 @@ cdef class Search(Filter):
                 self.sort_one()
             else:
                 self.load_one()
+        self.count_memory(0)
         return self.phase != DONE
 
     # --- finding -----------------------------------------------------------------------------------------
@@ -335,6 +352,14 @@ cdef class Search(Filter):
             self.keep(&hit)
         return 0
 
+    cdef int count_memory(self, int64_t more_bytes) except -1:
+        more_bytes += self.heap_bytes + vector_search_bytes(self.vector_search) + (0 if self.seen == NULL else <int64_t> self.id_limit // 8)
+        return count_peak(self.memory, &self.counted_bytes, more_bytes)
+
+    cdef int count_loaded(self, int64_t len_bytes, int64_t value_count) except -1:
+        self.count_copy(len_bytes)
+        return self.hits.memory.add(len_bytes + value_count * LOADED_VALUE_BYTES)
+
     cdef int count_copy(self, int64_t len_bytes) except -1:
         self.room_bytes -= len_bytes
         if self.room_bytes < 0:
@@ -348,6 +373,8 @@ cdef class Search(Filter):
         buf_reserve(&self.heap, sizeof(Hit *))
         heap = <Hit **> self.heap.data
         self.count_copy(hit.text.len_bytes - (heap[0].text.len_bytes if self.count == self.limit else 0))
+        self.heap_bytes += _hit_bytes(hit) - (_hit_bytes(heap[0]) if self.count == self.limit else 0)
+        self.count_memory(0)
         copy = <Hit *> malloc(sizeof(Hit) + <size_t> (hit.name.len_bytes + hit.text.len_bytes))
         if copy == NULL:
             raise MemoryError("no memory for a search")
@@ -372,7 +399,7 @@ cdef class Search(Filter):
         cdef Py_ssize_t at
         for at in range(self.count):
             free((<Hit **> self.heap.data)[at])
-        self.count = self.total = self.heap.used_bytes = 0
+        self.count = self.total = self.heap.used_bytes = self.heap_bytes = 0
 
     cdef int sort_one(self) except -1:
         cdef Hit **heap = <Hit **> self.heap.data
@@ -384,7 +411,7 @@ cdef class Search(Filter):
             self.sift_down(last, self.position)
             return 0
         self.phase, self.position = LOADING, 0
-        self.hits = []
+        self.hits = CountedList()
         if self.knn:
             self.total = min(self.total, self.vector_query.count)
         if self.version != self.documents.version:
@@ -413,6 +440,7 @@ cdef class Search(Filter):
             return 0
         hit = (<Hit **> self.heap.data)[self.position]
         document = self.confirm(hit)
+        self.hits.memory.add(LOADED_HIT_BYTES + hit.name.len_bytes + hit.text.len_bytes)
         name = span_bytes(hit.name)
         self.budget_ns -= 2 * LOOKUP_NS
         if document == NULL or (self.loaded is not None and name in self.loaded):
@@ -424,7 +452,7 @@ cdef class Search(Filter):
                 value = None
             elif self.knn:
                 value = self.sort_value(document)
-                self.count_copy(len(<bytes> value) if type(value) is bytes else 0)
+                self.count_loaded(len(<bytes> value) if type(value) is bytes else 0, 1)
             elif self.documents.columns[self.sort_field].kind == FIELD_NUMERIC:
                 value = hit.number
             else:
@@ -441,7 +469,7 @@ cdef class Search(Filter):
             next(self.loading)
         except StopIteration as end:
             self.loading = None
-            self.count_copy(sum([len(text) for text in end.value if text is not None]))
+            self.count_loaded(sum([len(text) for text in end.value if text is not None]), len(end.value))
             name, distance, value, head = self.hits.pop()
             self.hits.append((name, distance, value, (*head, *end.value)))
             return False
@@ -460,12 +488,12 @@ cdef class Search(Filter):
             self.loading = self.field_reader.steps(self.index.keyspace, self.index.database, name, self.room_bytes)
             for reader in self.load if self.loading is None else ():
                 text = self.json_value(name, reader)
-                self.count_copy(0 if text is None else len(text))
+                self.count_loaded(0 if text is None else len(text), 1)
                 values.append(text)
         elif self.load_all:
             fields_begin(entry, &fields)
             while fields_next(self.index.keyspace, &fields, &field, &value):
-                self.count_copy(field.len_bytes + value.len_bytes)
+                self.count_loaded(field.len_bytes + value.len_bytes, 2)
                 values.append(span_bytes(field))
                 values.append(span_bytes(value))
                 self.budget_ns -= VALUE_NS + value.len_bytes // 2
@@ -473,7 +501,7 @@ cdef class Search(Filter):
         else:
             for identifier in self.load:
                 text = self.hash_value(entry, identifier)
-                self.count_copy(0 if text is None else len(text))
+                self.count_loaded(0 if text is None else len(text), 1)
                 values.append(text)
         return tuple(values)
 
@@ -484,6 +512,7 @@ cdef class Search(Filter):
         if not hash_get(self.index.keyspace, entry, span_of(<const char *> identifier, len(identifier)), &value, digits):
             return None
         self.budget_ns -= value.len_bytes // 2
+        self.count_memory(value.len_bytes)  # one value may be too large to copy
         return span_bytes(value)
 
     cdef bytes json_value(self, bytes name, object reader):

@@ -19,6 +19,7 @@ from libc.stdint cimport uint64_t
 from libc.string cimport memset
 
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
+from node.engine.memory.queries cimport query_account
 from node.engine.structures.effects cimport NOBODY_READS, READER_FEEDS
 from node.engine.requests.engine cimport Engine
 from node.engine.sockets.census cimport session_bytes
@@ -383,7 +384,7 @@ cdef class Outflow(Connections):
 
         Args:
             room_bytes: what one reply may take, or the pushes of one turn; 0: there is no budget.
-            step_bytes: `on_growth` is called when keys, clients and the backlog have grown by this much.
+            step_bytes: `on_growth` is called when keys, clients, queries and the backlog have grown by this much.
         """
         self._budget_room_bytes = room_bytes
         self._growth_step_bytes = step_bytes
@@ -451,7 +452,8 @@ cdef class Outflow(Connections):
 
     cdef int64_t _memory_bytes(self) noexcept:
         cdef Engine engine = self.engine
-        return <int64_t> (engine.keyspace.held_bytes() + engine.effects.capacity_bytes) + self.census.all_buffer_bytes
+        cdef int64_t buffer_bytes = self.census.all_buffer_bytes + query_account.used_bytes
+        return <int64_t> (engine.keyspace.held_bytes() + engine.effects.capacity_bytes) + buffer_bytes
 
     cdef int _limit_memory(self) except -1:
         """The end of a turn, while there is a limit."""

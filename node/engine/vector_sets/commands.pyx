@@ -14,6 +14,7 @@ from node.engine.data.sample cimport sample_below
 from node.engine.memory.buf cimport Buf, buf_append, buf_free, buf_reserve
 from node.engine.memory.checkpoints cimport checkpoint_draft
 from node.engine.memory.entry cimport TYPE_VECTOR_SET, Entry, entry_object, entry_type
+from node.engine.memory.queries cimport QueryMemory, count_peak
 from node.engine.memory.scores cimport span_to_double
 from node.engine.memory.span cimport Span, span_is, span_of, span_to_int64
 from node.engine.memory.table cimport __builtin_prefetch
@@ -78,11 +79,14 @@ from node.engine.vectors.search cimport (
     VectorQuery,
     VectorSearch,
     vector_query,
+    vector_search_bytes,
     vector_search_free,
     vector_search_new,
     vector_search_owner,
     vector_search_step,
 )
+
+from node.engine.requests.reply import CommandError
 
 cdef enum:
     EF_MAX = 1000000
@@ -436,6 +440,8 @@ cdef class _Similar:
     cdef Filter filter  # owned
     cdef Buf floats  # owned
     cdef Buf results  # owned: the reply; its header assumes that all hits become results
+    cdef QueryMemory memory
+    cdef int64_t counted_bytes
     cdef Py_ssize_t header_bytes
     cdef uint32_t rank  # of the next hit to write
     cdef int64_t result_count
@@ -537,12 +543,23 @@ cdef class _Similar:
             query.mode = SEARCH_EXACT
         return True
 
+    cdef inline int _count_memory(self, Py_ssize_t more_bytes) except -1:
+        return count_peak(self.memory, &self.counted_bytes, vector_search_bytes(self.search) + self.results.used_bytes + more_bytes)
+
     # True: there is more to do. Otherwise the reply is written.
     cdef bint step(self) except -1:
+        try:
+            return self._step()
+        except CommandError as error:
+            self.session.reply_error_bytes(error.text)
+            return False
+
+    cdef bint _step(self) except -1:
         cdef Session s = self.session
         cdef int64_t budget_ns = SEARCH_STEP_NS
         cdef int state = SEARCH_DONE if self.searched else vector_search_step(self.search, &budget_ns)
         cdef Element *element
+        self._count_memory(0)
         if state == SEARCH_DONE and not self.searched:
             self.searched = True
             self._write_header(&self.results, self.search.hits.count)
@@ -576,6 +593,7 @@ cdef class _Similar:
         cdef Buf *out = &self.results
         cdef Py_ssize_t before_bytes = out.used_bytes
         cdef int resp = self.session.resp
+        self._count_memory(element_name(element).len_bytes + self.with_attributes * element.attributes_bytes)
         resp_bulk(out, element_name(element))
         if resp == 3 and self.with_scores and self.with_attributes:
             resp_prefixed(out, c'*', 2)
@@ -646,7 +664,7 @@ cdef class _Similar:
 cdef int _vsim(Session s) except -1:
     cdef VectorSet *vectors = NULL
     cdef _Similar similar = _Similar.__new__(_Similar)
-    similar.session = s
+    similar.session, similar.memory = s, QueryMemory.__new__(QueryMemory)
     if not _read_set(s, &vectors) or not similar.start(vectors, s.argv, s.argc):
         return 0
     while similar.step():

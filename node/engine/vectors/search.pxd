@@ -1,5 +1,5 @@
 # A search for the nearest vectors, in steps. The index may change or be freed between two steps.
-# Its working memory is malloc's and is not counted in the index.
+# Its working memory is malloc's: the caller counts `vector_search_bytes`.
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 
 from node.engine.vectors.graph cimport StoredVector, VectorIndex, VectorNode
@@ -61,6 +61,13 @@ cdef struct VectorSearch:
     bint failed
     VectorSearch *next
     VectorSearch *previous
+
+
+cdef inline int64_t vector_search_bytes(const VectorSearch *search) noexcept nogil:
+    if search == NULL:
+        return 0
+    return <int64_t> ((<size_t> search.hits.room + search.frontier.room + search.queued.room) * sizeof(VectorHit) + search.id_limit // 8)
+
 
 # A graph search without filter and limits. Change its fields as needed.
 cdef VectorQuery vector_query(uint32_t count, uint32_t ef) noexcept nogil

@@ -65,6 +65,14 @@ def test_a_neighbour_cannot_take_everything():
     assert limits.heap_room == SHARE - MB
 
 
+def test_queries_give_way_before_keys():
+    budget = Budget(LIMIT, has_maxmemory=True)
+    assert budget.limits(Usage(keys=280 * MB)).queries == 100 * MB
+    limits = budget.limits(Usage(keys=400 * MB, queries=100 * MB))
+    assert limits.queries == 40 * MB
+    assert limits.data == LIMIT - SHARE - SHARE // 4
+
+
 def test_a_second_copy_needs_room():
     budget = Budget(LIMIT, has_maxmemory=True)
     assert budget.limits(Usage(keys=200 * MB, process=50 * MB)).second_copy
@@ -75,13 +83,17 @@ def test_a_second_copy_needs_room():
 def test_no_single_limit_lets_the_process_pass_the_whole(usage, has_maxmemory):
     budget = Budget(LIMIT, has_maxmemory=has_maxmemory)
     limits = budget.limits(usage)
-    assert min(limits.data, limits.request, limits.window, limits.scripts, limits.growth_step) > 0
+    assert (
+        min(limits.data, limits.request, limits.window, limits.scripts, limits.queries, limits.growth_step)
+        > 0
+    )
     if budget.free_bytes(usage) >= 0:
         for growth in (
             limits.heap_room,
             limits.request,
             limits.window - usage.replication,
             limits.scripts - usage.scripts,
+            2 * (limits.queries - usage.queries),
         ):
             assert usage.total + growth <= LIMIT
 

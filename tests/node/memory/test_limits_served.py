@@ -11,6 +11,7 @@ from bench.client import Client, command
 from bench.fairness import targets
 from bench.memory_limit import MB, STALLS, confined, own_cgroup, status_bytes, write
 from bench.servers import grapevine_kind, running
+from tests.cluster.group import running_group
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -137,6 +138,47 @@ def test_a_node_gives_way_and_stays_below_its_limit(tmp_path):
 
         client.ask([command(b"CONFIG", b"SET", b"memory-limit", b"0")])
         assert client.integer(b"SETRANGE", b"large", b"%d" % (150 * MB), b"x") > 150 * MB
+
+
+def test_many_large_queries_at_once_stay_below_the_limit(tmp_path):
+    with node(tmp_path, "memory-limit=160mb") as server, Client(server.port) as client, ExitStack() as stack:
+        client.ask([command(*b"FT.CREATE i SCHEMA n NUMERIC".split())])
+        client.ask([command(b"HSET", b"%d" % n, b"n", b"1", b"t", bytes(20_000)) for n in range(700)])
+        client.ask([command(b"JSON.SET", b"j", b"$", b"[%b]" % b",".join([b"1"] * 300_000))])
+        search = command(*b"FT.SEARCH i * LIMIT 0 1000".split())
+        for query in (search, command(b"JSON.GET", b"j", b"INDENT", b" " * 40, b"$[::-1]")):
+            with ExitStack() as readers:
+                links = [holding(readers, server.port, query) for _ in range(12)]
+                for link in links:
+                    with suppress(ConnectionError):  # it reads too late
+                        link.recv(1)
+        info = client.info("memory")
+        assert int(info["memory_limit_queries_refused"]) > 0
+        assert b"queries were refused" in client.ask([command(b"MEMORY", b"DOCTOR")])[0]
+        assert status_bytes(server, "VmHWM") < 160 * MB
+        wait_until(lambda: client.info("memory")["mem_account_queries"] == "0")
+        wait_until(lambda: holding(stack, server.port, search).recv(1) == b"*")
+
+
+def test_endpoints_close_stalled_clients_at_the_router_and_at_the_node(tmp_path):
+    with running_group(tmp_path, "--set", "maxmemory-clients=1mb", replicas=0) as group, ExitStack() as stack:
+        admin = stack.enter_context(group.client(group.primary))
+        router = stack.enter_context(group.client(group.router))
+        # The router passes an upload on, so the node holds it.
+        upload = holding(stack, group.primary, command(b"SET", b"k", bytes(2 * MB))[:-10])
+        wait_until(lambda: evicted(admin) == 1)
+        with suppress(ConnectionError):
+            assert b"".join(iter(lambda: upload.recv(MB), b"")).startswith(b"-ERR closing the connection")
+        # Unread replies wait at the router.
+        admin.config_set("maxmemory-clients", 0)
+        admin.set("k", bytes(100_000))
+        for port in (group.primary, group.reader):
+            with ExitStack() as readers:
+                before = evicted(router)
+                for _ in range(8):
+                    holding(readers, port, command(b"GET", b"k") * 300)
+                wait_until(lambda before=before: evicted(router) >= before + 4)
+                assert admin.strlen("k") == 100_000
 
 
 def test_a_sync_whose_replica_does_not_read_gives_way_before_keys(tmp_path):

@@ -1,0 +1,22 @@
+from collections.abc import Callable
+from typing import TypeVar
+
+_T = TypeVar("_T")
+
+class QueryAccount:
+    limit_bytes: int
+    on_shortage: Callable[[int], None] | None
+    @property
+    def used_bytes(self) -> int: ...
+
+QUERIES: QueryAccount
+
+class QueryMemory:
+    @property
+    def held_bytes(self) -> int: ...
+    def add(self, more_bytes: int) -> int:
+        """Raises CommandError if memory-limit has no room for it."""
+
+class CountedList(list[_T]):
+    @property
+    def memory(self) -> QueryMemory: ...
