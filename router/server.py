@@ -10,6 +10,7 @@ of owners that `_follow_topology` keeps true.
 
 import argparse
 import logging
+import os
 import random
 import secrets
 import socket
@@ -231,6 +232,7 @@ class Router:
                     self.ports.open_beside(self.pump, listener, ProxyPort(self.proxy, reads=True))
                 if memcached.wanted:
                     memcached.open(MemcachedProxyPort(self.proxy, self.engine, self.config, self.users))
+                log.info("ready: port %d, process %d", self.ports.port, os.getpid())
                 task_status.started(self.ports.port)
                 await self._stop.wait()
                 self.ports.close()

@@ -11,7 +11,6 @@ from deploy.following.findings import Finding, named
 from deploy.following.side import Layout
 from node.acl.foreign_rules import Translation, parse_acl_list, translate
 from node.acl.rules import Account, CommandCatalogue
-from node.commands import all_commands
 
 COPY_S: Final = 3.0  # the nodes copy users once a second
 POLL_S: Final = 0.2
@@ -19,6 +18,9 @@ POLL_S: Final = 0.2
 
 @cache
 def _catalogue() -> CommandCatalogue:
+    # This loads the whole engine, and would double the time of `grapevine status`.
+    from node.commands import all_commands  # noqa: PLC0415
+
     return CommandCatalogue(all_commands(), lambda _name: 0)
 
 
