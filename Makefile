@@ -1,7 +1,7 @@
 # Every target prepares .venv first (deploy/prepare.sh: quick when nothing changed).
 # Options for a target's command go into ARGS: make test ARGS="-k router -x"
 .DEFAULT_GOAL := help
-.PHONY: help up manage test quick peers lowest frameworks awsclients console sanitize mutants kubernetes partitions lifecycle site image build wheel bench lint clean
+.PHONY: help up manage test long quick peers lowest frameworks awsclients console sanitize mutants kubernetes partitions lifecycle site image build wheel bench lint clean
 ARGS ?=
 BIN := .venv/bin
 export PATH := $(PATH):$(CURDIR)/.venv/peers/bin
@@ -27,11 +27,15 @@ manage: ## build, and serve the Amazon ElastiCache API with clusters on this mac
 # Four workers suit two cores: the cluster tests mostly wait for timeouts.
 test: ## build and run the tests, in four processes (ARGS="-n 0": in one)
 	$(PREPARE) test
-	@$(BIN)/python -m pytest -n 4 --dist loadfile --no-loadscope-reorder $(ARGS)
+	@$(BIN)/python -m pytest -n 4 --dist loadfile --no-loadscope-reorder -m "not long" $(ARGS)
+
+long: ## run the tests that take ten seconds or more, which make test leaves out
+	$(PREPARE) test
+	@$(BIN)/python -m pytest -n 4 --dist loadfile --no-loadscope-reorder -m long $(ARGS)
 
 quick: ## build and run only the fast tests
 	$(PREPARE) test
-	@$(BIN)/python -m pytest -q -n 2 -m "not slow and not oracle" $(ARGS)
+	@$(BIN)/python -m pytest -q -n 2 -m "not slow and not long and not oracle" $(ARGS)
 
 peers: ## install Redis 7.4, Redis 8, Valkey 9 and Helm for the tests that use them (needs micromamba)
 	@sh tests/install_peers.sh

@@ -24,6 +24,9 @@ def pytest_configure(config: pytest.Config) -> None:
     if worker := getattr(config, "workerinput", None):
         count = worker["workercount"]
         use_port_share(int(worker["workerid"].removeprefix("gw")) % count, count)
+        # Linux shares the processor between sessions (autogroups), and each node has its own. In one common
+        # session, the workers and their clients would starve whenever one of them starts a cluster.
+        os.setsid()
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

@@ -38,6 +38,7 @@ def test_a_section_that_is_not_there_is_refused(capsys: pytest.CaptureFixture[st
 @pytest.mark.slow
 @pytest.mark.oracle
 @pytest.mark.skipif(any(shutil.which(name) is None for name in NEEDED), reason=f"needs {', '.join(NEEDED)}")
+@pytest.mark.long
 def test_a_benchmark_run_becomes_the_results_page(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(commands, "LIST", [row for row in LIST if row[0] in ("GET", "LPOP", "XADD")])
     monkeypatch.setattr("bench.compare.FILL_ROUNDS", 1)

@@ -9,6 +9,7 @@ from bench.vectors import main
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_each_index_is_measured_at_the_required_recall(tmp_path: Path) -> None:
     pytest.importorskip("numpy")
     out, names = tmp_path / "vectors.json", ["vsim", "ft", "index"]

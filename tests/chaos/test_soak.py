@@ -28,6 +28,7 @@ def test_a_log_may_grow_between_rewrites():
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_a_short_run_measures_every_process(tmp_path):
     run = grapevine("chaos", "soak", "--minutes", "0.05", "--dir", str(tmp_path), timeout_s=300)
     # Three seconds are all warm-up, so either verdict is right. The exit status must match it.

@@ -60,7 +60,7 @@ def running_group(directory: Path, *words: str, replicas: int = 2) -> Iterator[G
     said = ["--cluster-mode", "disabled", "--replicas", str(replicas), "--port", str(first)]
     for name in ("router", "primary", "reader", "sentinel"):
         said += [f"--{name}-port", str(getattr(group, name))]
-    started = grapevine("up", "--detach", "--dir", str(directory), *said, *words)
+    started = grapevine("up", "--detach", "--fork", "--dir", str(directory), *said, *words)
     try:
         assert started.returncode == 0, started.stdout + started.stderr
         yield group

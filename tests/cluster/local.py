@@ -66,6 +66,7 @@ class LocalCluster:
     zones: tuple[str, ...] = ()
     memcached_port: int = 0  # of the router
     secured: bool = False
+    fork: bool = True
     _clients: list[redis.Redis] = field(default_factory=list)
 
     @property
@@ -141,12 +142,15 @@ def running_cluster(
     zones: tuple[str, ...] = (),
     memcached: bool = False,
     secured: bool = True,
+    fork: bool = True,
 ) -> Iterator[LocalCluster]:
     """Starts a cluster detached and ends it, whatever happens.
 
     Args:
         settings: of all nodes, as `name=value`. `appendonly=no` turns the AOF off.
         secured: with passwords and TLS. Turn it off for a test of their absence, or of a tool without them.
+        fork: with `up --fork`, which halves the processor time of a start. Turn it off where each process
+            needs a command line of its own, or must take its usual time to come back.
     """
     first = free_ports(shards * (1 + replicas) + 2).start
     router_port = first + shards * (1 + replicas)
@@ -154,7 +158,7 @@ def running_cluster(
     if not any(each.startswith("appendonly=") for each in settings):
         settings = ("appendonly=yes", *settings)
     cluster = LocalCluster(
-        directory, first, router_port, shards, replicas, settings, zones, memcached_port, secured
+        directory, first, router_port, shards, replicas, settings, zones, memcached_port, secured, fork
     )
     with securing(directory, cluster.all_ports) if secured else nullcontext():
         try:
@@ -200,6 +204,8 @@ def up(cluster: LocalCluster, *, restart: bool = True) -> subprocess.CompletedPr
         words += ["--set", setting]
     if cluster.secured:
         words.append("--tls")
+    if cluster.fork:
+        words.append("--fork")
     if cluster.memcached_port:
         words += ["--memcached-port", str(cluster.memcached_port)]
     if cluster.zones:

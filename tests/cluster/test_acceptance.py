@@ -38,6 +38,7 @@ def differences(client: RedisCluster, written: dict[str, bytes]) -> list[str]:
     return wrong
 
 
+@pytest.mark.long
 def test_a_hundred_thousand_keys_survive_every_primary(own_cluster: LocalCluster) -> None:
     with own_cluster.client() as client:
         written = fill(client, random.Random(42))

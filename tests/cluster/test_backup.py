@@ -104,7 +104,7 @@ def restored(
     shape = ["--shards", str(shards), "--replicas", str(replicas), "--port", str(cluster.port)]
     shape += ["--router-port", str(cluster.router_port), "--set", *DEBUG, "--dir", str(directory)]
     source = [] if restore is None else ["--restore", str(restore)]
-    started = grapevine("up", "--detach", *shape, *source, *words)
+    started = grapevine("up", "--detach", "--fork", *shape, *source, *words)
     try:
         assert started.returncode == 0, started.stdout + started.stderr + cluster.logs()
         yield cluster
@@ -115,6 +115,7 @@ def restored(
     assert (ended.returncode, leftovers) == (0, []), ended.stdout + ended.stderr
 
 
+@pytest.mark.long
 def test_five_shards_have_what_three_had(source: LocalCluster, tmp_path: Path) -> None:
     before = digest(source)
     save(source, tmp_path / "saved")
@@ -283,6 +284,7 @@ def test_what_goes_wrong_leaves_nothing_behind(large: LocalCluster, tmp_path: Pa
     save(large, tmp_path / "saved")  # nothing is held, nobody is busy
 
 
+@pytest.mark.long
 def test_a_failover_on_the_way_means_another_moment(large: LocalCluster, tmp_path: Path) -> None:
     before = digest(large)
     with saving(large, tmp_path / "saved") as process:

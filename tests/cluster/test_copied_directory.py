@@ -60,6 +60,7 @@ def assert_untouched(live):
 
 
 @pytest.mark.parametrize("saved_address", [True, False], ids=["this-version", "version-0.5"])
+@pytest.mark.long
 def test_every_copied_member_stops_and_the_cluster_never_sees_it(live, copy, saved_address):
     members = read_record(live.directory).started
     ports = free_ports(len(members))

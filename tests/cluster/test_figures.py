@@ -3,6 +3,7 @@
 import os
 import time
 from collections.abc import Iterator
+from datetime import datetime
 from pathlib import Path
 
 import pytest
@@ -11,7 +12,7 @@ from tests.cluster.local import LocalCluster, running_cluster
 
 pytestmark = pytest.mark.slow
 
-READY_LIMIT_S = 6.0
+FORMATION_LIMIT_S = 8.0  # measured: 1
 RESIDENT_LIMIT_BYTES = 56 * 1024 * 1024  # measured: 52.5; half of it is code, which all processes share
 # A second. One costs 0.6 ms, so 16 would be 1 % of a core, on any machine. Measured: 6 to 9, also at a load
 # of 18. A busy machine brings processes off their common beat, so no single one is held to the mean.
@@ -38,10 +39,15 @@ def wakes(pid: int) -> int:
     raise AssertionError(f"/proc/{pid}/status does not count context switches")
 
 
-@pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[LocalCluster]:
+def logged_at(line: str) -> datetime:
+    return datetime.fromisoformat(" ".join(line.split()[:2]))
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
     """The figures are those of the default settings."""
-    with running_cluster(tmp_path, settings=("appendonly=no",), secured=False) as running:
+    directory = tmp_path_factory.mktemp("figures")
+    with running_cluster(directory, settings=("appendonly=no",), secured=False, fork=False) as running:
         yield running
 
 
@@ -61,10 +67,10 @@ def test_an_idle_cluster_costs_little(cluster: LocalCluster) -> None:
     assert sum(shares.values()) / len(shares) <= CPU_LIMIT, shares
 
 
-def test_ready_in_time(tmp_path: Path) -> None:
-    began = time.monotonic()
-    with running_cluster(tmp_path, settings=("appendonly=no",), secured=False) as started:
-        took_s = time.monotonic() - began
-        print(f"3 shards with a replica each and a router: ready after {took_s:.1f} s")
-        assert took_s <= READY_LIMIT_S, started.logs()
-        started.whole()
+def test_the_cluster_forms_without_waiting_for_a_timeout(cluster: LocalCluster) -> None:
+    """Counted from the first line of the last process: the imports before it depend on the machine."""
+    logs = [path.read_text().splitlines() for path in cluster.directory.glob("node-*/node.log")]
+    running = max(logged_at(lines[0]) for lines in logs)
+    synced = [logged_at(line) for lines in logs for line in lines if " is in sync " in line]
+    assert len(synced) >= cluster.shards, cluster.logs()
+    assert (max(synced) - running).total_seconds() <= FORMATION_LIMIT_S, cluster.logs()

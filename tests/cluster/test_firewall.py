@@ -160,6 +160,7 @@ def relay(port: int) -> Iterator[subprocess.Popen[bytes]]:
 
 @pytest.mark.parametrize("how", ["icmp-port-unreachable", "tcp-reset"])
 @pytest.mark.parametrize("places", [ONE_MACHINE, THREE_MACHINES], ids=["one-machine", "three-machines"])
+@pytest.mark.long
 def test_a_firewall_that_rejects_makes_no_second_primary(
     tmp_path: Path, network: None, places: tuple[Place, ...], how: str
 ) -> None:

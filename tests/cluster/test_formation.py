@@ -35,6 +35,7 @@ def test_slots_are_assigned_all_or_none(tmp_path: Path) -> None:
         wait_until(lambda: raw(port, "SET k v") == ["+OK"])
 
 
+@pytest.mark.long
 def test_eight_shards_form_and_grow(tmp_path: Path) -> None:
     with running_cluster(tmp_path, shards=8) as cluster:
         assert cluster_directory(cluster.pid(cluster.port)) == str(tmp_path)

@@ -200,13 +200,14 @@ def test_data_outlives_all_processes(group: Group) -> None:
         client.save()
     words = ("--dir", str(group.directory))
     assert grapevine("down", *words).returncode == 0
-    started = grapevine("up", "--detach", *words)
+    started = grapevine("up", "--detach", "--fork", *words)
     assert started.returncode == 0, started.stdout + started.stderr
     with group.client(group.primary, db=9) as client:
         assert client.get("kept") == b"yes"
         assert client.delete("kept") == 1
 
 
+@pytest.mark.long
 def test_it_becomes_a_cluster_while_it_serves(group: Group) -> None:
     group.whole()
     words = ("enable-cluster", "--dir", str(group.directory), "--yes")

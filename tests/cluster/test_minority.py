@@ -56,6 +56,7 @@ def test_a_primary_that_lost_the_voters_stops(tmp_path: Path) -> None:
         )
 
 
+@pytest.mark.long
 def test_frozen_voters_thaw_and_service_goes_on(own_cluster: LocalCluster) -> None:
     key = own_key(own_cluster, 0)
     survivor = own_cluster.primaries()[0]

@@ -119,6 +119,7 @@ def test_half_a_command_and_leaving(cluster: LocalCluster) -> None:
             assert client.get("half") is None
 
 
+@pytest.mark.long
 def test_many_silent_connections_do_not_keep_others_out(cluster: LocalCluster) -> None:
     with undisturbed(cluster):
         silent = [open_socket(cluster.port, 5) for _ in range(300)]

@@ -43,6 +43,7 @@ def vote_ms(cluster: LocalCluster) -> float:
     return statistics.median(took)
 
 
+@pytest.mark.long
 def test_a_planned_failover_shows_no_error_and_pauses_shortly(cluster: LocalCluster) -> None:
     runs = [pause_and_limit_ms(cluster)]
     while runs[-1][0] >= runs[-1][1]:

@@ -38,6 +38,7 @@ def scenario(cluster: LocalCluster, **more: object) -> Result:
 
 
 @pytest.mark.parametrize("fault", [Fault.KILL, Fault.FREEZE])
+@pytest.mark.long
 def test_nothing_acknowledged_is_lost(quorum_cluster: LocalCluster, fault: Fault) -> None:
     quorum_cluster.whole()
     result = scenario(quorum_cluster, rounds=2, fault=fault, freeze_ms=2_500.0)

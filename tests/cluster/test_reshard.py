@@ -76,12 +76,10 @@ def move(cluster: LocalCluster, slot: int, source: int, target: int, ids: dict[i
     login = ("AUTH", PASSWORD) if cluster.secured else ()
     here.execute_command("CLUSTER SETSLOT", slot, "MIGRATING", ids[target])
     while keys := here.execute_command("CLUSTER GETKEYSINSLOT", slot, 50):
-        assert (
-            here.execute_command(
-                "MIGRATE", "127.0.0.1", target, "", 0, 5000, "REPLACE", *login, "KEYS", *keys
-            )
-            == b"OK"
+        reply = here.execute_command(
+            "MIGRATE", "127.0.0.1", target, "", 0, 5000, "REPLACE", *login, "KEYS", *keys
         )
+        assert reply in (b"OK", b"NOKEY")  # a client may delete the listed keys first
     there.execute_command("CLUSTER SETSLOT", slot, "NODE", ids[target])
     here.execute_command("CLUSTER SETSLOT", slot, "NODE", ids[target])
     for node in (there, here):  # who asks for the map waits for the vote

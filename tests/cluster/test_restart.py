@@ -35,6 +35,7 @@ def test_an_ordered_restart_keeps_the_topology(own_cluster: LocalCluster) -> Non
         assert client.get("k") == b"v"
 
 
+@pytest.mark.long
 def test_a_damaged_state_file_is_refused_by_name(own_cluster: LocalCluster) -> None:
     own_cluster.close()
     assert grapevine("down", "--dir", str(own_cluster.directory)).returncode == 0

@@ -71,6 +71,7 @@ def start_again(cluster: LocalCluster) -> None:
     assert started.returncode == 0, f"{started.stdout}{started.stderr}\n{cluster.logs()}"
 
 
+@pytest.mark.long
 def test_nothing_that_was_acknowledged_is_missing_after_all_were_killed(tmp_path: Path) -> None:
     with running_cluster(tmp_path, shards=2, settings=("appendonly=yes",)) as cluster:
         for life in range(3):
@@ -91,6 +92,7 @@ def test_nothing_that_was_acknowledged_is_missing_after_all_were_killed(tmp_path
 
 
 @pytest.mark.skipif(shutil.which("cc") is None, reason="no C compiler")
+@pytest.mark.long
 def test_fsync_loses_nothing_with_the_power(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     settings = ("appendonly=yes", "write-durability=fsync")
     with PowerSwitch(tmp_path) as power:

@@ -81,6 +81,7 @@ def end(cluster: LocalCluster, port: int, how: str) -> tuple[float, float]:
 
 
 @pytest.mark.parametrize("how", ["SIGTERM", "SHUTDOWN"])
+@pytest.mark.long
 def test_clients_write_on_while_every_process_is_restarted(cluster: LocalCluster, how: str) -> None:
     writers = [Writer(cluster, each.first_slot) for each in cluster.whole().primaries()]
     wait_until(lambda: all(writer.count > 100 for writer in writers))

@@ -75,6 +75,7 @@ def test_a_cluster_grows_and_shrinks_while_a_client_writes(tmp_path: Path) -> No
         assert status.returncode == 0, status.stdout
 
 
+@pytest.mark.long
 def test_who_interrupts_leaves_a_whole_cluster(tmp_path: Path) -> None:
     with running_cluster(tmp_path, shards=2, replicas=0) as cluster:
         with cluster.client() as client:

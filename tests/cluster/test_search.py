@@ -172,6 +172,7 @@ def test_searches_stay_complete_through_a_failover_and_a_restart(indexed: LocalC
     check(returned)
 
 
+@pytest.mark.long
 def test_an_index_survives_new_shards_and_restores_into_other_shapes(
     indexed: LocalCluster, tmp_path: Path
 ) -> None:

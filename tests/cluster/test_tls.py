@@ -28,7 +28,7 @@ def test_up_tls_and_all_that_comes_to_it(tmp_path: Path, monkeypatch: pytest.Mon
     router = first + 4
     words = ["--dir", str(tmp_path), "--port", str(first), "--router-port", str(router)]
     secure = ("--tls", "--auth", "--at-rest-encryption")
-    started = grapevine("up", *secure, "--detach", "--shards", "2", *words)
+    started = grapevine("up", *secure, "--detach", "--fork", "--shards", "2", *words)
     try:
         assert started.returncode == 0, started.stdout + started.stderr
         ca = tmp_path / "tls" / "ca.crt"

@@ -34,7 +34,7 @@ def test_users_are_the_same_at_all_members(tmp_path: Path) -> None:
     first = free_ports(4).start
     nodes, router, later = [first, first + 1], first + 2, first + 3
     words = ["--dir", str(tmp_path), "--port", str(first), "--router-port", str(router)]
-    started = grapevine("up", "--auth", "--detach", "--shards", "1", *words)
+    started = grapevine("up", "--auth", "--detach", "--fork", "--shards", "1", *words)
     try:
         assert started.returncode == 0, started.stdout + started.stderr
         file = tmp_path / "password"

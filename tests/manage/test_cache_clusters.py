@@ -104,6 +104,7 @@ def test_subscribers_get_signed_messages_and_links_that_work(manager):
         assert len(sns.list_subscriptions()["Subscriptions"]) == left
 
 
+@pytest.mark.long
 def test_a_group_keeps_its_data_through_replicas_tokens_and_the_loss_of_its_manager(tmp_path):
     def pings(password):
         with at(endpoint_of(aws, "prod-001"), password=password, protocol=2) as client:

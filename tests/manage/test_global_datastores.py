@@ -43,6 +43,7 @@ def events(client):
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_a_global_datastore_keeps_its_data_through_every_operation(manager):
     home, west = manager.client(), manager.client(region="west")
     data = {f"key:{number}": b"1" for number in range(100)}

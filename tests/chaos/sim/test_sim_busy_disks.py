@@ -36,6 +36,7 @@ def replaced_after_ms(seed: int, *, one_machine: bool) -> int:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("one_machine", [True, False])
+@pytest.mark.long
 def test_a_failover_takes_no_longer_than_the_lease_and_the_writes_of_a_vote(one_machine: bool) -> None:
     taken_ms = sorted(replaced_after_ms(seed, one_machine=one_machine) for seed in range(60))
     print(taken_ms)

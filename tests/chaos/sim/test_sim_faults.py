@@ -214,6 +214,7 @@ def test_without_faults_there_are_none_of_their_effects() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.long
 def test_every_kind_of_fault_has_an_effect(kind: str) -> None:
     scene = Scene()
     target = "any" if kind in ("slow-disk", "disk-errors", "lost-fsync", "old-disk") else "primary"

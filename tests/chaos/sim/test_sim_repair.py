@@ -51,6 +51,7 @@ def fifteen_seconds_later(seed: str) -> str:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
+@pytest.mark.long
 def test_a_change_that_nobody_heard_of_is_found(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Reading alone mends it. What would mend it too does not happen here: a primary that is not heard gives
     way, and who is refused for a change that it did not know of makes it known."""

@@ -84,6 +84,7 @@ def test_hash_seeds_do_not_matter() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("bug", BUGS)
+@pytest.mark.long
 def test_planted_bugs_are_found(bug: str) -> None:
     """Within ten seeds; most are found by the first. A read that is 30 ms old seldom contradicts another."""
     scenario, promise = PLANTED[bug]

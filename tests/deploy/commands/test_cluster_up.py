@@ -23,7 +23,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
-    with running_cluster(tmp_path_factory.mktemp("up"), shards=2, secured=False) as started:
+    with running_cluster(tmp_path_factory.mktemp("up"), shards=2, secured=False, fork=False) as started:
         yield started
 
 

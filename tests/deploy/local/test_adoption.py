@@ -135,6 +135,7 @@ def test_down_ends_a_node_that_was_started_by_hand(tmp_path: Path, with_launcher
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_a_failed_start_decides_nothing(tmp_path: Path) -> None:
     """Neither the first one the shape of the cluster, nor a later one its parameters."""
     port = free_ports(4).start

@@ -104,7 +104,8 @@ async def test_a_launcher_crash_does_not_stop_a_formed_cluster(tmp_path: Path) -
 
 @pytest.mark.slow
 async def test_logs_are_kept_short(tmp_path: Path) -> None:
-    talking = "import time\nfor i in range(10**9):\n    print('line', i, flush=True); time.sleep(0.001)"
+    # One write for each line, as a log does it: a rotation can cut between two writes.
+    talking = "import os, time\nfor i in range(10**9):\n    os.write(1, b'line %d\\n' % i); time.sleep(.001)"
     running = launcher(tmp_path, {"node-1": talking, "node-2": IDLE}, Notes(), log_bytes_max=100)
     old, new = tmp_path / "node-1/node.log.1", tmp_path / "node-1/node.log"
 

@@ -11,6 +11,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 import node.engine
 
 ROOM = Path(node.engine.__file__).parent
@@ -28,6 +30,7 @@ for name in sys.argv[1:]:
 """
 
 
+@pytest.mark.long
 def test_each_module_can_be_imported_first() -> None:
     names = [f"node.engine.{path.parent.name}.{path.stem}" for path in sorted(ROOM.glob("*/*.pyx"))]
     assert len(names) > 50

@@ -2,7 +2,6 @@
 
 import json
 import shlex
-import socket
 import subprocess
 import sys
 from datetime import datetime
@@ -52,9 +51,7 @@ def test_a_process_logs_only_json_from_start_to_stop(tmp_path, command):
     file, port = tmp_path / "log", free_ports(1).start
 
     def started():
-        with socket.socket() as probe:  # a router logs nothing when it is ready
-            listens = probe.connect_ex(("127.0.0.1", port)) == 0
-        return listens and ("router" in command or "ready" in file.read_text())
+        return "ready" in file.read_text()
 
     words = [*command.split(), f"--port={port}", f"--dir={tmp_path}"]
     with (

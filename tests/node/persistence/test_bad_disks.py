@@ -180,6 +180,7 @@ def test_shutdown_completes_the_log_or_is_refused(tmp_path):
 
 
 @pytest.mark.parametrize("encrypted", [False, True])
+@pytest.mark.long
 def test_a_hole_of_version_0_5_is_skipped_only_if_nothing_is_missing(tmp_path, encrypted):
     (tmp_path / "disk").mkdir()
     with OnDisk(tmp_path, tmp_path / "disk", *LOG, encrypted=encrypted).start() as node:

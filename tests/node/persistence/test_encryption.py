@@ -104,6 +104,7 @@ def test_keys_come_change_and_go_while_it_runs(tmp_path: Path, key_file: Path) -
         assert readable(directory) != []
 
 
+@pytest.mark.long
 def test_files_that_do_not_open_end_the_start_and_stay(tmp_path: Path, key_file: Path) -> None:
     directory = tmp_path / "node"
     other = write_keys(tmp_path / "other", secrets.token_hex(32))

@@ -57,6 +57,7 @@ def test_redis_and_we_load_each_others_files(tmp_path: Path, seed: int) -> None:
         assert ours.call(b"DEBUG", b"DIGEST") == mine
 
 
+@pytest.mark.long
 def test_a_file_that_is_cut_or_damaged_ends_the_start_and_stays(tmp_path: Path) -> None:
     with Lasting(tmp_path / "a").start() as node:
         for number in range(20):
