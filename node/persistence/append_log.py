@@ -52,6 +52,7 @@ STALL_MS: Final = 200  # so long replies wait for a disk that only has to take w
 SYNC_STALL_MS: Final = 5_000  # and so long for one that has to keep it
 INCREMENTS_MAX: Final = 32  # each start adds one
 CATCH_UP_MS: Final = 1
+GAP: Final = "it has a gap, and a rewrite is under way"
 NO_PROMISE: Final = b"UNKNOWN applied here, and not in the log on disk: "
 NO_ANSWER: Final = b"TRYAGAIN not answered: what was read is not in the log on disk: "
 
@@ -175,6 +176,7 @@ class AppendLog:
         self._unguarded_from: int | None = None  # the offset since which changes do not wait for the log
         self._promised = -1  # up to this offset, changes were accepted without waiting for the log
         self._history_id = ""
+        self._begun_breaks = 0
         self._prepared_fd = -1
         self._took_s = -1
         self._good = True
@@ -370,8 +372,11 @@ class AppendLog:
             self._jobs.start_own(lambda: self._resume(resume, writer), urgent=True)
         elif writer.lost or writer.broken or not self._complete:
             if self._complete:
-                why = "a flush failed" if writer.broken else "it fell behind the stream of changes"
-                log.warning("the append-only log cannot continue: %s. Rewriting it", why)
+                if self._stream_restarted and not writer.broken:
+                    log.info("the stream of changes starts anew, as after a full sync: rewriting the log")
+                else:
+                    why = "a flush failed" if writer.broken else "it fell behind the stream of changes"
+                    log.warning("the append-only log cannot continue: %s. Rewriting it", why)
                 self._complete = False
                 self._owes = self._awaited != "written"
                 self._watch_disk(writer, now_ms)
@@ -384,6 +389,11 @@ class AppendLog:
     @property
     def _position(self) -> tuple[int, int]:
         return self._engine.effects.breaks, self._engine.effects.offset
+
+    @property
+    def _stream_restarted(self) -> bool:
+        """Whether the stream was reset, as by a full sync or a restore, after the current file began."""
+        return self._engine.effects.breaks != self._begun_breaks
 
     async def _resume(self, resume: _Rewrite, writer: EffectsWriter) -> None:
         """Tries again to add the increment that had no room at the start."""
@@ -439,7 +449,7 @@ class AppendLog:
         elif self._postponed is not None:
             trouble = self._postponed.why
         elif self._owes:
-            trouble = "it has a gap, and a rewrite is under way"
+            trouble = GAP
         offset = self._engine.effects.offset
         if self._unguarded_from not in (None, offset):
             self._promised = offset
@@ -457,7 +467,9 @@ class AppendLog:
     def _judge(self, trouble: str) -> None:
         if trouble == self.trouble:
             return
-        if trouble:
+        if trouble == GAP and self._replication.is_replica:
+            log.info("the log in %s counts as no copy until its rewrite ends", self.directory)
+        elif trouble:
             log.error(
                 "cannot write the log in %s: %s. Writes are refused until it works", self.directory, trouble
             )
@@ -511,7 +523,7 @@ class AppendLog:
         shard_id, epoch = replication.data_of
         if shard_id:
             head += b"#gv1-of %s %d\r\n" % (shard_id.encode(), epoch)
-        self._history_id = replication.history.id
+        self._history_id, self._begun_breaks = replication.history.id, effects.breaks
         writer.begin(effects, fd, self._history_id.encode(), head, self._files.hand_over(fd))
 
     def _history_changed(self) -> None:

@@ -408,11 +408,17 @@ class ReplicationManager:
     def _update_loading(self) -> None:
         self._engine.loading = self.loading or self._withheld or self._syncing or self._restoring
 
+    def _move_stream(self, offset: int) -> None:
+        """Continues the stream at another offset, which may be lower."""
+        self._engine.effects.reset(offset)
+        # Replies wait until the AOF has the last write of a client. That write's offset means nothing here.
+        self._engine.gate.note_written(0)
+
     def _resume(self, standing: Standing) -> None:
         effects = self._engine.effects
         effects.activate()
         if effects.offset != standing.offset:
-            effects.reset(standing.offset)
+            self._move_stream(standing.offset)
         self.history = History(standing.id)
         self.follower.resume(standing.database)
         self.data_of = (standing.shard_id, standing.epoch)
@@ -599,7 +605,7 @@ class ReplicationManager:
         self._second_copy_failed = False
         self._take_back = lambda: None
         self._engine.effects.activate()
-        self._engine.effects.reset(position.offset)
+        self._move_stream(position.offset)
         self.history = History(position.id)
         self._syncing = False
         self._update_loading()
@@ -614,7 +620,7 @@ class ReplicationManager:
         self._restoring = True
         shard_state.discard(self._engine)
         self._update_loading()
-        self._engine.effects.reset(self.offset + 1)  # nobody has come so far: all take a full sync
+        self._move_stream(self.offset + 1)  # nobody has come so far: all take a full sync
         self.feeder.drop_all("this node's data is being restored from a backup")
 
     def end_restore(self, *, whole: bool) -> None:
@@ -649,7 +655,7 @@ class ReplicationManager:
         effects = self._engine.effects
         self._show_data()
         if position.offset != effects.offset:
-            effects.reset(position.offset)
+            self._move_stream(position.offset)
         if renamed and position.id != self.history.id:
             self.history = self.history.renamed(position.id, position.offset)
             self.on_history()

@@ -111,3 +111,20 @@ def test_a_promotion_by_redis_sentinel_is_in_the_file(tmp_path: Path) -> None:
             with Sentinel() as sentinel, sentinel.connect() as wire:
                 wait_until(fails_over)
                 wait_until(lambda: "replicaof" not in file.read_text())
+
+
+@pytest.mark.parametrize("policy", ["always", "everysec", "no"])
+def test_a_primary_answers_after_a_full_sync_to_a_lower_offset(
+    tmp_path: Path, primary: NodeServer, policy: str
+) -> None:
+    """Its replies waited for the AOF to reach the offset of its own last write."""
+    with redis.Redis(port=primary.port) as other:
+        other.set("theirs", "1")
+    with started(tmp_path, "--set", "appendonly=yes", "--set", f"appendfsync={policy}") as client:
+        client.set("ours", "x" * 100_000)
+        client.replicaof("127.0.0.1", primary.port)
+        wait_until(lambda: client.info()["master_link_status"] == "up")
+        wait_until(lambda: client.info()["aof_rewrites"] == 1 and client.info()["grapevine_aof_complete"])
+        assert client.mget("ours", "theirs") == [None, b"1"]
+        client.replicaof("no", "one")
+        assert client.incr("theirs") == 2
