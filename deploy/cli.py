@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
     from client.topology import Address
     from deploy.screen import Screen
+    from node.config.s3_url import Location
     from node.monitoring.http import Page
 
 DIRECTORY: Final = Path(".cluster")
@@ -155,8 +156,8 @@ def build_parser() -> Parser:
         help="failure domains to spread the processes over; the copies of a shard go to different ones",
     )  # fmt: skip
     up.add_argument(
-        "--restore", type=Path, nargs="+", default=(), metavar="DIR",
-        help="load a backup or snapshot files at startup (see grapevine restore)",
+        "--restore", type=_location, nargs="+", default=(), metavar="DIR",
+        help="load a backup or snapshot files at startup, also from s3:// (see grapevine restore)",
     )  # fmt: skip
     up.add_argument(
         "--fork", action="store_true",
@@ -277,11 +278,11 @@ def build_parser() -> Parser:
     add_access(save)
     save.add_argument(
         "--to",
-        type=Path,
+        type=_location,
         required=True,
         metavar="DIR",
         dest="directory",
-        help="a new directory for the backup",
+        help="a new directory for the backup, or s3://BUCKET/PREFIX (AWS_ENDPOINT_URL_S3 names the store)",
     )
     _add_encryption(save, "the backup")
 
@@ -297,8 +298,12 @@ def build_parser() -> Parser:
         "--copy", metavar="NAME", default="", help="download this backup into the directory given by --to"
     )
     kept.add_argument(
-        "--to", type=Path, metavar="DIR", dest="directory", help="a new directory for the download"
+        "--to", type=_location, metavar="DIR", dest="directory", help="a new directory, or s3://BUCKET/PREFIX"
     )
+    kept.add_argument(
+        "--from", type=_location, metavar="URL", dest="store",
+        help="list the backups below s3://BUCKET/PREFIX instead; this needs no cluster",
+    )  # fmt: skip
     kept.add_argument("--json", action="store_true", help="print JSON")
     _add_encryption(kept, "the download")
 
@@ -312,8 +317,8 @@ def build_parser() -> Parser:
     add_access(load)
     add_skip_types(load)
     load.add_argument(
-        "--from", type=Path, nargs="+", required=True, metavar="DIR", dest="sources",
-        help="the backup's directory, snapshot files, or logs (appendonlydir)",
+        "--from", type=_location, nargs="+", required=True, metavar="DIR", dest="sources",
+        help="the backup's directory, snapshot files, or logs (appendonlydir); or s3://BUCKET/PREFIX",
     )  # fmt: skip
     load.add_argument(
         "--until", type=_moment, metavar="TIME",
@@ -329,6 +334,15 @@ def build_parser() -> Parser:
     for name, text in OTHER_ROOMS.items():
         commands.add_parser(name, help=text, add_help=False)
     return parser
+
+
+def _location(text: str) -> Location:
+    from node.config.s3_url import parse_location
+
+    try:
+        return parse_location(text)
+    except ValueError as error:
+        raise argparse.ArgumentTypeError(str(error)) from None
 
 
 def _add_directory(parser: argparse.ArgumentParser) -> None:
@@ -554,7 +568,7 @@ def _command(options: argparse.Namespace) -> int:
             memcached_port=options.memcached_port,
             tls=options.tls,
             encrypts=options.at_rest_encryption,
-            restore=tuple(path.absolute() for path in options.restore),
+            restore=tuple(options.restore),
             host=options.host,
             fork=options.fork,
         )  # fmt: skip
@@ -644,7 +658,7 @@ def _save_or_load(options: argparse.Namespace, address: Address) -> int:
         from deploy.commands.restore import restore
         from deploy.commands.verify import verify
 
-        paths = [path.absolute() for path in options.sources]
+        paths = options.sources
 
         def load(screen: Screen) -> int:
             keys = find_key_file_if_here(address) if key_file is None else key_file
@@ -658,16 +672,25 @@ def _save_or_load(options: argparse.Namespace, address: Address) -> int:
     if options.command == "backup":
         from deploy.commands.backup import backup
 
-        target = options.directory.absolute()
-        return _closing(Screen(), lambda screen: backup(address, target, screen, key_file))
-    from deploy.commands.backups import copy, listing
+        return _closing(Screen(), lambda screen: backup(address, options.directory, screen, key_file))
+    from deploy.commands.backups import copy, listing, stored_listing
 
+    if url := options.store:
+        if isinstance(url, Path) or options.copy or options.directory:
+            print(
+                "grapevine backups: --from takes s3://BUCKET/PREFIX, without --copy or --to", file=sys.stderr
+            )
+            return 2
+        return _closing(
+            Screen(), lambda screen: stored_listing(url, screen, key_file or "", as_json=options.json)
+        )
     if bool(options.copy) != bool(options.directory):
         print("grapevine backups: --copy NAME and --to DIR must be used together", file=sys.stderr)
         return 2
     if options.copy:
-        target = options.directory.absolute()
-        return _closing(Screen(), lambda screen: copy(address, options.copy, target, screen, key_file))
+        return _closing(
+            Screen(), lambda screen: copy(address, options.copy, options.directory, screen, key_file)
+        )
     return _closing(Screen(), lambda screen: listing(address, screen, as_json=options.json))
 
 

@@ -125,7 +125,7 @@ for part in "$@"; do
         run) ;;
         manage | s3 | kubernetes | browser | site) extras="$extras $part" ;;
         test | lint) extras="$extras manage kubernetes $part" ;;
-        *) fail "prepare.sh: unknown part '$part': choose run, manage, kubernetes, test, lint, browser or site" ;;
+        *) fail "prepare.sh: unknown part '$part': choose run, manage, s3, kubernetes, test, lint, browser or site" ;;
     esac
 done
 

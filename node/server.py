@@ -155,6 +155,7 @@ class Node:
             lambda: self.cluster,
             BackupCommands(config, self.jobs, self.files, trio.to_thread.run_sync),
         )
+        self._scheduler = Scheduler(config, self._own_address, lambda: self.cluster, lambda: self.is_replica)
         self._close_listeners: list[Callable[[Session], None]] = [
             self.replication.on_close,
             self.backups.on_close,
@@ -176,7 +177,7 @@ class Node:
             "server": lambda: (*self._certificates.info_fields(), *crash_fields()),
             "replication": lambda: report.info_fields(self.replication, boottime_ms()),
             "syncs": lambda: report.sync_fields(self.replication),
-            "persistence": self.persistence.info_fields,
+            "persistence": lambda: (*self.persistence.info_fields(), *self._scheduler.info_fields()),
         }
         self.service: Service | None = None
         self.cluster: ClusterNode | None = None
@@ -303,7 +304,7 @@ class Node:
                 self.replication.become_primary()
             self.ports.open()
             self.memcached.open()
-            nursery.start_soon(Scheduler(self.config, self._own_address, lambda: self.cluster).run)
+            nursery.start_soon(self._scheduler.run)
             task_status.started(port)
             await self._stop.wait()
             with self._leaving:

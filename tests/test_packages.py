@@ -32,6 +32,7 @@ EXTRAS = {
     ".": (),
     "manage": ("manage",),
     "manage/kubernetes": ("manage", "kubernetes"),
+    "node/backups/object_store.py": ("s3",),
     "deploy/site.py": ("site",),
     "bench/cluster_size.py": ("examples",),
 }

@@ -9,58 +9,93 @@ import fcntl
 import os
 import shutil
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 
 from client.errors import Failed
+from deploy.backups.backup_files import keys_in
 from node.backups.manifest import MANIFEST, Manifest
+from node.backups.object_store import ObjectStore
+from node.backups.receiver import BackupTarget, writing
+from node.backups.s3_backup import S3Target
+from node.config.s3_url import Location, S3Url
 from node.persistence.disk import Files, FreshFile
+from node.persistence.sealed_files import SealedFiles
 
 
-def empty(directory: Path) -> None:
-    """Deletes the files in it."""
-    for left_over in directory.iterdir():
-        left_over.unlink()
+def open_target(place: Location, key_file: str) -> AbstractAsyncContextManager[BackupTarget]:
+    """A new backup in a directory or a store. `key_file`: the keys that encrypt it; '': it is plain.
+
+    Raises:
+        Failed: the place is in use, or the store or the key file is unusable. OSError: the disk fails.
+    """
+    keys = keys_in(key_file)
+    if isinstance(place, S3Url):
+        return writing(lambda: S3Target(ObjectStore(), place, keys))
+    return writing(lambda: DirectoryTarget(place, SealedFiles(keys)))
 
 
-@contextmanager
-def partial(directory: Path) -> Iterator[Path]:
-    """A new directory beside the one that is wanted; gone with the block unless it got its name."""
-    if directory.exists() and (not directory.is_dir() or any(directory.iterdir())):
-        raise Failed(f"{directory} already exists: choose a new directory, or move that one away")
-    beside = directory.with_name(f"{directory.name}.partial")
-    beside.mkdir(parents=True, exist_ok=True)
-    descriptor = os.open(beside, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        if not os.path.samestat(os.fstat(descriptor), os.stat(beside)):
-            raise BlockingIOError  # its writer has just finished
-    except (BlockingIOError, FileNotFoundError):
-        os.close(descriptor)
-        raise Failed(f"another backup is being written to {directory}: choose another directory") from None
-    try:
-        empty(beside)  # of a backup that was killed
-        yield beside
-    finally:
-        if beside.exists() and os.path.samestat(os.fstat(descriptor), os.stat(beside)):
-            shutil.rmtree(beside)
-        os.close(descriptor)
+class DirectoryTarget:
+    """Implements BackupTarget. `beside`: the directory that holds the files until `commit`."""
+
+    remote = False
+
+    def __init__(self, directory: Path, files: Files) -> None:
+        if directory.exists() and (not directory.is_dir() or any(directory.iterdir())):
+            raise Failed(f"{directory} already exists: choose a new directory, or move that one away")
+        self._directory, self._files = directory, files
+        self.beside = directory.with_name(f"{directory.name}.partial")
+        files.make_directory(directory.parent)
+        self.beside.mkdir(exist_ok=True)
+        self._lock = os.open(self.beside, os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            if not self._holds_lock():
+                raise BlockingIOError  # its writer has just finished
+        except BlockingIOError:
+            os.close(self._lock)
+            raise Failed(
+                f"another backup is being written to {directory}: choose another directory"
+            ) from None
+
+    def _holds_lock(self) -> bool:
+        try:
+            return os.path.samestat(os.fstat(self._lock), os.stat(self.beside))
+        except FileNotFoundError:
+            return False
+
+    def begin(self) -> None:
+        for left_over in self.beside.iterdir():  # also of a backup that was killed
+            left_over.unlink()
+
+    def file_name(self, number: int) -> str:
+        return f"shard-{number}.rdb"
+
+    def create(self, name: str, expected_bytes: int) -> FreshFile:
+        del expected_bytes
+        return FreshFile(self._files, self.beside / name)
+
+    def commit(self, manifest: Manifest) -> None:
+        file = FreshFile(self._files, self.beside / MANIFEST)
+        try:
+            file.write([manifest.to_text().encode()])
+            file.finish()
+        finally:
+            file.discard()
+        os.rename(self.beside, self._directory)  # an empty directory of that name may be there
+        try:
+            self._files.sync_directory(self._directory.parent)
+        except OSError:  # a backup that may vanish with the power must not look finished
+            os.rename(self._directory, self.beside)
+            raise
+
+    def discard(self) -> None:
+        if self._holds_lock():
+            shutil.rmtree(self.beside, ignore_errors=True)  # its name marks what a broken disk keeps
+        os.close(self._lock)
 
 
-def finish(beside: Path, directory: Path, manifest: Manifest, files: Files) -> None:
-    """Everything is in it: it gets its manifest and its name, and both last."""
-    file = FreshFile(files, beside / MANIFEST)
-    try:
-        file.write([manifest.to_text().encode()])
-        file.finish()
-    finally:
-        file.discard()
-    os.rename(beside, directory)  # an empty directory of that name may be there
-    files.sync_directory(directory.parent)
-
-
-def describe_backup(manifest: Manifest, place: Path, key_file: str) -> str:
+def describe_backup(manifest: Manifest, place: Location, key_file: str) -> str:
     """What there is to know of a backup. `key_file`: with which it is encrypted; '': it is plain."""
     when = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(manifest.time_ms / 1000))
     count = len(manifest.shards)

@@ -6,6 +6,7 @@ import errno
 import hashlib
 import os
 from collections.abc import Callable, Generator, Sequence
+from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -24,6 +25,9 @@ from node.backups.manifest import (
     slot_set,
     write_slots,
 )
+from node.backups.object_store import ObjectStore, StoredObject
+from node.backups.s3_backup import is_shard_file, read_manifest, read_object
+from node.config.s3_url import Location, S3Url
 from node.persistence.disk import Files
 from node.persistence.file_keys import FileKeys
 from node.persistence.sealed_files import SealedFiles
@@ -32,29 +36,42 @@ READ_BYTES: Final = 1 << 20
 ANY_SLOTS: Final[Ranges] = ((0, SLOT_COUNT - 1),)
 
 
-def files_with(key_file: str) -> Files:
-    """Files that are encrypted with the keys in `key_file`, and plain ones where that is ''.
+def keys_in(key_file: str) -> FileKeys:
+    """The keys in a file; with '', those of plain files.
 
     Raises:
         Failed: it cannot be used.
     """
     if not key_file:
-        return SealedFiles(FileKeys())
+        return FileKeys()
     from node.config.key_file import load_keyring  # noqa: PLC0415  few need it
 
     try:
-        return SealedFiles(FileKeys(load_keyring("encryption-key-file", key_file)))
+        return FileKeys(load_keyring("encryption-key-file", key_file))
     except ValueError as error:
         raise Failed(str(error)) from None
+
+
+def files_with(key_file: str) -> SealedFiles:
+    """Files that are encrypted with the keys in `key_file`. Raises as `keys_in`."""
+    return SealedFiles(keys_in(key_file))
+
+
+@dataclass(frozen=True, slots=True)
+class StoredFiles:
+    """The objects of a store, and the keys that decrypt them."""
+
+    store: ObjectStore
+    keys: FileKeys
 
 
 @dataclass(frozen=True, slots=True)
 class SnapshotFile:
     """One snapshot file. `known`: what our manifest says of it; None for others' files."""
 
-    path: Path
+    path: Location
     size_bytes: int
-    files: Files
+    files: Files | StoredFiles
     known: ShardFile | None = None
 
     @property
@@ -63,7 +80,28 @@ class SnapshotFile:
         return ANY_SLOTS if self.known is None else self.known.ranges
 
     def pieces(self, most_bytes: int) -> Generator[bytes, None, None]:
-        """What it holds. Raises OSError: it cannot be read."""
+        """Its content. The checksum is verified after the last piece, so that one download is enough.
+
+        Raises:
+            OSError, Failed: it cannot be read, or differs from the manifest.
+        """
+        digest = hashlib.sha256()
+        with closing(self._read(most_bytes)) as content:
+            for piece in content:
+                if self.known is not None:
+                    digest.update(piece)
+                yield piece
+        if self.known is not None and digest.hexdigest() != self.known.sha256:
+            raise Failed(
+                f"{self.path} was changed since it was written: its checksum differs. Use another copy"
+            )
+
+    def _read(self, most_bytes: int) -> Generator[bytes, None, None]:
+        if isinstance(self.files, StoredFiles):
+            assert isinstance(self.path, S3Url)
+            yield from read_object(self.files.store, self.path, self.files.keys, most_bytes)
+            return
+        assert isinstance(self.path, Path)
         descriptor = self.files.open(self.path)
         try:
             while piece := self.files.read(descriptor, most_bytes):
@@ -81,33 +119,75 @@ class BackupSource:
     manifest: Manifest | None = None
 
 
-def find_source(paths: Sequence[Path], files: Files | None = None) -> BackupSource:
-    """The backup in a directory, or the snapshot files in it, or those named.
+def find_source(paths: Sequence[Location], files: SealedFiles | None = None) -> BackupSource:
+    """The backup in a directory or below a prefix, or the snapshot files there, or those named. Blocks.
 
     Args:
         files: see `files_with`.
 
     Raises:
-        Failed: there is none, or a part of it is missing.
+        Failed: there is none, a part of it is missing, or the store fails.
     """
     place = ", ".join(map(str, paths))
     files = files or files_with("")
     try:
-        if len(paths) == 1 and paths[0].is_dir():
-            if (paths[0] / MANIFEST).exists():
-                return _ours(paths[0], files)
-            if paths[0].name.endswith(".partial"):
-                raise Failed(f"{place} was never finished: take another backup")
-            found = sorted(paths[0].glob("*.rdb"))
-            if not found:
-                raise Failed(f"{place} holds no backup: there is neither {MANIFEST} nor a file *.rdb")
-        else:
-            found = list(paths)
-        return BackupSource(
-            place, tuple(SnapshotFile(path, _file_size(path, files), files) for path in found)
-        )
+        if len(paths) == 1 and isinstance(paths[0], Path) and paths[0].is_dir():
+            return _in_directory(paths[0], files)
+        urls = [path for path in paths if isinstance(path, S3Url)]
+        parts = [
+            SnapshotFile(path, _file_size(path, files), files) for path in paths if isinstance(path, Path)
+        ]
+        if urls:
+            stored = StoredFiles(ObjectStore(), files.keys)
+            if len(paths) == 1 and (objects := stored.store.below(urls[0])[0]):
+                return _below_prefix(urls[0], objects, stored)
+            parts += [_object(url, stored) for url in urls]
+        return BackupSource(place, tuple(parts))
     except OSError as error:
         raise Failed(f"cannot read {error.filename or place}: {error.strerror}") from None
+
+
+def _in_directory(directory: Path, files: Files) -> BackupSource:
+    path = directory / MANIFEST
+    if not path.exists():
+        found = [directory / name for name in _snapshots(directory, os.listdir(directory))]
+        return BackupSource(
+            str(directory), tuple(SnapshotFile(each, _file_size(each, files), files) for each in found)
+        )
+    try:
+        manifest = parse_manifest(files.content(path, BYTES_MAX))
+    except BadManifest as error:
+        raise Failed(f"{path}: {error}") from None
+    return _ours(directory, manifest, files, lambda shard: files.size(directory / shard.file))
+
+
+def _below_prefix(url: S3Url, objects: Sequence[StoredObject], stored: StoredFiles) -> BackupSource:
+    by_name = {each.url.name: each for each in objects}
+    if MANIFEST not in by_name:
+        found = [by_name[name] for name in _snapshots(url, list(by_name))]
+        return BackupSource(
+            str(url), tuple(SnapshotFile(each.url, each.size_bytes, stored) for each in found)
+        )
+    try:
+        manifest = read_manifest(stored.store, by_name[MANIFEST], stored.keys)
+    except BadManifest as error:
+        raise Failed(f"{url / MANIFEST}: {error}") from None
+
+    def size_of(shard: ShardFile) -> int | None:
+        """Encryption makes an object larger than its content, so only the checksum reveals extra bytes."""
+        return min(by_name[shard.file].size_bytes, shard.bytes) if shard.file in by_name else None
+
+    return _ours(url, manifest, stored, size_of)
+
+
+def _snapshots(place: Location, names: Sequence[str]) -> list[str]:
+    """The names to restore from a place that has no manifest."""
+    if place.name.endswith(".partial") or any(map(is_shard_file, names)):
+        raise Failed(f"{place} was never finished: take another backup")
+    found = sorted(name for name in names if name.endswith(".rdb"))
+    if not found:
+        raise Failed(f"{place} holds no backup: there is neither {MANIFEST} nor a file *.rdb")
+    return found
 
 
 def _file_size(path: Path, files: Files) -> int:
@@ -119,12 +199,23 @@ def _file_size(path: Path, files: Files) -> int:
     return size_bytes
 
 
-def _ours(directory: Path, files: Files) -> BackupSource:
+def _object(url: S3Url, stored: StoredFiles) -> SnapshotFile:
+    found = stored.store.find(url)
+    if found is None or not found.size_bytes:  # some stores show a prefix as an empty object
+        raise Failed(
+            f"{url} is neither a backup nor a snapshot file: grapevine backups --from s3://BUCKET/PREFIX"
+            " lists the backups below a prefix"
+        )
+    return SnapshotFile(url, found.size_bytes, stored)
+
+
+def _ours(
+    directory: Location,
+    manifest: Manifest,
+    files: Files | StoredFiles,
+    size_of: Callable[[ShardFile], int | None],
+) -> BackupSource:
     path = directory / MANIFEST
-    try:
-        manifest = parse_manifest(files.content(path, BYTES_MAX))
-    except BadManifest as error:
-        raise Failed(f"{path}: {error}") from None
     missing = slot_set(ANY_SLOTS) - {slot for shard in manifest.shards for slot in slot_set(shard.ranges)}
     if missing:
         raise Failed(f"{path}: slots {write_slots(joined(missing))} are in no file: use another copy")
@@ -136,7 +227,7 @@ def _ours(directory: Path, files: Files) -> BackupSource:
     parts = []
     for shard in manifest.shards:
         beside = directory / shard.file
-        size_bytes = files.size(beside)
+        size_bytes = size_of(shard)
         if size_bytes is None:
             raise Failed(f"{beside} is missing, with slots {shard.slots}: copy the whole backup")
         if size_bytes != shard.bytes:
@@ -145,18 +236,8 @@ def _ours(directory: Path, files: Files) -> BackupSource:
     return BackupSource(str(directory), tuple(parts), manifest)
 
 
-def check_sum(part: SnapshotFile, wanted: Callable[[], bool] = lambda: True) -> None:
-    """Whether a file of ours is as it was written; returns early when that is not `wanted` any more.
-
-    Raises:
-        Failed: it is not. OSError: it cannot be read.
-    """
-    if part.known is None:
-        return
-    digest = hashlib.sha256()
-    for piece in part.pieces(READ_BYTES):
-        if not wanted():
-            return
-        digest.update(piece)
-    if wanted() and digest.hexdigest() != part.known.sha256:
-        raise Failed(f"{part.path} was changed since it was written: its checksum differs. Use another copy")
+def check_sum(part: SnapshotFile) -> None:
+    """Reads a file of ours to verify its checksum. Raises as `SnapshotFile.pieces`."""
+    if part.known is not None:
+        for _ in part.pieces(READ_BYTES):
+            pass

@@ -23,10 +23,12 @@ from client.login import Login, acting_as
 from client.ports import LOCAL_HOST, free_port
 from client.tls import using_tls
 from client.topology import Address, parse_info
+from deploy.backups.backup_directory import DirectoryTarget
 from deploy.backups.backup_files import BackupSource, files_with, find_source
-from deploy.backups.receiver import Receiver
 from deploy.local.spawn import child_environment, grapevine_argv, last_line
 from node.backups.primaries import Primary, close_all, open_all, take_moment
+from node.backups.receiver import receive_all, writing
+from node.config.s3_url import Location
 from node.engine.data.hidden_databases import ARRIVED, ARRIVING
 from node.engine.files.log_scan import LogScan
 from node.persistence.manifest import BYTES_MAX, BadLogManifest, LogFile, LogManifest
@@ -47,7 +49,7 @@ _STAMP_BYTES_MAX: Final = 32
 
 @contextmanager
 def open_source(
-    paths: Sequence[Path], until_s: int | None, reporter: Reporter, key_file: str = ""
+    paths: Sequence[Location], until_s: int | None, reporter: Reporter, key_file: str = ""
 ) -> Iterator[BackupSource]:
     """What `--from` names; logs among it are made snapshot files, which are gone with the block.
 
@@ -58,7 +60,7 @@ def open_source(
     Raises:
         Failed: there is no backup, or a log cannot be loaded.
     """
-    logs = [path for path in paths if path.is_dir() and any(path.glob("*.manifest"))]
+    logs = [path for path in paths if isinstance(path, Path) and any(path.glob("*.manifest"))]
     if until_s is not None and (not logs or len(logs) < len(paths)):
         raise Failed("--until needs a log (appendonlydir): a snapshot holds only one point in time")
     files = files_with(key_file)
@@ -70,9 +72,14 @@ def open_source(
         for number, directory in enumerate(logs, 1):
             reporter.progress(f"reading the log in {directory}")
             scratch = Path(made) / str(number)
-            name = copy_log(directory, scratch / "appendonlydir", until_s, files)
-            found.append(Path(made) / f"log-{number}.rdb")
-            trio.run(_save, directory, scratch, name, found[-1], reporter, files, key_file)
+            saved = Path(made) / f"log-{number}"
+            try:
+                name = copy_log(directory, scratch / "appendonlydir", until_s, files)
+                found.append(trio.run(_save, directory, scratch, name, saved, reporter, files, key_file))
+            except OSError as error:
+                raise Failed(
+                    f"cannot convert {directory} in {made}: {error.strerror}. TMPDIR chooses another place"
+                ) from None
             shutil.rmtree(scratch)
         yield find_source(found, files)
 
@@ -188,9 +195,9 @@ async def _drop_hidden(primary: Primary, count: int, source: Path) -> None:
 
 
 async def _save(
-    source: Path, scratch: Path, name: str, target: Path, reporter: Reporter, files: Files, key_file: str
-) -> None:
-    """Has a node load the log, and saves it."""
+    source: Path, scratch: Path, name: str, saved: Path, reporter: Reporter, files: Files, key_file: str
+) -> Path:
+    """Has a node load the log, and backs it up to the directory `saved`. Returns the snapshot file."""
     port = free_port()
     try:
         hidden = _cluster_databases(scratch / "appendonlydir", name, files)
@@ -221,11 +228,13 @@ async def _save(
                 await _check_whole(primaries[0], source)
                 await _drop_hidden(primaries[0], hidden, source)
                 await take_moment(primaries, HOLD_MS)
-                await Receiver(reporter, primaries[0].number("bytes"), files).receive(primaries[0], target)
+                async with writing(lambda: DirectoryTarget(saved, files)) as target:
+                    manifest = await receive_all(primaries, target, reporter.progress)
+                    target.commit(manifest)
             except NotYet:  # it loads
                 await trio.sleep(LOOK_S)
             else:
-                return
+                return (saved / manifest.shards[0].file).rename(saved.with_suffix(".rdb"))
             finally:
                 close_all(primaries)
     finally:

@@ -1,4 +1,4 @@
-"""`grapevine backup`: saves a cluster at one point in time into a local directory.
+"""`grapevine backup`: saves a cluster at one point in time into a directory or an S3-compatible store.
 
 Each step runs on all primaries:
 
@@ -10,7 +10,6 @@ Each step runs on all primaries:
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -20,16 +19,15 @@ from client.discovery import explain_no_answer
 from client.errors import Failed, NotYet
 from client.node_view import client_map, observe
 from client.topology import Address, BadView
-from deploy.backups.backup_directory import describe_backup, empty, finish, partial
-from deploy.backups.backup_files import files_with
+from deploy.backups.backup_directory import describe_backup, open_target
 from deploy.backups.nodes_key import find_key_file
-from deploy.backups.receiver import Receiver
-from node.backups.manifest import Manifest, ShardFile
-from node.backups.primaries import Primary, close_all, first_failure, manifest_of, open_all, take_moment
+from node.backups.manifest import Manifest
+from node.backups.primaries import Primary, close_all, open_all, take_moment
+from node.backups.receiver import BackupTarget, receive_all
+from node.config.s3_url import Location
 
 if TYPE_CHECKING:
     from deploy.local.report import Reporter
-    from node.persistence.disk import Files
 
 HOLD_MS: Final = 250  # the first time; doubled each time that was too short
 HOLD_MS_MAX: Final = 2_000
@@ -37,7 +35,7 @@ TRY_FOR_S: Final = 120.0  # for all shards to be able to begin
 TRY_AGAIN_S: Final = 0.5
 
 
-def backup(address: Address, directory: Path, reporter: Reporter, key_file: str | None = None) -> int:
+def backup(address: Address, directory: Location, reporter: Reporter, key_file: str | None = None) -> int:
     """Returns 0 when the directory holds a whole backup.
 
     Args:
@@ -59,7 +57,7 @@ def backup(address: Address, directory: Path, reporter: Reporter, key_file: str 
     return 0
 
 
-async def save(address: Address, directory: Path, reporter: Reporter, key_file: str = "") -> Manifest:
+async def save(address: Address, directory: Location, reporter: Reporter, key_file: str = "") -> Manifest:
     """Saves the cluster of any member; the directory is there when it is whole.
 
     Args:
@@ -68,14 +66,13 @@ async def save(address: Address, directory: Path, reporter: Reporter, key_file: 
     Raises:
         Failed: nothing was kept. OSError: it could not be written.
     """
-    files = files_with(key_file)
-    with partial(directory) as beside:
-        manifest = await _save(address, beside, reporter, files)
-        finish(beside, directory, manifest, files)
+    async with open_target(directory, key_file) as target:
+        manifest = await _save(address, target, reporter)
+        await trio.to_thread.run_sync(target.commit, manifest)
     return manifest
 
 
-async def _save(address: Address, directory: Path, reporter: Reporter, files: Files) -> Manifest:
+async def _save(address: Address, target: BackupTarget, reporter: Reporter) -> Manifest:
     """Begins anew, with another moment, when a shard gets another primary on the way."""
     began = trio.current_time()
     hold_ms = HOLD_MS
@@ -84,7 +81,7 @@ async def _save(address: Address, directory: Path, reporter: Reporter, files: Fi
         try:
             primaries = await find_primaries(address)
             await take_moment(primaries, hold_ms)
-            return await _read_all(primaries, directory, reporter, files)
+            return await receive_all(primaries, target, reporter.progress)
         except NotYet as error:
             if trio.current_time() - began > TRY_FOR_S:
                 raise Failed(f"{error}; gave up after {TRY_FOR_S:.0f} s") from None
@@ -93,24 +90,6 @@ async def _save(address: Address, directory: Path, reporter: Reporter, files: Fi
             close_all(primaries)
         hold_ms = min(2 * hold_ms, HOLD_MS_MAX)
         await trio.sleep(TRY_AGAIN_S)
-
-
-async def _read_all(primaries: list[Primary], directory: Path, reporter: Reporter, files: Files) -> Manifest:
-    empty(directory)  # of an attempt at another moment
-    # What a snapshot takes is less than the same in memory.
-    receiver = Receiver(reporter, sum(primary.number("bytes") for primary in primaries), files)
-    parts: dict[int, ShardFile] = {}
-
-    async def read(number: int, primary: Primary) -> None:
-        path = directory / f"shard-{number}.rdb"
-        size_bytes, digest = await receiver.receive(primary, path)
-        parts[number] = primary.part(path.name, place="", size_bytes=size_bytes, sha256=digest)
-
-    with first_failure():
-        async with trio.open_nursery() as nursery:
-            for number, primary in enumerate(primaries, 1):
-                nursery.start_soon(read, number, primary)
-    return manifest_of(primaries, [parts[number] for number in sorted(parts)])
 
 
 async def find_primaries(address: Address) -> list[Primary]:

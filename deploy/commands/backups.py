@@ -1,12 +1,11 @@
-"""`grapevine backups`: lists the automatic backups stored on the nodes, or downloads one."""
+"""`grapevine backups`: lists the backups on the nodes or in a store, or copies one from the nodes."""
 
 from __future__ import annotations
 
 import json
 import time
 from dataclasses import dataclass, field, replace
-from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -16,16 +15,20 @@ from client.discovery import discover, explain_no_answer
 from client.errors import Failed
 from client.node_view import NodeView
 from client.topology import Address
-from deploy.backups.backup_directory import describe_backup, finish, partial
-from deploy.backups.backup_files import files_with
+from deploy.backups.backup_directory import describe_backup, open_target
+from deploy.backups.backup_files import keys_in
 from deploy.backups.nodes_key import find_key_file
-from deploy.backups.receiver import Receiver
 from node.backups.manifest import BadManifest, Manifest, ShardFile, parse_manifest
+from node.backups.object_store import ObjectStore
 from node.backups.primaries import Primary, first_failure
+from node.backups.receiver import BackupTarget, Receiver
+from node.backups.s3_backup import ListedBackup, look_at
+from node.config.s3_url import Location, S3Url
 
 if TYPE_CHECKING:
     from deploy.screen import Screen
-    from node.persistence.disk import Files
+
+COLUMNS: Final = ("backup", "moment", "shards", "keys", "size", "state")
 
 
 @dataclass(slots=True)
@@ -80,12 +83,16 @@ def _note(found: dict[str, StoredBackup], name: str, text: bytes, at: Address, m
 
 
 def listing(address: Address, screen: Screen, *, as_json: bool) -> int:
-    """Shows them. Returns 1 when nobody answers at `address`."""
+    """Shows those on the nodes. Returns 1 when nobody answers at `address`."""
     try:
         found = trio.run(find_kept, address)
     except Failed as error:
         screen.failed(str(error))
         return 1
+    if not as_json and (target := trio.run(_snapshot_target, address)):
+        screen.note(f"automatic backups go to {target}: grapevine backups --from {target} lists them")
+        if not found:
+            return 0
     if as_json:
         entries = [
             {
@@ -109,19 +116,74 @@ def listing(address: Address, screen: Screen, *, as_json: bool) -> int:
     for name, kept in found.items():
         lost = ", ".join(shard.place for shard in kept.missing)
         manifest = kept.manifest
-        when = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(manifest.time_ms / 1000))
+        when = _moment(manifest.time_ms)
         state = f"missing: the part on {lost}" if lost else "whole"
         rows.append((name, when, str(len(manifest.shards)), str(manifest.keys), _size(manifest.bytes), state))
-    screen.rows(("backup", "moment", "shards", "keys", "size", "state"), rows)
+    screen.rows(COLUMNS, rows)
     return 0
+
+
+async def _snapshot_target(address: Address) -> str:
+    try:
+        reply = await call_ok(address, "CONFIG", "GET", "snapshot-target")
+    except Failed:  # the user may lack the permission
+        return ""
+    value = reply[1] if isinstance(reply, list) and len(reply) > 1 else b""
+    return value.decode() if isinstance(value, bytes) else ""
+
+
+def stored_listing(url: S3Url, screen: Screen, key_file: str, *, as_json: bool) -> int:
+    """Shows the backups at a prefix and directly below it. This needs no cluster."""
+    try:
+        store, keys = ObjectStore(), keys_in(key_file)
+        found = [each for place in (url, *store.below(url)[1]) if (each := look_at(store, place, keys))]
+    except Failed as error:
+        screen.failed(str(error))
+        return 1
+    found.sort(key=lambda each: each.time_ms)
+    entries = [
+        {
+            "name": str(each.url),
+            "time_ms": each.time_ms,
+            "keys": each.manifest and each.manifest.keys,
+            "bytes": each.size_bytes,
+            "shards": each.manifest and len(each.manifest.shards),
+            "state": each.problem or "whole",
+        }
+        for each in found
+    ]
+    if as_json:
+        print(json.dumps(entries, indent=1))
+    elif found:
+        screen.rows(COLUMNS, [_row(each) for each in found])
+    else:
+        screen.note(f"there are no backups below {url}")
+    return 0
+
+
+def _row(backup: ListedBackup) -> tuple[str, ...]:
+    manifest = backup.manifest
+    counts = (str(len(manifest.shards)), str(manifest.keys)) if manifest else ("?", "?")
+    state = backup.problem or "whole"
+    return (
+        backup.url.name or str(backup.url),
+        _moment(backup.time_ms),
+        *counts,
+        _size(backup.size_bytes),
+        state,
+    )
+
+
+def _moment(time_ms: int) -> str:
+    return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(time_ms / 1000))
 
 
 def _size(count_bytes: int) -> str:
     return f"{count_bytes / 1e6:.1f} MB"
 
 
-def copy(address: Address, name: str, directory: Path, screen: Screen, key_file: str | None) -> int:
-    """Brings all parts of one into a new directory. Returns 0 when it is whole there.
+def copy(address: Address, name: str, directory: Location, screen: Screen, key_file: str | None) -> int:
+    """Brings all parts of one into a new directory or prefix. Returns 0 when it is whole there.
 
     Args:
         key_file: see deploy.backup.backup.
@@ -129,10 +191,7 @@ def copy(address: Address, name: str, directory: Path, screen: Screen, key_file:
     try:
         if key_file is None:
             key_file = find_key_file(address)
-        files = files_with(key_file)
-        with partial(directory) as beside:
-            manifest = trio.run(_fetch, address, name, beside, screen, files)
-            finish(beside, directory, manifest, files)
+        manifest = trio.run(_copy, address, name, directory, screen, key_file)
     except Failed as error:
         screen.failed(str(error))
         return 1
@@ -143,7 +202,15 @@ def copy(address: Address, name: str, directory: Path, screen: Screen, key_file:
     return 0
 
 
-async def _fetch(address: Address, name: str, directory: Path, screen: Screen, files: Files) -> Manifest:
+async def _copy(address: Address, name: str, directory: Location, screen: Screen, key_file: str) -> Manifest:
+    async with open_target(directory, key_file) as target:
+        await trio.to_thread.run_sync(target.begin)
+        manifest = await _fetch(address, name, target, screen)
+        await trio.to_thread.run_sync(target.commit, manifest)
+    return manifest
+
+
+async def _fetch(address: Address, name: str, target: BackupTarget, screen: Screen) -> Manifest:
     found = await find_kept(address)
     kept = found.get(name)
     if kept is None:
@@ -152,22 +219,22 @@ async def _fetch(address: Address, name: str, directory: Path, screen: Screen, f
         lost = ", ".join(f"{shard.place} (slots {shard.slots})" for shard in kept.missing)
         raise Failed(f"backup {name} is incomplete: restart the node that stores the missing part: {lost}")
     manifest = kept.manifest
-    receiver = Receiver(screen, manifest.bytes, files)
+    receiver = Receiver(screen.progress, manifest.bytes)
     shards = list(manifest.shards)
 
     async def fetch(number: int, shard: ShardFile) -> None:
         at = kept.places[number]
-        path = directory / f"shard-{number + 1}.rdb"
+        file = target.file_name(number + 1)
         try:
             async with connect(at) as connection:
                 primary = Primary(at, connection)
                 await primary.ask("BACKUP", "OPEN", name)
-                size_bytes, digest = await receiver.receive(primary, path)
+                size_bytes, digest = await receiver.receive(primary, target, file, shard.bytes)
         except NotConnected as error:
             raise Failed(str(error)) from None
         if digest != shard.sha256:
             raise Failed(f"the part that {at} keeps was changed since it was written: its checksum differs")
-        shards[number] = replace(shard, file=path.name, place="", bytes=size_bytes)
+        shards[number] = replace(shard, file=file, place="", bytes=size_bytes)
 
     with first_failure():
         async with trio.open_nursery() as nursery:

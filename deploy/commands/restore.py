@@ -7,8 +7,6 @@ until all primaries are done. After a failure, all primaries are empty again.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import closing
-from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -19,12 +17,13 @@ from client.errors import Failed, NotYet
 from client.health import SPARES_ALLOWED, find_troubles
 from client.resp import encode_command
 from client.topology import Address
-from deploy.backups.backup_files import BackupSource, SnapshotFile, check_sum
+from deploy.backups.backup_files import BackupSource, SnapshotFile
 from deploy.backups.log_source import open_source
 from deploy.commands.backup import find_primaries
 from deploy.commands.verify import read_source
 from node.backups.manifest import slot_set
 from node.backups.primaries import Primary, all_learn, check_slots, close_all, first_failure
+from node.config.s3_url import Location
 
 if TYPE_CHECKING:
     from deploy.local.report import Reporter
@@ -41,7 +40,7 @@ SYNC_BYTES: Final = 10_000_000
 
 def restore(
     address: Address,
-    paths: Sequence[Path],
+    paths: Sequence[Location],
     until_s: int | None,
     reporter: Reporter,
     key_file: str = "",
@@ -85,8 +84,6 @@ async def fill(
         progress = _Progress(reporter, primaries, source)
         with first_failure():
             async with trio.open_nursery() as nursery:
-                for part in source.parts:
-                    nursery.start_soon(_check_sum, part)
                 for primary in primaries:
                     nursery.start_soon(_feed, primary, source, progress)
         _check_counts(primaries, source)
@@ -137,26 +134,17 @@ def _check_databases(primaries: Sequence[Primary], source: BackupSource) -> None
         )
 
 
-async def _check_sum(part: SnapshotFile) -> None:
-    wanted = True
-    try:
-        await trio.to_thread.run_sync(check_sum, part, lambda: wanted, abandon_on_cancel=True)
-    except OSError as error:
-        raise Failed(f"cannot read {part.path}: {error.strerror}") from None
-    finally:
-        wanted = False
-
-
 async def _feed(primary: Primary, source: BackupSource, progress: _Progress) -> None:
     """Sends one primary what may be its own."""
     for part in _parts_for(primary, source):
         await primary.ask("BACKUP", "FILE", str(part.path))
         try:
-            with closing(part.pieces(PIECES_AHEAD * PIECE_BYTES)) as content:
-                while data := await trio.to_thread.run_sync(next, content, b""):
-                    pieces = [data[at : at + PIECE_BYTES] for at in range(0, len(data), PIECE_BYTES)]
-                    await _write(primary, pieces)
-                    progress.add(len(data))
+            # A silent store must not delay a cancellation. The generator closes its file when it is freed.
+            content = part.pieces(PIECES_AHEAD * PIECE_BYTES)
+            while data := await trio.to_thread.run_sync(next, content, b"", abandon_on_cancel=True):
+                pieces = [data[at : at + PIECE_BYTES] for at in range(0, len(data), PIECE_BYTES)]
+                await _write(primary, pieces)
+                progress.add(len(data))
         except OSError as error:
             raise Failed(f"cannot read {part.path}: {error.strerror}") from None
     await primary.learn("BACKUP", "FINISH")

@@ -48,6 +48,7 @@ from deploy.local.tls_files import ca_file
 from gossip.state import STATE_FILE
 from node.cluster.announcement import announced
 from node.config.config import Config, ConfigError, StartError
+from node.config.s3_url import Location
 from node.network.listeners import addresses_to_bind
 
 if TYPE_CHECKING:
@@ -84,7 +85,7 @@ class UpOptions:
     memcached_port: int | None = None  # of the router; 0: none
     tls: bool = False  # and TLS everywhere, if there is none yet
     encrypts: bool = False  # files on disk, from now on
-    restore: tuple[Path, ...] = ()  # the backup that a new cluster begins with
+    restore: tuple[Location, ...] = ()  # the backup that a new cluster begins with
     host: str | None = None  # the first address, where each process has one of its own
     fork: bool = False  # the processes, from one that has loaded everything
 

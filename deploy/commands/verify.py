@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from client.errors import Failed
@@ -12,6 +11,7 @@ from deploy.backups.backup_files import READ_BYTES, BackupSource, SnapshotFile, 
 from deploy.backups.log_source import open_source
 from deploy.following.left_behind import left_behind_line
 from node.backups.manifest import joined, write_slots
+from node.config.s3_url import Location
 from node.engine.data.keyspace import Keyspace
 from node.engine.data.rdb import Decoder, SnapshotError
 
@@ -22,7 +22,7 @@ DATABASES_MAX: Final = 16384
 
 
 def verify(
-    paths: Sequence[Path],
+    paths: Sequence[Location],
     until_s: int | None,
     reporter: Reporter,
     key_file: str = "",
@@ -56,7 +56,6 @@ def read_source(source: BackupSource, reporter: Reporter, skip_types: Sequence[s
         reporter.progress(f"reading {source.place}", done_bytes / max(1, total_bytes))
 
     for part in source.parts:
-        check_sum(part)
         found = read_through(part, progress, skip_types, lambda *key: reporter.note(left_behind_line(*key)))
         if part.known is not None and part.known.keys != found.keys:
             raise Failed(f"{part.path} holds {found.keys} keys, but the manifest lists {part.known.keys}")
@@ -105,6 +104,7 @@ def read_through(
                 raise SnapshotError(f"unexpected data follows its end at byte {decoder.offset}")
             progress(len(piece))
     except SnapshotError as error:
+        check_sum(part)  # a changed file is the better explanation
         raise Failed(f"{part.path}: {error}") from None
     if not decoder.done:
         raise Failed(f"{part.path}: it ends after {decoder.offset} bytes, in the middle of its data")

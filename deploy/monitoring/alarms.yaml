@@ -46,6 +46,25 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is not in sync with its source {{ $labels.source }}."
           description: The cluster refuses writes and serves old data. `grapevine status` shows the reason and the lag.
+      - alert: GrapevineBackupTooOld # the second part: no node schedules backups any more
+        expr: |
+          min by (namespace, job) (grapevine_backup_age_seconds) > 26 * 3600
+          or (
+            min by (namespace, job) (last_over_time(grapevine_backup_age_seconds[1d]))
+            unless min by (namespace, job) (grapevine_backup_age_seconds)
+          )
+        for: 30m
+        labels: {severity: critical}
+        annotations:
+          summary: "The daily backup of {{ $labels.job }} is missing."
+          description: Read the log of the primary of slot 0, and check that every node has snapshot-retention-limit.
+      - alert: GrapevineBackupFails
+        expr: grapevine_backup_failed == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot take automatic backups."
+          description: Its log has the reason, such as a full disk, an unreachable store or wrong credentials.
       - alert: GrapevineFailsOverOften
         expr: sum by (namespace, job) (changes(grapevine_shard_epoch[1h]) * on (namespace, instance) grapevine_leads) > 10
         labels: {severity: warning}

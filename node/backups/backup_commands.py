@@ -65,7 +65,10 @@ class BackupCommands:
         return self._jobs.start(session, job)
 
     def seal(self, session: Session, name: str, manifest: bytes) -> Reply:
-        """BACKUP SEAL: all shards have their part. Older automatic backups go now."""
+        """BACKUP SEAL: all shards have their part. Older automatic backups go now.
+
+        Another shard may still fail to seal, so the previous backup stays until the command is repeated.
+        """
         store = _checked(name, self._store)
         try:
             parse_manifest(manifest)
@@ -73,8 +76,11 @@ class BackupCommands:
             raise CommandError(f"ERR the manifest cannot be used: {error}") from None
 
         def work() -> None:
-            store.seal(name, manifest.decode())
-            for old in expendable(self._config.integer("snapshot-retention-limit"), store.names()):
+            keep = self._config.integer("snapshot-retention-limit")
+            if not store.is_sealed(name, manifest):
+                store.seal(name, manifest.decode())
+                keep = max(2, keep)
+            for old in expendable(keep, store.names()):
                 store.drop(old)
                 log.info("dropped backup %s", old)
 
@@ -143,7 +149,8 @@ class BackupCommands:
             try:
                 await self._blocking(work)
             except OSError as error:
-                raise CommandError(f"ERR {error.filename}: {error.strerror}") from None
+                place = error.filename or Path(self._config.text("dir")) / "backups"
+                raise CommandError(f"ERR cannot write {place}: {error.strerror}") from None
             return OK
 
         return self._jobs.start(session, job)

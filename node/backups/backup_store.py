@@ -43,10 +43,12 @@ class BackupStore:
         return _NAME.match(name) is not None
 
     def begin(self, name: str) -> Path:
-        """Where the part of a new backup goes; what is left of an earlier attempt is dropped."""
+        """Where the part of a new backup goes; what is left of earlier attempts, of any name, is dropped."""
+        for left_over in list(self._directory.glob(f"*{PARTIAL}")):
+            shutil.rmtree(left_over, ignore_errors=True)
+        self._files.make_directory(self._directory)
         partial = self._directory / f"{name}{PARTIAL}"
-        shutil.rmtree(partial, ignore_errors=True)
-        partial.mkdir(parents=True)
+        partial.mkdir()
         return partial / PART
 
     def sum(self, name: str) -> str:
@@ -80,10 +82,15 @@ class BackupStore:
         self._files.replace(partial, whole)
         self._files.sync_directory(self._directory)
 
+    def is_sealed(self, name: str, manifest: bytes) -> bool:
+        """Whether `seal` has succeeded with exactly this manifest."""
+        return name in self.names() and self._manifest(name) == manifest
+
     def drop(self, name: str) -> None:
         """Deletes one, whole or not."""
         for path in (self._directory / name, self._directory / f"{name}{PARTIAL}"):
             if path.exists():
+                self._files.remove(path / MANIFEST)  # first, so that a half-deleted backup is not listed
                 shutil.rmtree(path)
 
     def names(self) -> list[str]:

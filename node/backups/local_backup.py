@@ -3,8 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final
 
+import trio
+
+from client.call import call
+from client.connection import NoAnswer
+from client.errors import Failed
 from client.topology import Address
 from node.backups.backup_store import PART
 from node.backups.manifest import Manifest, ShardFile
@@ -35,14 +41,33 @@ async def make_kept(addresses: Sequence[Address], name: str) -> Manifest:
     try:
         await take_moment(primaries, HOLD_MS)
         began = [dict(primary.facts) for primary in primaries]
-        await all_learn(primaries, "BACKUP", "KEEP", name, timeout_ms=WRITE_MS)
-        for primary, facts in zip(primaries, began, strict=True):
-            primary.facts = {**facts, **primary.facts}
-        manifest = manifest_of(primaries, [_part(primary) for primary in primaries])
-        await all_ask(primaries, "BACKUP", "SEAL", name, manifest.to_text())
+        try:
+            await all_learn(primaries, "BACKUP", "KEEP", name, timeout_ms=WRITE_MS)
+            for primary, facts in zip(primaries, began, strict=True):
+                primary.facts = {**facts, **primary.facts}
+            manifest = manifest_of(primaries, [_part(primary) for primary in primaries])
+            await all_ask(primaries, "BACKUP", "SEAL", name, manifest.to_text())
+        except Failed:
+            close_all(primaries)
+            await _tell_all(addresses, "BACKUP", "DROP", name)
+            raise
     finally:
         close_all(primaries)
+    # Only now may the previous backup go. A node of 0.5.0 has dropped it already, and refuses this.
+    await _tell_all(addresses, "BACKUP", "SEAL", name, manifest.to_text())
     return manifest
+
+
+async def _tell_all(addresses: Sequence[Address], *words: str) -> None:
+    """Housekeeping that the next backup makes up for, if a node misses it."""
+
+    async def tell(address: Address) -> None:
+        with suppress(NoAnswer):
+            await call(address, *words)
+
+    async with trio.open_nursery() as nursery:
+        for address in addresses:
+            nursery.start_soon(tell, address)
 
 
 def _part(primary: Primary) -> ShardFile:

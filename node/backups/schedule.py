@@ -7,7 +7,8 @@ at the names knows whether today's is there, also after another member has taken
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import re
+from collections.abc import Collection, Iterable
 from datetime import UTC, datetime
 from typing import Final
 
@@ -39,3 +40,38 @@ def expendable(keep: int, names: Iterable[str]) -> list[str]:
     """Automatic backups beyond the newest `keep`."""
     automatic = sorted((name for name in names if name.startswith(PREFIX)), reverse=True)
     return automatic[max(1, keep) :]
+
+
+def stored_name(name: str, cluster: str) -> str:
+    """The name of an automatic backup in a store.
+
+    It includes the cluster's id. So clusters can share a prefix, and a new, empty cluster with the
+    configuration of a lost one never deletes the backups of that one.
+    """
+    return f"{name}-{cluster[:8]}" if cluster else name
+
+
+def is_stored_name(name: str, cluster: str) -> bool:
+    """Whether `stored_name` gives this name to a backup of this cluster."""
+    day = re.match(rf"{PREFIX}\d{{4}}-\d\d-\d\d", name)
+    return day is not None and name == stored_name(day[0], cluster)
+
+
+def expendable_in_store(
+    keep: int, names: Iterable[str], whole: Collection[str], unfinished: Collection[str]
+) -> list[str]:
+    """The backups to delete, oldest first. Only whole backups count towards `keep`.
+
+    Args:
+        names: of one cluster's automatic backups. Some are neither whole nor unfinished: damaged, or
+            encrypted with an old key.
+    """
+    kept = sorted(whole)[-max(1, keep) :]
+    if not kept:
+        return []
+    enough = len(kept) >= keep
+    return sorted(
+        name
+        for name in names
+        if name not in kept and ((enough and name < kept[0]) or (name in unfinished and name < kept[-1]))
+    )

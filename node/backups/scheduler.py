@@ -1,15 +1,18 @@
 """Schedules the cluster's automatic backups, on the primary of slot 0.
 
 After a failover the new primary lists the existing backups first, so none is taken twice. It uses the same
-protocol as `grapevine backup`, but the data stays on the primaries.
+protocol as `grapevine backup`, but the data stays on the primaries, or goes to `snapshot-target`.
 """
 
 from __future__ import annotations
 
 import logging
+import math
 import time
-from collections.abc import Callable
-from typing import TYPE_CHECKING
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -20,6 +23,8 @@ from client.login import Login, log_in_as
 from client.topology import Address
 from gossip.slots import SLOT_COUNT
 from node.backups.local_backup import make_kept
+from node.backups.manifest import BadManifest, parse_manifest
+from node.backups.offsite import Result, job_of, password_of, run_job
 from node.backups.schedule import RETRY_S, wanted
 from node.cluster.endpoints import member_address
 from node.config.backup_parameters import parse_window
@@ -30,6 +35,26 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("grapevine.backups")
 
+LIST_AGAIN_S: Final = 600  # outside the window, after the backups could not be listed
+PARAMETERS: Final = ("snapshot-retention-limit", "snapshot-window", "snapshot-target")
+
+
+@dataclass(slots=True)
+class _Watch:
+    """What this node has learned since it took over the schedule, or since the target changed.
+
+    Attributes:
+        since_s, newest_s, list_s: Unix time of that moment, the newest whole backup and the next listing.
+        done: the name of the last backup that is known to exist.
+    """
+
+    target: str
+    since_s: float
+    newest_s: float = 0.0
+    list_s: float = 0.0
+    done: str = ""
+    failed: bool = False
+
 
 class Scheduler:
     """Start `run` as a task.
@@ -37,6 +62,7 @@ class Scheduler:
     Args:
         myself: where clients reach this node.
         cluster: this node as a member, once it is one.
+        is_replica: whether a stand-alone node follows a primary.
         now_s: Unix time.
     """
 
@@ -45,46 +71,95 @@ class Scheduler:
         config: Config,
         myself: Callable[[], Address],
         cluster: Callable[[], ClusterNode | None],
+        is_replica: Callable[[], bool],
         *,
         now_s: Callable[[], float] = time.time,
     ) -> None:
         self._config = config
         self._myself = myself
         self._cluster = cluster
+        self._is_replica = is_replica
         self._now_s = now_s
         self._changed = trio.Event()
-        for name in ("snapshot-retention-limit", "snapshot-window"):
+        self._watch: _Watch | None = None
+        for name in PARAMETERS:
             config.on_change(name, lambda _: self._changed.set(), now=False)
+
+    def info_fields(self) -> Iterator[tuple[str, object]]:
+        """Fields of INFO, on the node that schedules. Without any backup, the age is that of the schedule."""
+        if (watch := self._watch) is not None and self._decides():
+            yield "grapevine_backup_last_time", int(watch.newest_s)
+            yield (
+                "grapevine_backup_age_seconds",
+                max(0, int(self._now_s() - (watch.newest_s or watch.since_s))),
+            )
+            yield "grapevine_backup_last_status", "err" if watch.failed else "ok"
 
     async def run(self) -> None:
         """Looks once a minute, until cancelled; without automatic backups not at all."""
         while True:
             self._changed = trio.Event()
-            keep = self._config.integer("snapshot-retention-limit")
-            if keep:
-                await self._look(keep)
-            with trio.move_on_after(RETRY_S if keep else float("inf")):
+            await self.look()
+            with trio.move_on_after(
+                RETRY_S if self._config.integer("snapshot-retention-limit") else math.inf
+            ):
                 await self._changed.wait()
 
-    async def _look(self, keep: int) -> None:
-        window = parse_window(self._config.text("snapshot-window"))
-        if not self._decides() or wanted(window, keep, (), int(self._now_s())) is None:
+    async def look(self) -> None:
+        """Takes the backup that is due, or lists the backups if their age is not known."""
+        config, now_s = self._config, self._now_s()
+        keep, target = config.integer("snapshot-retention-limit"), config.text("snapshot-target")
+        if not keep or not self._decides():
+            self._watch = None
             return
-        log_in_as(Login(self._config.text("masteruser"), self._config.text("masterauth")))
-        name = wanted(window, keep, await self._names(), int(self._now_s()))
-        if name is None:
+        if self._watch is None or self._watch.target != target:
+            self._watch = _Watch(target, now_s)
+        watch = self._watch
+        name = wanted(parse_window(config.text("snapshot-window")), keep, (watch.done,), int(now_s)) or ""
+        if not name and now_s < watch.list_s:
             return
-        try:
-            manifest = await make_kept(self._primaries(), name)
-        except Failed as error:
-            log.error("backup %s: %s; tried again in %d s, while the window lasts", name, error, RETRY_S)
+        if target:
+            cluster = self._cluster()
+            cluster_id = cluster.service.cluster_id if cluster else ""
+            result = await run_job(job_of(config, cluster_id, name, self._primaries()))
         else:
-            log.info("backup %s: %d keys, %d bytes", name, manifest.keys, manifest.bytes)
+            result = await self._keep_on_nodes(name)
+        for note in result.notes:
+            log.info("%s", note)
+        for warning in result.warnings:
+            log.warning("%s", warning)
+        if result.newest_ms is not None:
+            watch.newest_s = result.newest_ms / 1000
+        watch.list_s = now_s + LIST_AGAIN_S if result.newest_ms is None else math.inf
+        watch.failed = bool(result.error)
+        if not result.error:
+            watch.done = name or watch.done
+        elif name:
+            log.error(
+                "backup %s: %s; tried again in %d s, while the window lasts", name, result.error, RETRY_S
+            )
+        else:
+            log.error("automatic backups will fail: %s", result.error)
+
+    async def _keep_on_nodes(self, name: str) -> Result:
+        """Takes the backup of this name, unless a node has it or the name is ''."""
+        log_in_as(Login(self._config.text("masteruser"), password_of(self._config)))
+        found = await self._kept()
+        result = Result(max(found.values(), default=0))
+        if name and name not in found:
+            try:
+                manifest = await make_kept(self._primaries(), name)
+            except Failed as error:
+                result.error = str(error)
+            else:
+                result.newest_ms = manifest.time_ms
+                result.notes.append(f"backup {name}: {manifest.keys} keys, {manifest.bytes} bytes")
+        return result
 
     def _decides(self) -> bool:
         cluster = self._cluster()
         if cluster is None:
-            return True
+            return not self._is_replica()
         role = cluster.shard_role
         return role.election.leads and role.topology.slot_owner(0) == role.election.shard.id
 
@@ -104,9 +179,9 @@ class Scheduler:
         found = [topology.primary_of(shard_id) for shard_id in owners if shard_id]
         return [member_address(each) for each in found if each is not None]
 
-    async def _names(self) -> set[str]:
-        """Of the backups that anybody has."""
-        names: set[str] = set()
+    async def _kept(self) -> dict[str, int]:
+        """The backups on the nodes by name, with their Unix time in ms; 0 if a part is missing."""
+        manifests: defaultdict[str, list[bytes]] = defaultdict(list)
 
         async def ask(address: Address) -> None:
             try:
@@ -115,9 +190,20 @@ class Scheduler:
                 log.info("not asked for its backups: %s", error)
                 return
             if isinstance(reply, list):
-                names.update(name.decode() for name in reply[::2] if isinstance(name, bytes))
+                for name, text in zip(reply[::2], reply[1::2], strict=False):
+                    if isinstance(name, bytes) and isinstance(text, bytes):
+                        manifests[name.decode()].append(text)
 
         async with trio.open_nursery() as nursery:
             for address in self._members():
                 nursery.start_soon(ask, address)
-        return names
+        return {name: _time_if_whole(texts) for name, texts in manifests.items()}
+
+
+def _time_if_whole(texts: list[bytes]) -> int:
+    """`texts`: the manifest of one backup, from each node that has a part."""
+    try:
+        manifest = parse_manifest(texts[0])
+    except BadManifest:
+        return 0
+    return manifest.time_ms if texts.count(texts[0]) >= len(manifest.shards) else 0

@@ -1,4 +1,4 @@
-"""Parameters about automatic backups; their names are ElastiCache's."""
+"""Parameters about automatic backups; retention and window have ElastiCache's names."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from node.config.parameters import BadValue, Integer, Kind, Parameter, Value
+from node.config.s3_url import S3Url
 
 KEEP_MAX: Final = 35
 DAY_S: Final = 86_400
@@ -56,6 +57,17 @@ class DailyWindow(Kind):
         return text
 
 
+@dataclass(frozen=True, slots=True)
+class S3Prefix(Kind):
+    """`s3://BUCKET/PREFIX`, or nothing."""
+
+    def parse(self, text: str, _before: Value, /) -> Value:
+        try:
+            return text and str(S3Url.parse(text))
+        except ValueError as error:
+            raise BadValue(str(error)) from None
+
+
 BACKUP_PARAMETERS: Final = (
     Parameter(
         "snapshot-retention-limit", Integer(0, KEEP_MAX), 0, unit="days",
@@ -66,5 +78,11 @@ BACKUP_PARAMETERS: Final = (
         "snapshot-window", DailyWindow(), "03:00-04:00",
         doc="Daily window for the automatic backup, in UTC, at least one hour long. The backup starts when"
         " the window opens; a failed one is retried until it closes.",
+    ),
+    Parameter(
+        "snapshot-target", S3Prefix(), "",
+        doc="Write automatic backups below `s3://BUCKET/PREFIX` instead of to the nodes' disks. Use the same"
+        " value on all nodes. The endpoint and credentials come from the node's environment, as for the AWS"
+        " CLI. Needs the extra `s3`.",
     ),
 )  # fmt: skip

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from node.config.backup_parameters import DailyWindow
+from node.config.backup_parameters import DailyWindow, S3Prefix
 from node.config.message_parameters import EventClasses
 from node.config.parameters import Choice, Integer, Limits, Memory, Parameter, YesNo
 from node.config.persistence_parameters import SaveRules
@@ -113,6 +113,8 @@ def _values(parameter: Parameter) -> str:
             return "letters"
         case DailyWindow():
             return "hh:mm-hh:mm"
+        case S3Prefix():
+            return "s3://BUCKET/PREFIX"
         case SaveRules():
             return "seconds changes, repeated"
         case Limits():

@@ -226,6 +226,7 @@ async def metrics(process: ProcessContext, slots: SlotMetrics | None = None) -> 
     )  # fmt: skip
     _add_link(out, info)
     _add_following(out, info)
+    _add_backups(out, info)
     await trio.lowlevel.checkpoint()
     await _add_calls(out, process)
     _add_cluster(out, process)
@@ -383,6 +384,16 @@ def _add_following(out: Exposition, info: Mapping[str, str]) -> None:
     out.add("grapevine_follow_lag_bytes", lag_bytes, text="Bytes of the source that are not applied yet.")
     if (lag_ms := int(info["grapevine_follow_lag_ms"])) >= 0:
         out.add("grapevine_follow_lag_seconds", lag_ms / 1000, text="Upper bound of the copy's age.")
+
+
+def _add_backups(out: Exposition, info: Mapping[str, str]) -> None:
+    if age_s := info.get("grapevine_backup_age_seconds"):
+        text = "Age of the newest whole automatic backup; without one, the time since scheduling began."
+        out.add("grapevine_backup_age_seconds", age_s, text=text)
+        failed = int(info["grapevine_backup_last_status"] == "err")
+        out.add(
+            "grapevine_backup_failed", failed, text="Whether the last automatic backup or listing failed."
+        )
 
 
 def _add_shard(out: Exposition, node: ClusterNode) -> None:

@@ -51,20 +51,20 @@ class SealedFiles(Files):
     """File operations that encrypt and decrypt with the keys of one process."""
 
     def __init__(self, keys: FileKeys) -> None:
-        self._keys = keys
+        self.keys = keys
         self._written: dict[int, RecordSealer] = {}  # by descriptor
         self._read: dict[int, _Reading] = {}
 
     @property
     def key_name(self) -> str:
-        key = self._keys.keyring.keys[0]
+        key = self.keys.keyring.keys[0]
         return "" if key is None else key_id(key).hex()
 
     # --- writing ------------------------------------------------------------------------------------------
     def create(self, path: Path) -> int:
         fd = super().create(path)
         try:
-            made = self._keys.sealer()
+            made = self.keys.sealer()
             if made is not None:
                 super().write(fd, [made[0]])
                 self._written[fd] = made[1]
@@ -179,7 +179,7 @@ class SealedFiles(Files):
 
     def _opener(self, fd: int, path: Path) -> RecordOpener | None:
         try:
-            return self._keys.opener(os.pread(fd, HEAD_BYTES, 0))
+            return self.keys.opener(os.pread(fd, HEAD_BYTES, 0))
         except SealError as error:
             error.filename = str(path)
             raise

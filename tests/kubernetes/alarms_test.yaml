@@ -88,3 +88,19 @@ tests:
             exp_annotations:
               summary: a is not in sync with its source east:6379.
               description: The cluster refuses writes and serves old data. `grapevine status` shows the reason and the lag.
+  - name: daily backups, late ones, none since a restart, and failing ones
+    interval: 1m
+    input_series:
+      - {series: 'grapevine_backup_age_seconds{job="good",instance="a"}', values: "86000+60x5 _x70"}
+      - {series: 'grapevine_backup_age_seconds{job="good",instance="b"}', values: "_x6 0+60x70"}
+      - {series: 'grapevine_backup_age_seconds{job="late",instance="a"}', values: "93000+60x75"}
+      - {series: 'grapevine_backup_age_seconds{job="forgotten",instance="a"}', values: "0+60x5 _x70"}
+      - {series: 'grapevine_backup_failed{instance="once"}', values: "0x50 1x3 0x20"}
+      - {series: 'grapevine_backup_failed{instance="always"}', values: "1x75"}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertstate="firing",alertname="GrapevineBackupTooOld"})
+        eval_time: 60m
+        exp_samples: [{labels: '{job="late"}', value: 1}, {labels: '{job="forgotten"}', value: 1}]
+      - expr: count by (instance) (ALERTS{alertstate="firing",alertname="GrapevineBackupFails"})
+        eval_time: 53m
+        exp_samples: [{labels: '{instance="always"}', value: 1}]

@@ -80,6 +80,9 @@ def test_processes_tell_what_alarms_and_dashboard_ask_for(tmp_path: Path) -> Non
         follow(cluster, source)
         with cluster.client() as client:
             wait_until(lambda: client.get("key"))
+        primary = cluster.node(cluster.port)
+        primary.config_set("snapshot-retention-limit", 1)
+        wait_until(lambda: "grapevine_backup_age_seconds" in primary.info("persistence"))
         authority = Authority(tmp_path, "ca")
         certificate, key = authority.vouch("node")
         cluster.node(cluster.router_port).config_set(

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import hashlib
 import json
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
 from client.errors import Failed
-from deploy.backups.backup_directory import finish, partial
+from deploy.backups.backup_directory import DirectoryTarget
 from deploy.backups.backup_files import check_sum, files_with, find_source
 from deploy.commands.verify import verify
 from gossip.slots import slot_of
@@ -37,6 +39,16 @@ class Told:
         self.failures.append(text)
 
 
+@contextmanager
+def partial(directory: Path) -> Iterator[DirectoryTarget]:
+    target = DirectoryTarget(directory, files_with(""))
+    try:
+        target.begin()
+        yield target
+    finally:
+        target.discard()
+
+
 def snapshot(names: list[bytes]) -> bytes:
     keyspace = Keyspace(clock_ms=0)
     for name in names:
@@ -53,15 +65,15 @@ def saved(tmp_path: Path) -> Path:
     directory = tmp_path / "saved"
     names = [b"%d" % number for number in range(1_000)]
     shards = []
-    with partial(directory) as beside:
+    with partial(directory) as target:
         for file, slots in HALVES.items():
             first, last = map(int, slots.split("-"))
             mine = [name for name in names if first <= slot_of(name) <= last]
             data = snapshot(mine)
-            (beside / file).write_bytes(data)
+            (target.beside / file).write_bytes(data)
             digest = hashlib.sha256(data).hexdigest()
             shards.append(ShardFile(file, "", slots, len(mine), len(data), digest, 9, "", "", 1, "", 0))
-        finish(beside, directory, Manifest("c", 0, "0.1.0", True, 1, tuple(shards)), files_with(""))
+        target.commit(Manifest("c", 0, "0.1.0", True, 1, tuple(shards)))
     return directory
 
 
@@ -124,9 +136,9 @@ def test_a_corrupted_backup_is_rejected(saved: Path, place: int) -> None:
 
 
 def test_an_unfinished_backup_or_other_directory_is_rejected(saved: Path, tmp_path: Path) -> None:
-    with partial(tmp_path / "new") as beside:
-        (beside / "shard-1.rdb").write_bytes((saved / "shard-1.rdb").read_bytes())
-        assert "was never finished" in refusal(beside)
+    with partial(tmp_path / "new") as target:
+        (target.beside / "shard-1.rdb").write_bytes((saved / "shard-1.rdb").read_bytes())
+        assert "was never finished" in refusal(target.beside)
         assert "No such file" in refusal(tmp_path / "new")
         with pytest.raises(Failed, match="another backup is being written"), partial(tmp_path / "new"):
             pass
@@ -145,5 +157,5 @@ def test_a_backup_is_never_written_over(saved: Path, tmp_path: Path) -> None:
     left = tmp_path / "left.partial"  # of one that was killed
     left.mkdir()
     (left / "shard-7.rdb").write_text("x")
-    with partial(tmp_path / "left") as beside:
-        assert list(beside.iterdir()) == []
+    with partial(tmp_path / "left") as target:
+        assert list(target.beside.iterdir()) == []

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 from dataclasses import replace
 from functools import partial
 from unittest.mock import AsyncMock, Mock
@@ -112,7 +113,8 @@ async def shards(nursery, tmp_path, monkeypatch):
             return opened[-2:]
 
         monkeypatch.setattr(module, "find_primaries", find_primaries)
-        parts = tuple(SnapshotFile(tmp_path / "part", 4, Files(), shard) for shard in WHOLE.shards)
+        known = [replace(shard, sha256=hashlib.sha256(b"data").hexdigest()) for shard in WHOLE.shards]
+        parts = tuple(SnapshotFile(tmp_path / "part", 4, Files(), shard) for shard in known)
         try:
             await fill(addresses[0], BackupSource("backup", parts), Mock())
         finally:
@@ -120,7 +122,7 @@ async def shards(nursery, tmp_path, monkeypatch):
 
     run.received = ([], [])
     (tmp_path / "part").write_bytes(b"data")
-    for name, value in (("TRY_AGAIN_S", 0), ("LOOK_S", 0), ("check_sum", Mock())):
+    for name, value in (("TRY_AGAIN_S", 0), ("LOOK_S", 0)):
         monkeypatch.setattr(module, name, value)
     return run
 

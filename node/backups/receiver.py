@@ -1,0 +1,140 @@
+"""Downloads snapshots from primaries into a directory or a store, and verifies their checksums."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager
+from typing import Final, Protocol, TypeAlias
+
+import trio
+
+from client.errors import Failed, NotYet
+from node.backups.manifest import Manifest, ShardFile
+from node.backups.primaries import Primary, first_failure, manifest_of
+from node.engine.memory.crc64 import crc64
+
+READ_MS: Final = 60_000  # timeout for one chunk
+
+Progress: TypeAlias = Callable[[str, float], None]
+
+
+class NewFile(Protocol):
+    """A file that appears with `finish`. `discard` removes an unfinished one, and never raises."""
+
+    def write(self, pieces: Sequence[bytes], /) -> None: ...
+    def finish(self) -> None: ...
+    def discard(self) -> None: ...
+
+
+class BackupTarget(Protocol):
+    """The place of a new backup. All methods block, and may raise OSError or Failed.
+
+    Attributes:
+        remote: a write may hang on the network, and can be left to itself when the backup is cancelled.
+    """
+
+    remote: bool
+
+    def begin(self) -> None:
+        """Starts an attempt, and removes the files of the one before."""
+
+    def file_name(self, number: int) -> str:
+        """The file of the shard with this number, from 1."""
+
+    def create(self, name: str, expected_bytes: int) -> NewFile: ...
+
+    def commit(self, manifest: Manifest) -> None:
+        """Makes the files a backup."""
+
+    def discard(self) -> None:
+        """Removes what was written, unless it is a backup."""
+
+
+@asynccontextmanager
+async def writing(make: Callable[[], BackupTarget]) -> AsyncIterator[BackupTarget]:
+    """The target that `make` returns. It keeps nothing unless the block commits it."""
+    target = await trio.to_thread.run_sync(make)
+    try:
+        yield target
+    finally:
+        await _clean_up(target.discard)
+
+
+async def _clean_up(discard: Callable[[], None]) -> None:
+    with trio.CancelScope(shield=True):
+        await trio.to_thread.run_sync(discard)
+
+
+async def receive_all(primaries: Sequence[Primary], target: BackupTarget, progress: Progress) -> Manifest:
+    """Writes the snapshots that these primaries have begun. The caller commits the manifest.
+
+    Raises as `Receiver.receive`.
+    """
+    await trio.to_thread.run_sync(target.begin)
+    # A snapshot is smaller than the same data in memory.
+    receiver = Receiver(progress, sum(primary.number("bytes") for primary in primaries))
+    parts: dict[int, ShardFile] = {}
+
+    async def read(number: int, primary: Primary) -> None:
+        name = target.file_name(number)
+        size_bytes, digest = await receiver.receive(primary, target, name, primary.number("bytes"))
+        parts[number] = primary.part(name, place="", size_bytes=size_bytes, sha256=digest)
+
+    with first_failure():
+        async with trio.open_nursery() as nursery:
+            for number, primary in enumerate(primaries, 1):
+                nursery.start_soon(read, number, primary)
+    return manifest_of(primaries, [parts[number] for number in sorted(parts)])
+
+
+class Receiver:
+    """Writes the snapshots of the shards to files.
+
+    Args:
+        total_bytes: how much it will be, for the progress.
+    """
+
+    def __init__(self, progress: Progress, total_bytes: int) -> None:
+        self._progress = progress
+        self._total_bytes = max(1, total_bytes)
+        self._done_bytes = 0
+
+    async def receive(
+        self, primary: Primary, target: BackupTarget, name: str, expected_bytes: int
+    ) -> tuple[int, str]:
+        """All that BACKUP READ answers; returns its length and SHA-256 when the target has it.
+
+        Raises:
+            NotYet: the node has gone, or the data was damaged on its way.
+            OSError, Failed: it cannot be written.
+        """
+        file = await trio.to_thread.run_sync(target.create, name, expected_bytes)
+        digest, crc, size_bytes = hashlib.sha256(), 0, 0
+
+        def keep(piece: bytes) -> None:
+            nonlocal crc
+            file.write([piece])
+            digest.update(piece)
+            crc = crc64(piece, crc)
+
+        try:
+            while piece := await self._next(primary):
+                await trio.to_thread.run_sync(keep, piece, abandon_on_cancel=target.remote)
+                size_bytes += len(piece)
+            if crc != 0:  # a snapshot ends with its own checksum, and together they make 0
+                raise NotYet(f"the data from {primary.address} was damaged in transit")
+            await trio.to_thread.run_sync(file.finish, abandon_on_cancel=target.remote)
+        except BaseException:
+            await _clean_up(file.discard)
+            raise
+        return size_bytes, digest.hexdigest()
+
+    async def _next(self, primary: Primary) -> bytes:
+        piece = await primary.ask("BACKUP", "READ", timeout_ms=READ_MS)
+        if not isinstance(piece, bytes):
+            raise Failed(f"{primary.address} answers BACKUP READ with {piece!r:.80}")
+        self._done_bytes += len(piece)
+        part = min(1.0, self._done_bytes / self._total_bytes)
+        self._progress(f"saving: {self._done_bytes / 1e6:.0f} MB", part)
+        return piece

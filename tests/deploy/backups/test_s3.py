@@ -1,0 +1,335 @@
+"""Backups to and from a real S3-compatible store, also when it fails in the middle."""
+
+from __future__ import annotations
+
+import itertools
+import json
+import random
+import sys
+import threading
+import time
+from datetime import UTC, datetime, timedelta
+from functools import partial
+from unittest.mock import Mock
+
+import pytest
+import trio
+from botocore.retries.standard import ExponentialBackoff
+
+from client.connection import Connection
+from client.errors import Failed
+from deploy.backups.backup_files import files_with, find_source
+from deploy.commands.backup import save
+from deploy.commands.backups import copy, stored_listing
+from deploy.commands.restore import fill
+from deploy.commands.verify import verify
+from node.backups import offsite, offsite_job, scheduler
+from node.backups.local_backup import make_kept
+from node.backups.object_store import ObjectStore, StoreError
+from node.backups.s3_backup import S3Target, look_at
+from node.config.config import Config
+from node.persistence.file_keys import FileKeys
+from tests.cluster.local import grapevine, running_cluster
+from tests.cluster.test_backup import DEBUG, digest, restored
+from tests.in_process import call, start_node
+from tests.node.backups.test_manifest import WHOLE
+from tests.s3_store import BUCKET, FaultyProxy, needs_store, seaweedfs, store_at, using
+from tests.waiting import until, wait_until
+
+pytestmark = [pytest.mark.slow, needs_store]
+
+LARGE = random.Random(1).randbytes(6 << 20)  # two parts
+DAY_S = 86_400
+PREFIXES = itertools.count()
+in_thread = trio.to_thread.run_sync
+
+
+@pytest.fixture(scope="module")
+def store_port(tmp_path_factory):
+    with seaweedfs(tmp_path_factory.mktemp("store")) as port:
+        yield port
+
+
+@pytest.fixture(scope="module")
+def store(store_port):
+    """A client that bypasses the proxy."""
+    return store_at(store_port)
+
+
+@pytest.fixture(scope="module")
+def shared_proxy(store_port):
+    made = FaultyProxy(store_port)
+    with using(made.port):
+        yield made, store_at(made.port)
+    made.close()
+
+
+@pytest.fixture(autouse=True)
+def proxy(shared_proxy, monkeypatch):
+    """Commands in this process share one client, and retry without pauses."""
+    made, client = shared_proxy
+    made.fault, made.requests = lambda _: "", []
+    monkeypatch.setattr(ExponentialBackoff, "delay_amount", lambda *_: 0)
+    for module in (
+        "deploy.backups.backup_directory",
+        "deploy.backups.backup_files",
+        "deploy.commands.backups",
+    ):
+        monkeypatch.setattr(f"{module}.ObjectStore", lambda: client)
+    monkeypatch.setattr(offsite_job, "ObjectStore", lambda: client)
+    return made
+
+
+@pytest.fixture
+def url():
+    return BUCKET / f"test {next(PREFIXES)}+ü" / "monday"
+
+
+@pytest.fixture
+def key_file(tmp_path):
+    (tmp_path / "key").touch(0o600)
+    (tmp_path / "key").write_text("ab" * 32 + "\n")
+    return str(tmp_path / "key")
+
+
+@pytest.fixture
+async def node(nursery, tmp_path):
+    """The address of a node with one key."""
+    _, address = await start_node(nursery, tmp_path, "rdbcompression=no")
+    await ask(address, "SET", "key", "small")
+    return address
+
+
+async def ask(address, *words):
+    connection = await Connection.open(address)
+    try:
+        return await connection.request(*words, timeout_ms=60_000)
+    finally:
+        connection.abandon()
+
+
+async def load(address, *places, key_file=""):
+    """Replaces the node's data, and returns its key."""
+    await call(address, "FLUSHALL")
+    await fill(address, await in_thread(find_source, places, files_with(key_file)), Mock())
+    return await ask(address, "GET", "key")
+
+
+def failing(pattern, fault, times=sys.maxsize):
+    """A fault for the first so many requests that contain all words of `pattern`."""
+    seen = itertools.count()
+    return lambda request: fault if all(w in request for w in pattern.split()) and next(seen) < times else ""
+
+
+def names(store, url):
+    return sorted(each.url.name for each in store.below(url)[0])
+
+
+def refusal(*places, key_file=""):
+    reporter = Mock()
+    assert verify(places, None, reporter, key_file) == 1
+    (text,) = reporter.failed.call_args.args
+    assert "\n" not in text
+    return text
+
+
+STEPS = ("GET list-type", "POST ?uploads", "PUT partNumber", "POST uploadId", "HEAD", "PUT manifest.json")
+
+
+@pytest.mark.parametrize("fault", ["500", "503", "drop", "lose"])
+async def test_a_backup_survives_one_fault_at_every_step(node, url, proxy, store, fault):
+    faults = [failing(step, fault, 1) for step in STEPS]
+    proxy.fault = lambda request: "".join(each(request) for each in faults)
+    await save(node, url, Mock())
+    assert not any(each(step) for each, step in zip(faults, STEPS, strict=True)), "a fault was not met"
+    assert await load(node, url) == b"small"
+    assert store.unfinished_uploads(url) == []
+
+
+@pytest.mark.parametrize("fault", ["403", "507", "gone"])
+@pytest.mark.parametrize("step", STEPS)
+async def test_a_store_that_keeps_failing_has_no_backup_and_takes_the_next(
+    node, url, proxy, store, step, fault
+):
+    if fault == "gone":  # it does not even answer the requests that clean up
+        proxy.fault = lambda _: "drop" if any(map(failing(step, "drop"), proxy.requests)) else ""
+    else:
+        proxy.fault = failing(step, fault)
+    with pytest.raises(StoreError, match=r"^cannot (list|read|write) s3://backups/.* at 127.0.0.1: .*\Z"):
+        await save(node, url, Mock())
+    proxy.fault = lambda _: ""
+    assert str(url) in await in_thread(refusal, url)
+    if fault != "gone" and "manifest" not in step:
+        assert (names(store, url), store.unfinished_uploads(url)) == ([], [])
+    manifest = await save(node, url, Mock())
+    assert names(store, url) == ["manifest.json", manifest.shards[0].file]
+    assert store.unfinished_uploads(url) == []
+
+
+@pytest.mark.parametrize("encrypted", [False, True])
+async def test_large_files_travel_in_parts_and_continue_after_faults(
+    node, url, proxy, store, key_file, encrypted
+):
+    key_file = key_file if encrypted else ""
+    await ask(node, "SET", "key", LARGE)
+    proxy.fault = failing("partNumber=2", "flip")
+    with pytest.raises(StoreError, match="cannot write"):
+        await save(node, url, Mock(), key_file)
+    proxy.fault = failing("partNumber=2", "drop", 1)
+    manifest = await save(node, url, Mock(), key_file)
+    stored = b"".join(store.read(url / manifest.shards[0].file, 1 << 20))
+    assert (LARGE[:100] in stored) != encrypted
+    proxy.fault = failing("GET .rdb", "cut", 8)
+    assert await load(node, url, key_file=key_file) == LARGE
+    for fault in ("flip", "500"):
+        faults = iter(["cut"])
+        proxy.fault = lambda request, a=faults, b=fault: next(a, b) if ".rdb" in request else ""
+        with pytest.raises(Failed, match=manifest.shards[0].file):
+            await load(node, url, key_file=key_file)
+
+        async def is_empty():
+            return await call(node, "DBSIZE") == 0
+
+        await until(is_empty)
+
+
+async def test_a_download_by_another_tool_is_a_backup_directory(node, url, store, key_file, tmp_path):
+    await save(node, url, Mock(), key_file)
+    assert "it is encrypted with key" in await in_thread(refusal, url)
+    (tmp_path / "copy").mkdir()
+    for name in names(store, url):
+        (tmp_path / "copy" / name).write_bytes(b"".join(store.read(url / name, 1 << 20)))
+    assert await load(node, tmp_path / "copy", key_file=key_file) == b"small"
+    (tmp_path / "copy" / "manifest.json").unlink()
+    assert "was never finished" in refusal(tmp_path / "copy", key_file=key_file)
+
+
+async def test_snapshot_files_of_other_servers_are_restored_by_key_or_prefix(node, url, store, tmp_path):
+    await save(node, tmp_path / "local", Mock())
+    store.create(url / "dump.rdb", (tmp_path / "local" / "shard-1.rdb").read_bytes())
+    assert await load(node, url) == await load(node, url / "dump.rdb") == b"small"
+    assert "neither a backup nor" in await in_thread(refusal, url / "dump.rdb", url / "other.rdb")
+
+
+async def test_nothing_is_overwritten(node, url, store, proxy):
+    slow = S3Target(store, url, FileKeys())
+    proxy.fault = failing("PUT manifest.json", "501", 1)  # a store without conditional writes
+    await save(node, url, Mock())
+    before = names(store, url)
+    for place in (url, BUCKET / url.key.partition("/")[0]):
+        with pytest.raises(Failed, match="already exists"):
+            await save(node, place, Mock())
+    slow.begin()
+    slow.create(slow.file_name(1), 0).finish()
+    with pytest.raises(Failed, match="another backup was written"):
+        slow.commit(WHOLE)
+    slow.discard()
+    with pytest.raises(StoreError, match="already exists"):
+        store.create(url / "manifest.json", b"{}")
+    assert names(store, url) == before
+    assert await load(node, url) == b"small"
+
+
+async def test_a_listing_shows_what_can_be_restored(node, url, store, capsys):
+    await make_kept([node], "kept")
+    assert await in_thread(copy, node, "kept", url / "a", Mock(), "") == 0
+    for name, lost in (("b", ""), ("c", "manifest.json")):
+        manifest = await save(node, url / name, Mock())
+        store.delete(url / name / (lost or manifest.shards[0].file))
+    assert await in_thread(partial(stored_listing, url, Mock(), "", as_json=True)) == 0
+    states = {each["name"][-1]: each["state"].split()[0] for each in json.loads(capsys.readouterr().out)}
+    assert states == {"a": "whole", "b": "missing", "c": "unfinished"}
+    assert "is missing, with slots" in await in_thread(refusal, url / "b")
+    assert await load(node, url / "a") == b"small"
+
+
+@pytest.mark.parametrize(
+    ("variable", "value", "text"),
+    [
+        ("AWS_SECRET_ACCESS_KEY", "wrong", "check AWS_ACCESS_KEY_ID"),
+        ("AWS_PROFILE", "none", "profile"),
+        ("AWS_ENDPOINT_URL_S3", "127.0.0.1:1", "Invalid endpoint"),
+        ("AWS_ENDPOINT_URL_S3", "http://127.0.0.1:1", "check AWS_ENDPOINT_URL_S3"),
+    ],
+)
+def test_wrong_settings_are_explained(monkeypatch, variable, value, text):
+    monkeypatch.setenv(variable, value)
+    with pytest.raises(StoreError, match=text):
+        ObjectStore().below(BUCKET)
+
+
+async def test_retention_counts_only_whole_backups_of_this_cluster(
+    nursery, tmp_path, url, store, proxy, monkeypatch
+):
+    monkeypatch.setattr(scheduler, "run_job", offsite_job.perform)
+    _, address = await start_node(nursery, tmp_path)
+    now_s = time.time() // DAY_S * DAY_S + 3 * 3600
+    config = Config.load(None, ["snapshot-retention-limit=2", f"snapshot-target={url}"])
+    schedule = partial(
+        scheduler.Scheduler, config, lambda: address, lambda: None, lambda: False, now_s=lambda: now_s
+    )
+    others = ["automatic-2001-01-01-0123abcd", "manual"]
+    for name in others:
+        await save(address, url / name, Mock())
+    watching, days = schedule(), []
+    for fault in ("", "PUT manifest", "", "PUT partNumber", "DELETE", ""):
+        proxy.fault = failing(fault, "403") if fault else lambda _: ""
+        now_s += DAY_S
+        days.append(f"automatic-{datetime.fromtimestamp(now_s, UTC):%Y-%m-%d}")
+        await watching.look()
+        assert dict(watching.info_fields())["grapevine_backup_last_status"] == (
+            "err" if "PUT" in fault else "ok"
+        )
+        left = {name for name in days if names(store, url / name)}
+        assert left == {
+            days[number] for number in ([0], [0, 1], [0, 2], [0, 2], [0, 2, 4], [4, 5])[len(days) - 1]
+        }
+    assert not any(look_at(store, url / name, FileKeys()).problem for name in others)
+    for hours in (0, 2):  # a successor, within the window and after it
+        now_s += hours * 3600
+        proxy.requests.clear()
+        await (successor := schedule()).look()
+        assert dict(successor.info_fields()) == dict(watching.info_fields())
+        assert {request.split()[0] for request in proxy.requests} == {"GET"}
+
+
+async def test_a_cancelled_job_ends_its_process_and_its_upload(node, url, store, proxy):
+    job = offsite.Job(str(url), 1, "", "automatic-2027-01-01", [(node.host, node.port)])
+    release = threading.Event()
+    proxy.fault = lambda request: "drop" if "partNumber" in request and release.wait() else ""
+    try:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(offsite.run_job, job)
+            await until(lambda: any("partNumber" in each for each in proxy.requests), within_s=120)
+            nursery.cancel_scope.cancel()
+        await until(lambda: not store.unfinished_uploads(url))
+    finally:
+        release.set()
+
+
+def test_a_new_cluster_starts_from_the_automatic_backup_of_a_lost_one(tmp_path, url, key_file):
+    """With passwords, TLS, a log on disk, encrypted files and two shards."""
+    now = datetime.now(UTC)
+    keys = f"encryption-key-file={key_file}"
+    window = f"snapshot-window={now - timedelta(hours=1):%H:%M}-{now + timedelta(hours=1):%H:%M}"
+    settings = (*DEBUG, keys, window, f"snapshot-target={url}")
+    with running_cluster(tmp_path / "lost", shards=2, replicas=0, settings=settings) as cluster:
+        with cluster.client() as client:
+            for number in range(50):
+                client.set(f"key:{number}", number)
+        before, first = digest(cluster), cluster.node(cluster.port)
+        first.config_set("snapshot-retention-limit", 1)
+        wait_until(
+            lambda: first.info("persistence").get("grapevine_backup_last_time"),
+            within_s=120,
+            describe=cluster.logs,
+        )
+        done = grapevine("backup", "--port", str(cluster.port), "--to", str(url / "manual"))
+        assert done.returncode == 0, done.stderr
+        assert not list(cluster.directory.glob("*/backups"))
+    listed = grapevine("backups", "--from", str(url), "--json", "--encryption-key-file", key_file)
+    found = json.loads(listed.stdout)
+    assert [(each["keys"], each["shards"], each["state"]) for each in found] == [(50, 2, "whole")] * 2
+    assert "/automatic-" in found[0]["name"]
+    with restored(tmp_path / "new", "--set", keys, shards=1, restore=found[0]["name"]) as cluster:
+        assert digest(cluster) == before
