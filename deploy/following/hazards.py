@@ -84,7 +84,21 @@ async def hazards(source: Layout, cluster: Layout, *, way_back: bool) -> list[Fi
         if await config_of(source, "tls-replication") not in (None, wanted):
             text = f"the way back needs tls-replication {wanted} at {source.side}"
             found.append(Finding("way-back-tls", text, blocks=False))
+        if await _has_sentinels(source):
+            text = (
+                f"Sentinels watch {source.side}, and would take the way back for a failure. Run SENTINEL"
+                " REMOVE on each just before the switch"
+            )
+            found.append(Finding("sentinels", text, blocks=False))
     return found
+
+
+async def _has_sentinels(source: Layout) -> bool:
+    question = ("PUBSUB", "NUMSUB", "__sentinel__:hello")
+    match await source.side.pipeline(source.primaries[0].address, [question]):
+        case [[_, int(subscribers)]]:
+            return subscribers > 0
+    return False
 
 
 async def _not_writable(source: Layout) -> list[Finding]:

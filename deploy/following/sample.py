@@ -95,7 +95,7 @@ async def differences(old: Layout, new: Layout, keys: Sequence[SampledKey]) -> l
     there, here = _lasting_keys(old), _lasting_keys(new)
     # To count the keys that are left behind, we would have to scan the source while its writers wait.
     leaves_keys = here < there and new.is_grapevine and (await read_progress(new)).newest.skip_types
-    if there != here and not leaves_keys:
+    if abs(there - here) > max(map(_hashes_with_expiring_fields, (old, new))) and not leaves_keys:
         found.append(f"{old.side} has {there} keys without an expiry, and {new.side} has {here}")
     before, after = await for_each((old, new), lambda side: _read(side, keys))
     for key in keys:
@@ -104,12 +104,48 @@ async def differences(old: Layout, new: Layout, keys: Sequence[SampledKey]) -> l
         if shorter_ms == -2 and 0 <= longer_ms < TTL_TOLERANCE_MS:  # it expired between the reads
             continue
         if old_digest != new_digest:
-            found.append(f"key {repr(key.name[:80])[1:]} differs")
+            if key.type != b"hash" or await _lasting_fields_differ(old, new, key):
+                found.append(f"key {repr(key.name[:80])[1:]} differs")
         elif shorter_ms < 0 <= longer_ms or longer_ms - shorter_ms > TTL_TOLERANCE_MS:
             found.append(f"key {repr(key.name[:80])[1:]} has another expiry time")
         elif key.elements and (element := await _different_element(old, new, key)) is not None:
             found.append(f"key {repr(key.name[:80])[1:]} differs in the element {repr(element[:80])[1:]}")
     return found
+
+
+async def _lasting_fields_differ(old: Layout, new: Layout, key: SampledKey) -> bool:
+    """Reads a hash again, and ignores the fields that may have expired between the two sides' replies."""
+
+    async def ask(side: Layout, *words: bytes | str | int) -> Reply:
+        node = side.primaries[_owner(side, slot_of(key.name))]
+        return (await _ask(side, node, key.database, [words]))[0]
+
+    if not _hashes_with_expiring_fields(old):
+        return True
+    copies = []
+    for reply in await for_each((old, new), lambda side: ask(side, "HGETALL", key.name)):
+        if not isinstance(reply, list):
+            return True
+        words = [each for each in reply if isinstance(each, bytes)]
+        copies.append(dict(zip(words[::2], words[1::2], strict=True)))
+    for side, own, other in ((old, *copies), (new, *reversed(copies))):
+        if any(other.get(name, value) != value for name, value in own.items()):
+            return True
+        if surplus := own.keys() - other.keys():
+            ttls_ms = await ask(side, "HPTTL", key.name, "FIELDS", len(surplus), *surplus)
+            if not isinstance(ttls_ms, list) or not all(map(_is_about_to_expire, ttls_ms)):
+                return True
+    return False
+
+
+def _is_about_to_expire(ttl_ms: Reply) -> bool:
+    return isinstance(ttl_ms, int) and ttl_ms != -1 and ttl_ms < TTL_TOLERANCE_MS
+
+
+def _hashes_with_expiring_fields(side: Layout) -> int:
+    """Such a hash has no expiry of its own, and still disappears with its last field."""
+    figures = [each for node in side.primaries for each in databases(node).values()]
+    return sum(int(each.get("subexpiry") or each.get("keys_with_volatile_items") or 0) for each in figures)
 
 
 async def _different_element(old: Layout, new: Layout, key: SampledKey) -> bytes | None:
@@ -182,7 +218,7 @@ def _digest(kind: bytes, size: Reply, value: Reply) -> bytes:
             normal = sorted(map(repr, zip(words[::2], words[1::2], strict=True)))
         case b"zset", list(words):  # adding 0.0 turns -0 into 0
             normal = words[::2], [float(each) + 0.0 for each in words[1::2] if isinstance(each, bytes)]
-        case b"ReJSON-RL", bytes(text) if text != kind:  # of a large value we have only read the type
+        case b"ReJSON-RL", bytes(text) if text not in (kind, b"none"):  # a large value gives only its TYPE
             normal = json.dumps(json.loads(text.decode(errors="replace"), parse_int=float), sort_keys=True)
     return hashlib.sha256(repr(normal).encode()).digest()
 

@@ -11,13 +11,15 @@ import redis
 import trio
 
 from client.errors import Failed
+from client.ports import free_port
 from deploy.following import switch as shell
 from deploy.following.actions import Sleep
-from deploy.following.side import Side
+from deploy.following.sample import READS, SampledKey, choose, differences
+from deploy.following.side import Side, survey
 from deploy.following.switch_core import SwitchCore, SwitchOptions
-from tests.cluster.local import running_cluster
+from tests.cluster.local import grapevine, running_cluster, up
 from tests.deploy.commands.test_follow_command import ask, at, follow, url  # noqa: F401
-from tests.oracle import Server
+from tests.oracle import NodeServer, Server
 from tests.peers import OLDEST, needs, peers, program
 from tests.waiting import wait_until
 
@@ -231,3 +233,109 @@ def test_a_source_with_a_password_and_a_replica_has_a_way_back_from_an_open_clus
             "secret",
         ]
         assert (takes_writes(a.port, password="secret"), takes_writes(b)) == (True, False)
+
+
+class Sentinel(Server):
+    name = "sentinel"
+
+    def __init__(self, primary_port):
+        super().__init__()
+        self._primary_port = primary_port
+
+    def command(self, directory):
+        file = directory / "sentinel.conf"
+        file.write_text(
+            f"port {self.port}\nbind 127.0.0.1\ndir {directory}\n"
+            f"sentinel monitor old 127.0.0.1 {self._primary_port} 1\nsentinel auth-pass old secret\n"
+        )
+        return [program("redis-7.0"), str(file), "--sentinel"]
+
+
+@pytest.mark.parametrize("removed", [True, False], ids=["as documented", "forgotten"])
+def test_a_move_from_sentinel_has_a_way_back_and_one_writable_side(two, removed):
+    b, _, run = two
+    with Peer() as a, Peer("--masterauth", "secret", "--replicaof", "127.0.0.1", str(a.port)) as replica:
+        for each in (a, replica):
+            ask(each.port, "CONFIG SET masterauth secret requirepass secret")
+        mine, source = partial(ask, a.port, password="secret"), f"redis://:secret@{at(a.port)}"
+        wait_until(lambda: "online" in str(mine("INFO replication")))
+        with Sentinel(a.port) as sentinel:
+            wait_until(lambda: mine("PUBSUB NUMSUB __sentinel__:hello")[1])
+            assert "Sentinels watch" in run(b, source, "--check")
+            run(b, source)
+            if removed:
+                ask(sentinel.port, "SENTINEL REMOVE old")
+            assert "the way back is open" in run(b, source, "--finish")
+            ask(b, "SET later 1")
+            wait_until(lambda: mine("INFO replication")["master_link_status"] == "up" and mine("GET later"))
+            if removed:
+                wait_until(lambda: "online" in str(mine("INFO replication")))
+                run(b, source, "--back")
+            else:  # by itself, Sentinel would take a minute
+                wait_until(lambda: _passes(lambda: ask(sentinel.port, "SENTINEL FAILOVER old")))
+                wait_until(lambda: ask(replica.port, "ROLE", password="secret")[0] == b"master")
+            writable = [takes_writes(each.port, password="secret") for each in (a, replica)]
+            assert (*writable, takes_writes(b)) == (removed, False, not removed)
+
+
+@needs("redis-6.2")
+def test_an_aof_with_a_verbatim_script_ends_the_start_with_the_reason(tmp_path):
+    options = ("--lua-replicate-commands", "no", "--appendonly", "yes", "--dir", str(tmp_path))
+    with Peer(*options, name="redis-6.2") as old, redis.Redis("127.0.0.1", old.port) as client:
+        client.eval(SCRIPT, 1, "n")
+    before = (tmp_path / "appendonly.aof").read_bytes()
+    assert b"redis.call" in before
+    done = grapevine("node", "--port", str(free_port()), "--dir", str(tmp_path), "--set", "appendonly=yes")
+    assert done.returncode == 1
+    assert "a script instead of its writes" in done.stderr
+    assert "SAVE a snapshot there" in done.stderr
+    assert (tmp_path / "appendonly.aof").read_bytes() == before
+
+
+@pytest.mark.long
+def test_the_copy_of_an_emptied_source_survives_a_restart_from_its_snapshot(tmp_path, follow):  # noqa: F811
+    settings = ("appendonly=no", "save=3600 1")
+    with (
+        Peer() as old,
+        running_cluster(tmp_path, shards=1, replicas=0, settings=settings, secured=False) as new,
+    ):
+        ask(old.port, "DEBUG POPULATE 3000")
+        follow(new.port, url(old.port))
+
+        def has_stopped():
+            return "lost its data" in str(ask(new.port, "FOLLOW STATUS"))
+
+        with redis.Redis("127.0.0.1", old.port) as client, client.pipeline(transaction=False) as batch:
+            batch.client_kill_filter(_type="replica").flushall()
+            batch.execute_command("DEBUG CHANGE-REPL-ID").execute()
+        wait_until(has_stopped)
+        assert grapevine("down", "--dir", str(tmp_path)).returncode == 0
+        assert up(new).returncode == 0
+        wait_until(has_stopped)
+        assert ask(new.port, "DBSIZE") == 3000
+
+
+@needs("redis-7.4")
+def test_only_hash_fields_that_last_count_in_the_comparison():
+    async def compare():
+        sides = [await survey(Side((at(each.port),))) for each in (one, other)]
+        return await differences(*sides, await choose(sides[0], 50))
+
+    with Peer(name="redis-7.4") as one, Peer(name="redis-7.4") as other:
+        ask(one.port, "HSET h lasting 1 soon 2; HEXPIRE h 29 FIELDS 1 soon")
+        ask(one.port, "HSET gone soon 2; HEXPIRE gone 29 FIELDS 1 soon")
+        ask(other.port, "HSET h lasting 1")
+        assert trio.run(compare) == []
+        for change in ("HSET h lasting 2", "HSET h lasting 1 more 1", "HEXPIRE h 999 FIELDS 1 more"):
+            ask(other.port, change)
+            assert trio.run(compare) == ["key 'h' differs"]
+
+
+def test_large_values_of_every_type_may_disappear_before_the_comparison():
+    async def compare():
+        sides = [await survey(Side((at(each.port),))) for each in (one, other)]
+        keys = [SampledKey(0, b"gone", kind, large=True) for kind in READS]
+        return await differences(*sides, keys)
+
+    with NodeServer() as one, NodeServer() as other:
+        assert trio.run(compare) == []
