@@ -85,8 +85,9 @@ class MessageLinks:
 
     def _pass_on(self, nursery: trio.Nursery) -> None:
         for_members, for_shard = self._pubsub.take_outgoing()
-        members = self._service.topology.members
-        shard_id = members[self._service.id].shard_id
+        # A removed node still has clients, and relays their messages by its last map.
+        members = self._service.client_topology.members
+        shard_id = self._service.topology.members[self._service.id].shard_id
         for member in members.values():
             data = for_members
             if for_shard and shard_id and member.shard_id == shard_id:

@@ -10,6 +10,7 @@ from client.topology import BadView, parse_address
 from gossip.follow_setting import FollowSetting
 from node.commands.arguments import SYNTAX_ERROR, integer, shown
 from node.commands.help import answer_help
+from node.commands.removed import redirect_if_removed
 from node.commands.secret_arguments import all_from
 from node.commands.table import command
 from node.context import node_of
@@ -35,6 +36,8 @@ def _manager(session: Session, equivalent: str = "") -> FollowManager:
     found = session.engine.registry.get(equivalent)
     if found is not None and session.user.check(found, [equivalent.encode(), b"", b""])[0]:
         raise CommandError(f"NOPERM this FOLLOW command needs the permission to run '{equivalent}'")
+    if equivalent:
+        redirect_if_removed(session)
     manager = node_of(session).follow
     if manager is None:
         raise CommandError(

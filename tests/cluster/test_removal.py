@@ -48,6 +48,13 @@ def test_what_del_node_and_forget_remove_stays_away(own_cluster: LocalCluster) -
     assert raw(second, "GET key:7")[0].startswith("-MOVED ")
     for line in ("INVALIDATE GONE t", "ACL SETUSER ann on", "ACL DELUSER ann", "FT._LIST", "FT.SEARCH i *"):
         assert raw(second, line)[0].startswith("-MOVED 0 "), line
+    for line in ("FOLLOW START 127.0.0.1:1", "FOLLOW FENCE x", "FOLLOW STOP FORCE"):
+        assert raw(second, line)[0].startswith("-MOVED 0 "), line
+    with cluster.node(entry).pubsub() as subscriber:
+        subscriber.subscribe("news")
+        assert subscriber.get_message(timeout=30)["type"] == "subscribe"
+        cluster.node(second).publish("news", "still heard")
+        assert subscriber.get_message(timeout=30)["data"] == b"still heard"
     assert len(cluster.node(second).cluster("SLOTS")) == cluster.shards
     assert listed(cluster, second) >= kept
     assert raw(second, "CLUSTER RESET") == ["+OK"]
