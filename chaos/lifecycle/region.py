@@ -122,7 +122,7 @@ class Region:
             await until(refused)
 
     async def command(self, *words: str | int | Path) -> None:
-        """Runs `grapevine WORDS`. Raises Failure if every attempt fails."""
+        """Runs `grapevine WORDS`. Raises Failure if it crashes, or every attempt fails."""
         line = [*self.program, *map(str, words)]
         for attempt in range(ATTEMPTS):
             with trio.move_on_after(3 * PATIENCE_S) as scope:
@@ -133,6 +133,8 @@ class Region:
                 raise Failure(f"grapevine {words[0]} does not end")
             if done.returncode == 0:
                 return
+            if b"Traceback" in done.stdout:
+                raise Failure(f"grapevine {words[0]} has crashed:\n{done.stdout.decode(errors='replace')}")
             said = " | ".join(done.stdout.decode(errors="replace").strip().splitlines()[-3:])
             os.write(1, f"    grapevine {words[0]} failed (attempt {attempt + 1}): {said}\n".encode())
             await trio.sleep(1)

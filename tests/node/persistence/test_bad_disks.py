@@ -153,6 +153,21 @@ def test_a_node_starts_on_a_full_disk(tmp_path, encrypted, torn):
         assert node.start().call(b"STRLEN", b"text") == length
 
 
+@pytest.mark.parametrize("fault", ["full", "eio"])
+def test_a_node_serves_while_its_text_log_cannot_be_written(tmp_path, fault):
+    with bad_disk(tmp_path, fault) as disk:
+        file = disk.directory / "text.log"
+        with Lasting(tmp_path / "node", f"logfile={file}", f"pidfile={disk.directory / 'pid'}") as node:
+            node.environment = disk.environment
+            node.start()
+            with disk.failing():
+                for _ in range(80):  # more lines than the file's last block holds
+                    assert node.call(b"SAVE") == OK
+            size_bytes = file.stat().st_size
+            assert node.call(b"SAVE") == OK
+            assert file.stat().st_size > size_bytes
+
+
 def test_a_refused_shutdown_leaves_a_node_that_saves(tmp_path):
     with small_disk(tmp_path / "disk") as data, OnDisk(tmp_path, data, "save=3600 1").start() as node:
         append(node, 3)
