@@ -18,7 +18,7 @@ from deploy.local.spawn import child_environment, describe_exit, grapevine_argv,
 from deploy.local.tls_files import tls_directory
 from node.version import GRAPEVINE_VERSION
 
-READY_S: Final = 10.0
+READY_S: Final = 60.0
 END_S: Final = 10.0
 
 
@@ -152,7 +152,7 @@ def built(name: str, directory: Path) -> Path:
 
 
 @contextmanager
-def running(kind: Kind, directory: Path) -> Iterator[Server]:
+def running(kind: Kind, directory: Path, *, ready_s: float = READY_S) -> Iterator[Server]:
     """A server of this kind while the block runs.
 
     Raises:
@@ -167,13 +167,13 @@ def running(kind: Kind, directory: Path) -> Iterator[Server]:
             env=child_environment(),
         )  # fmt: skip
     try:
-        deadline = time.monotonic() + READY_S
+        deadline = time.monotonic() + ready_s
         while not _answers(kind, port):
             if process.poll() is not None:
                 how = describe_exit(process.returncode)
                 raise ServerFailed(f"{kind.name} {how}: {last_line(log_file)}")
             if time.monotonic() > deadline:
-                raise ServerFailed(f"{kind.name} does not answer for {READY_S:.0f} s: {last_line(log_file)}")
+                raise ServerFailed(f"{kind.name} does not answer for {ready_s:.0f} s: {last_line(log_file)}")
             time.sleep(0.02)
         yield Server(kind.name, port, process.pid)
     finally:
