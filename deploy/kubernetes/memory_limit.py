@@ -19,7 +19,7 @@ log = logging.getLogger("grapevine.pod")
 CGROUP: Final = Path("/sys/fs/cgroup")
 LIMITS: Final = ("memory.max", "memory/memory.limit_in_bytes")  # of cgroup 2 and 1
 LIMIT_BYTES_MAX: Final = 1 << 60  # version 1 writes a number beyond any memory for "none"
-OWN_BYTES: Final = 64 << 20  # interpreter, code and buffers of a node with few clients
+OWN_BYTES: Final = 50 << 20  # interpreter and code; the node keeps its buffers within the limit itself
 POLL_S: Final = 1.0
 
 

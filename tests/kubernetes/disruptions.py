@@ -102,7 +102,7 @@ class Release:
             self.space.kubectl("patch", "pod", pod, "--subresource=resize", "--patch", patch)
 
         def follows(size_bytes: int) -> bool:
-            return int(self._ask(pod, "config", "get", "maxmemory")[1]) == size_bytes * 70 // 100
+            return int(self._ask(pod, "config", "get", "maxmemory")[1]) == size_bytes * 75 // 100
 
         def reasons() -> list[str]:
             return [each.get("reason") for each in self._pod(pod)["status"]["conditions"]]

@@ -193,7 +193,7 @@ def test_prometheus_accepts_the_alerts_of_a_release(tmp_path: Path) -> None:
         ("metrics.prometheusRule.enabled=true", "needs metrics.serviceMonitor"),
         ("serviceAccount.create=false", "serviceAccount.name"),
         ("resources.limits=null", "set resources.limits.memory or maxmemory"),
-        ("resources.limits.memory=128Mi", "less than 64Mi"),
+        ("resources.limits.memory=128Mi", "less than 50Mi"),
         ("persistence.enabled=true,resources.limits.memory=8Gi", "set persistence.size"),
         ("config.appendonly=yes", "needs persistence.enabled"),
         ("config.maxmemory=1gb", "memoryPercent"),

@@ -35,7 +35,7 @@ config: {}
 resources: # of each node. Avoid a CPU limit: a throttled node loses its lease
   requests: {cpu: 500m} # the memory request defaults to the limit
   limits: {memory: 1Gi}
-memoryPercent: 70 # share of the memory limit for keys and values
+memoryPercent: 75 # share of the memory limit for keys and values
 maxmemory: "" # a fixed amount instead, such as 700mb
 minReadySeconds: null # pause between nodes in a rollout: 5, or 35 with TLS, to outlast cached DNS records
 terminationGracePeriodSeconds: null # of nodes: 3600 with rbac.create, else 120 with persistence, else 30

@@ -11,7 +11,7 @@ configMapGenerator:
       - SHARDS=3
       - REPLICAS=1 # of each shard; the StatefulSet of the nodes needs SHARDS x (1 + REPLICAS) pods
       - CLUSTER_MODE=enabled
-      - MEMORY_PERCENT=70 # of a node's memory limit for keys and values; the rest is for the process and its buffers
+      - MEMORY_PERCENT=75 # of a node's memory limit for keys and values; the rest is for the process and its buffers
     files:
       - grapevine.conf
 images:

@@ -35,7 +35,7 @@ def test_maxmemory_is_a_share_of_the_container_limit(
         (70, None, "no memory limit"),
         (70, "max", "no memory limit"),
         (70, str((1 << 63) - 4096), "no memory limit"),
-        (70, str(128 * MB), "leaves 38 MB to the process itself, which needs 64"),
+        (70, str(128 * MB), "leaves 38 MB to the process itself, which needs 50"),
         (0, str(1024 * MB), "choose 1 to 99"),
     ],
 )

@@ -46,8 +46,8 @@
     (and (or $v.rbac.create $v.zones.readFromNodes) (not $v.serviceAccount.create) (not $v.serviceAccount.name))
   "set resources.limits.memory or maxmemory"
     (and (not $limit) (not $v.maxmemory))
-  "memoryPercent leaves less than 64Mi for the process: lower it, or raise resources.limits.memory"
-    (and $limit (not $v.maxmemory) (lt (div (mul $limit (sub 100 $v.memoryPercent)) 100) 67108864))
+  "memoryPercent leaves less than 50Mi for the process: lower it, or raise resources.limits.memory"
+    (and $limit (not $v.maxmemory) (lt (div (mul $limit (sub 100 $v.memoryPercent)) 100) 52428800))
   "set persistence.size to twice maxmemory: the default suits a memory limit of up to 1Gi"
     (and $v.persistence.enabled (not $v.persistence.size) (or (not $limit) (gt $limit 1073741824)))
   "config.appendonly needs persistence.enabled=true"
