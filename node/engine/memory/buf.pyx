@@ -1,6 +1,7 @@
-from libc.stdint cimport uint8_t
-from libc.stdlib cimport free, realloc
-from libc.string cimport memmove
+from libc.stdint cimport uint8_t, uintptr_t
+from libc.stdlib cimport free, malloc, realloc
+from libc.string cimport memcpy, memmove
+from posix.mman cimport MADV_DONTNEED, madvise
 
 cdef extern from *:
     const bint GRAPEVINE_PLAIN_MALLOC  # the sanitizer build
@@ -8,6 +9,35 @@ cdef extern from *:
 cdef Py_ssize_t EXACT_BYTES_MAX = 1 << 16  # in that build, up to here a buffer ends where its content ends
 cdef Py_ssize_t SMALLEST_BYTES = 512
 cdef Py_ssize_t LARGEST_BYTES = 1 << 46  # far beyond any machine; keeps the doubling from overflowing
+cdef Py_ssize_t PIECE_BYTES = 1 << 16  # a multiple of any page size
+cdef Py_ssize_t MAPPED_BYTES_MIN = 1 << 24  # as in keep_pages (alloc.pyx); realloc moves such a block without a copy
+
+cdef bint scarce = False
+
+
+def set_memory_scarce(bint is_scarce):
+    """While memory is scarce, a buffer that grows returns its old pages to the system. That costs page faults.
+
+    Otherwise malloc keeps them, and the buffers of stalled clients take up to twice what they contain.
+    """
+    global scarce
+    scarce = is_scarce
+
+
+# As realloc, but the content is never resident twice.
+cdef uint8_t *_move_in_pieces(uint8_t *old, Py_ssize_t old_bytes, Py_ssize_t new_bytes) noexcept:
+    cdef uint8_t *moved = <uint8_t *> malloc(<size_t> new_bytes)
+    cdef Py_ssize_t at = <Py_ssize_t> (-<uintptr_t> old % <uintptr_t> PIECE_BYTES)
+    if moved == NULL:
+        return NULL
+    memcpy(moved, old, <size_t> at)
+    while at + PIECE_BYTES <= old_bytes:
+        memcpy(moved + at, old + at, <size_t> PIECE_BYTES)
+        madvise(old + at, <size_t> PIECE_BYTES, MADV_DONTNEED)
+        at += PIECE_BYTES
+    memcpy(moved + at, old + at, <size_t> (old_bytes - at))
+    free(old)
+    return moved
 
 
 cdef int buf_grow(Buf *buf, Py_ssize_t extra_bytes) except -1:
@@ -20,7 +50,10 @@ cdef int buf_grow(Buf *buf, Py_ssize_t extra_bytes) except -1:
     cap = buf.cap_bytes * 2 if buf.cap_bytes > 0 else SMALLEST_BYTES
     if cap < wanted or (GRAPEVINE_PLAIN_MALLOC and wanted <= EXACT_BYTES_MAX):
         cap = wanted
-    moved = <uint8_t *> realloc(buf.data, <size_t> cap)
+    if scarce and 2 * PIECE_BYTES <= buf.cap_bytes < MAPPED_BYTES_MIN:
+        moved = _move_in_pieces(buf.data, buf.cap_bytes, cap)
+    else:
+        moved = <uint8_t *> realloc(buf.data, <size_t> cap)
     if moved == NULL:
         raise MemoryError("no memory for a buffer of %d bytes" % cap)
     buf.data = moved

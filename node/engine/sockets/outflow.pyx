@@ -30,6 +30,7 @@ from node.engine.memory.span cimport Span, span_bytes
 from node.engine.sockets.tls cimport EPROTO, TLS_RECORD_BYTES, tls_problem, tls_send, tls_send_pieces
 
 from node.engine.data.accounts import trim_malloc
+from node.engine.memory.buf import set_memory_scarce
 
 
 cdef extern from "sys/socket.h" nogil:
@@ -61,6 +62,16 @@ cdef enum:
     WARNING_EVERY_MS = 1000
 
 log = logging.getLogger("grapevine.engine")
+
+cdef bint was_scarce = False
+
+
+cdef inline int _note_scarcity(int64_t buffer_bytes, int64_t room_bytes) except -1:
+    global was_scarce
+    if was_scarce != (0 < room_bytes < 4 * buffer_bytes):
+        was_scarce = not was_scarce
+        set_memory_scarce(was_scarce)
+    return 0
 
 
 cdef inline Py_ssize_t _unread_bytes(Session session) noexcept:
@@ -397,6 +408,7 @@ cdef class Outflow(Connections):
         cdef int64_t limit_bytes = self.clients_limit_bytes, room_bytes = self._budget_room_bytes
         self.engine.client_room_bytes = min(limit_bytes, room_bytes) if limit_bytes and room_bytes else limit_bytes + room_bytes
         self._weighs = self.engine.client_room_bytes > 0
+        _note_scarcity(self.census.all_buffer_bytes, self.engine.client_room_bytes)
         if self._weighs and not weighed:
             self.engine.turn_pushed_bytes = 0
             for session in self.sessions.values():
@@ -467,6 +479,7 @@ cdef class Outflow(Connections):
             )
             if freed_bytes >= TRIMMED_BYTES_MIN:  # the buffers that they outgrew are holes in malloc's memory
                 trim_malloc()
+        _note_scarcity(self.census.all_buffer_bytes, self.engine.client_room_bytes)
         if self._budget_room_bytes:
             memory_bytes = self._memory_bytes()
             self._least_bytes = min(self._least_bytes, memory_bytes)
