@@ -1,7 +1,7 @@
 # Every target prepares .venv first (deploy/prepare.sh: quick when nothing changed).
 # Options for a target's command go into ARGS: make test ARGS="-k router -x"
 .DEFAULT_GOAL := help
-.PHONY: help up manage test long quick peers lowest frameworks awsclients console sanitize mutants kubernetes partitions lifecycle site image build wheel bench lint clean
+.PHONY: help up manage test long quick peers lowest pythons machines frameworks awsclients console sanitize mutants kubernetes partitions lifecycle site image build wheel bench lint clean
 ARGS ?=
 BIN := .venv/bin
 export PATH := $(PATH):$(CURDIR)/.venv/peers/bin
@@ -43,6 +43,15 @@ peers: ## install Redis 7.4, Redis 8, Valkey 9 and Helm for the tests that use t
 lowest: ## run a node and a cluster with the lowest declared version of each dependency
 	$(PREPARE) test
 	@$(BIN)/python -m tests.lowest_versions $(ARGS)
+
+pythons: ## build the wheel for Python 3.11 to 3.14, conda-forge's too, and run a cluster with each
+	$(PREPARE) run
+	@$(BIN)/python -m tests.pythons $(ARGS)
+
+# It needs root, systemd, iproute2, util-linux and redis-cli. The Compose file's test needs docker-compose, but no Docker engine.
+machines: ## follow docs/machines.md word for word, on machines made of namespaces
+	$(PREPARE) test wheel
+	@$(BIN)/python -m pytest -s -m machines -o faulthandler_timeout=3600 $(or $(ARGS),tests/machines)
 
 frameworks: ## run Celery, BullMQ, Jedis and others against Grapevine; installs them below .frameworks
 	$(PREPARE) test
@@ -91,10 +100,9 @@ build: ## build only: .venv, the engine, the grapevine command
 	$(PREPARE) run
 	@echo "grapevine: ready: $(BIN)/grapevine --help"
 
-wheel: ## build a wheel in dist/ that installs without a compiler
-	$(PREPARE) run
-	@GRAPEVINE_BUILD=built $(BIN)/python -m pip wheel --quiet --disable-pip-version-check --no-deps --no-build-isolation -w dist .
-	@ls -1t dist/grapevine_cache-*.whl | head -1
+wheel: ## build a manylinux wheel in dist/ that installs without a compiler
+	$(PREPARE) wheel
+	@$(BIN)/python -m deploy.wheel
 
 bench: ## run the benchmarks beside Redis, Valkey and memcached
 	$(PREPARE) run

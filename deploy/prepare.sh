@@ -1,7 +1,7 @@
 #!/bin/sh
 # Makes the checkout runnable: .venv, the packages Grapevine needs, the compiled engine, the `grapevine` command.
 #
-#   deploy/prepare.sh [run|manage|s3|kubernetes|test|lint|browser|site]...     (run is always included)
+#   deploy/prepare.sh [run|manage|s3|kubernetes|test|lint|browser|site|wheel]...     (run is always included)
 #
 # Called by every target of the Makefile, so it has to be quick when there is nothing to do: two stamps in .venv
 # remember what was installed and what was built, and `find -newer` is all that a second run costs.
@@ -65,6 +65,9 @@ check_compiler() {
     # shellcheck disable=SC2086  # CC may carry options
     printf '#include <stdio.h>\nint main(void) { return 0; }\n' | $wanted -x c -o /dev/null - >>"$log" 2>&1 ||
         fail "the C compiler '$wanted' cannot build a program: are the C library's headers installed? (Debian, Ubuntu: apt-get install libc6-dev; details: .venv/prepare.log)"
+    # shellcheck disable=SC2086
+    printf '#include <malloc.h>\nint main(void) { return malloc_trim(0) + mallopt(M_TOP_PAD, 0); }\n' | $wanted -x c -o /dev/null - >>"$log" 2>&1 ||
+        fail "Grapevine needs glibc, and '$wanted' builds for another C library, such as Alpine's musl: use a distribution with glibc, or the container image (docs/image.md)"
     headers=$("$1" -c 'import sysconfig; print(sysconfig.get_path("include"))')
     [ -e "$headers/Python.h" ] ||
         fail "Python's C headers are missing ($headers/Python.h): install them (Debian, Ubuntu: apt-get install python3-dev)"
@@ -123,9 +126,9 @@ extras=
 for part in "$@"; do
     case $part in
         run) ;;
-        manage | s3 | kubernetes | browser | site) extras="$extras $part" ;;
+        manage | s3 | kubernetes | browser | site | wheel) extras="$extras $part" ;;
         test | lint) extras="$extras manage kubernetes $part" ;;
-        *) fail "prepare.sh: unknown part '$part': choose run, manage, s3, kubernetes, test, lint, browser or site" ;;
+        *) fail "prepare.sh: unknown part '$part': choose run, manage, s3, kubernetes, test, lint, browser, site or wheel" ;;
     esac
 done
 

@@ -16,6 +16,7 @@ from deploy.local.plan import ClusterPlan, ProcessPlan
 from deploy.local.processes import PROC, ProcessKey, identify, is_alive, send_signal
 from deploy.local.record import ClusterRecord
 from gossip.state import LOCK_FILE
+from node.lifecycle.system_calls import pidfd_open
 
 
 class Running(Protocol):
@@ -56,7 +57,7 @@ class Adopted:
     async def wait(self) -> None:
         """Returns when it has ended."""
         try:
-            descriptor = os.pidfd_open(self.key.pid)
+            descriptor = pidfd_open(self.key.pid)
         except ProcessLookupError:
             return
         try:

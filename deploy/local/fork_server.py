@@ -28,6 +28,7 @@ import trio
 
 from deploy.local.adoption import Adopted
 from deploy.local.processes import identify, send_signal
+from node.lifecycle.system_calls import pidfd_open
 
 MESSAGE_BYTES_MAX: Final = 128 << 10
 LAUNCHERS: Final = (signal.SIGINT, signal.SIGTERM)  # these are for it and for the nodes
@@ -163,7 +164,7 @@ def _serve(launcher: socket.socket) -> None:
                         os._exit(0)
                     pid = _fork(json.loads(data), launcher, [selector.fileno(), *children])
                     if pid:
-                        ended = os.pidfd_open(pid)
+                        ended = pidfd_open(pid)
                         children[ended] = pid
                         selector.register(ended, selectors.EVENT_READ)
                 else:

@@ -10,6 +10,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from node.lifecycle.system_calls import pidfd_open, pidfd_send_signal
+
 PROC: Final = Path("/proc")
 
 
@@ -62,13 +64,13 @@ def send_signal(key: ProcessKey, number: signal.Signals) -> bool:
     A pidfd is opened first and the key compared after that: from then on the number cannot pass to another.
     """
     try:
-        descriptor = os.pidfd_open(key.pid)
+        descriptor = pidfd_open(key.pid)
     except ProcessLookupError:
         return False
     try:
         if not is_alive(key):
             return False
-        signal.pidfd_send_signal(descriptor, number)
+        pidfd_send_signal(descriptor, number)
     except ProcessLookupError:
         return False
     finally:

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from node.engine.sockets.fatal_signals import catch_fatal_signals, give_handlers_a_stack, set_crash_log
+from node.lifecycle.system_calls import memfd_create
 from node.version import GRAPEVINE_VERSION
 
 if TYPE_CHECKING:
@@ -50,7 +51,7 @@ def report_crashes(config: Config) -> None:
     global _path  # noqa: PLW0603
     if _path is None:
         _path = Path(config.text("dir"), f"crash-{config.integer('port')}.log").absolute()
-        scratch_fd = os.memfd_create("crash report")
+        scratch_fd = memfd_create("crash report")
         faulthandler.disable()
         catch_fatal_signals(scratch_fd, os.fsencode(_path), _process().encode())
         faulthandler.enable(scratch_fd, all_threads=False)  # writes Python's stack, then calls our handler

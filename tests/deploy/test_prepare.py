@@ -108,6 +108,12 @@ def test_a_compiler_that_builds_nothing(checkout: Path, tools: Path) -> None:
     assert "the C compiler 'gcc' cannot build a program" in complaint(prepare(checkout, tools))
 
 
+@pytest.mark.skipif(shutil.which("musl-gcc") is None, reason="musl-tools is not installed")
+def test_a_compiler_for_musl(checkout: Path) -> None:
+    done = prepare(checkout, Path(os.environ["PATH"]), PYTHON=sys.executable, CC="musl-gcc")
+    assert "Grapevine needs glibc" in complaint(done)
+
+
 def test_no_python_headers(checkout: Path, tools: Path) -> None:
     write_python(tools, headers="/nowhere/include")
     (tools / "cc").symlink_to(shutil.which("true") or "/bin/true")

@@ -9,6 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from node.engine.files.records import RecordOpener, RecordSealer, find_record, skip_records
+from node.lifecycle.system_calls import memfd_create
 
 KEY = bytes(range(32))
 EXTRA_BYTES = 44
@@ -63,7 +64,7 @@ def test_long_content_becomes_several_records(tmp_path: object) -> None:
     data = sealed([content])
     assert len(data) == len(content) + 3 * EXTRA_BYTES
     assert RecordOpener(KEY).open(data, 0) == (content, len(data))
-    fd = os.memfd_create("records")
+    fd = memfd_create("records")
     try:
         os.write(fd, bytes(32) + data)
         size_bytes = 32 + len(data)
