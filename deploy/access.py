@@ -59,8 +59,10 @@ def url(text: str) -> Url:
 
 def password_file(path: str) -> str:
     """The password in a file, without the end of its line."""
+    from node.config.config_file import read_typed
+
     try:
-        password = Path(path).read_text(errors="surrogateescape").rstrip("\r\n")
+        password = read_typed(Path(path)).rstrip("\r\n")
     except OSError as error:  # the path is not shown: somebody may have given the password in its place
         raise argparse.ArgumentTypeError(f"cannot read the file: {error.strerror}") from None
     if not password:

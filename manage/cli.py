@@ -6,6 +6,7 @@ import argparse
 import configparser
 import logging
 import os
+import re
 import secrets
 import signal
 import socket
@@ -37,6 +38,7 @@ from manage.wire.http import AwsHttpRequest, Response, serve
 from manage.wire.model import AwsService
 from manage.wire.pages import with_pages
 from node.config.argument_parser import Parser
+from node.config.config_file import read_typed
 from node.config.key_file import load_keyring
 from node.lifecycle.log_format import set_log_format
 
@@ -158,13 +160,22 @@ def read_credentials(file: Path | None) -> Mapping[str, str] | None:
         return None
     parser = configparser.RawConfigParser()
     try:
-        parser.read_string(file.read_text())
+        # An indented line would continue the value above it.
+        parser.read_string("\n".join(line.strip() for line in read_typed(file).splitlines()))
         found = {
-            parser[profile]["aws_access_key_id"]: parser[profile]["aws_secret_access_key"]
+            _credential(file, parser[profile], "aws_access_key_id"): _credential(
+                file, parser[profile], "aws_secret_access_key"
+            )
             for profile in parser.sections()
         }
     except OSError as error:
         raise StartupError(f"--credentials {file}: {error.strerror}") from None
+    except configparser.ParsingError as error:  # its text quotes the line, which may hold a secret
+        line = getattr(error, "lineno", 0) or error.errors[0][0]
+        raise StartupError(
+            f"--credentials {file}: not in the format of ~/.aws/credentials (line {line}): write [default],"
+            " aws_access_key_id = KEY and aws_secret_access_key = SECRET on a line each"
+        ) from None
     except (configparser.Error, KeyError) as error:
         raise StartupError(
             f"--credentials {file}: not in the format of ~/.aws/credentials ({error})"
@@ -172,6 +183,23 @@ def read_credentials(file: Path | None) -> Mapping[str, str] | None:
     if not found:
         raise StartupError(f"--credentials {file}: the file has no profile")
     return found
+
+
+def _credential(file: Path, profile: configparser.SectionProxy, name: str) -> str:
+    """One value, without quotes around it and without a comment after it.
+
+    Raises:
+        KeyError: the profile lacks it.
+        StartupError: no client could sign with it.
+    """
+    found = re.fullmatch(r"""(?:"([^"]+)"|'([^']+)'|([^\s"'#;][^\s"']*))(?:\s+[#;].*)?""", profile[name])
+    value = found and (found[1] or found[2] or found[3])
+    if not value or not value.isprintable() or value[0] in "\u201c\u201d\u201e\u2018\u2019":
+        raise StartupError(
+            f"--credentials {file}: {name} of [{profile.name}] is empty, or has blanks or stray quotes:"
+            f" write {name} = VALUE"
+        )
+    return value
 
 
 def read_keys(file: Path | None) -> Path | None:

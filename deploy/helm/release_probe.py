@@ -22,6 +22,7 @@ from client.login import Login, log_in_as
 from client.tls import speak_tls, trusting
 from client.topology import Address, BadView, parse_slots
 from gossip.slots import SLOT_COUNT, slot_of
+from node.config.config_file import read_password_file
 
 TIMEOUT_MS: Final = 10_000
 DNS_CACHE_S: Final = 40  # a new pod's name can resolve to nothing, or to its previous address, for 30 s
@@ -87,7 +88,7 @@ def main(protocol: str, entry: Address, keys: Path) -> int:
         keys: the members' key directory; its `password` and `ca.crt` are used if they exist.
     """
     if (keys / "password").exists():
-        log_in_as(Login(password=(keys / "password").read_text().strip()))
+        log_in_as(Login(password=read_password_file(keys / "password")))
     if (keys / "ca.crt").exists():
         speak_tls(trusting(str(keys / "ca.crt")))
     key = f"grapevine:helm-test:{secrets.token_hex(8)}"

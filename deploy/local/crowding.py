@@ -13,6 +13,7 @@ from typing import Final
 from deploy.local.password import own_config
 from deploy.local.plan import MEMCACHED, ClusterPlan, last_settings
 from gossip.config import GossipConfig
+from node.config.config_file import read_typed
 
 NODES_PER_CORE: Final = 22
 FACTOR_MAX: Final = 4  # a lease has to end within one proposal
@@ -35,7 +36,7 @@ def crowded_settings(plan: ClusterPlan, cores: int) -> list[str]:
     }
     named = set(last_settings(plan.settings))
     if (shared := own_config(plan.directory)).exists():
-        lines = shared.read_text(errors="replace").lower().splitlines()
+        lines = read_typed(shared).lower().splitlines()
         named.update(name for line in lines for name in line.split()[:1])
     if not named.isdisjoint(timings_ms):
         return []

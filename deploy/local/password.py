@@ -12,9 +12,10 @@ import secrets
 from pathlib import Path
 from typing import Final
 
-from node.config.config_file import quote, replace_file
+from node.config.config_file import ConfigFile, UnreadableFile, quote, read_password_file, replace_file
 
 _BITS: Final = 256
+_PARAMETERS: Final = ("masterauth", "requirepass")
 
 
 def own_config(directory: Path) -> Path:
@@ -33,7 +34,7 @@ def read_password(directory: Path) -> str:
         OSError: it is there and cannot be read.
     """
     try:
-        return password_file(directory).read_text().strip()
+        return read_password_file(password_file(directory))
     except FileNotFoundError:
         return ""
 
@@ -54,9 +55,17 @@ def write_process_config(directory: Path, password: str) -> Path:
     Raises:
         OSError: it could not be written.
     """
-    file = directory / "auth.conf"
-    if not file.exists():  # CONFIG REWRITE may have added to it
-        _write(file, f"masterauth {quote(password)}\nrequirepass {quote(password)}\n")
+    file, typed = directory / "auth.conf", password_file(directory.parent)
+    lines = [f"{name} {quote(password)}" for name in _PARAMETERS]
+    if not file.exists():
+        _write(file, "".join(f"{line}\n" for line in lines))
+    elif typed.exists() and typed.stat().st_mtime_ns > file.stat().st_mtime_ns:
+        # The user has typed another password. The other lines come from CONFIG REWRITE, and stay.
+        try:
+            old = ConfigFile.read(file)
+        except UnreadableFile:  # the process reports that when it starts
+            return file
+        old.write([*lines, *(line for line in old.lines if line.partition(" ")[0] not in _PARAMETERS)])
     return file
 
 

@@ -7,6 +7,7 @@ ends of Windows. All of them read alike, and a file that is written again keeps 
 from __future__ import annotations
 
 import codecs
+import errno
 import os
 import shutil
 from dataclasses import dataclass
@@ -47,27 +48,11 @@ class ConfigFile:
             UnreadableFile: it is not there, too long, or no text.
         """
         try:
-            with path.open("rb") as stream:
-                data = stream.read(_FILE_BYTES_MAX + 1)
+            text, mark, encoding = _decode(path)
         except OSError as reason:
             raise UnreadableFile(f"{path}: {reason.strerror}") from reason
-        if len(data) > _FILE_BYTES_MAX:
-            raise UnreadableFile(
-                f"{path}: longer than {_FILE_BYTES_MAX} bytes; is this a configuration file?"
-            )
-        mark, encoding = next(((mark, name) for mark, name in _MARKS if data.startswith(mark)), (b"", ""))
-        if not encoding:  # UTF-16 without a mark: the first character is of ASCII, one half of it is zero
-            zero_at = data[:2].find(b"\0")
-            encoding = "utf-8" if zero_at < 0 else ("utf-16-be", "utf-16-le")[zero_at]
-        try:
-            text = data[len(mark) :].decode(encoding, "surrogateescape" if encoding == "utf-8" else "strict")
-        except UnicodeDecodeError as reason:
-            raise UnreadableFile(f"{path}: not {encoding.upper()} text (byte {reason.start})") from None
-        if "\0" in text:
-            raise UnreadableFile(f"{path}: not a text file: it holds zeros")
         line_end = "\r\n" if "\r\n" in text else "\n" if "\n" in text or "\r" not in text else "\r"
-        # Marks stand in the middle where files were put together.
-        lines = text.replace("\r\n", "\n").replace(line_end, "\n").replace("\ufeff", "").split("\n")
+        lines = text.replace("\r\n", "\n").replace(line_end, "\n").split("\n")
         if lines[-1] == "":
             lines.pop()
         return cls(path, tuple(lines), mark, encoding, line_end)
@@ -83,6 +68,53 @@ class ConfigFile:
         text = "".join(f"{line}{self.line_end}" for line in lines)
         errors = "surrogateescape" if self.encoding == "utf-8" else "strict"
         replace_file(self.path.resolve(), self.mark + text.encode(self.encoding, errors))
+
+
+def read_typed(path: Path) -> str:
+    """The text of a file that a person made, in any of the encodings of a configuration file.
+
+    Bytes that are no UTF-8 are surrogates (`surrogateescape`).
+
+    Raises:
+        OSError: it is not there, too long, or no text. `strerror` says why.
+    """
+    return _decode(path)[0]
+
+
+def read_password_file(path: Path) -> str:
+    """The password in a file, without the blanks and line ends around it.
+
+    Raises:
+        OSError: as `read_typed`, and for a password that a parameter cannot hold.
+    """
+    password = read_typed(path).strip()
+    if any("\udc80" <= char <= "\udcff" for char in password):
+        raise OSError(errno.EILSEQ, "not UTF-8 or UTF-16 text: save it as UTF-8", str(path))
+    return password
+
+
+def _decode(path: Path) -> tuple[str, bytes, str]:
+    """The text without byte-order marks, the mark at its start, and its encoding."""
+
+    def not_text(reason: str) -> OSError:
+        return OSError(errno.EILSEQ, reason, str(path))
+
+    with path.open("rb") as stream:
+        data = stream.read(_FILE_BYTES_MAX + 1)
+    if len(data) > _FILE_BYTES_MAX:
+        raise not_text(f"longer than {_FILE_BYTES_MAX} bytes; is this a configuration file?")
+    mark, encoding = next(((mark, name) for mark, name in _MARKS if data.startswith(mark)), (b"", ""))
+    if not encoding:  # UTF-16 without a mark: the first character is of ASCII, one half of it is zero
+        zero_at = data[:2].find(b"\0")
+        encoding = "utf-8" if zero_at < 0 else ("utf-16-be", "utf-16-le")[zero_at]
+    try:
+        text = data[len(mark) :].decode(encoding, "surrogateescape" if encoding == "utf-8" else "strict")
+    except UnicodeDecodeError as reason:
+        raise not_text(f"not {encoding.upper()} text (byte {reason.start})") from None
+    if "\0" in text:
+        raise not_text("not a text file: it holds zeros")
+    # Marks stand in the middle where files were put together.
+    return text.replace("\ufeff", ""), mark, encoding
 
 
 def replace_file(path: Path, data: bytes) -> None:

@@ -4,6 +4,7 @@ A file rather than a parameter with the keys in it: what CONFIG GET, CONFIG REWR
 not be a secret.
 """
 
+import errno
 import logging
 import os
 import stat
@@ -11,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from gossip.sealing import PLAIN, Keyring, KeyringError
+from node.config.config_file import read_typed
 
 log = logging.getLogger("grapevine.node")
 
@@ -29,18 +31,17 @@ def load_keyring(parameter: str, path: str) -> Keyring:
     if not path:
         return PLAIN
     try:
-        with Path(path).open("rb") as file:
-            found = Path(path).stat()
-            # A file of somebody else's that our group may read was put there for us, as Kubernetes does it.
-            if stat.S_IMODE(found.st_mode) & (0o077 if found.st_uid == os.geteuid() else 0o007):
-                log.warning("%s %s can be read by others than its owner: chmod 600 %s", parameter, path, path)
-            content = file.read(FILE_BYTES_MAX + 1)
+        text, found = read_typed(Path(path)), Path(path).stat()
     except OSError as error:
+        if error.errno == errno.EILSEQ:
+            raise ValueError(f"{parameter} {path} cannot be used: it is not text") from error
         raise ValueError(f"{parameter} {path} cannot be read: {error.strerror}") from error
+    # A file of somebody else's that our group may read was put there for us, as Kubernetes does it.
+    if stat.S_IMODE(found.st_mode) & (0o077 if found.st_uid == os.geteuid() else 0o007):
+        log.warning("%s %s can be read by others than its owner: chmod 600 %s", parameter, path, path)
     try:
-        if len(content) > FILE_BYTES_MAX:
+        if found.st_size > FILE_BYTES_MAX:
             raise KeyringError(f"it is longer than {FILE_BYTES_MAX} bytes")
-        return Keyring.parse(content.decode("ascii"))
-    except (KeyringError, UnicodeDecodeError) as error:
-        reason = error if isinstance(error, KeyringError) else "it is not text"
-        raise ValueError(f"{parameter} {path} cannot be used: {reason}") from error
+        return Keyring.parse(text)
+    except KeyringError as error:
+        raise ValueError(f"{parameter} {path} cannot be used: {error}") from error
