@@ -1,7 +1,7 @@
 """Combines the members' views into the topology and the status table of a cluster. No I/O."""
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Self
 
 from client.node_view import NodeView, Views
@@ -110,6 +110,8 @@ def build_rows(views: Views) -> list[Row]:
                 memory_bytes=view.memory_bytes,
             )
         )
+    if len({address.host for address in views}) > 1:  # a port does not say which machine is meant
+        rows = [replace(row, node=row.address) for row in rows]
     order = {"primary": 0, "replica": 1, "unknown": 2, "router": 3}
     return sorted(rows, key=lambda row: (row.shard == 0, row.shard, order[row.role], row.address))
 

@@ -30,10 +30,17 @@ async def discover(address: Address) -> tuple[NodeView | str, dict[Address, Node
                 seen[address] = view = newer
             alive = {*view.routers, *(line.address for line in view.lines if not line.failed)}
             found |= await observe_all(alive.intersection(slow), BUSY_TIMEOUT_MS)
-        if any(isinstance(other, NodeView) and other.id == view.id != "" for other in found.values()):
+        if any(_is_same(view, other) for other in found.values()):
             return view, found
         seen |= found
     return view, seen
+
+
+def _is_same(view: NodeView, other: NodeView | str) -> bool:
+    """Whether one process has answered at two addresses. The view of a router has no member id."""
+    if isinstance(other, str):
+        return False
+    return other.id == view.id != "" or other.info.get("run_id") == view.info.get("run_id", "")
 
 
 def explain_no_answer(address: Address, reason: str) -> str:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from dataclasses import replace
 from typing import Any, Final
 
 from client.cluster_view import Row, build_rows, parse_slot_text
@@ -38,8 +37,6 @@ def build_state(members: Views, rates: Mapping[str, SampleRates]) -> Json:
         rates: by address, for each member that answered.
     """
     rows = build_rows(members)
-    if len({row.node for row in rows}) < len(rows):  # one port at several addresses
-        rows = [replace(row, node=row.address) for row in rows]
     views = {str(address): each for address, each in members.items() if isinstance(each, NodeView)}
     advice = advise(members, rows)
     return {

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final
 
 from deploy.access import add_access, enter, port
 from deploy.following.options import add_follow_options, add_skip_types
+from deploy.machines.options import add_setup_options
 from node.config.argument_parser import Parser
 
 if TYPE_CHECKING:
@@ -188,7 +189,7 @@ def build_parser() -> Parser:
         description="Adds or removes nodes of a cluster that grapevine up supervises, and rebalances the"
         " slots while clients keep working. Prints the plan first. Ctrl-C is safe. With --url,"
         " or the address of a cluster that runs elsewhere (Kubernetes), it reassigns the"
-        " existing nodes but starts and stops none.",
+        " existing nodes but starts and stops none. Members without slots become a new cluster.",
     )
     wanted = scale.add_mutually_exclusive_group()
     wanted.add_argument("--shards", type=int, metavar="N", help="number of shards (default: unchanged)")
@@ -209,9 +210,9 @@ def build_parser() -> Parser:
     restart = commands.add_parser(
         "restart",
         help="restart the processes of a running cluster, one at a time",
-        description="A rolling restart of a cluster that grapevine up supervises: replicas, then primaries,"
-        " which hand over first, then routers. It waits until all replicas are in sync before"
-        " each step.",
+        description="A rolling restart: replicas, then primaries, which hand over first, then routers. It"
+        " waits until all replicas are in sync before each step. With --url, each process gets SHUTDOWN,"
+        " and systemd or the container engine starts it again.",
     )
     _add_directory(restart)
     restart.add_argument(
@@ -222,6 +223,22 @@ def build_parser() -> Parser:
         help="change one parameter during the restart; overrides the file",
     )  # fmt: skip
     restart.add_argument("--force", action="store_true", help="also restart nodes that would lose their data")
+    restart.add_argument(
+        "--exec", metavar="COMMAND", dest="program",
+        help="with --url: restart each process with this command instead of SHUTDOWN; {host}, {port} and"
+        " {kind} (node or router) stand for the process",
+    )  # fmt: skip
+    add_access(restart, optional=True)
+
+    add_setup_options(
+        commands.add_parser(
+            "setup",
+            help="write the files for a cluster on several machines, or a Compose file",
+            description="Writes a directory for each machine, with configuration files, a password, TLS"
+            " certificates, a gossip key, systemd units and install.sh. It contacts no machine. A later run"
+            " keeps the secrets, the machines and the options. See docs/machines.md.",
+        )
+    )
 
     balance = commands.add_parser(
         "rebalance",
@@ -551,6 +568,12 @@ def _command(options: argparse.Namespace) -> int:
         said = () if config is None else config.shared()
         for line in () if config is None else differing_defaults(config):
             print(f"grapevine up: {line}", file=sys.stderr)
+        if config is not None and (own := sorted(config.given & {"port", "dir"})):
+            print(
+                f"grapevine up: {' and '.join(own)} in {options.config}: ignored, because each process has"
+                " its own; use --port and --dir",
+                file=sys.stderr,
+            )
         directory: Path = options.directory.absolute()
         farewell = (
             f"stop it  grapevine down --dir {options.directory}" if options.detach else "stop it  Ctrl-C"
@@ -585,15 +608,16 @@ def _command(options: argparse.Namespace) -> int:
         directory = options.directory.absolute()
         return _closing(Screen(), lambda screen: enable_cluster(directory, screen, agreed=options.yes))
     if options.command == "restart":
-        from deploy.commands.restart import restart
+        return _restart(options)
+    if options.command == "setup":
+        from dataclasses import fields
 
-        directory = options.directory.absolute()
-        return _closing(
-            Screen(),
-            lambda screen: restart(directory, options.config, options.settings, screen, force=options.force),
-        )
+        from deploy.commands.setup import SetupOptions, setup
+
+        wanted = SetupOptions(**{each.name: getattr(options, each.name) for each in fields(SetupOptions)})
+        return _closing(Screen(), lambda screen: setup(wanted, screen))
     if options.command == "scale":
-        if options.url or ((options.host or options.port) and not _find_directory(options)):
+        if _is_remote(options):
             return _scale_from_afar(options)
         if options.auto:
             return _autoscale(options)
@@ -712,13 +736,44 @@ def _autoscale(options: argparse.Namespace) -> int:
     return _closing(Screen(), lambda screen: autoscale(directory, requested, screen, dry_run=options.dry_run))
 
 
+def _restart(options: argparse.Namespace) -> int:
+    from deploy.commands.restart import restart
+    from deploy.commands.restart_remote import restart_remote
+    from deploy.screen import Screen
+
+    remote = _is_remote(options)
+    try:
+        if options.program is not None and not remote:
+            raise ValueError("--exec needs --url: the launcher restarts a local cluster by itself")
+        if remote and (options.config or options.settings):
+            raise ValueError("--config and --set need --dir: with --url, change each process's file first")
+        address = enter(options) if remote else None
+    except ValueError as error:
+        print(f"grapevine restart: {error}", file=sys.stderr)
+        return 1
+    if address is not None:
+        return _closing(
+            Screen(), lambda screen: restart_remote(address, options.program, screen, force=options.force)
+        )
+    directory = options.directory.absolute()
+    return _closing(
+        Screen(),
+        lambda screen: restart(directory, options.config, options.settings, screen, force=options.force),
+    )
+
+
+def _is_remote(options: argparse.Namespace) -> bool:
+    """Whether the options name a cluster by an address, and not one of a local launcher."""
+    return bool(options.url or ((options.host or options.port) and not _find_directory(options)))
+
+
 def _find_directory(options: argparse.Namespace) -> bool:
     """Sets `directory` to that of the local cluster at --host and --port; False: no launcher started it."""
     from deploy.commands.status import local_directory
 
     try:
         found = local_directory(enter(options))
-    except ValueError:  # _scale_from_afar meets it again, and reports it
+    except ValueError:  # the caller meets it again, and reports it
         return False
     options.directory = found or options.directory
     return found is not None

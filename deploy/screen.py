@@ -167,7 +167,9 @@ class Screen:
     def table(self, rows: Sequence[Row], *, plain: bool = False) -> None:
         """`plain`: cluster mode is disabled, so there is one shard, and nobody thinks of slots."""
         table = Table(box=SIMPLE_HEAD, pad_edge=False, padding=(0, 1, 0, 0))
-        for name in ("node", "role", "address") if plain else ("node", "role", "shard", "slots", "address"):
+        named = any(row.node != row.address for row in rows)  # on several machines, the address is the name
+        place_names = () if plain else ("shard", "slots")
+        for name in ("node", "role", *place_names, *(("address",) if named else ())):
             least = RANGE_WIDTH if name == "slots" and any(row.slots for row in rows) else None
             table.add_column(name, no_wrap=name != "slots", overflow="fold", min_width=least)
         table.add_column("pid", justify="right", no_wrap=True)
@@ -178,7 +180,7 @@ class Screen:
             table.add_column("state", overflow="fold", min_width=STATE_WIDTH)
         for row in rows:
             place = [] if plain else [str(row.shard or ""), row.slots]
-            cells = [row.node, row.role, *place, row.address, str(row.pid or "")]
+            cells = [row.node, row.role, *place, *([row.address] if named else []), str(row.pid or "")]
             if in_column:
                 cells.append(escape(states.get(row, "ok")))
             table.add_row(*cells, style="red" if row in states else None)

@@ -139,7 +139,8 @@ class Service(Membership):
         directory: ours alone while the object lives (locked); holds grapevine-state.msgpack.
         rng: random source of the cores. The ids of a first start come from the operating system instead.
         join: `(host, bus port)` of members to join through. Tried in turn until one takes us in, or until
-            anybody of the cluster we belong to already speaks to us.
+            anybody of the cluster we belong to already speaks to us. With several, we are `forming`, and
+            keep meeting them, until our cluster has slots.
         keyring: with what messages are sealed; see `use_keys`.
         encryption: of the state file; None: it is plain.
     Raises:
@@ -200,7 +201,7 @@ class Service(Membership):
         """Why the driving task has to end us."""
         self._pending: dict[int, _Pending] = {}
         self._left = False
-        self.forming: Callable[[], bool] = lambda: False
+        self.forming: Callable[[], bool] = lambda: len(self.join) > 1 and not self.topology.ranges()
         """Whether members that look for each other are still forming our cluster: each of them may go over to
         another one then, as if it were alone, until somebody owns slots. So they all end up in the same."""
         self._removal: Removed | None = None
@@ -660,7 +661,13 @@ class Service(Membership):
         """Join through the addresses we were given, until somebody of our cluster speaks to us."""
         conversations = self._conversations
         assert conversations is not None
+        if len(self.join) > 1:
+            await conversations.gather(self.seeds, self.forming, self._is_member)
         self.join_error = await conversations.join(self.seeds, lambda: self.core.company)
+
+    def _is_member(self, bus: Address) -> bool:
+        members = self.topology.members.values()
+        return any(each.status == "alive" and (each.host, each.bus_port) == bus for each in members)
 
     def _standing(self) -> MeetingSide:
         standing = self.core.standing()

@@ -209,6 +209,27 @@ class TcpExchanges:
             pause_ms = min(JOIN_PAUSE_MAX_MS, pause_ms * 2)
         return None
 
+    async def gather(
+        self, seeds: list[Address], forming: Callable[[], bool], is_member: Callable[[Address], bool]
+    ) -> None:
+        """Meets each seed that is not in our cluster, repeatedly, for as long as the cluster is `forming`.
+
+        Members that start at the same time find different seeds first, and so begin as several groups.
+        """
+        pause_ms, logged = JOIN_PAUSE_MS, set()
+        while forming():
+            for seed in seeds:
+                try:
+                    address = (await resolve(seed[0]), seed[1])
+                    if forming() and not is_member(address):
+                        await self.meet(address)
+                except (MeetRefused, OSError, trio.TooSlowError, PeerError) as error:
+                    if pause_ms == JOIN_PAUSE_MAX_MS and seed not in logged:
+                        logged.add(seed)
+                        _log.warning("cannot join through %s, bus port %d yet: %r", *seed, error)
+            await trio.sleep(pause_ms / 1000 * self._rng.random())
+            pause_ms = min(JOIN_PAUSE_MAX_MS, pause_ms * 2)
+
     def _standing(self) -> meeting.MeetingSide:
         standing = self._host.standing()
         return replace(

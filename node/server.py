@@ -48,6 +48,7 @@ from node.commands.search_shard import SEARCH_SHARD
 from node.config.argument_parser import Parser
 from node.config.config import Config, ConfigError, StartError
 from node.config.key_file import load_keyring
+from node.config.parameters import LOG_LEVELS
 from node.config.redis_defaults import differing_defaults
 from node.context import InfoSection
 from node.engine.files.log_writer import LogWriter
@@ -96,7 +97,7 @@ class Node:
         """
         Args:
             config: complete and checked.
-            seeds: members to join, as `parse_seeds` reads them; cluster mode only.
+            seeds: members to join, as `parse_seeds` reads them; empty: those of the parameter `join`.
             replica_of: a shard's id (cluster mode), or `host:port` of a primary; empty: follow nobody.
 
         Raises:
@@ -104,7 +105,7 @@ class Node:
         """
         self.config = config
         self._is_member = config.flag("cluster-enabled") or config.flag("replication-group")
-        self._seeds = seeds
+        self._seeds = seeds or config.text("join")
         self._replica_of = replica_of
 
         self.started_ms = boottime_ms()
@@ -521,7 +522,6 @@ def build_parser() -> argparse.ArgumentParser:
     parser.add_argument("--cluster", action="store_true", help="run as a member of a cluster")
     parser.add_argument(
         "--join",
-        default="",
         metavar="HOST:PORT[@BUS],...",
         help="client addresses of cluster members to join",
     )
@@ -543,9 +543,8 @@ def build_parser() -> argparse.ArgumentParser:
     )
     parser.add_argument(
         "--log-level",
-        default="info",
         choices=("debug", "info", "warning", "error"),
-        help="lowest severity that is logged (default: %(default)s)",
+        help="lowest severity that is logged (default: info)",
     )
     return parser
 
@@ -558,22 +557,25 @@ def load_config(arguments: argparse.Namespace) -> Config:
         StartError: flags that contradict each other.
     """
     settings = []
-    for name in ("port", "bind", "dir"):
+    for name in ("port", "bind", "dir", "join"):
         value = getattr(arguments, name)
         if value is not None:
             settings.append(f"{name}={value}")
+    if arguments.log_level:  # `loglevel` has no word for error; its default leaves the level to this option
+        settings.append(f"loglevel={arguments.log_level if arguments.log_level in LOG_LEVELS else 'notice'}")
     if arguments.cluster:
         settings.append("cluster-enabled=yes")
     config = Config.load(arguments.config, [*settings, *arguments.set])
-    if arguments.join and not (config.flag("cluster-enabled") or config.flag("replication-group")):
-        raise StartError("--join needs --cluster or replication-group: only members of a cluster join one")
+    if config.text("join") and not (config.flag("cluster-enabled") or config.flag("replication-group")):
+        needs = "--join needs --cluster" if arguments.join else "join needs cluster-enabled yes"
+        raise StartError(f"{needs} or replication-group: only members of a cluster join one")
     return config
 
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Runs one node. Returns the exit status: 0 after a requested stop, 1 if it could not start."""
     arguments = build_parser().parse_args(argv)
-    log_to_stderr(arguments.log_level)
+    log_to_stderr(arguments.log_level or "info")
     keep_pages()
     try:
         config = load_config(arguments)
@@ -581,7 +583,7 @@ def main(argv: Sequence[str] | None = None) -> int:
             for line in differing_defaults(config):
                 print(f"grapevine node: {line}", file=sys.stderr)
         with settled(config):
-            node = Node(config, arguments.join, arguments.replica_of)
+            node = Node(config, replica_of=arguments.replica_of)
             run_to_end(serve, node, mendable=(StartError, StateError))
     except (ConfigError, StartError, StateError) as error:
         print(f"grapevine node: {error}", file=sys.stderr)

@@ -291,22 +291,16 @@ def build_parser() -> argparse.ArgumentParser:
         description="Runs a router, which redirects or proxies clients to the nodes of a cluster and votes in"
         " failovers. It holds no data.",
     )
-    parser.add_argument("--port", type=int, default=6379, metavar="P", help="client port (%(default)s)")
+    parser.add_argument("--port", type=int, metavar="P", help="client port (default: 6379)")
     parser.add_argument(
-        "--join", default="", metavar="HOST:PORT[@BUS],...",
+        "--join", metavar="HOST:PORT[@BUS],...",
         help="client addresses of members of the cluster; needed at the first start only",
     )  # fmt: skip
     parser.add_argument(
-        "--dir",
-        type=Path,
-        default=Path(),
-        metavar="DIR",
-        help="directory for the router's state file (%(default)s)",
+        "--dir", metavar="DIR", help="directory for the router's state file (default: the current one)"
     )
-    parser.add_argument("--bind", default="127.0.0.1", metavar="A", help="address to listen on (%(default)s)")
-    parser.add_argument(
-        "--config", type=Path, metavar="FILE", help="configuration file; --port and --bind override it"
-    )
+    parser.add_argument("--bind", metavar="A", help="address to listen on (default: 127.0.0.1)")
+    parser.add_argument("--config", type=Path, metavar="FILE", help="configuration file; options override it")
     parser.add_argument(
         "--set",
         action="append",
@@ -324,10 +318,13 @@ def make_router(options: argparse.Namespace, start_console: StartConsole | None 
         ConfigError: an option or parameter that cannot be used.
         StateError: the directory or the state file cannot be used.
     """
-    if not 0 < options.port <= PORT_MAX:
+    if options.port is not None and not 0 < options.port <= PORT_MAX:
         raise ConfigError(f"--port {options.port}: choose 1 to {PORT_MAX}")
-    settings = [f"port={options.port}", f"bind={options.bind}", f"dir={options.dir}", "cluster-enabled=yes"]
-    config = Config.load(options.config, [*settings, *options.set])
+    flags = {name: getattr(options, name) for name in ("port", "bind", "dir", "join")}
+    settings = [f"{name}={value}" for name, value in flags.items() if value is not None]
+    config = Config.load(options.config, [*settings, "cluster-enabled=yes", *options.set])
+    if not (config.integer("port") or config.integer("tls-port")):
+        raise ConfigError(f"port 0: a router needs a port or a tls-port, 1 to {PORT_MAX}")
     set_log_format(config.text("log-format"))  # the service may log before `settled`
     me = announced(config, "router")
     rng = random.Random(secrets.randbits(64))
@@ -338,9 +335,9 @@ def make_router(options: argparse.Namespace, start_console: StartConsole | None 
     service = Service(
         gossip_config(config),
         me,
-        options.dir,
+        Path(config.text("dir")),
         rng,
-        join=parse_seeds(options.join),
+        join=parse_seeds(config.text("join")),
         keyring=keyring,
         encryption=follow_file_keys(config),
     )

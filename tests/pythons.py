@@ -1,7 +1,7 @@
 """`make pythons`: builds the wheel for each Python version, installs it, and runs a cluster with it.
 
 Arguments name the interpreters. Without any, it takes conda-forge's 3.11 to 3.14 (with micromamba), and those
-of these versions that are on PATH. Everything goes into build/pythons, and a second run compiles only changes.
+of these versions that are on PATH. Everything goes into build/pythons; a second run compiles only changes.
 """
 
 import json
@@ -29,7 +29,9 @@ KEYS = {f"key:{number}": b"%d" % number for number in range(200)}
 
 
 def run(*words, cwd=None, env=None):
-    done = subprocess.run(list(map(str, words)), cwd=cwd, env=env, capture_output=True, text=True, check=False)
+    done = subprocess.run(
+        list(map(str, words)), cwd=cwd, env=env, capture_output=True, text=True, check=False
+    )
     assert done.returncode == 0, f"{' '.join(map(str, words))}\n{done.stdout}{done.stderr}"
     return done.stdout
 
@@ -127,7 +129,9 @@ def main(pythons):
                 failed += 1
                 print(f"{name} ({python}): FAILED", flush=True)
             else:
-                print(f"{name}: {wheels[version].name} works ({time.monotonic() - began_s:.0f} s)", flush=True)
+                print(
+                    f"{name}: {wheels[version].name} works ({time.monotonic() - began_s:.0f} s)", flush=True
+                )
     return 1 if failed else 0
 
 

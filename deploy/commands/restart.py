@@ -14,12 +14,9 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from client.call import call_ok
-from client.connection import TIMEOUT_MS
 from client.errors import Failed
-from client.health import SPARES_ALLOWED, find_troubles
-from client.node_view import NodeView, observe_all
-from client.topology import Address, BadView, parse_info
+from client.node_view import NodeView
+from client.topology import Address
 from deploy.access import enter_own
 from deploy.commands.scale import scaling_alone
 from deploy.local.adoption import Adopted
@@ -30,20 +27,27 @@ from deploy.local.plan import MEMCACHED, OWN_TO_EACH, ProcessPlan
 from deploy.local.processes import ProcessKey, command_line, is_alive, send_signal
 from deploy.local.record import ClusterRecord, RecordError, WantedNodes, read_record, write_wanted
 from deploy.local.spawn import last_line
-from deploy.local.unsaved import Unsaved
+from deploy.rolling import (
+    END_S,
+    ORDER,
+    POLL_S,
+    data_loss,
+    describe_changes,
+    parameters,
+    refuses_to_end,
+    saves_data,
+    wait_healthy,
+    wait_out_leases,
+    without_replica,
+)
 from node.config.config import Config, ConfigError
-from node.config.redis_conf import BY_ANY_NAME, EFFECTIVE_PARAMETERS
 from node.version import GRAPEVINE_VERSION
 
 if TYPE_CHECKING:
     from deploy.local.report import Reporter
 
-POLL_S: Final = 0.2
-HEALTHY_S: Final = 60.0  # for the cluster to recover; loading and copying data do not count
 REFUSAL_S: Final = 2.0  # between two questions whether a process has failed to save
-END_S: Final = 600.0  # for a process to save its data and end
 LAUNCHER_S: Final = 10.0
-ORDER: Final = ("replica", "primary", "router")
 DATA_FILES: Final = ("appendonly", "appenddirname", "appendfilename", "dbfilename")
 
 
@@ -125,7 +129,7 @@ class RollingRestart:
                 return 130
             view = min((views[at] for at in waiting), key=lambda each: (ORDER.index(each.role), each.pid))
             process = self._processes[view.address]
-            before = await _parameters(view.address)
+            before = await parameters(view.address)
             try:
                 views = await self.restart_one(view)
             except Failed as error:
@@ -137,7 +141,7 @@ class RollingRestart:
                 raise Failed(f"{error}. It restarts with the old parameters, which stay") from None
             waiting.remove(view.address)
             self._reporter.note(
-                f"{process.name} restarted{_changes(before, await _parameters(view.address))}"
+                f"{process.name} restarted{describe_changes(before, await parameters(view.address))}"
             )
         if others := {view.version for view in views.values()} - {GRAPEVINE_VERSION}:
             self._reporter.note(f"the launcher still starts version {min(others)}, not {GRAPEVINE_VERSION}")
@@ -155,13 +159,12 @@ class RollingRestart:
             while is_alive(key):
                 with trio.move_on_after(REFUSAL_S):
                     await Adopted(key).wait()
-                if is_alive(key) and await _refuses_to_end(view.address):
+                if is_alive(key) and await refuses_to_end(view.address):
                     break
         if is_alive(key):
             raise Failed(f"{process.name} does not exit, or cannot save: see {log_path(self._plan, process)}")
         await self.wait_healthy((process, key))
-        # A voter that has just started helps nobody take over until the leases it may have granted are over.
-        await trio.sleep(int((await _parameters(view.address))["lease-ms"]) / 1000)
+        await wait_out_leases(view.address)
         return await self.wait_healthy()
 
     async def wait_healthy(
@@ -174,26 +177,8 @@ class RollingRestart:
         Raises:
             Failed: not within HEALTHY_S, or that process does not start.
         """
-        deadline_s = trio.current_time() + HEALTHY_S
-        while True:
-            if ended is not None:
-                self._check_started(*ended)
-            seen = await observe_all(self._processes, TIMEOUT_MS)
-            views = {at: view for at, view in seen.items() if isinstance(view, NodeView)}
-            troubles = find_troubles(seen, SPARES_ALLOWED) or [
-                f"{self._processes[at].name} is not in sync"
-                for at, view in views.items()
-                if view.role == "replica" and not await _is_in_sync(view)
-            ]
-            if not troubles:
-                return views
-            if any(view.loading for view in views.values()):
-                deadline_s = trio.current_time() + HEALTHY_S
-            if trio.current_time() > deadline_s:
-                raise Failed(
-                    f"the cluster is not healthy, so no other node is stopped: {'; '.join(troubles)}"
-                )
-            await trio.sleep(POLL_S)
+        names = {address: process.name for address, process in self._processes.items()}
+        return await wait_healthy(names, lambda: None if ended is None else self._check_started(*ended))
 
     def _key_of(self, process: ProcessPlan) -> ProcessKey | None:
         return next((each.key for each in self.record.started if each.name == process.name), None)
@@ -204,18 +189,11 @@ class RollingRestart:
             raise Failed(f"{process.name} does not start: {last_line(log_path(self._plan, process))}")
 
     async def _refuse_data_loss(self, views: Mapping[Address, NodeView], config: Config) -> None:
-        replicated = {view.primary_id for view in views.values()}
         then = config.shown()
-        for address, view in views.items():
-            if not view.owned or view.id in replicated:
-                continue
-            now = await _parameters(address)
-            saves = now["appendonly"] == "yes" or now["save"]
-            if not saves or any(now[name] != then[name] for name in DATA_FILES):
-                raise Failed(
-                    f"{self._processes[address].name} has no replica and would not find its data on disk: add"
-                    " replicas (grapevine scale --replicas 1), or accept the loss with --force"
-                )
+        for address in without_replica(views):
+            now = await parameters(address)
+            if not saves_data(now) or any(now[name] != then[name] for name in DATA_FILES):
+                raise data_loss(self._processes[address].name)
 
     async def _use(self, settings: tuple[str, ...]) -> None:
         """Makes the launcher start processes with these settings."""
@@ -234,33 +212,3 @@ class RollingRestart:
                     f" kill -9 {self._launcher.pid}, then grapevine up --detach --dir {self._directory}"
                 )
             await trio.sleep(POLL_S / 4)
-
-
-async def _refuses_to_end(address: Address) -> bool:
-    try:
-        info = parse_info(await call_ok(address, "INFO", "persistence"), address)
-    except (Failed, BadView):  # it is exiting
-        return False
-    return info.get("grapevine_shutdown") == Unsaved.REFUSED.value
-
-
-async def _is_in_sync(replica: NodeView) -> bool:
-    info = parse_info(await call_ok(replica.address, "INFO", "cluster"), replica.address)
-    return replica.id in info["grapevine_in_sync"].split(",")
-
-
-async def _parameters(address: Address) -> dict[str, str]:
-    reply = await call_ok(address, "CONFIG", "GET", "*")
-    assert isinstance(reply, list)
-    words = [word.decode(errors="replace") for word in reply if isinstance(word, bytes)]
-    return dict(zip(words[::2], words[1::2], strict=True))
-
-
-def _changes(before: Mapping[str, str], after: Mapping[str, str]) -> str:
-    """What a restart has changed. It also takes back each CONFIG SET, and people should see that."""
-    names = [each.name for each in EFFECTIVE_PARAMETERS if each.name in before and each.name in after]
-    return "".join(
-        f"; {name} changed" if BY_ANY_NAME[name].secret else f"; {name} {before[name]!r} -> {after[name]!r}"
-        for name in names
-        if before[name] != after[name]
-    )

@@ -1,6 +1,7 @@
 """`grapevine scale --url`: sets the target shape of a cluster that has no local launcher.
 
-The nodes converge on that shape. The operator starts missing nodes and stops spare ones.
+The nodes converge on that shape. The operator starts missing nodes and stops spare ones. Members without
+any slots get their first roles from scale_first.py.
 """
 
 from __future__ import annotations
@@ -10,14 +11,18 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from client.call import call
+from client.call import call, call_ok
 from client.connection import ConnectionLost, NotConnected
+from client.discovery import BUSY_TIMEOUT_MS, discover, explain_no_answer
 from client.errors import Failed
-from client.node_view import NodeView, observe
+from client.node_view import NodeView, observe, observe_all
 from client.resp import ErrorReply
 from client.topology import Address, BadView
 from deploy.commands.rebalance import see
+from deploy.commands.scale_first import form
 from deploy.local.interrupts import until_interrupted
+from deploy.machines.roles import in_one_zone, next_trade, planned_nodes
+from deploy.rolling import HEALTHY_S, is_in_sync, wait_healthy
 from gossip.shape import Shape, ShapeError
 
 if TYPE_CHECKING:
@@ -26,6 +31,8 @@ if TYPE_CHECKING:
 
 SHAPE_TIMEOUT_MS: Final = 15_000  # the node waits for a vote, or is busy moving slots
 LOOK_S: Final = 0.3
+START_S: Final = 10.0
+FIRST_REPLICAS: Final = 1  # as with `grapevine up`
 CALM_S: Final = 3.0  # pods that can go say so when the shape has changed, and what they have moves then
 MORE: Final = "needed"  # what is to do ends with it where only nodes are missing
 
@@ -48,13 +55,79 @@ async def _want(
     dry_run: bool,
     stop: trio.Event,
 ) -> int:
-    views = list((await see(address, needs_slots=False)).values())
-    there = _shape_of(views)
-    shape = Shape(
-        there.shards if shards is None else shards, there.replicas if replicas is None else replicas
-    )
-    screen.note(f"from {there} to {shape}")
-    return 0 if dry_run else await reach(address, shape, screen, stop)
+    first = await _first_view(address, screen)
+    if first.cluster and not first.ranges:
+        if shards is None:
+            raise Failed("these members have no slots yet: form a cluster with --shards N --replicas N")
+        shape = Shape(shards, FIRST_REPLICAS if replicas is None else replicas)
+        if not await form(address, shape, screen, stop, dry_run=dry_run):
+            return 130 if stop.is_set() else 0
+    else:
+        views = list((await see(address, needs_slots=False)).values())
+        there = _shape_of(views)
+        shape = Shape(
+            there.shards if shards is None else shards, there.replicas if replicas is None else replicas
+        )
+        screen.note(f"from {there} to {shape}")
+        if dry_run:
+            return 0
+        if not await _spread(views, shape, screen, stop):
+            screen.note("interrupted: the cluster is consistent. Run the same command to resume")
+            return 130
+    status = await reach(address, shape, screen, stop)
+    if status == 0:
+        await _warn_of_zones(address, screen)
+    return status
+
+
+async def _first_view(address: Address, reporter: Reporter) -> NodeView:
+    """Waits a little for a closed port: the command often follows the start of the processes at once."""
+    deadline_s = trio.current_time() + START_S
+    while isinstance(view := (await observe_all([address], BUSY_TIMEOUT_MS))[address], str):
+        if "refused" not in view.lower() or trio.current_time() > deadline_s:
+            raise Failed(explain_no_answer(address, view))
+        reporter.progress(f"waiting for {address} to start")
+        await trio.sleep(LOOK_S)
+    return view
+
+
+async def _spread(views: list[NodeView], shape: Shape, reporter: Reporter, stop: trio.Event) -> bool:
+    """Trades nodes without a role for replicas in other zones. No shard loses a copy. False: interrupted."""
+    for _ in range(len(views)):  # pods choose roles by themselves, and may undo a trade
+        trade = next_trade(planned_nodes(views), shape)
+        if trade is None:
+            break
+        places = {view.id: view.address for view in views}
+        newcomer = places[trade.newcomer.id]
+        reporter.note(
+            f"{newcomer} replaces the replica {trade.freed.name}, to keep copies in different zones"
+        )
+        await call_ok(newcomer, "CLUSTER", "REPLICATE", trade.primary.id, timeout_ms=SHAPE_TIMEOUT_MS)
+        deadline_s = trio.current_time() + HEALTHY_S
+        while not await is_in_sync(view := await observe(newcomer, SHAPE_TIMEOUT_MS)) or not view.primary_id:
+            if stop.is_set():
+                return False
+            if view.loading:
+                deadline_s = trio.current_time() + HEALTHY_S
+            if trio.current_time() > deadline_s:
+                raise Failed(f"{newcomer} does not get in sync with {trade.primary.name}: see its log")
+            reporter.progress(f"waiting for {newcomer} to be in sync")
+            await trio.sleep(LOOK_S)
+        await call_ok(
+            places[trade.freed.id], "CLUSTER", "REPLICATE", "NO", "ONE", timeout_ms=SHAPE_TIMEOUT_MS
+        )
+        views = list((await wait_healthy({view.address: str(view.address) for view in views})).values())
+    return True
+
+
+async def _warn_of_zones(address: Address, reporter: Reporter) -> None:
+    _, seen = await discover(address)
+    views = [view for view in seen.values() if isinstance(view, NodeView)]
+    for primary in in_one_zone(planned_nodes(views, hosts_as_zones=True)):
+        reporter.note(
+            f"warning: all copies of the shard of {primary.name} are in {primary.zone}: swap a replica with"
+            " another shard's (CLUSTER REPLICATE)"
+        )
 
 
 async def reach(address: Address, shape: Shape, reporter: Reporter, stop: trio.Event) -> int:

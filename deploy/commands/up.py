@@ -260,6 +260,11 @@ def _run(options: UpOptions, reporter: Reporter, stack: contextlib.ExitStack) ->
         # What is wrong with the settings is told before anything starts.
         shared = own_config(options.directory)
         config = Config.load(shared if shared.exists() else None, plan.settings)
+        if not plan.host and {LOCAL_HOST, "0.0.0.0", "localhost"}.isdisjoint(addresses_to_bind(config)):
+            raise UpError(
+                f"bind {config.text('bind')}: the launcher reaches its processes at {LOCAL_HOST}; add it:"
+                f" --set 'bind={config.text('bind')} {LOCAL_HOST}'"
+            )
         usual = ROUTER_PORT if known is None else known.router_port
         if router_port not in (NO_ROUTER, usual) and not record.plain and not record.host:
             reporter.note(f"the router gets port {router_port}, because {usual} is taken")

@@ -41,6 +41,7 @@ from gossip.transport import resolve
 from node.cluster.gossip_keys import PARAMETER
 from node.config.argument_parser import Parser
 from node.config.config import Config, ConfigError, StartError
+from node.config.config_file import read_password_file
 from node.engine.memory.alloc import keep_pages
 from node.engine.requests.reply import CommandError
 from node.lifecycle.daemon import log_to_stderr, settled
@@ -65,13 +66,13 @@ def parser() -> argparse.ArgumentParser:
         description="Runs a node or a router as one of the pods of a cluster that forms itself.",
     )
     made.add_argument("kind", choices=("node", "router"))
-    made.add_argument("--port", type=int, default=6379, metavar="P", help="client port (%(default)s)")
+    made.add_argument("--port", type=int, metavar="P", help="client port (default: 6379)")
     made.add_argument(
         "--nodes", default=":7000", metavar="SERVICE:PORT",
         help="headless Service of the nodes, named as their StatefulSet, and their client port (default: the"
         " Service that this pod's full name ends with, port 7000)",
     )  # fmt: skip
-    made.add_argument("--dir", default=".", metavar="DIR", help="the state file's directory (%(default)s)")
+    made.add_argument("--dir", metavar="DIR", help="the state file's directory (default: the current one)")
     made.add_argument(
         "--shards", type=int, default=3, metavar="N", help="shards of the cluster (%(default)s)"
     )
@@ -120,6 +121,8 @@ def main(argv: Sequence[str], start_console: StartConsole | None = None) -> int:
             raise ShapeError(f"--shards {options.shards}: with cluster mode disabled there is one shard")
         nodes = _nodes(options.nodes)
         given = Config.load(options.config, options.set)
+        options.port = given.integer("port") if options.port is None else options.port
+        options.dir = options.dir or given.text("dir")
         set_log_format(given.text("log-format"))
         if options.zone_of_node:
             options.set.append(f"zone={trio.run(zone_of_node, options.zone_of_node)}")
@@ -209,7 +212,7 @@ def _make_node(options: argparse.Namespace, memory: MemoryLimit | None) -> Node:
 def _make_router(options: argparse.Namespace, start_console: StartConsole | None) -> Router:
     config = Config.load(options.config, options.set)
     _check_keys(config)
-    words = ["--port", str(options.port), "--dir", options.dir, f"--bind={config.text('bind')}"]
+    words = [f"--set=port={options.port}", "--dir", options.dir]
     if options.config:
         words += ["--config", str(options.config)]
     for setting in options.set:
@@ -219,7 +222,7 @@ def _make_router(options: argparse.Namespace, start_console: StartConsole | None
 
 def _read(path: Path) -> str:
     try:
-        return path.read_text().strip()
+        return read_password_file(path)
     except FileNotFoundError:
         return ""
 

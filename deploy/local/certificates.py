@@ -1,7 +1,8 @@
-"""Generates the CA of a local cluster and the certificate of its processes (tls_files.py)."""
+"""Generates the CA of a cluster and the certificates of its processes (tls_files.py)."""
 
 from __future__ import annotations
 
+import errno
 import ipaddress
 import os
 import secrets
@@ -31,28 +32,48 @@ def make_certificates(directory: Path, names: Iterable[str]) -> None:
     Raises:
         OSError: something could not be written.
     """
+    make_authority(directory)
+    own = ("localhost", "127.0.0.1", "::1", socket.gethostname())
+    write_certificate(directory, tls_directory(directory), (*own, *names))
+
+
+def make_authority(directory: Path) -> None:
+    """A CA and a key of the bus, unless there are some.
+
+    Raises:
+        OSError: something could not be written.
+    """
     files = tls_directory(directory)
     files.mkdir(parents=True, exist_ok=True)
     if not (files / "gossip.keys").exists():
         _write(files / "gossip.keys", secrets.token_hex(KEY_BYTES).encode() + b"\n")
-    _sign(files, dict.fromkeys(("localhost", "127.0.0.1", "::1", socket.gethostname(), *names)))
+    if not (files / "ca.crt").exists():
+        key = ec.generate_private_key(ec.SECP256R1())
+        ca = _certificate(f"Grapevine {secrets.token_hex(4)}", key.public_key(), None, key)
+        _write(files / "ca.key", _pem(key))
+        _write(files / "ca.crt", _public(ca))  # last: with it, the key is there
 
 
-def _sign(files: Path, names: Iterable[str]) -> None:
-    if (files / "ca.crt").exists():
+def write_certificate(directory: Path, target: Path, names: Iterable[str]) -> None:
+    """Writes a new node.key and node.crt into `target`, signed by the CA of the cluster in `directory`.
+
+    Args:
+        names: the hosts and addresses that it is valid for.
+    Raises:
+        OSError: the CA cannot be used, or something could not be written.
+    """
+    files = tls_directory(directory)
+    try:
         ca = x509.load_pem_x509_certificate((files / "ca.crt").read_bytes())
         ca_key = serialization.load_pem_private_key((files / "ca.key").read_bytes(), None)
-        assert isinstance(ca_key, ec.EllipticCurvePrivateKey)
-    else:
-        ca_key = ec.generate_private_key(ec.SECP256R1())
-        ca = _certificate(f"Grapevine {secrets.token_hex(4)}", ca_key.public_key(), None, ca_key)
+    except (ValueError, TypeError):  # not PEM, or a key with a passphrase
+        ca_key = None
+    if not isinstance(ca_key, ec.EllipticCurvePrivateKey) or ca_key.public_key() != ca.public_key():
+        raise OSError(errno.EINVAL, "ca.crt and ca.key are not a CA and its unencrypted EC key", str(files))
     key = ec.generate_private_key(ec.SECP256R1())
-    shown = _certificate("Grapevine node", key.public_key(), ca, ca_key, names)
-    _write(files / "node.key", _pem(key))
-    _write(files / "node.crt", _public(shown))
-    if not (files / "ca.crt").exists():  # last of all: with it, everything is there
-        _write(files / "ca.key", _pem(ca_key))
-        _write(files / "ca.crt", _public(ca))
+    shown = _certificate("Grapevine node", key.public_key(), ca, ca_key, dict.fromkeys(names))
+    _write(target / "node.key", _pem(key))
+    _write(target / "node.crt", _public(shown))
 
 
 def _certificate(

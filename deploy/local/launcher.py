@@ -38,8 +38,9 @@ from client.cluster_view import build_rows
 from client.connection import NoAnswer
 from client.errors import Failed
 from client.node_view import NodeView, observe_all
+from client.ports import LOCAL_HOST
 from client.resp import ErrorReply
-from client.topology import Address
+from client.topology import Address, parse_address
 from deploy.local.adoption import Adopted, Running, find_running, running_as
 from deploy.local.crowding import crowded_settings, usable_cores
 from deploy.local.encryption_key import encryption_key
@@ -79,6 +80,8 @@ from deploy.local.supervision import (
 from deploy.local.tls_files import process_settings
 from deploy.local.unsaved import Unsaved, find_unsaved, mark_stopping
 from gossip.pacing import pause_ms
+from node.cluster.announcement import announced
+from node.config.config import Config, ConfigError, StartError
 
 LOOK_MS: Final = 40  # between two looks at all processes while forming
 LOOK_PER_PROCESS_MS: Final = 5  # a look costs every member some answers, so large clusters get fewer
@@ -671,7 +674,22 @@ class Launcher:
         independent = self.plan.engine == MEMCACHED
         if independent:
             rows = [memcached_row(row) for row in rows]
-        self.reporter.ready(rows, hints_of(self.plan), plain=independent or self.plan.plain)
+        hints = hints_of(self.plan)
+        if host := self._announced_host():
+            rows = [replace(row, address=str(parse_address(row.address)._replace(host=host))) for row in rows]
+            hints = (*hints, f"remote   clients on other machines use {host} in place of {LOCAL_HOST}")
+        self.reporter.ready(rows, hints, plain=independent or self.plan.plain)
+
+    def _announced_host(self) -> str:
+        """The address that other machines use, if `bind` allows them in; else ''. We use the loopback."""
+        shared = own_config(self.plan.directory)
+        try:
+            host = announced(
+                Config.load(shared if shared.exists() else None, self.plan.settings), "node"
+            ).host
+        except (ConfigError, StartError):  # the file has changed since the processes read it
+            return ""
+        return "" if self.plan.host or host == LOCAL_HOST else host
 
     async def _send(self, port: int, words: Sequence[str], refusals: dict[str, str]) -> None:
         """Sends one command of the formation.

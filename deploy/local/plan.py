@@ -48,6 +48,7 @@ OWN_TO_EACH: Final = (
     "cluster-announce-bus-port",
     "tls-port",
     "cluster-announce-tls-port",
+    "join",
 )
 """Parameters that cannot be the same for all."""
 

@@ -2,7 +2,7 @@
 
 import os
 import socket
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -10,6 +10,7 @@ from client.node_view import NodeView, observe_all
 from client.ports import BUS_OFFSET, LOCAL_HOST, can_bind, is_free
 from deploy.local.plan import PORT_MAX, ClusterPlan, is_beside_bus
 from deploy.local.processes import PROC, command_line
+from node.slots.shape_planner import some
 
 ROUTER_PORT: Final = 6379
 ROUTER_PORTS_TRIED: Final = 100
@@ -17,7 +18,7 @@ PROBE_TIMEOUT_MS: Final = 1_000  # another program on the port may never reply
 
 
 class PortTaken(Exception):
-    """A port that the cluster needs is in use; the text says which, by whom, and what to do."""
+    """A port or address that the cluster needs is unavailable; the text says which, why, and what to do."""
 
 
 def choose_router_port(avoid: Sequence[int]) -> int:
@@ -50,6 +51,7 @@ async def check_ports(plan: ClusterPlan, running: Container[str] = ()) -> None:
     wanted = {
         each: plan.client_address_of(each.port) for each in plan.processes() if each.name not in running
     }
+    _check_addresses(address.host for address in wanted.values())
     if plan.memcached_port and all(f"router-{port}" not in running for port in plan.router_ports):
         host = plan.host or LOCAL_HOST
         if not can_bind(plan.memcached_port, socket.SOCK_STREAM, host):
@@ -77,6 +79,16 @@ async def check_ports(plan: ClusterPlan, running: Container[str] = ()) -> None:
         who = "another program"
     where = "" if address.host == LOCAL_HOST else f" of {address.host}"
     raise PortTaken(f"port {address.port}{where} is taken by {who}: stop it or choose another {option}")
+
+
+def _check_addresses(hosts: Iterable[str]) -> None:
+    """Raises PortTaken for an address of `--host` that this machine does not have."""
+    if missing := [host for host in dict.fromkeys(hosts) if not can_bind(0, socket.SOCK_STREAM, host)]:
+        raise PortTaken(
+            f"--host gives each process its own address, and this machine does not have {some(missing)}. To"
+            " serve other machines from this one, omit --host and use --auth --set bind=0.0.0.0. For a"
+            " cluster on several machines, use grapevine setup"
+        )
 
 
 def cluster_directory(pid: int) -> str:

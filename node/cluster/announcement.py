@@ -87,7 +87,7 @@ def parse_seeds(text: str) -> list[tuple[str, int]]:
         StartError: a part that is no address.
     """
     seeds = []
-    for part in filter(None, (each.strip() for each in text.split(","))):
+    for part in text.replace(",", " ").split():
         place, at, bus = part.partition("@")
         host, _, port = place.rpartition(":")
         if not host or not port.isdecimal() or not 0 < int(port) <= PORT_MAX or (at and not bus.isdecimal()):

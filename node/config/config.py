@@ -15,13 +15,23 @@ from __future__ import annotations
 import difflib
 import glob
 import logging
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final, TypeAlias, cast
 
 from node.config.config_file import ConfigFile, UnreadableFile, needs_quotes, quote, split_words
-from node.config.parameters import BadValue, HostAndPort, Limits, OutputLimits, Parameter, Unsupported, Value
+from node.config.parameters import (
+    BadSize,
+    BadValue,
+    HostAndPort,
+    Limits,
+    OutputLimits,
+    Parameter,
+    Unsupported,
+    Value,
+)
 from node.config.redis_conf import BY_ANY_NAME, DIRECTIVES, EVERY_PARAMETER, OUTDATED
+from node.config.size_advice import size_advice
 
 Apply: TypeAlias = Callable[[Value], None]
 
@@ -39,7 +49,7 @@ _MUST_EXCEED: Final = (
 # What each process on a machine has for itself.
 _OWN: Final = frozenset(
     {
-        *("port", "dir", "logfile", "pidfile", "daemonize"),
+        *("port", "dir", "logfile", "pidfile", "daemonize", "join"),
         *(
             "cluster-enabled",
             "replication-group",
@@ -169,6 +179,11 @@ class Config:
             for parameter in EVERY_PARAMETER
             if parameter.name in self.given - _OWN
         )
+
+    def lines(self, names: Collection[str], *, users: bool = True) -> list[str]:
+        """These parameters, and the users, as lines of a configuration file."""
+        found = [self._line(parameter) for parameter in EVERY_PARAMETER if parameter.name in names]
+        return found + [f"user {line}" for line in self.user_lines if users]
 
     # --- changing ------------------------------------------------------------------------------------
 
@@ -345,6 +360,8 @@ class Config:
             )
         except BadValue as reason:
             problems[where] = f"{where}: {parameter.name} cannot be '{text}': {reason}"
+            if isinstance(reason, BadSize):
+                problems[where] = f"{problems[where].removesuffix('.')}; {size_advice(text)}"
         else:
             self._values[parameter.name] = value
             self.given.add(parameter.name)

@@ -34,6 +34,10 @@ class BadValue(ValueError):
     """A value that a parameter cannot take. The text is Redis's where Redis has one."""
 
 
+class BadSize(BadValue):
+    """A size that cannot be read. CONFIG SET keeps to Redis's text; other messages add `size_advice`."""
+
+
 class Unsupported(BadValue):
     """A legal value of Redis's that asks for what we do not have. `instead`: the value that we can take."""
 
@@ -116,7 +120,7 @@ class MemoryOrPercent(Kind):
         try:
             return min(parse_memory(text), INT64_MAX)
         except BadValue:
-            raise BadValue("argument must be a memory or percent value") from None
+            raise BadSize("argument must be a memory or percent value") from None
 
     def show(self, value: Value) -> str:
         assert isinstance(value, int)
@@ -228,7 +232,7 @@ class Limits(Kind):
             try:
                 hard, soft = parse_memory(words[at + 1]), parse_memory(words[at + 2])
             except BadValue:
-                raise BadValue(_LIMIT_TEXT) from None
+                raise BadSize(_LIMIT_TEXT) from None
             if max(hard, soft) > INT64_MAX:
                 raise BadValue(_LIMIT_TEXT)
             if not _INTEGER.match(words[at + 3]) or not 0 <= int(words[at + 3]) <= INT32_MAX:
@@ -256,7 +260,7 @@ def parse_memory(text: str) -> int:
     """
     found = _MEMORY.match(text.lower())
     if found is None or found[2] not in _UNITS:
-        raise BadValue("argument must be a memory value")
+        raise BadSize("argument must be a memory value")
     if len(found[1]) > INT64_DIGITS:
         return INT64_MAX + 1
     return min(int(found[1] or "0") * _UNITS[found[2]], INT64_MAX + 1)
@@ -697,6 +701,12 @@ CLUSTER_PARAMETERS = (
     Parameter(
         "cluster-enabled", _YES_NO, False, runtime=False,
         doc="Run as a member of a cluster, with slots, gossip and automatic failover.",
+    ),
+    Parameter(
+        "join", _TEXT, "", runtime=False,
+        doc="Members of the cluster to join, as `host:port` with their client ports, separated by commas or"
+        " spaces. Add `@bus-port` for a member with a `cluster-port`. All members can have the same list, and"
+        " start in any order (docs/machines.md). Empty: this member starts a new cluster.",
     ),
     Parameter(
         "cluster-databases", Integer(1, 1024), 1, runtime=False,

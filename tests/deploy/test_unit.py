@@ -1,4 +1,4 @@
-"""The unit for systemd, as systemd reads it."""
+"""The units for systemd, as systemd reads them."""
 
 from __future__ import annotations
 
@@ -8,17 +8,18 @@ from pathlib import Path
 
 import pytest
 
-UNIT = Path(__file__).parents[2] / "deploy/grapevine@.service"
+DEPLOY = Path(__file__).parents[2] / "deploy"
 PROGRAM = "/opt/grapevine/bin/grapevine"
 
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd is not installed")
-def test_systemd_understands_the_unit(tmp_path: Path) -> None:
-    text = UNIT.read_text()
+@pytest.mark.parametrize("name", ["grapevine", "grapevine-router"])
+def test_systemd_understands_the_unit(tmp_path: Path, name: str) -> None:
+    text = (DEPLOY / f"{name}@.service").read_text()
     assert PROGRAM in text
-    (tmp_path / UNIT.name).write_text(text.replace(PROGRAM, "/bin/true"))  # it has to exist
+    (tmp_path / f"{name}@.service").write_text(text.replace(PROGRAM, "/bin/true"))  # it has to exist
     done = subprocess.run(
-        ["systemd-analyze", "verify", str(tmp_path / "grapevine@cache.service")],
+        ["systemd-analyze", "verify", str(tmp_path / f"{name}@cache.service")],
         capture_output=True, text=True, timeout=30, check=False,
     )  # fmt: skip
     assert (done.returncode, done.stderr) == (0, "")

@@ -1,0 +1,164 @@
+"""`grapevine restart --url`: a rolling restart of a cluster that systemd or a container engine supervises.
+
+One process at a time gets SHUTDOWN, and its supervisor starts it again, with the files and the version that
+are installed by then. A new `run_id` at the same address shows that it is back.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import shlex
+import subprocess
+from collections.abc import Sequence
+from functools import partial
+from typing import TYPE_CHECKING
+
+import trio
+
+from client.call import call
+from client.connection import TIMEOUT_MS, ConnectionLost, NoAnswer
+from client.discovery import discover, explain_no_answer
+from client.errors import Failed
+from client.health import SPARES_ALLOWED, find_troubles
+from client.node_view import NodeView, observe_all
+from client.resp import ErrorReply
+from client.topology import Address, BadView
+from deploy.local.interrupts import until_interrupted
+from deploy.local.spawn import describe_exit, last_words
+from deploy.local.unsaved import Unsaved
+from deploy.rolling import (
+    END_S,
+    HEALTHY_S,
+    ORDER,
+    POLL_S,
+    data_loss,
+    describe_changes,
+    parameters,
+    refuses_to_end,
+    saves_data,
+    wait_healthy,
+    wait_out_leases,
+    without_replica,
+)
+
+if TYPE_CHECKING:
+    from deploy.local.report import Reporter
+
+
+def restart_remote(address: Address, program: str | None, reporter: Reporter, *, force: bool) -> int:
+    """Returns 0 when every process has restarted and the cluster is healthy.
+
+    Args:
+        address: of any member.
+        program: a command line that restarts the process at {host} and {port}; None: SHUTDOWN.
+        force: also restart a node whose data would be lost.
+    """
+    try:
+        words = () if program is None else _split(program)
+        return trio.run(until_interrupted, partial(_roll, address, words, reporter, force))
+    except (Failed, NoAnswer, BadView) as error:
+        reporter.failed(str(error))
+        return 1
+
+
+def _split(program: str) -> list[str]:
+    try:
+        words = shlex.split(program)
+    except ValueError as error:
+        raise Failed(f"--exec: {error}") from None
+    if "{host}" not in program and "{port}" not in program:
+        raise Failed("--exec: the command must restart one process; name it with {host} and {port}")
+    return words
+
+
+async def _roll(
+    address: Address, words: Sequence[str], reporter: Reporter, force: bool, stop: trio.Event
+) -> int:
+    first, seen = await discover(address)
+    if isinstance(first, str):
+        raise Failed(explain_no_answer(address, first))
+    if not first.cluster or not first.ranges or not all(isinstance(each, NodeView) for each in seen.values()):
+        troubles = "; ".join(find_troubles(seen, SPARES_ALLOWED))
+        raise Failed(f"the cluster is not healthy, so nothing is restarted: {troubles}")
+    names = {each: str(each) for each in seen}
+    views = await wait_healthy(names)
+    waiting = set(views)
+    while waiting:
+        if stop.is_set():
+            reporter.note(f"interrupted: {', '.join(sorted(map(str, waiting)))} have not restarted")
+            return 130
+        for alone in () if force else waiting.intersection(without_replica(views)):
+            if not saves_data(await parameters(alone)):
+                raise data_loss(str(alone))
+        view = min((views[at] for at in waiting), key=lambda each: (ORDER.index(each.role), each.address))
+        before = await parameters(view.address)
+        reporter.progress(f"restarting {view.address}")
+        await (_run(words, view) if words else _shut_down(view.address))
+        await _wait_for_restart(view)
+        await wait_healthy(names)
+        await wait_out_leases(view.address)
+        views = await wait_healthy(names)
+        waiting.remove(view.address)
+        version = views[view.address].version
+        upgraded = "" if version == view.version else f"; version {view.version} -> {version}"
+        changes = describe_changes(before, await parameters(view.address))
+        reporter.note(f"{view.address} restarted{upgraded}{changes}")
+    versions = " and ".join(sorted({view.version for view in views.values()}))
+    reporter.note(
+        f"all {len(views)} processes have restarted, and the cluster is healthy (version {versions})"
+    )
+    return 0
+
+
+async def _shut_down(address: Address) -> None:
+    with contextlib.suppress(ConnectionLost):  # it exits without a reply
+        reply = await call(address, "SHUTDOWN")
+        if isinstance(reply, ErrorReply):
+            raise Failed(f"{address} refuses to shut down: {reply.text}")
+
+
+async def _run(words: Sequence[str], view: NodeView) -> None:
+    """Runs the user's command without a shell, so an announced address cannot add one of its own."""
+    kind = "router" if view.role == "router" else "node"
+    for name, value in (("host", view.address.host), ("port", str(view.address.port)), ("kind", kind)):
+        words = [word.replace(f"{{{name}}}", value) for word in words]
+    try:
+        done = await trio.run_process(words, capture_stdout=True, stderr=subprocess.STDOUT, check=False)
+    except OSError as error:
+        raise Failed(f"--exec: {words[0]}: {error.strerror}") from None
+    if done.returncode:
+        output = last_words(done.stdout.decode(errors="replace"))
+        raise Failed(f"{shlex.join(words)} {describe_exit(done.returncode)}: {output or 'no output'}")
+
+
+async def _wait_for_restart(old: NodeView) -> None:
+    """Returns when another process answers at this member's address.
+
+    Raises:
+        Failed: the old one does not end, or no new one starts.
+    """
+    address = old.address
+    began_s = answered_s = trio.current_time()
+    while True:
+        view = (await observe_all([address], TIMEOUT_MS))[address]
+        now_s = trio.current_time()
+        if isinstance(view, NodeView):
+            if view.info["run_id"] != old.info["run_id"]:
+                return
+            answered_s = now_s
+            if await refuses_to_end(address):
+                raise Failed(f"{address} cannot save its data, so it does not exit: see its log")
+            # A node that is not saving ends within seconds.
+            if now_s - began_s > (
+                END_S if view.info.get("grapevine_shutdown") == Unsaved.SAVING.value else HEALTHY_S
+            ):
+                raise Failed(f"{address} is still the same process: see its log, or check --exec")
+        elif "LOADING" in view:
+            answered_s = now_s
+        elif now_s - answered_s > HEALTHY_S:
+            raise Failed(
+                f"{address} has not come back, so no other process is stopped ({view}). See its log. Its"
+                " supervisor must restart it after a clean exit: Restart=always for systemd, restart:"
+                " unless-stopped for Docker"
+            )
+        await trio.sleep(POLL_S)

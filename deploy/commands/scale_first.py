@@ -1,0 +1,109 @@
+"""`grapevine scale --url` for members that have joined each other and have no slots: it forms the cluster."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from client.call import Refused, call_ok
+from client.discovery import discover
+from client.errors import Failed
+from client.node_view import NodeView
+from client.topology import Address
+from deploy.machines.roles import FirstRoles, first_roles, planned_nodes
+from gossip.shape import Shape
+from node.slots.shape_planner import PlannedNode, some
+
+if TYPE_CHECKING:
+    from deploy.screen import Screen
+
+LOOK_S: Final = 0.3
+JOIN_S: Final = 60.0  # for processes that have just been started
+STEADY_S: Final = 2.5  # longer than a member pauses between two attempts to join
+ORDER_MS: Final = 15_000  # for a command that the voters decide about
+
+
+async def form(address: Address, shape: Shape, screen: Screen, stop: trio.Event, *, dry_run: bool) -> bool:
+    """Assigns all slots and replicas. False if it was interrupted, or is a dry run.
+
+    Raises:
+        Failed: too few nodes have joined, or a member refuses.
+    """
+    views = await _wait_for_nodes(address, shape, screen, stop)
+    if stop.is_set():
+        return False
+    if any(view.ranges for view in views):
+        raise Failed(f"{address} has joined a cluster that has slots: see it with grapevine status")
+    if shape.shards > 1 and any(view.plain for view in views):
+        raise Failed("cluster mode is disabled here, so there is one shard")
+    nodes = planned_nodes(views, hosts_as_zones=True)
+    roles = first_roles(nodes, shape)
+    screen.note(f"forming {shape}")
+    screen.rows(("slots", "primary", "replicas"), _rows(nodes, roles))
+    if dry_run:
+        return False
+    places = {view.id: view.address for view in views}
+    slot_map = [word for primary, bounds in roles.slots.items() for word in (primary, *bounds)]
+    for primary in roles.slots:
+        await _order(places[primary], "ADDSHARD")
+    await call_ok(places[next(iter(roles.slots))], "CLUSTER", "ASSIGNSLOTS", *slot_map, timeout_ms=ORDER_MS)
+    for replica, primary in roles.replicas.items():
+        await _order(places[replica], "REPLICATE", primary)
+    return True
+
+
+async def _wait_for_nodes(address: Address, shape: Shape, screen: Screen, stop: trio.Event) -> list[NodeView]:
+    """All members, once there are enough nodes, all know each other, and that has held for STEADY_S."""
+    deadline_s = trio.current_time() + JOIN_S
+    before: set[str] = set()
+    since_s = trio.current_time()
+    while not stop.is_set():
+        _, seen = await discover(address)
+        views = [view for view in seen.values() if isinstance(view, NodeView)]
+        nodes = [view for view in views if view.role != "router"]
+        ids = {view.id for view in nodes}
+        strangers = [str(view.address) for view in views if not ids <= view.known_ids]
+        if ids != before or strangers:
+            before, since_s = ids, trio.current_time()
+        if len(nodes) >= shape.nodes and trio.current_time() - since_s >= STEADY_S:
+            return views
+        lack = f"{shape} need {shape.nodes} nodes, and {len(nodes)} have joined"
+        if trio.current_time() > deadline_s:
+            if len(nodes) >= shape.nodes:
+                raise Failed(
+                    f"the members do not all reach each other: check the bus ports of {some(strangers)}"
+                )
+            raise Failed(
+                f"{lack} ({', '.join(sorted(str(view.address) for view in nodes)) or 'none'}): see the logs"
+                " of the others, and check that their bus ports are open for TCP and UDP"
+            )
+        screen.progress(lack if len(nodes) < shape.nodes else "waiting for the members to find each other")
+        await trio.sleep(LOOK_S)
+    return []
+
+
+async def _order(address: Address, *words: str) -> None:
+    """Repeats a CLUSTER command until the node accepts it: gossip may not have reached it yet."""
+    deadline_s = trio.current_time() + ORDER_MS / 1000
+    while True:
+        try:
+            await call_ok(address, "CLUSTER", *words, timeout_ms=ORDER_MS)
+        except Refused:
+            if trio.current_time() > deadline_s:
+                raise
+            await trio.sleep(LOOK_S)
+        else:
+            return
+
+
+def _rows(nodes: list[PlannedNode], roles: FirstRoles) -> list[tuple[str, str, str]]:
+    names = {node.id: node.name for node in nodes}
+    return [
+        (
+            f"{first}-{last}",
+            names[primary],
+            ", ".join(names[replica] for replica, of in roles.replicas.items() if of == primary),
+        )
+        for primary, (first, last) in roles.slots.items()
+    ]

@@ -1,0 +1,260 @@
+"""`grapevine setup`: writes what each machine of a cluster needs, or a Compose file for one host.
+
+    DIR/setup.json, shared.conf     the options so far, and the user's parameters
+    DIR/password, tls/              made once; tls/ca.key never leaves this directory
+    DIR/HOST/                       install.sh, the units, the wheel, and etc/ for /etc/grapevine
+    DIR/compose.yaml, containers/   with --compose
+
+Each run keeps the secrets and the earlier options, and writes everything else anew.
+"""
+
+from __future__ import annotations
+
+import json
+import shlex
+import shutil
+import socket
+import zipfile
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass, replace
+from ipaddress import ip_address
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from deploy.local.certificates import make_authority, write_certificate
+from deploy.local.password import make_password, password_file, read_password
+from deploy.local.plan import PlanError
+from deploy.local.tls_files import ca_file, tls_directory
+from deploy.machines.compose import compose_file
+from deploy.machines.layout import CONTAINERS, NODES_IN_COMPOSE, SUBNET, Layout, Member, parse_hosts, seeds_of
+from deploy.machines.member_config import check_shared, member_config
+from node.config.config import Config, ConfigError
+from node.config.config_file import ConfigFile, UnreadableFile, read_typed, replace_file
+
+if TYPE_CHECKING:
+    from deploy.local.report import Reporter
+
+DEPLOY: Final = Path(__file__).parents[1]
+UNITS: Final = ("grapevine@.service", "grapevine-router@.service")
+LAYOUT_FILE: Final = "setup.json"
+SHARED_FILE: Final = "shared.conf"
+WHEELS: Final = "grapevine_cache-*.whl"
+ZONES_MIN: Final = 3  # with fewer, one zone holds a majority of the voters
+
+
+@dataclass(frozen=True, slots=True)
+class SetupOptions:
+    """The options as given; None keeps what an earlier run chose."""
+
+    directory: Path
+    hosts: Sequence[str] = ()
+    without: Sequence[str] = ()
+    compose: bool = False
+    subnet: str | None = None
+    nodes: int | None = None
+    port: int | None = None
+    router_port: int | None = None
+    settings: Sequence[str] = ()
+    wheel: Path | None = None
+
+
+def setup(options: SetupOptions, reporter: Reporter) -> int:
+    """Returns 0 when all files are written. Wrong options change nothing."""
+    directory = options.directory
+    try:
+        before = _read_layout(directory)
+        layout = _merged(before, options)
+        members = layout.members(_addresses(layout))
+        shared_file = directory / SHARED_FILE
+        shared = Config.load(shared_file if shared_file.exists() else None, options.settings)
+        check_shared(shared, members)
+        _check_wheel(options.wheel, layout)
+        if before is not None:
+            _check_secrets(directory)
+        read_password(directory)
+
+        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        directory.chmod(0o700)
+        replace_file(directory / ".gitignore", b"# This directory holds secrets.\n*\n")
+        make_password(directory)
+        make_authority(directory)
+        _keep_settings(shared_file, shared)
+        if options.wheel is not None:
+            _keep_wheel(options.wheel, directory)
+        replace_file(directory / LAYOUT_FILE, json.dumps(asdict(layout), indent=1).encode() + b"\n")
+        for host in set(before.zones if before else ()) - set(layout.zones):
+            shutil.rmtree(directory / host, ignore_errors=True)
+        _write_all(directory, layout, members, shared)
+    except (PlanError, ConfigError, UnreadableFile) as error:
+        reporter.failed(str(error))
+        return 1
+    except OSError as error:
+        reporter.failed(f"{error.filename or directory}: {error.strerror or error}")
+        return 1
+    for line in _next_steps(directory, layout, members, new=before is None):
+        reporter.note(line)
+    return 0
+
+
+def _read_layout(directory: Path) -> Layout | None:
+    file = directory / LAYOUT_FILE
+    try:
+        layout = Layout(**json.loads(read_typed(file)))
+        parse_hosts([f"{host}={zone}" for host, zone in layout.zones.items()])
+    except FileNotFoundError:
+        ours = {SHARED_FILE, ".gitignore", password_file(directory).name, tls_directory(directory).name}
+        others = [each for each in directory.glob("*") if each.name not in ours and not each.match(WHEELS)]
+        if others:
+            raise PlanError(
+                f"--dir {directory} has other files, such as {others[0].name}: choose another"
+            ) from None
+        return None
+    except (ValueError, TypeError, AttributeError) as error:
+        raise PlanError(f"{file} is damaged: {error}") from None
+    return layout
+
+
+def _merged(before: Layout | None, options: SetupOptions) -> Layout:
+    zones = dict(before.zones) if before else {}
+    for host in parse_hosts(options.without):
+        if zones.pop(host, None) is None:
+            raise PlanError(f"--without {host}: {options.directory} has no such machine")
+    for host, zone in parse_hosts(options.hosts).items():
+        if host in (tls_directory(Path()).name, password_file(Path()).name, SHARED_FILE, LAYOUT_FILE):
+            raise PlanError(f"{host}: a file of the directory has that name; give the machine's IP address")
+        zones[host] = zone or zones.get(host) or host[:64]
+    subnet = options.subnet or (before.subnet if before else "") or (SUBNET if options.compose else "")
+    if before is None:
+        before = Layout(zones, subnet, nodes=NODES_IN_COMPOSE) if subnet else Layout(zones)
+    elif (options.port or before.port, options.router_port or before.router_port) != (
+        before.port,
+        before.router_port,
+    ):
+        raise PlanError(
+            f"the cluster in {options.directory} has --port {before.port} and --router-port"
+            f" {before.router_port}. A port names a process and its data: for other ports, use a new --dir"
+        )
+    return replace(
+        before, zones=zones, subnet=subnet, nodes=before.nodes if options.nodes is None else options.nodes,
+        port=options.port or before.port, router_port=options.router_port or before.router_port,
+    )  # fmt: skip
+
+
+def _addresses(layout: Layout) -> dict[str, str]:
+    """The IP address of each host. Names are resolved here: on its own machine, one may mean the loopback."""
+    addresses: dict[str, str] = {}
+    for host in layout.zones:
+        try:
+            found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+        except socket.gaierror as error:
+            raise PlanError(f"{host}: {error.strerror}; give the machine's IP address") from None
+        address = ip_address(min(found, key=lambda each: each[0])[4][0])  # IPv4 first
+        if address.is_unspecified or address.is_multicast or (address.is_loopback and str(address) != host):
+            raise PlanError(f"{host} means {address} here: give the IP address at which the others reach it")
+        for other, known in addresses.items():
+            if known == str(address) or ip_address(known).version != address.version:
+                raise PlanError(
+                    f"{other} is {known} and {host} is {address}: each machine needs its own address, and"
+                    " all need IPv4 or all IPv6"
+                )
+        addresses[host] = str(address)
+    return addresses
+
+
+def _check_wheel(wheel: Path | None, layout: Layout) -> None:
+    if wheel is None:
+        return
+    if layout.subnet:
+        raise PlanError("--wheel: containers run the image that `make image` builds")
+    if not wheel.match(WHEELS) or not zipfile.is_zipfile(wheel):
+        raise PlanError(f"--wheel {wheel}: not a wheel of Grapevine; `make wheel` writes one into dist/")
+
+
+def _check_secrets(directory: Path) -> None:
+    """New secrets would lock the machines that get them out of the running cluster."""
+    keys = tls_directory(directory)
+    for file in (password_file(directory), ca_file(directory), keys / "ca.key", keys / "gossip.keys"):
+        if not file.exists() or not read_typed(file).strip():
+            raise PlanError(f"{file} is missing or empty: restore it, or use a new --dir for a new cluster")
+
+
+def _keep_settings(file: Path, shared: Config) -> None:
+    """Puts the values of --set into the user's file. Its other lines stay."""
+    if not file.exists():
+        replace_file(file, b"# Parameters for all processes. After a change, run grapevine setup again.\n")
+    if shared.on_command_line:
+        old = ConfigFile.read(file)
+        lines = [line for line in old.lines if line.lower().partition(" ")[0] not in shared.on_command_line]
+        old.write([*lines, *shared.lines(shared.on_command_line, users=False)])
+
+
+def _keep_wheel(wheel: Path, directory: Path) -> None:
+    replace_file(directory / wheel.name, wheel.read_bytes())
+    for older in directory.glob(WHEELS):
+        if older.name != wheel.name:
+            older.unlink()
+
+
+def _write_all(directory: Path, layout: Layout, members: Sequence[Member], shared: Config) -> None:
+    password, seeds = read_password(directory), seeds_of(members)
+    for host in dict.fromkeys(each.host for each in members):
+        here = [each for each in members if each.host == host]
+        configs = {each.config_name: member_config(each, seeds, password, shared) for each in here}
+        addresses = [each.address.host for each in here]
+        if layout.subnet:
+            files = directory / CONTAINERS
+            _write_etc(directory, files, configs, [*addresses, "localhost", "127.0.0.1"])
+            for each in (files, *files.iterdir()):  # `directory` keeps the other users of this host out
+                each.chmod(0o750 if each.is_dir() else 0o640)
+            compose = compose_file(members, layout.subnet, files.stat().st_gid)
+            replace_file(directory / "compose.yaml", compose.encode())
+        else:
+            _write_machine(directory, directory / host, here)
+            _write_etc(directory, directory / host / "etc", configs, [*addresses, host])
+
+
+def _write_machine(directory: Path, target: Path, members: Sequence[Member]) -> None:
+    target.mkdir(mode=0o700, exist_ok=True)
+    for older in target.glob(WHEELS):
+        older.unlink()
+    for source in (DEPLOY / "machines/install.sh", *(DEPLOY / unit for unit in UNITS)):
+        shutil.copyfile(source, target / source.name)
+    wheel = next(directory.glob(WHEELS), None)
+    if wheel is not None:
+        shutil.copyfile(wheel, target / wheel.name)
+    # By name, because a copy over an earlier one leaves the older wheel there.
+    (target / "wheel").write_text(f"{wheel.name if wheel else ''}\n")
+    (target / "address").write_text(f"{members[0].address.host}\n")
+    (target / "units").write_text("".join(f"{each.unit}\n" for each in members))
+
+
+def _write_etc(directory: Path, target: Path, configs: Mapping[str, str], names: Sequence[str]) -> None:
+    """The files for /etc/grapevine. The folder itself stays, because running containers have it mounted."""
+    target.mkdir(mode=0o700, exist_ok=True)
+    for name, text in configs.items():
+        replace_file(target / name, text.encode())
+    for name in ("ca.crt", "gossip.keys"):
+        replace_file(target / name, (tls_directory(directory) / name).read_bytes())
+    write_certificate(directory, target, names)
+
+
+def _next_steps(directory: Path, layout: Layout, members: Sequence[Member], *, new: bool) -> list[str]:
+    def quoted(path: Path) -> str:
+        return shlex.quote(str(path))
+
+    nodes = sum(each.kind == "node" for each in members)
+    access = f"-u rediss://{members[0].address} --cacert {quoted(ca_file(directory))}"
+    lines = [f"wrote the files for {nodes} nodes and {len(members) - nodes} routers into {directory}"]
+    if layout.subnet:
+        lines.append(f"start    docker compose --project-directory {quoted(directory)} up --detach")
+    else:
+        lines.append(f"start    copy {directory}/HOST to each machine, and run its install.sh there as root")
+    lines.append(f"password export REDISCLI_AUTH=$(cat {quoted(password_file(directory))})")
+    if new:
+        shape = f"--shards {max(1, nodes // 2)} --replicas {min(1, nodes - 1)}"
+        lines.append(f"form     grapevine scale {shape} {access}")
+    else:
+        lines.append(f"apply    grapevine restart {access}   (if parameters or the wheel have changed)")
+    if layout.zones and len(set(layout.zones.values())) < ZONES_MIN:
+        lines.append(f"warning: with fewer than {ZONES_MIN} zones, the loss of one can stop the cluster")
+    return lines

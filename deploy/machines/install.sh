@@ -1,0 +1,53 @@
+#!/bin/sh
+# Installs the files of this directory, which grapevine setup wrote for one machine, and starts its processes.
+# Run it as root. It restarts nothing: grapevine restart does that, one process at a time.
+# PYTHON names the interpreter for the wheel (default: python3).
+set -eu
+cd "$(dirname "$0")"
+umask 022
+
+fail() {
+    printf 'grapevine: %s\n' "$*" >&2
+    exit 1
+}
+
+python=${PYTHON:-python3}
+address=$(cat address)
+[ "$(id -u)" = 0 ] || fail "run $0 as root"
+[ -d /run/systemd/system ] || fail "this machine does not run systemd"
+"$python" -c 'import socket, sys; socket.socket(socket.getaddrinfo(sys.argv[1], 0)[0][0]).bind((sys.argv[1], 0))' \
+    "$address" 2>/dev/null || fail "these files are for $address: this machine does not have that address, or has no $python"
+
+# Each wheel gets its own environment. A running process imports modules late, and must find its own version.
+wheel=$(cat wheel)
+if [ -n "$wheel" ]; then
+    [ -L /opt/grapevine ] || [ ! -e /opt/grapevine ] ||
+        fail "/opt/grapevine must become a link: stop the processes that use it, and move it away"
+    version=${wheel#grapevine_cache-}
+    home=/opt/grapevine-${version%%-*}-$(sha256sum "$wheel" | cut -c1-8)
+    if [ ! -e "$home/installed" ]; then
+        "$python" -m venv --clear "$home" || fail "cannot create $home (Debian, Ubuntu: apt-get install python3-venv)"
+        "$home/bin/pip" install --quiet --disable-pip-version-check "./${wheel}[s3]" ||
+            fail "cannot install $wheel with $("$python" --version): the wheel must be built for that version, and pip needs its index"
+        touch "$home/installed"
+    fi
+    ln -sfn "$home" /opt/grapevine.new
+    mv -T /opt/grapevine.new /opt/grapevine
+fi
+[ -x /opt/grapevine/bin/grapevine ] || fail "/opt/grapevine/bin/grapevine is missing: run grapevine setup with --wheel FILE"
+
+# The units run as dynamic users, who read the password and the keys through this group.
+getent group grapevine-keys >/dev/null || groupadd --system grapevine-keys
+install -d /etc/grapevine
+for file in etc/*; do
+    install -m 640 -g grapevine-keys "$file" /etc/grapevine/.new
+    mv /etc/grapevine/.new "/etc/grapevine/${file#etc/}"
+done
+for template in *@.service; do
+    install -m 644 "$template" /etc/systemd/system/
+    install -d "/etc/systemd/system/$template.d"
+    printf '[Service]\nSupplementaryGroups=grapevine-keys\n' >"/etc/systemd/system/$template.d/keys.conf"
+done
+systemctl daemon-reload
+xargs systemctl enable --quiet --now <units
+printf 'grapevine: %s runs %s\n' "$address" "$(xargs <units)"

@@ -1,0 +1,149 @@
+"""Which processes run where, in a cluster that `grapevine setup` describes. No I/O."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from ipaddress import IPv4Network, ip_address
+from typing import Final
+
+from client.ports import BUS_OFFSET
+from client.topology import Address
+from deploy.local.plan import PORT_MAX, Kind, PlanError, is_beside_bus
+
+NODES_PER_MACHINE: Final = 2
+NODES_IN_COMPOSE: Final = 6
+NODES_MAX: Final = 200
+SEEDS_MAX: Final = 5
+CONTAINERS: Final = "containers"  # in place of a host's name
+SUBNET: Final = "172.30.77.0/24"
+ROUTER_OFFSET: Final = 9  # in the subnet; the engine takes the first addresses, and the nodes follow
+_HOST_NAME: Final = re.compile(r"(?![0-9.]+\Z)[a-z0-9]([a-z0-9-]{0,62}\.)*[a-z0-9-]{0,63}(?<![.-])")
+_ZONE: Final = re.compile(r"[\w.:-]{1,64}", re.ASCII)
+
+
+@dataclass(frozen=True, slots=True)
+class Member:
+    """One process.
+
+    Attributes:
+        host: its machine as the user named it, or CONTAINERS.
+        index: its place among the processes that share its IP address, from 0.
+    """
+
+    kind: Kind
+    host: str
+    address: Address
+    zone: str
+    index: int
+
+    @property
+    def name(self) -> str:
+        """Of its Compose service."""
+        return f"{self.kind}-{self.address.port}"
+
+    @property
+    def config_name(self) -> str:
+        """The file that its systemd unit reads."""
+        return f"{'router-' if self.kind == 'router' else ''}{self.address.port}.conf"
+
+    @property
+    def unit(self) -> str:
+        return f"grapevine{'-router' if self.kind == 'router' else ''}@{self.address.port}.service"
+
+
+@dataclass(frozen=True, slots=True)
+class Layout:
+    """The options of `grapevine setup`, which its directory remembers.
+
+    Attributes:
+        zones: by host; empty for Compose.
+        subnet: of the containers; '' for machines.
+        nodes: on each machine, or in the Compose file.
+    Raises:
+        PlanError: no cluster can look like this.
+    """
+
+    zones: Mapping[str, str] = field(default_factory=dict)
+    subnet: str = ""
+    nodes: int = NODES_PER_MACHINE
+    port: int = 7000
+    router_port: int = 6379
+
+    def __post_init__(self) -> None:
+        if bool(self.zones) == bool(self.subnet):
+            raise PlanError(
+                "name either the machines, as in grapevine setup 10.0.0.1 10.0.0.2 10.0.0.3, or --compose;"
+                " one directory cannot have both"
+            )
+        if not 1 <= self.nodes <= NODES_MAX:
+            raise PlanError(f"--nodes {self.nodes}: choose 1 to {NODES_MAX}")
+        for option, last in (("--port", self.node_ports[-1]), ("--router-port", self.router_port)):
+            if last + BUS_OFFSET > PORT_MAX:
+                raise PlanError(f"{option}: port {last} leaves no room for its bus, {BUS_OFFSET} higher")
+        if self.router_port in self.node_ports or is_beside_bus(self.router_port, self.node_ports):
+            raise PlanError(f"--router-port {self.router_port}: it or its bus collides with a node's ports")
+        if self.subnet:
+            try:
+                IPv4Network(self.subnet)[ROUTER_OFFSET + self.nodes + 1]
+            except (ValueError, IndexError):
+                raise PlanError(
+                    f"--subnet {self.subnet}: choose an IPv4 network with room for {self.nodes} nodes, such"
+                    f" as {SUBNET}"
+                ) from None
+
+    @property
+    def node_ports(self) -> range:
+        return range(self.port, self.port + self.nodes)
+
+    def members(self, addresses: Mapping[str, str]) -> list[Member]:
+        """The nodes and the router of each host. `addresses`: the IP address of each."""
+        ports: list[tuple[Kind, int]] = [("router", self.router_port)]
+        ports += [("node", port) for port in self.node_ports]
+        if self.subnet:
+            first = IPv4Network(self.subnet)[ROUTER_OFFSET]
+            return [
+                Member(kind, CONTAINERS, Address(str(first + index), port), "", 0)
+                for index, (kind, port) in enumerate(ports)
+            ]
+        return [
+            Member(kind, host, Address(addresses[host], port), zone, index)
+            for host, zone in self.zones.items()
+            for index, (kind, port) in enumerate(ports)
+        ]
+
+
+def seeds_of(members: Sequence[Member]) -> list[Address]:
+    """The members that all others join: one node at each of the first few IP addresses."""
+    first: dict[str, Address] = {}
+    for member in members:
+        if member.kind == "node":
+            first.setdefault(member.address.host, member.address)
+    return list(first.values())[:SEEDS_MAX]
+
+
+def parse_hosts(words: Sequence[str]) -> dict[str, str]:
+    """Zones by host, from words such as `10.0.0.1=a` or `one,two`; '' where no zone is given.
+
+    Raises:
+        PlanError: a word is no host, or a host comes twice.
+    """
+    zones: dict[str, str] = {}
+    for word in " ".join(words).replace(",", " ").split():
+        host, equals, zone = word.partition("=")
+        try:
+            host = str(ip_address(host.removeprefix("[").removesuffix("]")))
+        except ValueError:
+            host = host.lower()
+            if not _HOST_NAME.fullmatch(host):
+                raise PlanError(
+                    f"{word}: write a machine as HOST or HOST=ZONE, with a name or an IP address, and"
+                    " without a user or a port"
+                ) from None
+        if equals and not _ZONE.fullmatch(zone):
+            raise PlanError(f"{word}: a zone has 1 to 64 letters, digits, dots and hyphens")
+        if host in zones:
+            raise PlanError(f"{host} is named twice")
+        zones[host] = zone
+    return zones

@@ -1,0 +1,73 @@
+"""The configuration file of one member of a cluster that `grapevine setup` describes. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from client.ports import BUS_OFFSET
+from client.topology import Address
+from deploy.local.plan import PORT_MAX, PlanError
+from deploy.machines.layout import Member
+from node.config.config import Config
+from node.config.config_file import quote
+
+INSTALLED: Final = "/etc/grapevine"  # where a process finds its files, also in a container
+
+# Parameters that the shared file must not have, and what to use instead.
+_MANAGED: Final = {
+    **dict.fromkeys(("requirepass", "masterauth"), "write the password into the file `password`"),
+    **dict.fromkeys(("bind", "join", "cluster-announce-ip"), "it follows from the list of machines"),
+    **dict.fromkeys(("port", "tls-port", "cluster-port"), "use --port and --router-port"),
+    **dict.fromkeys(("cluster-announce-port", "cluster-announce-bus-port"), "each process has its own"),
+    **dict.fromkeys(("cluster-announce-tls-port", "cluster-announce-hostname"), "each process has its own"),
+    **dict.fromkeys(("dir", "logfile", "pidfile", "daemonize"), "the supervisor takes care of that"),
+    **dict.fromkeys(("cluster-enabled", "replication-group", "replicaof"), "the machines form a cluster"),
+    "zone": "write a machine as HOST=ZONE",
+}
+_OF_ROUTERS: Final = ("memcached-port", "memcached-tls-port")
+_SECURITY: Final = (
+    f"tls-cert-file {INSTALLED}/node.crt",
+    f"tls-key-file {INSTALLED}/node.key",
+    f"tls-ca-cert-file {INSTALLED}/ca.crt",
+    "tls-auth-clients no",
+    "tls-replication yes",
+    "tls-cluster yes",
+    f"gossip-key-file {INSTALLED}/gossip.keys",
+)
+
+
+def check_shared(shared: Config, members: Sequence[Member]) -> None:
+    """Raises PlanError if these parameters cannot be given to all members."""
+    for name in sorted(shared.given & _MANAGED.keys()):
+        raise PlanError(f"{name} cannot be set for all processes: {_MANAGED[name]}")
+    if first := shared.integer("http-port"):
+        ports = {first + each.index for each in members}
+        taken = {each.address.port + offset for each in members for offset in (0, BUS_OFFSET)}
+        if ports & taken or max(ports) > PORT_MAX:
+            raise PlanError(f"http-port {first}: the processes need {first} to {max(ports)}; choose others")
+
+
+def member_config(member: Member, seeds: Sequence[Address], password: str, shared: Config) -> str:
+    """The text of the file. The user's parameters follow the TLS files, so they can name others."""
+    own = [
+        f"bind {member.address.host}",
+        "port 0",
+        f"tls-port {member.address.port}",
+        "cluster-enabled yes",
+        f"join {' '.join(map(str, seeds))}",
+        f"requirepass {quote(password)}",
+        f"masterauth {quote(password)}",
+    ]
+    if member.zone:
+        own.append(f"zone {member.zone}")
+    if first := shared.integer("http-port"):
+        own.append(f"http-port {first + member.index}")
+    left_out = {"http-port", *(_OF_ROUTERS if member.kind == "node" else ())}
+    lines = [
+        "# Written by grapevine setup. To change parameters, edit its shared.conf and run it again.",
+        *own,
+        *_SECURITY,
+        *shared.lines(shared.given - left_out),
+    ]
+    return "".join(f"{line}\n" for line in lines)

@@ -1,0 +1,109 @@
+"""The rules of a rolling restart, whoever starts the processes again: the launcher, systemd or Docker."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Final
+
+import trio
+
+from client.call import call_ok
+from client.connection import TIMEOUT_MS
+from client.errors import Failed
+from client.health import SPARES_ALLOWED, find_troubles
+from client.node_view import NodeView, observe_all
+from client.topology import Address, BadView, parse_info
+from deploy.local.unsaved import Unsaved
+from node.config.redis_conf import BY_ANY_NAME, EFFECTIVE_PARAMETERS
+
+POLL_S: Final = 0.2
+HEALTHY_S: Final = 60.0  # for the cluster to recover; loading and copying data do not count
+END_S: Final = 600.0  # for a process to save its data and end
+ORDER: Final = ("replica", "primary", "router")
+
+
+async def wait_healthy(
+    names: Mapping[Address, str], check: Callable[[], None] = lambda: None
+) -> dict[Address, NodeView]:
+    """All members, once each answers and each replica could take over.
+
+    Args:
+        names: what messages call each member.
+        check: called before each look; it may raise.
+    Raises:
+        Failed: not within HEALTHY_S.
+    """
+    deadline_s = trio.current_time() + HEALTHY_S
+    while True:
+        check()
+        seen = await observe_all(names, TIMEOUT_MS)
+        views = {at: view for at, view in seen.items() if isinstance(view, NodeView)}
+        troubles = find_troubles(seen, SPARES_ALLOWED) or [
+            f"{names[at]} is not in sync"
+            for at, view in views.items()
+            if view.role == "replica" and not await is_in_sync(view)
+        ]
+        if not troubles:
+            return views
+        if any(view.loading for view in views.values()):
+            deadline_s = trio.current_time() + HEALTHY_S
+        if trio.current_time() > deadline_s:
+            raise Failed(f"the cluster is not healthy, so no other node is stopped: {'; '.join(troubles)}")
+        await trio.sleep(POLL_S)
+
+
+async def wait_out_leases(address: Address) -> None:
+    """A voter that has just started helps nobody take over until the leases it may have granted are over."""
+    await trio.sleep(int((await parameters(address))["lease-ms"]) / 1000)
+
+
+def without_replica(views: Mapping[Address, NodeView]) -> list[Address]:
+    """The primaries that hold the only copy of their slots."""
+    replicated = {view.primary_id for view in views.values()}
+    return [address for address, view in views.items() if view.owned and view.id not in replicated]
+
+
+def saves_data(values: Mapping[str, str]) -> bool:
+    """Whether a node with these parameters writes its data to disk."""
+    return values["appendonly"] == "yes" or bool(values["save"])
+
+
+def data_loss(name: str) -> Failed:
+    """The refusal to restart a primary whose data would be lost."""
+    return Failed(
+        f"{name} has no replica and would not find its data on disk: add replicas (grapevine scale"
+        " --replicas 1), or accept the loss with --force"
+    )
+
+
+async def refuses_to_end(address: Address) -> bool:
+    """Whether a node was told to end, and goes on because it cannot save."""
+    try:
+        info = parse_info(await call_ok(address, "INFO", "persistence"), address)
+    except (Failed, BadView):  # it is exiting
+        return False
+    return info.get("grapevine_shutdown") == Unsaved.REFUSED.value
+
+
+async def is_in_sync(replica: NodeView) -> bool:
+    """Whether the voters count this replica as one that could take over."""
+    info = parse_info(await call_ok(replica.address, "INFO", "cluster"), replica.address)
+    return replica.id in info.get("grapevine_in_sync", "").split(",")
+
+
+async def parameters(address: Address) -> dict[str, str]:
+    """The present values of all parameters of a member."""
+    reply = await call_ok(address, "CONFIG", "GET", "*")
+    assert isinstance(reply, list)
+    words = [word.decode(errors="replace") for word in reply if isinstance(word, bytes)]
+    return dict(zip(words[::2], words[1::2], strict=True))
+
+
+def describe_changes(before: Mapping[str, str], after: Mapping[str, str]) -> str:
+    """What a restart has changed. It also takes back each CONFIG SET, and people should see that."""
+    names = [each.name for each in EFFECTIVE_PARAMETERS if each.name in before and each.name in after]
+    return "".join(
+        f"; {name} changed" if BY_ANY_NAME[name].secret else f"; {name} {before[name]!r} -> {after[name]!r}"
+        for name in names
+        if before[name] != after[name]
+    )

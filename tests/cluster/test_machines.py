@@ -1,0 +1,89 @@
+"""The light case of `make machines`: the files of `grapevine setup`, at three loopback addresses."""
+
+import json
+import socket
+import subprocess
+import sys
+import threading
+from contextlib import ExitStack, contextmanager
+
+import pytest
+from redis.cluster import RedisCluster
+
+from client.ports import free_ports
+from deploy.cli import main
+from tests.cluster.local import HERE, grapevine
+from tests.waiting import wait_until
+
+pytestmark = pytest.mark.slow
+
+HOSTS = ("127.0.0.2", "127.0.0.3", "127.0.0.4")
+
+
+@contextmanager
+def supervised(kind, config, directory):
+    """Starts the process again whenever it ends, as the systemd units do."""
+    words = [sys.executable, "-m", "deploy.cli", kind, "--config", config, "--dir", directory]
+    lock, children = threading.Lock(), []
+
+    def supervise():
+        while lock.acquire(blocking=False):
+            children.append(subprocess.Popen(words, cwd=HERE))
+            lock.release()
+            if children[-1].wait():
+                return
+
+    thread = threading.Thread(target=supervise)
+    thread.start()
+    try:
+        yield
+    finally:
+        with lock:
+            for child in children:
+                child.kill()
+            thread.join()
+
+
+def test_a_cluster_is_set_up_formed_and_restarted(tmp_path):
+    port, router = free_ports(2)
+    place = tmp_path / "cluster"
+    setup = ["setup", *HOSTS, "--dir", str(place), "--nodes", "1", "--port", str(port)]
+    assert main([*setup, "--router-port", str(router)]) == 0
+    configs = list(place.glob("*/etc/*.conf"))
+    for file in configs:
+        file.write_text(file.read_text().replace("/etc/grapevine", str(file.parent)))
+    ca, password = str(place / "tls/ca.crt"), place / "password"
+    access = ("-u", f"rediss://{HOSTS[0]}:{router}", "--cacert", ca, "--password-file", str(password))
+
+    def client():
+        return RedisCluster(HOSTS[1], port, ssl=True, ssl_ca_certs=ca, password=password.read_text().strip())
+
+    with ExitStack() as stack:
+        for host in HOSTS:
+            stack.enter_context(supervised("node", place / host / f"etc/{port}.conf", tmp_path / host))
+        stack.enter_context(
+            supervised("router", place / HOSTS[0] / f"etc/router-{router}.conf", tmp_path / "r")
+        )
+        wait_until(lambda: listens(HOSTS[0], router), within_s=120)
+        formed = grapevine("scale", "--shards", "1", "--replicas", "2", *access, timeout_s=300)
+        assert formed.returncode == 0, formed.stdout + formed.stderr
+        with client() as cache:
+            cache.set("greeting", "hello")
+        for file in configs:
+            file.write_text(f"{file.read_text()}hz 7\n")
+
+        failed = grapevine("restart", "--exec", "false {port}", *access, timeout_s=300)
+        assert (failed.returncode, f"false {port} ended with status 1" in failed.stderr) == (1, True)
+        done = grapevine("restart", *access, timeout_s=500)
+        assert (done.returncode, done.stdout.count("hz '10' -> '7'")) == (0, 4), done.stdout + done.stderr
+        with client() as cache:
+            assert cache.get("greeting") == b"hello"
+        names = {
+            each["node"] for each in json.loads(grapevine("status", "--json", *access).stdout)["members"]
+        }
+        assert names == {f"{HOSTS[0]}:{router}", *(f"{host}:{port}" for host in HOSTS)}
+
+
+def listens(host, port):
+    with socket.socket() as probe:
+        return probe.connect_ex((host, port)) == 0

@@ -1,0 +1,134 @@
+"""`grapevine setup` writes files that the processes accept, keeps its secrets, and refuses bad input."""
+
+import stat
+import zipfile
+from ipaddress import ip_address
+
+import pytest
+import yaml
+from cryptography import x509
+
+from deploy.cli import main
+from node.config.config import Config
+
+HOSTS = ("10.0.0.1", "10.0.0.2=b", "10.0.0.3")
+
+
+@pytest.fixture(autouse=True)
+def _in_an_empty_directory(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def files_of(directory):
+    return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
+
+
+def wheel(path):
+    zipfile.ZipFile(path, "w").close()
+    return str(path)
+
+
+def test_each_machine_gets_its_own_address_and_certificate_but_not_the_key_of_the_ca(tmp_path):
+    assert main(["setup", *HOSTS, "--set", "http-port=9100", "--set", "memcached-port=11211"]) == 0
+    place = tmp_path / "cluster"
+    assert stat.S_IMODE(place.stat().st_mode) == 0o700
+    configs = [Config.load(place / "10.0.0.2/etc" / f"{name}.conf") for name in ("router-6379", 7000, 7001)]
+    for config in configs:
+        assert (config.text("bind"), config.text("zone"), config.integer("port")) == ("10.0.0.2", "b", 0)
+        assert config.text("join") == "10.0.0.1:7000 10.0.0.2:7000 10.0.0.3:7000"
+        assert config.text("requirepass") == (place / "password").read_text().strip()
+    assert [(each.integer("http-port"), each.integer("memcached-port")) for each in configs] == [
+        (9100, 11211), (9101, 0), (9102, 0),
+    ]  # fmt: skip
+    certificate = x509.load_pem_x509_certificate((place / "10.0.0.2/etc/node.crt").read_bytes())
+    names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    assert [each.value for each in names] == [ip_address("10.0.0.2")]
+    assert (place / "tls/ca.key").read_bytes() not in files_of(place / "10.0.0.2").values()
+
+
+def test_a_later_run_keeps_secrets_options_and_the_users_lines(tmp_path):
+    place, first = tmp_path / "cluster", wheel(tmp_path / "grapevine_cache-1-x.whl")
+    assert (
+        main(["setup", *HOSTS, "--nodes", "3", "--wheel", first, "--set", "save=60 1", "--set", "hz=5"]) == 0
+    )
+    secrets = files_of(place / "tls"), (place / "password").read_text()
+    with (place / "shared.conf").open("a") as file:
+        file.write("# mine\nuser shop on >secret ~shop:* +@all\n")
+    second = wheel(tmp_path / "grapevine_cache-2-x.whl")
+    assert main(["setup", "10.0.0.4", "--without", "10.0.0.1", "--wheel", second, "--set", "save=9 9"]) == 0
+    assert main(["setup"]) == 0
+    assert (files_of(place / "tls"), (place / "password").read_text()) == secrets
+    assert sorted(each.name for each in place.glob("10.*")) == ["10.0.0.2", "10.0.0.3", "10.0.0.4"]
+    assert {each.name for each in place.rglob("*.whl")} == {"grapevine_cache-2-x.whl"}
+    config = Config.load(place / "10.0.0.2/etc/7002.conf")
+    assert (config.text("zone"), config.shown()["save"], config.integer("hz")) == ("b", "9 9", 5)
+    assert config.user_lines == ["shop on >secret ~shop:* +@all"]
+    assert "# mine" in (place / "shared.conf").read_text()
+
+
+@pytest.mark.parametrize("password", ['a "b" \\ #c', "#first", "pässword"])
+def test_the_users_own_password_is_taken(tmp_path, password):
+    (tmp_path / "cluster").mkdir()
+    (tmp_path / "cluster/password").write_bytes(f"{password}\r\n".encode("utf-16"))
+    assert main(["setup", *HOSTS]) == 0
+    assert Config.load(tmp_path / "cluster/10.0.0.1/etc/7000.conf").text("masterauth") == password
+
+
+@pytest.mark.parametrize(
+    ("words", "reason"),
+    [
+        ("root@10.0.0.4", "without a user or a port"),
+        ("10.0.0.4:7000", "without a user or a port"),
+        ("../elsewhere", "HOST=ZONE"),
+        ("10.0.0.256", "HOST=ZONE"),
+        ("10.0.0.4=", "a zone has"),
+        ("10.0.0.4,10.0.0.4", "named twice"),
+        ("0.0.0.0", "at which the others reach it"),
+        ("localhost", "at which the others reach it"),
+        ("fd00::1", "all need IPv4 or all IPv6"),
+        ("tls", "has that name"),
+        ("--without 10.0.0.9", "no such machine"),
+        ("--compose", "cannot have both"),
+        ("--nodes 0", "choose 1 to"),
+        ("--port 7100", "use a new --dir"),
+        ("--wheel absent.whl", "not a wheel"),
+        ("--set maxmemory=2Gi", "write 2gb"),
+        ("--set requirepass=secret", "the file `password`"),
+        ("--set bind=0.0.0.0", "list of machines"),
+        ("--set http-port=6999", "6999 to 7001"),
+        ("--dir new", "name either the machines"),
+        ("--dir new 10.0.0.1 --port 60000", "no room for its bus"),
+        ("--dir new 10.0.0.1 --router-port 17001", "collides"),
+        ("--dir new --subnet 10.0.0.0/29", "room for 6 nodes"),
+        ("--dir . 10.0.0.1", "has other files"),
+    ],
+)
+def test_bad_input_changes_nothing(tmp_path, capsys, words, reason):
+    assert main(["setup", *HOSTS]) == 0
+    before = files_of(tmp_path)
+    assert main(["setup", *words.split()]) == 1
+    assert reason in capsys.readouterr().err
+    assert files_of(tmp_path) == before
+
+
+@pytest.mark.parametrize("name", ["password", "tls/ca.crt", "tls/ca.key", "tls/gossip.keys"])
+def test_a_lost_secret_is_not_replaced(tmp_path, capsys, name):
+    assert main(["setup", *HOSTS]) == 0
+    (tmp_path / "cluster" / name).unlink()
+    assert main(["setup"]) == 1
+    assert f"{name} is missing" in capsys.readouterr().err
+
+
+def test_each_container_has_the_address_and_the_file_that_its_service_names(tmp_path):
+    assert main(["setup", "--compose", "--subnet", "10.9.0.0/24"]) == 0
+    services = yaml.safe_load((tmp_path / "cluster/compose.yaml").read_text())["services"]
+    assert len(services) == 7
+    for name, service in services.items():
+        file = tmp_path / service["command"][3].replace("/etc/grapevine", "cluster/containers")
+        config = Config.load(file)
+        assert name == f"{service['command'][1]}-{config.integer('tls-port')}"
+        assert config.text("bind") == service["networks"]["default"]["ipv4_address"]
+        assert (stat.S_IMODE(file.stat().st_mode), str(file.stat().st_gid)) == (
+            0o640,
+            service["group_add"][-1],
+        )

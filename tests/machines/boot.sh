@@ -1,0 +1,34 @@
+#!/bin/sh
+# Process 1 of a test machine, in new mount, pid, cgroup, IPC and UTS namespaces: makes its root, and becomes systemd.
+# The root is an overlay of the host's, so all changes go to DISK. systemd sees only the units of the test, and
+# cannot write to /proc/sys or /sys.
+#   boot.sh DISK
+set -eu
+disk=$1
+root=$disk/root
+mkdir -p "$disk/upper" "$disk/work" "$root"
+mount -t overlay overlay -o "lowerdir=/,upperdir=$disk/upper,workdir=$disk/work" "$root"
+cd "$root"
+mount -t proc proc proc
+mount --bind -o ro proc/sys proc/sys
+mount -t sysfs -o ro sysfs sys
+mount -t cgroup2 cgroup2 sys/fs/cgroup
+for each in run tmp dev; do mount -t tmpfs -o mode=755 tmpfs $each; done
+chmod 1777 tmp
+for each in null zero full random urandom tty; do cp -a /dev/$each dev/; done
+mkdir dev/shm dev/pts run/old
+
+if [ ! -e test-units ]; then
+    rm -rf etc/systemd/system etc/machine-id
+    mkdir -p etc/systemd/system test-units
+    for each in sysinit basic network-online shutdown; do
+        printf '[Unit]\nDefaultDependencies=no\n' >test-units/$each.target
+    done
+    printf '[Unit]\nWants=systemd-journald.service\nAllowIsolate=yes\n' >test-units/multi-user.target
+    cp usr/lib/systemd/system/systemd-journald.service usr/lib/systemd/system/systemd-journald.socket test-units/
+    printf '[Journal]\nStorage=volatile\nReadKMsg=no\nAudit=no\n' >etc/systemd/journald.conf
+fi
+pivot_root . run/old
+umount -l /run/old
+exec env -i container=test SYSTEMD_UNIT_PATH=/etc/systemd/system:/test-units \
+    /usr/lib/systemd/systemd --system --unit=multi-user.target --log-target=journal

@@ -1,0 +1,193 @@
+"""docs/machines.md, word for word: empty machines with systemd, the wheel, and real clients."""
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+import zipfile
+from collections import defaultdict
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import pytest
+
+from deploy.wheel import build_wheel
+from tests.cluster.namespaces import HUB, inside, ip, machines, name
+from tests.machines.machine import HERE, ROOT, SCP, SSH, Machine, Workstation, blocks
+from tests.pythons import NOT_SOURCES
+from tests.waiting import wait_until
+
+pytestmark = pytest.mark.machines
+
+KEYS = 300
+PYTHON = "/usr/bin/python3"
+
+
+@pytest.fixture(scope="module")
+def wheels(tmp_path_factory):
+    """The wheel in dist/, and its dependencies beside that."""
+    version = subprocess.getoutput(f"{PYTHON} -c 'import ensurepip, sys; print(sys.version_info[:2])'")
+    if os.geteuid() != 0 or not shutil.which("systemctl") or version != str(sys.version_info[:2]):
+        pytest.skip(f"the machines need root, systemd, and {PYTHON} with venv in the tests' version")
+    place = tmp_path_factory.mktemp("wheels")
+    wheel = build_wheel(shutil.copytree(ROOT, place / "checkout", ignore=NOT_SOURCES), place / "dist")
+    shutil.rmtree(place / "checkout")
+    subprocess.run([sys.executable, "-m", "pip", "download", "-q", "-d", place, f"{wheel}[s3]"], check=True)
+    return place
+
+
+class Cluster:
+    """What the test asks from the workstation, between the page's commands."""
+
+    def __init__(self, station, directory, host):
+        self.station, self.directory, self.host = station, directory, host
+
+    def cli(self, words):
+        access = f"-c -h {self.host} --tls --cacert {self.directory}/tls/ca.crt"
+        return self.station.run(f"redis-cli {access} {words}", quiet=True)
+
+    def status(self):
+        access = f"-u rediss://{self.host}:6379 --cacert {self.directory}/tls/ca.crt"
+        text = self.station.run(f"grapevine status --json {access}", check=False, quiet=True)
+        return json.loads(text) if text.startswith("{") else {"healthy": False, "members": [], "error": text}
+
+    def whole(self, shards, routers):
+        """Waits until each shard has its two copies at different addresses. Returns the members."""
+
+        def members():
+            status = self.status()
+            roles = sorted(each["role"] for each in status["members"])
+            wanted = ["primary"] * shards + ["replica"] * shards + ["router"] * routers
+            return status["healthy"] and roles == wanted and status["members"]
+
+        found = wait_until(members, "a whole cluster", within_s=120, describe=self.status)
+        hosts = defaultdict(set)
+        for each in found:
+            assert each["node"] == each["address"]
+            hosts[each["shard"]].add(each["address"].rpartition(":")[0])
+        assert [len(hosts[shard + 1]) for shard in range(shards)] == [2] * shards
+        return found
+
+    def fill(self):
+        (self.station.home / "set").write_text("".join(f"set key:{n} {n}\n" for n in range(KEYS)))
+        (self.station.home / "get").write_text("".join(f"get key:{n}\n" for n in range(KEYS)))
+        assert self.cli("<set").count("OK") == KEYS
+
+    def check_keys(self):
+        assert [line for line in self.cli("<get").splitlines() if line.isdecimal()] == list(
+            map(str, range(KEYS))
+        )
+
+    @contextmanager
+    def losing_no_write(self, *routers):
+        place = self.station.home / self.directory
+        words = [sys.executable, HERE / "writer.py", place / "tls/ca.crt", *routers]
+        environment = {"REDISCLI_AUTH": (place / "password").read_text().strip()}
+        with inside(HUB):
+            writer = subprocess.Popen(words, stdin=-1, stdout=-1, text=True, env=environment)
+        with writer:
+            assert writer.stdout.readline() == "writing\n"
+            yield
+            report = writer.communicate()[0]
+        print(report)
+        assert report.endswith("lost: []\n")
+        assert not report.startswith("0 ")
+
+
+def test_three_machines(tmp_path, wheels):
+    with machines(5), ExitStack() as stack:
+        ip("-n", name(HUB), "addr", "add", "10.0.0.254/24", "dev", "br0")
+        hosts = {number: Machine(number, tmp_path, wheels) for number in range(1, 6)}
+        station = Workstation(tmp_path, {"ssh": SSH, "scp": SCP})
+        for each in hosts.values():
+            stack.callback(each.destroy)
+            each.boot()
+        stack.callback(lambda: [save_journal(station, each, tmp_path) for each in hosts.values()])
+        shutil.copytree(wheels / "dist", station.home / "dist")
+        cluster = Cluster(station, "cluster", "10.0.0.2")
+
+        create, show = blocks("Create the cluster")
+        assert station.run(create).endswith("OK\n")
+        station.run(show)
+        cluster.whole(3, 3)
+        cluster.fill()
+        assert "NOAUTH" in station.run("env -u REDISCLI_AUTH redis-cli -h 10.0.0.1 --tls --insecure get a")
+        assert station.run("ssh root@10.0.0.1 find /etc/grapevine -type f -perm /007") == ""
+        station.run("ssh root@10.0.0.1 systemctl reload grapevine@7000 grapevine-router@6379")
+
+        # A changed wheel makes this an upgrade, too.
+        (change,) = blocks("Change parameters or upgrade")
+        newer = shutil.copy(next((station.home / "dist").iterdir()), station.home)
+        with zipfile.ZipFile(newer, "a") as wheel:
+            wheel.comment = b"newer"
+        station.run(f"grapevine setup --wheel {newer}")
+        before = station.run("ssh root@10.0.0.2 readlink /opt/grapevine").strip()
+        with cluster.losing_no_write("10.0.0.1", "10.0.0.2", "10.0.0.3"):
+            assert station.run(change).count(f"maxmemory '{1 << 30}' -> '{2 << 30}'") == 9
+        running = station.run("ssh root@10.0.0.2 ps -e -o args", quiet=True)
+        assert (running.count("/opt/grapevine-"), running.count(before)) == (3, 0), running
+        cluster.whole(3, 3)
+
+        # A power failure, a reboot, and then a new machine at the address that all others joined first.
+        for lose in (hosts[3].power_off, hosts[1].destroy):
+            lose()
+            wait_until(
+                lambda: [m["role"] for m in cluster.status()["members"]].count("primary") == 3, within_s=90
+            )
+            wait_until(lambda: "cluster_state:ok" in cluster.cli("cluster info"))
+            lose.__self__.boot()
+            if lose == hosts[1].destroy:
+                station.run(
+                    "scp -rq cluster/10.0.0.1 root@10.0.0.1: && ssh root@10.0.0.1 sh 10.0.0.1/install.sh"
+                )
+            cluster.whole(3, 3)
+            cluster.check_keys()
+
+        (add,) = blocks("Add a machine")
+        with cluster.losing_no_write("10.0.0.1", "10.0.0.2", "10.0.0.3"):
+            assert "warning" not in station.run(add)
+        cluster.whole(4, 4)
+
+        (replace,) = blocks("Replace a machine")
+        save_journal(station, hosts[1], tmp_path)
+        hosts[1].destroy()
+        wait_until(
+            lambda: [m["role"] for m in cluster.status()["members"]].count("primary") == 4, within_s=90
+        )
+        assert "ERR" not in station.run(replace)
+        cluster.whole(4, 4)
+        cluster.check_keys()
+    assert [log.name for log in tmp_path.glob("*.journal") if "Traceback" in log.read_text()] == []
+
+
+def save_journal(station, machine, place):
+    text = station.run(f"ssh root@{machine.address} journalctl --no-pager", check=False, quiet=True)
+    with (place / f"{machine.address}.journal").open("a") as file:
+        file.write(text)
+
+
+def test_containers(tmp_path, wheels):
+    compose = shutil.which("docker-compose")
+    if compose is None:
+        pytest.skip("docker-compose is not on PATH")
+    docker = f'#!/bin/sh\nexec {sys.executable} {HERE / "docker.py"} {compose} {name("")} "$@"\n'
+    station = Workstation(tmp_path, {"docker": docker})
+    image = tmp_path / "image"
+    subprocess.run([PYTHON, "-m", "venv", "--without-pip", image], check=True)
+    pip = [sys.executable, "-m", "pip", "--python", image / "bin/python", "install", "-q", "--no-index"]
+    subprocess.run([*pip, "--find-links", wheels, *(wheels / "dist").iterdir()], check=True)
+    with machines(7), ExitStack() as stack:
+        ip("-n", name(HUB), "addr", "add", "172.30.77.1/24", "dev", "br0")
+        stack.callback(station.run, "docker compose --project-directory containers down")
+        cluster = Cluster(station, "containers", "172.30.77.9")
+        create, upgrade = blocks("Containers on one host")
+        assert station.run(create).endswith("OK\n")
+        cluster.whole(3, 1)
+        cluster.fill()
+        for restart in (upgrade.partition("\\")[0], upgrade):
+            assert "all 7 processes have restarted" in station.run(restart)
+        cluster.check_keys()
+    logs = {log.name: log.read_text() for log in Path(tmp_path).glob("*.log")}
+    assert len(logs) == 7
+    assert [log for log, text in logs.items() if "Traceback" in text or "read by others" in text] == []
