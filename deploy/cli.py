@@ -235,7 +235,7 @@ def build_parser() -> Parser:
             "setup",
             help="write the files for a cluster on several machines, or a Compose file",
             description="Writes a directory for each machine, with configuration files, a password, TLS"
-            " certificates, a gossip key, systemd units and install.sh. It contacts no machine. A later run"
+            " certificates, a gossip key, systemd units and an install script. It contacts no machine. A later run"
             " keeps the secrets, the machines and the options. See docs/machines.md.",
         )
     )
@@ -612,7 +612,7 @@ def _command(options: argparse.Namespace) -> int:
     if options.command == "setup":
         from dataclasses import fields
 
-        from deploy.commands.setup import SetupOptions, setup
+        from deploy.commands.setup_machines import SetupOptions, setup
 
         wanted = SetupOptions(**{each.name: getattr(options, each.name) for each in fields(SetupOptions)})
         return _closing(Screen(), lambda screen: setup(wanted, screen))

@@ -6,8 +6,9 @@ set -eu
 cd "$(dirname "$0")"
 umask 022
 
+say() { printf 'grapevine: %s\n' "$*"; }
 fail() {
-    printf 'grapevine: %s\n' "$*" >&2
+    say "$@" >&2
     exit 1
 }
 
@@ -50,4 +51,4 @@ for template in *@.service; do
 done
 systemctl daemon-reload
 xargs systemctl enable --quiet --now <units
-printf 'grapevine: %s runs %s\n' "$address" "$(xargs <units)"
+say "$address runs $(xargs <units)"

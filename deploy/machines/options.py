@@ -16,7 +16,7 @@ def add_setup_options(parser: argparse.ArgumentParser) -> None:
         "--dir", type=Path, default=Path("cluster"), metavar="DIR", dest="directory",
         help="directory for the files; keep it, and keep it secret (default: %(default)s)",
     )  # fmt: skip
-    parser.add_argument("--wheel", type=Path, metavar="FILE", help="the wheel that install.sh installs")
+    parser.add_argument("--wheel", type=Path, metavar="FILE", help="the wheel to install on the machines")
     parser.add_argument(
         "--set", action="append", default=[], metavar="NAME=VALUE", dest="settings",
         help="set a parameter for all processes; it is kept in DIR/shared.conf",

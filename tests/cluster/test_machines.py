@@ -15,7 +15,7 @@ from deploy.cli import main
 from tests.cluster.local import HERE, grapevine
 from tests.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.long]
 
 HOSTS = ("127.0.0.2", "127.0.0.3", "127.0.0.4")
 

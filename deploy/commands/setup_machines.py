@@ -2,7 +2,7 @@
 
     DIR/setup.json, shared.conf     the options so far, and the user's parameters
     DIR/password, tls/              made once; tls/ca.key never leaves this directory
-    DIR/HOST/                       install.sh, the units, the wheel, and etc/ for /etc/grapevine
+    DIR/HOST/                       the script `install`, the units, the wheel, and etc/ for /etc/grapevine
     DIR/compose.yaml, containers/   with --compose
 
 Each run keeps the secrets and the earlier options, and writes everything else anew.
@@ -217,8 +217,9 @@ def _write_machine(directory: Path, target: Path, members: Sequence[Member]) -> 
     target.mkdir(mode=0o700, exist_ok=True)
     for older in target.glob(WHEELS):
         older.unlink()
-    for source in (DEPLOY / "machines/install.sh", *(DEPLOY / unit for unit in UNITS)):
-        shutil.copyfile(source, target / source.name)
+    shutil.copyfile(DEPLOY / "machines/install.sh", target / "install")
+    for unit in UNITS:
+        shutil.copyfile(DEPLOY / unit, target / unit)
     wheel = next(directory.glob(WHEELS), None)
     if wheel is not None:
         shutil.copyfile(wheel, target / wheel.name)
@@ -248,7 +249,9 @@ def _next_steps(directory: Path, layout: Layout, members: Sequence[Member], *, n
     if layout.subnet:
         lines.append(f"start    docker compose --project-directory {quoted(directory)} up --detach")
     else:
-        lines.append(f"start    copy {directory}/HOST to each machine, and run its install.sh there as root")
+        lines.append(
+            f"start    copy {directory}/HOST to each machine, and run `sh HOST/install` there as root"
+        )
     lines.append(f"password export REDISCLI_AUTH=$(cat {quoted(password_file(directory))})")
     if new:
         shape = f"--shards {max(1, nodes // 2)} --replicas {min(1, nodes - 1)}"
