@@ -1,6 +1,7 @@
 """`grapevine setup`: writes what each machine of a cluster needs, or a Compose file for one host.
 
     DIR/setup.json, shared.conf     the options so far, and the user's parameters
+    DIR/environment                 optional: the nodes' environment variables
     DIR/password, tls/              made once; tls/ca.key never leaves this directory
     DIR/HOST/                       the script `install`, the units, the wheel, and etc/ for /etc/grapevine
     DIR/compose.yaml, containers/   with --compose
@@ -38,6 +39,7 @@ DEPLOY: Final = Path(__file__).parents[1]
 UNITS: Final = ("grapevine@.service", "grapevine-router@.service")
 LAYOUT_FILE: Final = "setup.json"
 SHARED_FILE: Final = "shared.conf"
+ENVIRONMENT_FILE: Final = "environment"
 WHEELS: Final = "grapevine_cache-*.whl"
 ZONES_MIN: Final = 3  # with fewer, one zone holds a majority of the voters
 
@@ -102,7 +104,13 @@ def _read_layout(directory: Path) -> Layout | None:
         layout = Layout(**json.loads(read_typed(file)))
         parse_hosts([f"{host}={zone}" for host, zone in layout.zones.items()])
     except FileNotFoundError:
-        ours = {SHARED_FILE, ".gitignore", password_file(directory).name, tls_directory(directory).name}
+        ours = {
+            SHARED_FILE,
+            ENVIRONMENT_FILE,
+            ".gitignore",
+            password_file(directory).name,
+            tls_directory(directory).name,
+        }
         others = [each for each in directory.glob("*") if each.name not in ours and not each.match(WHEELS)]
         if others:
             raise PlanError(
@@ -120,7 +128,13 @@ def _merged(before: Layout | None, options: SetupOptions) -> Layout:
         if zones.pop(host, None) is None:
             raise PlanError(f"--without {host}: {options.directory} has no such machine")
     for host, zone in parse_hosts(options.hosts).items():
-        if host in (tls_directory(Path()).name, password_file(Path()).name, SHARED_FILE, LAYOUT_FILE):
+        if host in (
+            tls_directory(Path()).name,
+            password_file(Path()).name,
+            SHARED_FILE,
+            LAYOUT_FILE,
+            ENVIRONMENT_FILE,
+        ):
             raise PlanError(f"{host}: a file of the directory has that name; give the machine's IP address")
         zones[host] = zone or zones.get(host) or host[:64]
     subnet = options.subnet or (before.subnet if before else "") or (SUBNET if options.compose else "")
@@ -197,9 +211,12 @@ def _keep_wheel(wheel: Path, directory: Path) -> None:
 
 def _write_all(directory: Path, layout: Layout, members: Sequence[Member], shared: Config) -> None:
     password, seeds = read_password(directory), seeds_of(members)
+    typed = directory / ENVIRONMENT_FILE
+    environment = read_typed(typed).replace("\r\n", "\n") if typed.exists() else ""
     for host in dict.fromkeys(each.host for each in members):
         here = [each for each in members if each.host == host]
         configs = {each.config_name: member_config(each, seeds, password, shared) for each in here}
+        configs[ENVIRONMENT_FILE] = environment
         addresses = [each.address.host for each in here]
         if layout.subnet:
             files = directory / CONTAINERS
@@ -233,7 +250,7 @@ def _write_etc(directory: Path, target: Path, configs: Mapping[str, str], names:
     """The files for /etc/grapevine. The folder itself stays, because running containers have it mounted."""
     target.mkdir(mode=0o700, exist_ok=True)
     for name, text in configs.items():
-        replace_file(target / name, text.encode())
+        replace_file(target / name, text.encode(errors="surrogateescape"))
     for name in ("ca.crt", "gossip.keys"):
         replace_file(target / name, (tls_directory(directory) / name).read_bytes())
     write_certificate(directory, target, names)

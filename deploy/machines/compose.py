@@ -19,6 +19,7 @@ x-member: &member
   restart: unless-stopped  # grapevine restart relies on this
   stop_grace_period: 10m  # a node may save its data first
   group_add: [{groups}]  # may read the keys; with a rootless engine, their group is 0
+  env_file: ./{files}/environment
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
@@ -43,7 +44,7 @@ _SERVICE: Final = """\
 def compose_file(members: Sequence[Member], subnet: str, group_id: int) -> str:
     """The text of compose.yaml. `group_id`: the group of the files that the containers read."""
     groups = ", ".join(f'"{each}"' for each in sorted({0, group_id}))
-    text = _HEAD.format(version=GRAPEVINE_VERSION, groups=groups, subnet=subnet)
+    text = _HEAD.format(version=GRAPEVINE_VERSION, groups=groups, subnet=subnet, files=CONTAINERS)
     for member in members:
         text += _SERVICE.format(member=member, installed=INSTALLED, files=CONTAINERS)
         if member.kind == "router":

@@ -122,11 +122,14 @@ def test_three_machines(tmp_path, wheels):
         with zipfile.ZipFile(newer, "a") as wheel:
             wheel.comment = b"newer"
         station.run(f"grapevine setup --wheel {newer}")
+        (station.home / "cluster/environment").write_bytes("AWS_REGION=here\r\n".encode("utf-16"))
         before = station.run("ssh root@10.0.0.2 readlink /opt/grapevine").strip()
         with cluster.losing_no_write("10.0.0.1", "10.0.0.2", "10.0.0.3"):
             assert station.run(change).count(f"maxmemory '{1 << 30}' -> '{2 << 30}'") == 9
         running = station.run("ssh root@10.0.0.2 ps -e -o args", quiet=True)
         assert (running.count("/opt/grapevine-"), running.count(before)) == (3, 0), running
+        pid = station.run("ssh root@10.0.0.2 systemctl show --value -p MainPID grapevine@7000").strip()
+        assert "AWS_REGION=here\0" in station.run(f"ssh root@10.0.0.2 cat /proc/{pid}/environ", quiet=True)
         cluster.whole(3, 3)
 
         # A power failure, a reboot, and then a new machine at the address that all others joined first.
