@@ -235,8 +235,8 @@ def build_parser() -> Parser:
             "setup",
             help="write the files for a cluster on several machines, or a Compose file",
             description="Writes a directory for each machine, with configuration files, a password, TLS"
-            " certificates, a gossip key, systemd units and an install script. It contacts no machine. A later run"
-            " keeps the secrets, the machines and the options. See docs/machines.md.",
+            " certificates, a gossip key, systemd units and a script that installs them. It contacts no"
+            " machine. A later run keeps the secrets, the machines and the options. See docs/machines.md.",
         )
     )
 

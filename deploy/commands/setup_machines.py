@@ -3,7 +3,7 @@
     DIR/setup.json, shared.conf     the options so far, and the user's parameters
     DIR/environment                 optional: the nodes' environment variables
     DIR/password, tls/              made once; tls/ca.key never leaves this directory
-    DIR/HOST/                       the script `install`, the units, the wheel, and etc/ for /etc/grapevine
+    DIR/HOST/                       the script `provision`, the units, the wheel, and etc/ for /etc/grapevine
     DIR/compose.yaml, containers/   with --compose
 
 Each run keeps the secrets and the earlier options, and writes everything else anew.
@@ -234,7 +234,7 @@ def _write_machine(directory: Path, target: Path, members: Sequence[Member]) -> 
     target.mkdir(mode=0o700, exist_ok=True)
     for older in target.glob(WHEELS):
         older.unlink()
-    shutil.copyfile(DEPLOY / "machines/install.sh", target / "install")
+    shutil.copyfile(DEPLOY / "machines/provision.sh", target / "provision")
     for unit in UNITS:
         shutil.copyfile(DEPLOY / unit, target / unit)
     wheel = next(directory.glob(WHEELS), None)
@@ -267,7 +267,7 @@ def _next_steps(directory: Path, layout: Layout, members: Sequence[Member], *, n
         lines.append(f"start    docker compose --project-directory {quoted(directory)} up --detach")
     else:
         lines.append(
-            f"start    copy {directory}/HOST to each machine, and run `sh HOST/install` there as root"
+            f"start    copy {directory}/HOST to each machine, and run `sh HOST/provision` there as root"
         )
     lines.append(f"password export REDISCLI_AUTH=$(cat {quoted(password_file(directory))})")
     if new:

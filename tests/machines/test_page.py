@@ -142,7 +142,7 @@ def test_three_machines(tmp_path, wheels):
             lose.__self__.boot()
             if lose == hosts[1].destroy:
                 station.run(
-                    "scp -rq cluster/10.0.0.1 root@10.0.0.1: && ssh root@10.0.0.1 sh 10.0.0.1/install"
+                    "scp -rq cluster/10.0.0.1 root@10.0.0.1: && ssh root@10.0.0.1 sh 10.0.0.1/provision"
                 )
             cluster.whole(3, 3)
             cluster.check_keys()
