@@ -40,6 +40,8 @@ from gossip.votes import (
 
 BUSY_TIMEOUTS_MAX: Final = 3  # one round keeps others out for so many times `busy_timeout_ms` at most
 
+INITIAL_BALLOT: Final = Ballot(0, "initial")  # below every ballot of a round, above none at all
+
 MayChange: TypeAlias = Callable[[str, Plain, Plain], "bool | str"]
 """(register, old content as far as this voter knows, new content) -> True, or why not now."""
 
@@ -140,6 +142,11 @@ class Acceptor:
         ledger.accepted_ballot = request.ballot
         ledger.accepted = request.value
         return Accepted(request.register, request.ballot), True
+
+    def begin_with(self, values: Mapping[str, Value]) -> None:
+        """Takes these values as accepted, in a cluster that begins with them. Any round outranks them."""
+        for name, value in values.items():
+            self.ledgers[name] = Ledger(INITIAL_BALLOT, INITIAL_BALLOT, value)
 
     def let_others_in(self, register: str, ballot: Ballot) -> None:
         """Ends a round whose proposer backs off. Otherwise two concurrent proposers would wait for each

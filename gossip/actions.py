@@ -109,6 +109,15 @@ class Removed:
 
 
 @dataclass(frozen=True, slots=True)
+class SendNotice:
+    """Send a datagram under the id of a cluster that ours has replaced (recovery_register.py)."""
+
+    address: Address
+    envelope: Envelope
+    cluster_id: str
+
+
+@dataclass(frozen=True, slots=True)
 class Deliver:
     """A register message. By datagram when it fits, else over a connection; losing it is allowed."""
 

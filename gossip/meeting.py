@@ -22,6 +22,7 @@ ADOPT_MINE = "adopt-mine"
 ADOPTING_YOURS = "adopting-yours"
 BUSY = "busy"
 REFUSED = "refused"
+REPLACED = "belongs to a cluster that a recovery has replaced: start it with an empty directory"
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,12 +33,14 @@ class MeetingSide:
         alone: no other member is listed, and none is on its way in.
         owns_slots: some slot of the cluster is assigned.
         moving: it is on its way into another cluster.
+        replaced: a recovery has replaced it, so it takes no new members.
     """
 
     cluster: str
     alone: bool
     owns_slots: bool
     moving: bool = False
+    replaced: bool = False
 
     @property
     def free(self) -> bool:
@@ -49,6 +52,8 @@ def judge_meeting(asker: MeetingSide, answerer: MeetingSide) -> tuple[str, str]:
     """The verdict, from the answerer's mouth, and for a refusal the text for people ('' otherwise)."""
     if asker.cluster == answerer.cluster:
         return SAME, ""
+    if answerer.replaced:  # no refusal: a member that joins must go on to its other seeds
+        return BUSY, f"that member {REPLACED}"
     if answerer.moving:
         return BUSY, ""
     if asker.free and answerer.free:

@@ -20,7 +20,7 @@ Rejected: a queue of work and a task for each core, which the simulator would ha
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from random import Random
 from typing import Final, TypeAlias
@@ -44,6 +44,7 @@ from gossip.actions import (
     Removed,
     RolledBack,
     Send,
+    SendNotice,
     VotersTended,
 )
 from gossip.config import GossipConfig
@@ -67,6 +68,7 @@ from gossip.messages import (
     RegisterRound,
 )
 from gossip.pacing import TokenBucket, pause_ms
+from gossip.recovery_register import RECOVERY_REGISTER
 from gossip.register import Action as RegisterAction
 from gossip.register import Change, Decided, Learned, Promised, ProposalFailed, RegisterError
 from gossip.register import PersistVotes as RegisterPersist
@@ -90,6 +92,7 @@ VOTES: Final = (LeaseRequest, LeaseGrant, RegisterRound)
 
 Action: TypeAlias = (
     Send
+    | SendNotice
     | Deliver
     | Persist
     | CheckPort
@@ -248,7 +251,8 @@ class MemberCore:
     def standing(self) -> meeting.MeetingSide:
         """Our cluster's side of a meeting, judged by the lists alone."""
         alone = all(member.status is MemberStatus.LEFT for member in self.detector.members)
-        return meeting.MeetingSide(self.cluster_id, alone, bool(self.topology.ranges()))
+        owns_slots = bool(self.topology.ranges())
+        return meeting.MeetingSide(self.cluster_id, alone, owns_slots, replaced=self.topology.replaced)
 
     # -- events -----------------------------------------------------------------------------------------
 
@@ -276,6 +280,8 @@ class MemberCore:
             return
         self.company = True
         votes = isinstance(message, VOTES)
+        if votes and self.topology.replaced:
+            return
         if votes and (self.rolled_back or self.detector.has_forgotten(envelope)):
             return  # no votes by or for who forgot some; words that were overtaken are lost as on the way
         if isinstance(message, LeaseRequest):
@@ -499,6 +505,37 @@ class MemberCore:
             self.detector.merge(records, records[0].member, now_ms)
         self.detector.announce(now_ms)
 
+    # -- recovery: see recovery_plan.py -----------------------------------------------------------------
+
+    def enter_recovered(
+        self, records: tuple[MemberRecord, ...], decided: Mapping[str, Value], cluster_id: str, now_ms: int
+    ) -> None:
+        """Leaves our cluster for the one that a recovery makes of its survivors, and keeps our shard."""
+        registers = dict(decided)
+        voters = VoterSet.from_value(registers.pop(VOTERS))
+        former_id, former = self.cluster_id, list(self.detector.members)
+        self.detector.members.clear()
+        self.move(cluster_id, records, voters, registers, now_ms)
+        if self.id in voters.everyone():
+            self.voting.registers.acceptor.begin_with(registers)
+        self._publish()  # no event may find the old cluster's topology
+        for member in former:  # one that only stands still then finds the notice as it wakes up
+            if member.id not in self.topology.members:
+                self._send_notice(member.id, member.meta.bus_address, former_id)
+
+    def on_replaced_message(self, envelope: Envelope, source: Address, cluster_id: str) -> None:
+        """Answers a datagram from one of `topology.recovery.predecessors` with the notice."""
+        if not isinstance(envelope.message, News):  # two notices must not answer each other
+            self._send_notice(envelope.sender, source, cluster_id)
+
+    def _send_notice(self, member_id: str, address: Address, cluster_id: str) -> None:
+        recovery, version = self.topology.recovery, self.voting.decided[RECOVERY_REGISTER].version
+        assert recovery is not None
+        news = RegisterNews(RECOVERY_REGISTER, version, recovery.notice_for(member_id).to_data())
+        # Under our own id, the receiver would count the notice as a sign of life in its cluster.
+        envelope = replace(self.detector.envelope(News(), (news,)), sender=recovery.cluster_id)
+        self._out.append(SendNotice(address, envelope, cluster_id))
+
     # -- acting -----------------------------------------------------------------------------------------
 
     def actions(self, now_ms: int) -> list[Action]:
@@ -705,7 +742,8 @@ class MemberCore:
 
     def _follow_lease(self) -> None:
         """Want a lease for the shard that the registers let us lead, unless told otherwise."""
-        led = self.topology.shard_led_by(self.id) if self._lease_wanted else None
+        wanted = self._lease_wanted and not self.topology.replaced
+        led = self.topology.shard_led_by(self.id) if wanted else None
         shard_id, epoch = ("", 0) if led is None else (led.id, led.epoch)
         self.voting.follow_lease(shard_id, epoch, self._now_ms)
 
@@ -750,7 +788,7 @@ class MemberCore:
         if self._unsaved and now_ms - self._saved_ms >= interval_ms:
             self._saved_ms = now_ms
             self._save_wanted = True
-        if self._voters_asked is not None:
+        if self._voters_asked is not None or self.topology.replaced:
             return
         gone_since_ms = {member.id: member.since_ms for member in self.detector.members.all_gone()}
         if self._voters_sound_in == self.topology.version and not gone_since_ms:

@@ -13,11 +13,11 @@ from dataclasses import dataclass, replace
 from gossip.config import GossipConfig
 from gossip.member_core import MemberCore
 from gossip.member_role import MemberRole
-from gossip.messages import Address
+from gossip.messages import Address, MemberRecord
 from gossip.pre_vote import Verdict
 from gossip.register import Change
 from gossip.topology import ShardView, Topology
-from gossip.votes import Plain
+from gossip.votes import Plain, Value
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,7 +147,7 @@ class Membership(ABC):
 
     @property
     def cluster_id(self) -> str:
-        """Changes once at most: when we, empty and alone, join another cluster."""
+        """Changes when we join another cluster, are removed from ours, or take part in a recovery."""
         return self.core.cluster_id
 
     @property
@@ -310,6 +310,13 @@ class Membership(ABC):
         listed = self.core.dismiss(member_id, self.now_ms())
         self.carry_out()
         return listed
+
+    def enter_recovered(
+        self, records: tuple[MemberRecord, ...], decided: Mapping[str, Value], cluster_id: str
+    ) -> None:
+        """Leaves our cluster for the one that a recovery makes, with these members and registers."""
+        self.core.enter_recovered(records, decided, cluster_id, self.now_ms())
+        self.carry_out()
 
     def notify(self, register: str, members: Iterable[str]) -> None:
         """Sends a register's decided value to these members at once, in one datagram each, which may be lost.

@@ -163,6 +163,14 @@ class Registers:
     def proposal_count(self) -> int:
         return len(self._active) + sum(len(queue) for queue in self._waiting.values())
 
+    def undecided(self) -> dict[str, Value]:
+        """The values that our voter accepted and that are newer than what we know to be decided."""
+        return {
+            name: ledger.accepted
+            for name, ledger in self.acceptor.ledgers.items()
+            if ledger.accepted is not None and self._is_news(name, ledger.accepted)
+        }
+
     def wake_ms(self) -> int | None:
         """When `tick` wants to be called next, if ever."""
         if not self._active:

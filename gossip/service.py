@@ -20,7 +20,7 @@ import select
 import socket
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
@@ -46,6 +46,7 @@ from gossip.actions import (
     Removed,
     RolledBack,
     Send,
+    SendNotice,
     VotersTended,
 )
 from gossip.alarm import Alarm
@@ -68,6 +69,7 @@ from gossip.messages import (
     RegisterNews,
 )
 from gossip.pacing import SMALL_CLUSTER, without_repeats
+from gossip.recovery_register import RECOVERY_REGISTER
 from gossip.register import Change, ChangeRefused, Learned, NoMajority, RegisterError
 from gossip.removal import voters_without, was_removed
 from gossip.sealing import PLAIN, Keyring, Seal
@@ -96,6 +98,7 @@ TURNS_MAX: Final = 16  # then the timers have their turn though more is waiting
 BACKLOG_MIN: Final = 128  # datagrams
 LOG_PAUSE_MS: Final = 10_000
 NOT_ADMITTED: Final = "its address is not allowed on the cluster bus (cluster-allow)"
+REPLACED: Final = "this cluster was recovered without that member: start it with an empty directory"
 CLOSE_TIMEOUT_MS: Final = 2_000
 VOTERS_PAUSE_MS: Final = 50
 DENIAL_MS: Final = 500
@@ -369,6 +372,13 @@ class Service(Membership):
                 " that has to be stopped first)"
             )
 
+    def enter_recovered(
+        self, records: tuple[MemberRecord, ...], decided: Mapping[str, Value], cluster_id: str
+    ) -> None:
+        """See Membership.enter_recovered."""
+        self._codec.cluster = cluster_id
+        super().enter_recovered(records, decided, cluster_id)
+
     async def meet(self, host: str, bus_port: int) -> str:
         """Make our cluster and that of the member at `host:bus_port` one; returns that member's id.
 
@@ -538,7 +548,20 @@ class Service(Membership):
             envelope = self._codec.decode(data, self.config.datagram_bytes_max)
             self.core.on_message(envelope, source, boottime_ms())
         except PeerError as error:
-            self._drop(error.reason, source, str(error))
+            replaced = error.reason in ("cluster", "seal") and self._answer_predecessor(data, source)
+            self._drop(error.reason, source, REPLACED if replaced else str(error))
+
+    def _answer_predecessor(self, data: bytes, source: Address) -> bool:
+        """Sends the notice of our recovery if the datagram comes from a cluster that it replaced."""
+        recovery = self.core.topology.recovery
+        for cluster_id in () if recovery is None else recovery.predecessors:
+            try:
+                envelope = self._codec.of(cluster_id).decode(data, self.config.datagram_bytes_max)
+            except PeerError:
+                continue
+            self.core.on_replaced_message(envelope, source, cluster_id)
+            return True
+        return False
 
     def _admit(self, source: Address) -> None:
         if self.admits is not None and not self.admits(source[0]):
@@ -595,6 +618,8 @@ class Service(Membership):
                 self._post(data, action.address)
             else:
                 conversations.deliver_soon(self._codec.encode(action.envelope, frame=True), action.address)
+        elif isinstance(action, SendNotice):
+            self._post(self._codec.of(action.cluster_id).encode(action.envelope), action.address)
         elif isinstance(action, Persist):
             self._persist_wanted = True
             self._to_write.set()
@@ -632,6 +657,11 @@ class Service(Membership):
         elif isinstance(action, Learned):
             if action.register == VOTERS and not (voter_set := VoterSet.from_value(action.value)).joining:
                 _log.info("voters are now %s", ", ".join(voter_set.voters))
+            elif action.register == RECOVERY_REGISTER and self.core.topology.replaced:
+                _log.error(
+                    "a recovery has replaced this cluster: this member keeps its data, but serves no more."
+                    " See docs/recovery.md"
+                )
         elif isinstance(action, VotersTended):
             if action.error is not None:
                 _log.info("cannot change the voters yet: %s", action.error)

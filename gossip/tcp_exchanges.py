@@ -162,7 +162,7 @@ class TcpExchanges:
         async with await self._connect(address) as stream:
             await self._say(stream, Fetch((ALL_REGISTERS,)))
             sender, (_records, registers) = await self._listen_half(self._reader(stream), self._host.codec)
-        self._host.take(sender, (), registers)
+            self._host.take(sender, (), registers)  # before we close: we may be in another cluster by then
 
     async def _deliver(self, data: bytes, address: Address) -> None:
         async with await self._connect(address) as stream:
@@ -238,6 +238,8 @@ class TcpExchanges:
 
     async def _meet(self, address: Address) -> str:
         ours = self._standing()
+        if ours.replaced:
+            raise MeetRefused(f"this member {meeting.REPLACED}")
         async with await self._connect(address) as stream:
             reader = self._reader(stream)
             mine = self._host.records()[0]
@@ -250,6 +252,8 @@ class TcpExchanges:
                 return other
             if answer.verdict == meeting.REFUSED:
                 raise MeetRefused(answer.text)
+            if answer.verdict == meeting.BUSY and answer.text:
+                raise PeerError("cluster", answer.text)
             if answer.verdict == meeting.BUSY:
                 raise TryAgain(f"{address[0]}:{address[1]} is joining another cluster right now")
             if answer.verdict == meeting.ADOPT_MINE:

@@ -18,6 +18,7 @@ from types import MappingProxyType
 from typing import Final, Literal, TypeAlias
 
 from gossip.follow_setting import FOLLOW_REGISTER, NOT_FOLLOWING, FollowSetting
+from gossip.recovery_register import RECOVERY_REGISTER, Recovery
 from gossip.search_register import NO_INDEXES, SEARCH_REGISTER, SearchIndexes
 from gossip.shape import SHAPE_REGISTER, Wish
 from gossip.votes import MessageError, Plain, VoterSet
@@ -26,6 +27,7 @@ SLOT_COUNT: Final = 16384
 SLOTS_REGISTER: Final = "slots"
 SHARD_PREFIX: Final = "shard/"
 USER_PREFIX: Final = "user/"
+_NO_SHARDS: Final = (SHAPE_REGISTER, FOLLOW_REGISTER, SEARCH_REGISTER, RECOVERY_REGISTER)
 
 Kind: TypeAlias = Literal["node", "router"]
 Status: TypeAlias = Literal["alive", "suspect", "dead", "left"]
@@ -90,6 +92,11 @@ class ShardView:
     quorum: bool = False
     synced: bool = False
     giving: str = ""
+
+    def given_slots(self) -> list[int]:
+        """The slots that may be about to leave this shard."""
+        bounds = (word.partition("-") for word in self.giving.split()[2:])
+        return [slot for first, _, last in bounds for slot in range(int(first), int(last or first) + 1)]
 
     def to_data(self) -> Plain:
         """As content of the register `shard/<id>`."""
@@ -158,7 +165,7 @@ def shard_register(shard_id: str) -> str:
 
 def is_shard_register(name: str) -> bool:
     """False also for the registers that only look like a shard's, for the sake of older members."""
-    return name.startswith(SHARD_PREFIX) and name not in (SHAPE_REGISTER, FOLLOW_REGISTER, SEARCH_REGISTER)
+    return name.startswith(SHARD_PREFIX) and name not in _NO_SHARDS
 
 
 def ranges_from_data(data: Plain) -> tuple[Range, ...]:
@@ -249,6 +256,7 @@ class Topology:
     wish: Wish | None = None  # the shape that the cluster is to have
     follow: FollowSetting = NOT_FOLLOWING
     search: SearchIndexes = NO_INDEXES
+    recovery: Recovery | None = None
 
     @classmethod
     def build(
@@ -266,6 +274,7 @@ class Topology:
         wish: Wish | None = None,
         follow: FollowSetting = NOT_FOLLOWING,
         search: SearchIndexes = NO_INDEXES,
+        recovery: Recovery | None = None,
     ) -> Topology:
         """A snapshot of these tables, which are copied.
 
@@ -291,7 +300,13 @@ class Topology:
             wish=wish,
             follow=follow,
             search=search,
+            recovery=recovery,
         )
+
+    @property
+    def replaced(self) -> bool:
+        """Whether a recovery has replaced this cluster, which then serves and decides nothing."""
+        return self.recovery is not None and self.recovery.cluster_id != self.cluster_id
 
     @property
     def voters(self) -> tuple[str, ...]:

@@ -7,6 +7,7 @@ from gossip.detector import Detector
 from gossip.follow_setting import FOLLOW_REGISTER, NOT_FOLLOWING, FollowSetting
 from gossip.members import Member, MemberStatus
 from gossip.messages import Meta
+from gossip.recovery_register import RECOVERY_REGISTER, Recovery
 from gossip.refutation import Presence
 from gossip.search_register import NO_INDEXES, SEARCH_REGISTER, SearchIndexes
 from gossip.shape import SHAPE_REGISTER, Wish
@@ -39,6 +40,7 @@ class Views:
         self._wish: tuple[Value | None, Wish | None] = (None, None)
         self._follow: tuple[Value | None, FollowSetting] = (None, NOT_FOLLOWING)
         self._search: tuple[Value | None, SearchIndexes] = (None, NO_INDEXES)
+        self._recovery: tuple[Value | None, Recovery | None] = (None, None)
 
     def build(
         self,
@@ -89,6 +91,7 @@ class Views:
             wish=self._wanted(decided),
             follow=self._followed(decided),
             search=self._indexes(decided),
+            recovery=self._recovered(decided),
         )
 
     def with_vitals(self, detector: Detector, topology: Topology) -> Topology:
@@ -119,6 +122,12 @@ class Views:
         if value is not self._search[0]:
             self._search = (value, SearchIndexes.from_data(None if value is None else value.data))
         return self._search[1]
+
+    def _recovered(self, decided: Mapping[str, Value]) -> Recovery | None:
+        value = decided.get(RECOVERY_REGISTER)
+        if value is not self._recovery[0]:
+            self._recovery = (value, Recovery.from_data(None if value is None else value.data))
+        return self._recovery[1]
 
     def _rules(self, decided: Mapping[str, Value]) -> Mapping[str, str]:
         """Of each user that was ever set; the same object while nothing about them changes."""
@@ -159,6 +168,8 @@ def check_content(name: str, value: Value) -> None:
         FollowSetting.from_data(value.data)
     elif name == SEARCH_REGISTER:
         SearchIndexes.from_data(value.data)
+    elif name == RECOVERY_REGISTER:
+        Recovery.from_data(value.data)
     elif name.startswith(SHARD_PREFIX):
         ShardView.from_data(name.removeprefix(SHARD_PREFIX), value.data)
     elif name == "voters":

@@ -21,7 +21,7 @@ Growing from one voter to three is one (joint) change, since two would be worse 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -88,6 +88,12 @@ def next_voters(
     if not gone and len(current.voters) > size and len(current.voters) % 2 == 1:
         return None  # more than wanted but sound: somebody lowered the wish; not worth a change
     return _choose(kept, candidates, members, size)
+
+
+def first_voters(members: Sequence[MemberView]) -> tuple[str, ...]:
+    """The voters of a cluster that starts with these members."""
+    size = _odd_at_most(min(VOTERS_WANTED, len(members)))
+    return _choose([], list(members), {each.id: each for each in members}, size)
 
 
 def _is_gone(member: MemberView | None, since_ms: int | None, now_ms: int, policy: VoterPolicy) -> bool:

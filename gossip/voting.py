@@ -19,6 +19,7 @@ from gossip.follow_setting import FOLLOW_REGISTER, FollowSetting
 from gossip.lease import LeaseHolder, LeaseVoter
 from gossip.messages import LeaseGrant, LeaseRelease, LeaseRequest
 from gossip.pre_vote import PreVote
+from gossip.recovery_register import RECOVERY_REGISTER, Recovery
 from gossip.register import (
     Action,
     Change,
@@ -418,6 +419,8 @@ class Voting:
                 FollowSetting.from_data(new)
             if register == SEARCH_REGISTER:
                 SearchIndexes.from_data(new)
+            if register == RECOVERY_REGISTER:
+                Recovery.from_data(new)
             if register == SHAPE_REGISTER:
                 Wish.from_data(new)
                 return True

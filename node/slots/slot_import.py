@@ -307,7 +307,7 @@ class SlotImports:
         giving: set[int] = set()
         for shard_id in {node.topology.slot_owner(slot) for slot in slots} - {"", node.election.shard.id}:
             data = await node.service.propose(shard_register(shard_id), _same)
-            giving.update(given_slots(ShardView.from_data(shard_id, data)))
+            giving.update(ShardView.from_data(shard_id, data).given_slots())
         owners = owners_from_ranges(ranges_from_data(await node.service.propose(SLOTS_REGISTER, _same)))
         return [slot for slot in slots if slot not in giving and owners[slot] != node.election.shard.id]
 
@@ -327,11 +327,6 @@ class SlotImports:
             # For clients that keep what they read while the slot was ours.
             engine.touch_key(number % engine.keyspace.shown_count, name)
             engine.effects.append(number, [b"DEL", name])
-
-
-def given_slots(shard: ShardView) -> list[int]:
-    """The slots that may be about to leave this shard."""
-    return slots_in(parse_ranges(shard.giving.split()[2:]))
 
 
 def parse_ranges(words: list[str]) -> Ranges:

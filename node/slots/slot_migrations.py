@@ -18,7 +18,7 @@ from gossip.topology import (
 from node.engine.requests.reply import CommandError
 from node.slots.move_rules import check_export
 from node.slots.slot_export import Ranges, SlotExport, slots_in
-from node.slots.slot_import import SlotImport, SlotImports, given_slots
+from node.slots.slot_import import SlotImport, SlotImports
 from node.slots.slot_register import gift
 
 if TYPE_CHECKING:
@@ -110,7 +110,7 @@ class SlotMigrations:
         ours = self._node.election.shard
         deciding = [each for each in self.history if isinstance(each, SlotExport) and each.has_turn]
         return {
-            *given_slots(ours),
+            *ours.given_slots(),
             *(slot for each in deciding for slot in slots_in(each.ranges)),
         }
 
@@ -141,7 +141,7 @@ class SlotMigrations:
         if self._settling != shard.giving and self._node.election.leads:
             self._settling = shard.giving
             self._node.background_jobs.start_own(partial(self._settle, shard), urgent=True)
-        return set(given_slots(shard))
+        return set(shard.given_slots())
 
     async def _settle(self, shard: ShardView) -> None:
         """Once the voters are asked in a later round, nothing of our predecessor's can be decided."""
@@ -150,7 +150,7 @@ class SlotMigrations:
             try:
                 data = await node.service.propose(SLOTS_REGISTER, lambda data: data)
                 owners = owners_from_ranges(ranges_from_data(data))
-                went = [slot for slot in given_slots(shard) if owners[slot] not in ("", shard.id)]
+                went = [slot for slot in shard.given_slots() if owners[slot] not in ("", shard.id)]
                 await self.conclude(shard, went)
             except (CommandError, NoMajority) as error:
                 log.info("the outcome of slot migration %s is not known yet: %s", shard.giving, error)

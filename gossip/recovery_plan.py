@@ -1,0 +1,370 @@
+"""Plans the recovery from the permanent loss of a majority of the voters. No I/O.
+
+The survivors cannot decide anything in their cluster, so they leave it together for a new one. The plan gives
+the new cluster
+
+    a new id             the bus drops what members of the old cluster send, whatever their version
+    a new generation     of epochs: its primaries refuse the old cluster's replicas (recovery_register.py)
+    voters               among the survivors
+    the registers        at the newest value that a survivor knows: slots, users, indexes, shape, source
+    a primary per shard  the survivor with the most complete copy
+
+The first survivor that stores the order commits the recovery. If the command is interrupted after that, the
+next run finds that survivor and brings the others into its cluster. If that cluster lacks a majority too, the
+next run plans a new one from the survivors of both.
+
+Rejected: replacing the voter set inside the old cluster. Members that were only cut off would return with
+decisions of their own, and gossip would merge the two histories register by register.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from gossip.messages import MemberRecord
+from gossip.recovery_messages import DataCopy, RecoveryOrder, SurvivorReport
+from gossip.recovery_register import PREDECESSORS_MAX, RECOVERY_REGISTER, Recovery, next_generation
+from gossip.topology import (
+    SHARD_PREFIX,
+    SLOTS_REGISTER,
+    MemberView,
+    ShardView,
+    is_shard_register,
+    owners_from_ranges,
+    ranges_from_data,
+    ranges_from_owners,
+    shard_register,
+)
+from gossip.voters import first_voters
+from gossip.votes import VOTERS, Plain, Value, VoterSet
+
+
+class RecoveryRefused(Exception):
+    """No recovery may begin. The text says why, and what to do."""
+
+
+class RecoveryUnclear(RecoveryRefused):
+    """No recovery may begin yet; newer reports may allow one."""
+
+
+@dataclass(frozen=True, slots=True)
+class Survivors:
+    """The members that answered, of one cluster.
+
+    Attributes:
+        members: those in its newest generation. pending: those that an interrupted recovery left behind.
+        voter_set: the newest that a member knows.
+        lost: the members that they list, and that did not answer.
+    """
+
+    members: tuple[SurvivorReport, ...]
+    pending: tuple[SurvivorReport, ...]
+    voter_set: VoterSet
+    lost: tuple[MemberRecord, ...]
+
+    @property
+    def reports(self) -> tuple[SurvivorReport, ...]:
+        """In the order in which they get the order: of two concurrent runs, the first survivor takes one."""
+        return tuple(sorted(self.members + self.pending, key=lambda each: each.id))
+
+    @property
+    def cluster_id(self) -> str:
+        return self.members[0].cluster_id
+
+    @property
+    def notice(self) -> Recovery | None:
+        """The recovery that has replaced their cluster, if one of them has heard of any."""
+        recoveries = (each.recovery for each in self.members)
+        return next((each for each in recoveries if each and each.cluster_id != self.cluster_id), None)
+
+    @property
+    def voters_answering(self) -> int:
+        return sum(each.id in self.voter_set.everyone() for each in self.reports)
+
+    @property
+    def have_majority(self) -> bool:
+        return self.notice is None and self.voter_set.has_quorum(each.id for each in self.reports)
+
+
+@dataclass(frozen=True, slots=True)
+class ShardPlan:
+    """The future of one shard.
+
+    Attributes:
+        shard: its newest known configuration. ranges: its slots before the recovery.
+        copies: its surviving nodes, the one that will lead first. A spare node stands in if none survives.
+        missing: which writes that node may lack, for people.
+    """
+
+    shard: ShardView
+    ranges: tuple[tuple[int, int], ...]
+    copies: tuple[SurvivorReport, ...]
+    missing: str
+
+
+@dataclass(frozen=True, slots=True)
+class RecoveryPlan:
+    """Send `order` to `targets`, one after the other, and set `begun` after the first."""
+
+    survivors: Survivors
+    order: RecoveryOrder
+    targets: tuple[SurvivorReport, ...]
+    shards: tuple[ShardPlan, ...] = ()
+
+    @property
+    def resumes(self) -> bool:
+        """Whether it completes an interrupted recovery, and so decides nothing."""
+        return self.order.begun
+
+
+def find_survivors(reports: Sequence[SurvivorReport]) -> Survivors:
+    """Selects those who belong with the first report's member. Other clusters may have reused addresses."""
+    cluster_id, recovery, version = reports[0].cluster_id, None, 0
+    for report in reports:
+        made = report.recovery
+        if made is None or made.cluster_id != report.cluster_id:
+            continue
+        related = reports[0].cluster_id == made.cluster_id or (
+            reports[0].cluster_id in made.predecessors and reports[0].id in made.survivors
+        )
+        if related and report.decided[RECOVERY_REGISTER].version > version:
+            cluster_id, recovery, version = made.cluster_id, made, report.decided[RECOVERY_REGISTER].version
+    members = tuple(each for each in reports if each.cluster_id == cluster_id)
+    pending = tuple(
+        each
+        for each in reports
+        if recovery and each.cluster_id in recovery.predecessors and each.id in recovery.survivors
+    )
+    voters = max((each.decided[VOTERS] for each in members), key=lambda value: value.version)
+    answered = {each.id for each in members + pending}
+    listed = {record.member: record for each in members for record in each.records if record.status != "left"}
+    lost = tuple(listed[member] for member in sorted(listed.keys() - answered))
+    return Survivors(members, pending, VoterSet.from_value(voters), lost)
+
+
+def plan_recovery(
+    reports: Sequence[SurvivorReport], refusals: Mapping[str, str], cluster_id: str, unix_ms: int
+) -> RecoveryPlan:
+    """Decides what `grapevine recover` does.
+
+    Args:
+        reports: of all members that answered, the one that the operator named first.
+        refusals: by member id, the error that came from its address in place of a report.
+        cluster_id: a new random one.
+    Raises:
+        RecoveryUnclear: ask again in a moment. RecoveryRefused: there is nothing to recover, or no way to.
+    """
+    survivors = find_survivors(reports)
+    _refuse_if_replaced(survivors, reports)
+    if survivors.have_majority and survivors.pending:
+        return _resumption(survivors)
+    if survivors.have_majority:
+        raise RecoveryRefused(
+            f"{survivors.voters_answering} of {len(survivors.voter_set.everyone())} voters answer, which is a"
+            " majority: the cluster needs no recovery. See grapevine status"
+        )
+    _refuse_if_unclear(survivors, refusals)
+    if not any(each.copy for each in survivors.reports):
+        raise RecoveryRefused(
+            "only routers survive, and they hold no data: start a node that still has its directory, or"
+            " restore a backup into a new cluster"
+        )
+    shards = plan_shards(survivors)
+    return RecoveryPlan(survivors, _order(survivors, shards, cluster_id, unix_ms), survivors.reports, shards)
+
+
+def address_of(record: MemberRecord) -> str:
+    return f"{record.meta.host}:{record.meta.port}"
+
+
+def _refuse_if_replaced(survivors: Survivors, reports: Iterable[SurvivorReport]) -> None:
+    for report in reports:
+        recovery = report.recovery
+        if recovery and survivors.cluster_id in recovery.predecessors:
+            raise RecoveryRefused(
+                f"this member's cluster was recovered without it, and runs at {address_of(report.record)}."
+                " Save this member's data with grapevine backup if you need it. Then start it with an empty"
+                " directory, and let it join"
+            )
+
+
+def _refuse_if_unclear(survivors: Survivors, refusals: Mapping[str, str]) -> None:
+    """A member that this command cannot ask may still live, and be a part of a majority."""
+    if survivors.notice is None:
+        for report in survivors.members:
+            if report.reaches_majority:
+                raise RecoveryUnclear(
+                    f"{address_of(report.record)} reaches a majority of the voters, although this command"
+                    " does not: check the network and the credentials"
+                )
+    heard = {member for report in survivors.members for member in report.heard}
+    alive = {each.member for report in survivors.members for each in report.records if each.status == "alive"}
+    for record in survivors.lost:
+        if record.member in heard or (record.member in refusals and record.member in alive):
+            why = refusals.get(record.member, "it does not answer this command")
+            raise RecoveryUnclear(
+                f"{address_of(record)} is running, but a recovery would leave it out ({why}). Make it answer,"
+                " or stop it"
+            )
+    for report in survivors.reports:
+        if report.copy and report.copy.loading:
+            raise RecoveryUnclear(f"{address_of(report.record)} is loading its data: try again afterwards")
+
+
+def _resumption(survivors: Survivors) -> RecoveryPlan:
+    """The pending members enter the cluster as it is now, which may have made decisions since."""
+    own = {each.id: each.record for each in survivors.reports}
+    records = {each.member: each for each in survivors.members[0].records} | own
+    decided = _newest(each.decided for each in survivors.members)
+    order = RecoveryOrder(tuple(replace(each, offset=-1) for each in records.values()), decided, begun=True)
+    return RecoveryPlan(survivors, order, survivors.pending)
+
+
+def _newest(tables: Iterable[Mapping[str, Value]]) -> dict[str, Value]:
+    """The highest version of each register; of equal ones, the first."""
+    newest: dict[str, Value] = {}
+    for table in tables:
+        for name, value in table.items():
+            if name not in newest or value.version > newest[name].version:
+                newest[name] = value
+    return newest
+
+
+def _registers(survivors: Survivors) -> dict[str, Value]:
+    """A value that a survivor accepted counts, as it would in any later round: the lost members may have
+    acted on it, for example by dropping the keys of moved slots."""
+    members = survivors.members
+    return _newest([*(each.decided for each in members), *(each.accepted for each in members)])
+
+
+def _shards(registers: Mapping[str, Value]) -> list[ShardView]:
+    return [
+        ShardView.from_data(name.removeprefix(SHARD_PREFIX), registers[name].data)
+        for name in sorted(registers)
+        if is_shard_register(name)
+    ]
+
+
+def _owners(registers: Mapping[str, Value]) -> list[str]:
+    slots = registers.get(SLOTS_REGISTER)
+    return owners_from_ranges(ranges_from_data(None if slots is None else slots.data))
+
+
+def plan_shards(survivors: Survivors) -> tuple[ShardPlan, ...]:
+    """Chooses the copy of each shard that has slots or a primary, in the order of the slots."""
+    registers = _registers(survivors)
+    ranges: dict[str, list[tuple[int, int]]] = {}
+    for first, last, shard_id in ranges_from_owners(_owners(registers)):
+        ranges.setdefault(shard_id, []).append((first, last))
+    shards = {each.id: each for each in _shards(registers) if each.primary or each.id in ranges}
+    nodes = [each for each in survivors.reports if each.copy]
+    spares = [each for each in nodes if copy_of(each).shard_id not in shards and not copy_of(each).keys]
+    plans = []
+    for shard_id in dict.fromkeys([*ranges, *shards]):
+        shard = shards.get(shard_id, ShardView(shard_id))
+        copies = _ranked(shard, [each for each in nodes if copy_of(each).shard_id == shard_id])
+        missing = _missing(shard, copies[0], survivors) if copies else "all its keys: no copy survives"
+        if not copies and spares and shard_id in ranges:
+            copies = [spares.pop(0)]
+        plans.append(ShardPlan(shard, tuple(ranges.get(shard_id, ())), tuple(copies), missing))
+    return tuple(plans)
+
+
+def copy_of(report: SurvivorReport) -> DataCopy:
+    return report.copy or DataCopy()
+
+
+def _has_all_acknowledged(shard: ShardView, report: SurvivorReport) -> bool:
+    """Whether the shard's durability promises that. The epoch does not matter to a copy in memory, because no
+    later primary could acknowledge a write without it."""
+    copy = copy_of(report)
+    if not shard.quorum or report.id not in shard.in_sync or copy.offset < 0:
+        return False
+    return not copy.from_disk or (shard.synced and copy.epoch == shard.epoch)
+
+
+def _ranked(shard: ShardView, nodes: Iterable[SurvivorReport]) -> list[SurvivorReport]:
+    def completeness(report: SurvivorReport) -> tuple[bool, int, int, bool, bool, int]:
+        copy, promised = copy_of(report), _has_all_acknowledged(shard, report)
+        return promised, copy.epoch, copy.offset, not copy.from_disk, report.id == shard.primary, copy.keys
+
+    return sorted(nodes, key=completeness, reverse=True)
+
+
+def _missing(shard: ShardView, leader: SurvivorReport, survivors: Survivors) -> str:
+    copy = copy_of(leader)
+    if copy.offset < 0:
+        return "unknown: the copy has no history" if copy.keys else "all its keys: the survivors are empty"
+    if _has_all_acknowledged(shard, leader):
+        return "no acknowledged write"
+    if copy.from_disk:
+        return "writes that had not reached this node's disk"
+    if copy.epoch < shard.epoch:
+        return f"all writes after epoch {copy.epoch}"
+    if leader.id == shard.primary:
+        return "nothing: this is the primary"
+    if leader.id not in shard.in_sync:
+        return "the writes since this replica fell out of sync"
+    records = (record for each in survivors.members for record in each.records)
+    announced = max((record.offset for record in records if record.member == shard.primary), default=-1)
+    if announced > copy.offset:
+        return f"the primary's last writes: at least {announced - copy.offset:,} bytes of its stream"
+    return "nothing known; the primary's last writes may not have been replicated"
+
+
+def _order(survivors: Survivors, plans: Sequence[ShardPlan], cluster_id: str, unix_ms: int) -> RecoveryOrder:
+    registers, reports = _registers(survivors), survivors.reports
+    epochs = [*(each.epoch for each in _shards(registers)), *(copy_of(each).epoch for each in reports)]
+    version = next_generation(max([*epochs, *(value.version for value in registers.values())]))
+    contents: dict[str, Plain] = {name: value.data for name, value in registers.items()}
+    for shard in _shards(registers):
+        contents[shard_register(shard.id)] = ShardView(shard.id, epoch=version).to_data()
+    # Every shard gets an epoch of its own: tools take equal epochs of two primaries for a conflict.
+    for epoch, plan in enumerate((each for each in plans if each.copies), version + 1):
+        contents[shard_register(plan.shard.id)] = _recovered(plan, epoch).to_data()
+    if SLOTS_REGISTER in registers:
+        contents[SLOTS_REGISTER] = ranges_from_owners(_reassigned(_owners(registers), plans))
+    ids = tuple(each.id for each in reports)
+    contents[VOTERS] = VoterSet(version, first_voters(list(map(_view, reports)))).as_value().data
+    contents[RECOVERY_REGISTER] = Recovery(cluster_id, unix_ms, _predecessors(survivors, ids), ids).to_data()
+    records = tuple(replace(each.record, offset=-1) for each in reports)
+    return RecoveryOrder(records, {name: Value(version, data) for name, data in contents.items()})
+
+
+def _recovered(plan: ShardPlan, epoch: int) -> ShardView:
+    """Other copies with all acknowledged writes stay electable, in case the new primary dies at once."""
+    leader, *others = plan.copies
+    whole = [each for each in others if _has_all_acknowledged(plan.shard, each)]
+    in_sync = (leader.id, *(each.id for each in whole if not copy_of(each).from_disk))
+    return replace(plan.shard, primary=leader.id, in_sync=in_sync, epoch=epoch, heir="")
+
+
+def _reassigned(owners: list[str], plans: Sequence[ShardPlan]) -> list[str]:
+    """Slots of a shard without nodes go to the smallest shard, or back to the one that was giving them."""
+    led = [each.shard for each in plans if each.copies]
+    for plan in plans:
+        if plan.copies or not plan.ranges:
+            continue
+        smallest = min((each.id for each in led), key=owners.count)
+        givers = {slot: each.id for each in led for slot in each.given_slots()}
+        for first, last in plan.ranges:
+            owners[first : last + 1] = [givers.get(slot, smallest) for slot in range(first, last + 1)]
+    return owners
+
+
+def _predecessors(survivors: Survivors, ids: Collection[str]) -> tuple[str, ...]:
+    """A successor that none of the survivors was to enter may be in use, and is left alone."""
+    found = [survivors.cluster_id]
+    for recovery in (each.recovery for each in survivors.reports):
+        if recovery and any(member in ids for member in recovery.survivors):
+            found += [recovery.cluster_id, *recovery.predecessors]
+    return tuple(dict.fromkeys(found))[:PREDECESSORS_MAX]
+
+
+def _view(report: SurvivorReport) -> MemberView:
+    meta = report.record.meta
+    return MemberView(
+        report.id, meta.host, meta.port, meta.bus_port, "node" if report.copy else "router",
+        zone=meta.zone, started_ms=meta.started_ms,
+    )  # fmt: skip
