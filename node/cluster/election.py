@@ -48,9 +48,10 @@ from typing import Final, TypeAlias
 
 from gossip.messages import NOTHING_STORED
 from gossip.pre_vote import Verdict
+from gossip.recovery_register import generation
 from gossip.register import Change
 from gossip.topology import MemberView, ShardView, Topology
-from node.cluster.failover_record import UNKNOWN, FailoverRecord
+from node.cluster.failover_record import FORCED, HANDED_OVER, RECOVERED, UNKNOWN, FailoverRecord
 from node.cluster.shard_register import cession, promotion, renewal
 
 # What happens in which state on which event; the product is complete and tested as such.
@@ -185,9 +186,13 @@ class Lead:
 
 @dataclass(frozen=True, slots=True)
 class Withhold:
-    """Primary by decision, yet serve nothing and feed no replica for now."""
+    """Primary by decision, yet serve nothing and feed no replica for now.
+
+    `new_shard`: another member has just founded the shard for us, so no data is missing.
+    """
 
     shard_id: str
+    new_shard: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -226,7 +231,8 @@ class Election:
 
     `missing_copy_timeout_ms` is the parameter of that name; 0: no limit.
 
-    `deposed` is whom we replaced without its help when we became primary; '' after a handover.
+    `deposed` is whom we replaced without its help when we became primary; '' after a handover. `forced`: an
+    operator's CLUSTER FAILOVER FORCE or TAKEOVER is with the voters.
 
     `failover_records` tell of elections, the last few; `take_ended` gives each once, when it is over.
     """
@@ -248,6 +254,7 @@ class Election:
     wake_ms: int | None = None
     why_not: str = ""
     deposed: str = ""
+    forced: bool = False
     failover_records: deque[FailoverRecord] = field(
         default_factory=lambda: deque(maxlen=FAILOVER_RECORDS_MAX)
     )
@@ -350,10 +357,15 @@ class Election:
         return self.offset if whole or self.state == "leading" else -1
 
     @property
+    def position(self) -> tuple[int, int]:
+        """Epoch and offset of our data, however old; NOTHING_STORED without any."""
+        epoch = self.data_epoch or self._led_epoch
+        return (epoch, self.offset) if epoch else self.stored
+
+    @property
     def announced_stored(self) -> tuple[int, int]:
         """Epoch and offset of data that `announced_offset` does not announce: better than none at all."""
-        epoch = self.data_epoch or self._led_epoch
-        return (epoch, self.offset) if epoch and self.announced_offset < 0 else self.stored
+        return self.position if self.announced_offset < 0 else self.stored
 
     @property
     def is_candidate(self) -> bool:
@@ -520,7 +532,7 @@ class Election:
             self._record.stood_ms = event.now_ms if self._record.stood_ms < 0 else self._record.stood_ms
             self._record.attempts = self._attempts
             self._record.offset = self.offset
-            if self.heard_ms >= 0:
+            if self.heard_ms > 0:
                 self._record.silent_ms = event.now_ms - self.heard_ms
         self._actions.append(StopStream())
         change = promotion(self.member_id, self.shard, floor=self._floor)
@@ -566,8 +578,8 @@ class Election:
         if event.shard.primary != self.member_id:
             self._step_down(event)
             return
-        if self._record is None:
-            self._open_record(self.shard, "a person asked for it (CLUSTER FAILOVER FORCE)", event.now_ms)
+        if self._record is None and (self.forced or self.state not in ("returning", "ceding")):
+            self._open_record(self.shard, FORCED, event.now_ms)
             self.failover_records[-1].stood_ms = event.now_ms
         self._record_win(event)
         self._lead(event.shard, deposed=self.shard.primary)
@@ -576,24 +588,34 @@ class Election:
         """The register names us. With data (or founding the shard) we lead; otherwise our process came
         back.
         """
+        assert self._topology is not None
         founded = self._founded == event.shard.id
+        recovered = bool(self.shard.id) and generation(event.shard.epoch) > generation(self.shard.epoch)
+        if recovered:
+            self._close_record("ended by a recovery", event.now_ms)
         self._enter(event.shard)
         if founded or self.data_epoch > 0:
             if self._record is None and not founded:
-                self._open_record(self.shard, "its predecessor handed over", event.now_ms)
+                reason = RECOVERED if recovered else FORCED if self.forced else HANDED_OVER
+                self._open_record(self.shard, reason, event.now_ms)
             self._record_win(event)
             self._lead(event.shard)
             return
-        self.state, self.shard = "returning", event.shard
+        before, self.state, self.shard = self.shard, "returning", event.shard
         if self._led_epoch:
             self.remember(event.shard.id, self._led_epoch, self.offset)
         self._returned_ms = event.now_ms
         self._attempts = 0
-        reason = "this primary came back with what was on its disk"
-        if self.stored == NOTHING_STORED:
-            reason = "this primary came back without data"
-        self._open_record(event.shard, reason, event.now_ms, 0, self._heirs_known())
-        self._actions.append(Withhold(event.shard.id))
+        me = self._topology.members.get(self.member_id)
+        joins = me is not None and me.shard_id != event.shard.id
+        new_shard = joins and self.slotless and not self.has_data
+        if recovered:
+            self._open_record(before, RECOVERED, event.now_ms)
+        elif not new_shard:
+            what = "without data" if self.stored == NOTHING_STORED else "with what was on its disk"
+            reason = "this node was given a shard without data" if joins else f"this primary came back {what}"
+            self._open_record(event.shard, reason, event.now_ms, 0, self._heirs_known())
+        self._actions.append(Withhold(event.shard.id, new_shard))
         self._seek_heir(event)
 
     def _lead(self, shard: ShardView, deposed: str = "") -> None:
@@ -777,13 +799,14 @@ class Election:
         """Which acknowledged writes the data that we are promoted with may lack; '' for a current copy."""
         if not self.has_data and not self._led_epoch:
             return "" if self.slotless else "all earlier writes: this node had no copy of the shard"
-        behind = f"writes behind offset {self.offset}, acknowledged ones too"
+        behind = f"any writes after offset {self.offset}, acknowledged ones too"
         if self.data_epoch == 0:
             return "" if self._stored_is_whole else f"{behind}: no current copy was left in memory"
         appointed = record.stood_ms < 0
         if self.member_id not in self.shard.in_sync and (self.shard.quorum or appointed):
             return f"{behind}: this copy was not in sync"
-        if appointed and record.primary_offset < 0 and not self.shard.quorum and not self.shard.heir:
+        ceded = appointed and record.reason not in (FORCED, RECOVERED)
+        if ceded and record.primary_offset < 0 and not self.shard.quorum and not self.shard.heir:
             return f"{behind}: the old primary had lost its data"
         return ""
 

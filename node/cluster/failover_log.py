@@ -53,6 +53,8 @@ class FailoverLog:
         won = [record for record in self._election.failover_records if record.won]
         if won and won[-1].old_primary == member_id:
             won[-1].discarded_bytes = dropped_bytes
+            if not dropped_bytes:
+                return
             log.info(
                 "shard %s: %s came back and drops %d bytes of the stream that no other node has",
                 won[-1].shard_id,
@@ -65,4 +67,4 @@ def _write(record: FailoverRecord) -> None:
     """The event line: what CLUSTER FAILOVER-LOG answers, as one JSON object."""
     log.info("failover %s", json.dumps(dict(record.fields())))
     if record.missing:
-        log.warning("shard %s epoch %d has lost %s", record.shard_id, record.new_epoch, record.lost)
+        log.warning("shard %s epoch %d: lost %s", record.shard_id, record.new_epoch, record.lost)

@@ -6,9 +6,9 @@
     decided     a majority accepted, after its disks had it
     served      we have a lease: the first client is answered
 
-What a failover may lose can be bounded only from what was known then: how much of the stream the old primary
-had announced beyond ours, and how long we had heard nothing from it. What it really took with it is known
-when it comes back and asks for a stream that we do not have: `discarded_bytes`.
+A loss is known only if the old primary had announced more of the stream than we have, or if it comes back and
+asks for a stream that we do not have (`discarded_bytes`). Its silence proves nothing: an idle primary sends
+only a ping every few seconds.
 """
 
 from __future__ import annotations
@@ -19,6 +19,9 @@ from typing import Final
 
 ANSWERS_MAX: Final = 5  # of failed attempts, the last ones; a text names up to seven voters
 UNKNOWN: Final = -1
+HANDED_OVER: Final = "its predecessor handed over"
+FORCED: Final = "a person asked for it (CLUSTER FAILOVER FORCE)"
+RECOVERED: Final = "a person recovered the cluster (grapevine recover)"
 
 
 @dataclass(slots=True)
@@ -85,14 +88,26 @@ class FailoverRecord:
         if self.missing:
             given_up = f"; unreachable and given up: {', '.join(self.given_up)}" if self.given_up else ""
             return f"possibly {self.missing}{given_up}"
-        if self.discarded_bytes >= 0:
-            what = f"{self.discarded_bytes} bytes of the stream, dropped when the old primary came back"
-        elif self.silent_ms >= 0:
-            behind_bytes = max(0, self.primary_offset - self.offset) if self.primary_offset >= 0 else 0
-            what = f"writes of the {self.silent_ms} ms before the election ({behind_bytes} bytes or more)"
-        else:
-            what = "nothing: it handed over"
-        return f"nothing acknowledged (quorum); unacknowledged: {what}" if self.quorum else what
+        known = self._known_loss
+        if self.quorum:
+            return "nothing acknowledged (quorum)" + (f"; unacknowledged: {known}" if known else "")
+        if known:
+            return known
+        if self.stood_ms < 0 and self.reason not in (FORCED, RECOVERED):
+            return "nothing: it handed over"
+        if self.discarded_bytes == 0:
+            return "nothing known: the old primary came back with no write that this node lacks"
+        if self.primary_offset < 0:
+            return "nothing known; the old primary's last writes may not have been replicated"
+        return "nothing known: this node has all that the old primary had announced"
+
+    @property
+    def _known_loss(self) -> str:
+        if self.discarded_bytes > 0:
+            return f"{self.discarded_bytes} bytes of the stream, dropped when the old primary came back"
+        if self.primary_offset > self.offset:
+            return f"at least {self.primary_offset - self.offset} bytes that the old primary had announced"
+        return ""
 
     def fields(self) -> Iterator[tuple[str, str | int]]:
         """For CLUSTER FAILOVER-LOG, in order."""

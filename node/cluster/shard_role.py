@@ -193,6 +193,8 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         yield "grapevine_shard_id", election.shard.id
         yield "grapevine_shard_epoch", election.shard.epoch
         yield "grapevine_election_state", election.state
+        if election.leads:
+            yield "grapevine_has_lease", int(self.has_lease or self.clients_paused)
         yield "grapevine_in_sync", ",".join(election.shard.in_sync)
         yield "grapevine_why_not_electable", election.why_not
         yield from self.durability.info_fields(election.shard)
@@ -427,10 +429,11 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self.service.notify(shard_register(self.election.shard.id), routers)
 
     def _withhold(self, action: Withhold) -> None:
-        log.warning(
-            "shard %s: this primary restarted and is looking for the most complete copy of its data",
-            action.shard_id,
-        )
+        if not action.new_shard:
+            log.warning(
+                "shard %s: this primary has no current data in memory, and looks for the most complete copy",
+                action.shard_id,
+            )
         self.durability.step_down("this primary came back without its memory")
         self._withholding = True
         self.service.update_self(shard_id=action.shard_id)
@@ -571,7 +574,9 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             if not engine.cluster and until_ms > now_ms:
                 engine.stale = False  # the pump said so when the last one ended
             self._on_lease()
-        if self._withholding:
+        if self.topology.replaced:
+            engine.set_serving(False, b"The cluster is down: a recovery has replaced it with another one")
+        elif self._withholding:
             engine.set_serving(
                 False, b"The cluster is down: this primary came back and looks for its newest data"
             )
@@ -669,6 +674,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         if shard.primary == self.id:  # it came back: within the old epoch its replicas would refuse it
             change = renewal(self.id, shard, floor=floor)
         self.replication.stop_following()
+        self.election.forced = True
         try:
             decided = await self.service.propose(shard_register(shard.id), change)
         except (ChangeRefused, NoMajority):
@@ -676,7 +682,10 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
                 shard = self.election.shard
                 self.follow(Follow(shard.id, shard.primary, shard.epoch))
             raise
-        self.react(self.election.won(ShardView.from_data(shard.id, decided), self.service.now_ms()))
+        else:
+            self.react(self.election.won(ShardView.from_data(shard.id, decided), self.service.now_ms()))
+        finally:
+            self.election.forced = False
 
     def _who_has_data(self, shard_id: str) -> list[str]:
         """The other live members that report a copy of the shard's data."""

@@ -533,7 +533,7 @@ def test_a_failover_record_has_every_step() -> None:
     assert told["answers"] == "no majority: q said nothing"
     assert told["voted-ms"] == again_ms + 20 - 210
     assert (told["served-after-ms"], told["took-ms"]) == (5, again_ms + 15)
-    assert told["lost"] == f"writes of the {again_ms - 5} ms before the election (30 bytes or more)"
+    assert told["lost"] == "at least 30 bytes that the old primary had announced"
     record.discarded_bytes = 44
     assert "44 bytes of the stream, dropped when the old primary came back" in dict(record.fields())["lost"]  # type: ignore[operator]
 
@@ -668,3 +668,49 @@ def test_with_quorum_an_empty_primary_waits_for_who_may_have_the_data() -> None:
     (proposal,) = election.observe(back, 20_000)
     assert isinstance(proposal, Propose)
     assert ShardView.from_data("s", proposal.change(shard.to_data())).primary == Q
+
+
+# -- the failover log says what is known ------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("announced", "discarded_bytes", "lost"),
+    [
+        (100, -1, "nothing known: this node has all that the old primary had announced"),
+        (-1, -1, "nothing known; the old primary's last writes may not have been replicated"),
+        (100, 0, "nothing known: the old primary came back with no write that this node lacks"),
+        (130, -1, "at least 30 bytes that the old primary had announced"),
+        (130, 0, "at least 30 bytes that the old primary had announced"),
+        (100, 44, "44 bytes of the stream, dropped when the old primary came back"),
+    ],
+)
+@pytest.mark.parametrize("forced", [False, True])
+def test_a_loss_is_reported_only_with_evidence(announced, discarded_bytes, lost, forced) -> None:
+    election, won = replica(), replace(SHARD, primary=Q, epoch=2, in_sync=(Q,))
+    election.heard_ms, election.forced = 5, forced
+    old = member(P, status="alive" if forced else "dead", offset=announced)
+    election.observe(topology(SHARD, old, member(Q)), 10_000)
+    election.tick(10_000)
+    election.observe(topology(won, old, member(Q)), 10_020)  # gossip may be faster than the proposal
+    (record,) = election.take_ended()
+    record.discarded_bytes = discarded_bytes
+    assert (record.lost, "FORCE" in record.reason) == (lost, forced)
+
+
+def test_a_new_shard_is_no_failover() -> None:
+    election = Election(P, random.Random(1), POLICY, slotless=True)
+    founded = ShardView("s", P, (P,), 1)
+    withhold, proposal = election.observe(topology(founded, member(P, shard_id="", offset=-1)), 0)
+    assert (withhold, type(proposal)) == (Withhold("s", new_shard=True), Propose)
+    assert election.won(replace(founded, epoch=2), 10) == [Lead("s", 2)]
+    assert not election.failover_records
+
+
+def test_a_recovery_is_no_handover() -> None:
+    election = replica()
+    election.observe(DOWN, 10)
+    election.observe(topology(ShardView("s", Q, (Q,), 1_000_001), member(Q)), 20)
+    waited, recovered = election.take_ended()
+    assert (waited.outcome, recovered.old_primary) == ("ended by a recovery", P)
+    assert "grapevine recover" in recovered.reason
+    assert recovered.lost.startswith("nothing known; ")

@@ -137,7 +137,7 @@ def test_a_copy_outside_the_set_announces_its_data_and_says_what_it_may_lack() -
     election.observe(topology(replace(QUORUM, in_sync=(P, Q)), member(P), member(R)), 10)
     assert (election.announced_offset, election.announced_stored) == (-1, (1, 50))
     election.observe(topology(replace(QUORUM, primary=R, in_sync=(R,), epoch=2), member(P), member(R)), 20)
-    assert "writes behind offset 50, acknowledged ones too" in election.failover_records[-1].lost
+    assert "any writes after offset 50, acknowledged ones too" in election.failover_records[-1].lost
 
 
 def test_a_deposed_primary_announces_its_data_until_a_sync_replaces_it() -> None:
