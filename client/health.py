@@ -17,7 +17,8 @@ from gossip.slots import SLOT_COUNT, slot_ranges
 MEMBER_STATES: Final = frozenset(
     {
         ProblemKind.DAMAGED_STREAM, ProblemKind.STANDALONE, ProblemKind.LOADING, ProblemKind.NO_LINK,
-        ProblemKind.UNASSIGNED_SLOTS, ProblemKind.NOT_SERVING, ProblemKind.NO_SLOTS,
+        ProblemKind.UNASSIGNED_SLOTS, ProblemKind.NOT_SERVING, ProblemKind.NO_SLOTS, ProblemKind.REPLACED,
+        ProblemKind.NO_MAJORITY, ProblemKind.NO_LEASE,
     }
 )  # fmt: skip
 """A member has at most one of these."""
@@ -106,6 +107,26 @@ def summarize(problems: Sequence[Problem], member_count: int) -> list[str]:
     elif unhealthy:
         lines.append("unhealthy: " + ", ".join(f"{row.node} ({row.state})" for row in unhealthy))
     return lines + [each.text for each in problems if each.kind not in STATUS]
+
+
+def majority_trouble(views: Views) -> str:
+    """What to do if no member that answers reaches a majority of the voters; '' if one does."""
+    answered = [each for each in views.values() if isinstance(each, NodeView)]
+    kinds = [state_problem(each) for each in answered]
+    if kinds[:1] == [ProblemKind.REPLACED]:
+        return (
+            "a recovery has replaced this cluster, or was interrupted. grapevine recover finishes it, or"
+            " names the recovered cluster (docs/recovery.md)"
+        )
+    if not kinds or not set(kinds) <= {ProblemKind.NO_MAJORITY, ProblemKind.REPLACED}:
+        return ""
+    info = answered[0].info
+    down = sorted(filter(None, info["grapevine_voters_down"].split(",")))
+    return (
+        f"no majority: {len(down)} of {info['grapevine_voters']} voters are down ({', '.join(down)}), so no"
+        " primary gets a lease and no replica can take over. Bring them back. If they are lost for good, run"
+        " grapevine recover (docs/recovery.md)"
+    )
 
 
 def follow_error(view: NodeView) -> str:

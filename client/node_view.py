@@ -12,7 +12,7 @@ import trio
 
 from client.call import call, connect
 from client.connection import NoAnswer
-from client.problems import has_link, is_syncing
+from client.problems import has_link, is_syncing, majority_problem
 from client.resp import ErrorReply, Reply, encode_command
 from client.tls import present_tls
 from client.topology import (
@@ -197,6 +197,10 @@ async def observe(address: Address, timeout_ms: float = POLL_TIMEOUT_MS, extra: 
     """
     async with connect(address, timeout_ms) as connection:
         replies = await connection.pipeline([encode_command(*words) for words in (*QUESTIONS, *extra)])
+        if isinstance(replies[1], ErrorReply) and majority_problem(parse_info(replies[0], address)):
+            # A restarted primary answers LOADING until it has a majority. This way around works meanwhile.
+            asked = [encode_command("GRAPEVINE", *words) for words in QUESTIONS[1:]]
+            replies[1 : len(QUESTIONS)] = await connection.pipeline(asked)
     return replace(read_view(address, replies), extra=tuple(replies[len(QUESTIONS) :]))
 
 

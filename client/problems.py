@@ -24,6 +24,9 @@ class ProblemKind(Enum):
     # The state of a member. Scripts read these values from `grapevine status --json`.
     DAMAGED_STREAM = "no link"
     STANDALONE = "stand-alone"
+    REPLACED = "belongs to a cluster that a recovery has replaced"
+    NO_MAJORITY = "cannot reach a majority of the voters"
+    NO_LEASE = "is waiting for a lease from the voters"
     LOADING = "loading"
     NO_LINK = "no link to its primary"
     UNASSIGNED_SLOTS = "knows no owner for some slots"
@@ -44,8 +47,6 @@ class ProblemKind(Enum):
     JOIN_REFUSED = "could not join the cluster"
     CANNOT_VOTE = "cannot vote so soon after a restart"
     NO_ROLE = "is neither a primary nor a replica yet"
-    NO_LEASE = "is waiting for a lease from the voters"
-    NO_MAJORITY = "cannot reach a majority of the voters"
     NOT_IN_SYNC = "is not in its primary's in-sync set yet"
 
     # Found by comparing members: health.py.
@@ -65,6 +66,8 @@ def state_problem(view: NodeView) -> ProblemKind | None:
         return ProblemKind.DAMAGED_STREAM
     if not view.cluster:
         return ProblemKind.STANDALONE
+    if lost := majority_problem(view.info):
+        return lost
     if view.loading:
         return ProblemKind.LOADING
     if not view.link_up:
@@ -73,9 +76,19 @@ def state_problem(view: NodeView) -> ProblemKind | None:
         return ProblemKind.UNASSIGNED_SLOTS
     if not view.serving and not view.slots_failing:  # with failing slots, another member is the cause
         return ProblemKind.NOT_SERVING
+    if view.info.get("grapevine_has_lease") == "0":
+        return ProblemKind.NO_LEASE
     if view.role == "primary" and not view.owned:
         return ProblemKind.NO_SLOTS
     return None
+
+
+def majority_problem(info: Mapping[str, str]) -> ProblemKind | None:
+    """Whether INFO shows a member without a cluster that can decide."""
+    if "grapevine_replaced_at" in info:
+        return ProblemKind.REPLACED
+    serves = info.get("grapevine_has_lease") == "1"
+    return ProblemKind.NO_MAJORITY if info.get("grapevine_reaches_majority") == "0" and not serves else None
 
 
 def state_text(view: NodeView) -> str:

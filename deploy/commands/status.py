@@ -13,7 +13,7 @@ from client.crashes import recent_crash
 from client.discovery import BUSY_TIMEOUT_MS, discover, explain_no_answer
 from client.errors import Failed
 from client.failover_history import collect
-from client.health import STATUS, find_troubles, read_only_state
+from client.health import STATUS, find_troubles, majority_trouble, read_only_state
 from client.login import present_login
 from client.node_view import NodeView, observe_all
 from client.problems import ProblemKind
@@ -69,9 +69,11 @@ def status(address: Address, screen: Screen, *, as_json: bool) -> int:
     plain = any(each.plain for each in heard.values())
     endpoints = {where: each.endpoints for where, each in heard.items() if any(each.endpoints.ports())}
     troubles = find_troubles(seen, STATUS | {ProblemKind.BEHIND_SOURCE}, plain=plain)
+    if lost := majority_trouble(seen):
+        troubles.append(lost)
     orphaned = _without_launcher(view) if _is_here(address) else ""
     progress = None
-    if read_only := read_only_state(seen):
+    if (read_only := read_only_state(seen)) and not lost:
         try:
             progress = trio.run(_follow_progress, address)
         except Failed as error:

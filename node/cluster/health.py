@@ -44,7 +44,7 @@ class ClusterHealth:
     def reaches_majority(self) -> bool:
         """Whether this member is in recent contact with a majority of the voters."""
         silence_ms = self.service.now_ms() - self.service.majority_heard_ms()
-        return silence_ms <= MAJORITY_LEASES * self.service.config.lease_ms
+        return silence_ms <= MAJORITY_LEASES * self.service.config.lease_ms and not self.topology.replaced
 
     @property
     def covered(self) -> bool:

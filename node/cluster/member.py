@@ -79,8 +79,20 @@ class ClusterMember:
         if any(each.tls_port for each in there):
             named = sorted(f"{each.host}:{client_port(each, secure=True)}" for each in there)
             yield "grapevine_routers_tls", ",".join(named)
+        yield from self._voter_fields()
         dropped = sorted(statistics.dropped.items())
         yield "grapevine_gossip_dropped", ",".join(f"{reason}={count}" for reason, count in dropped)
+
+    def _voter_fields(self) -> Iterator[tuple[str, object]]:
+        topology = self.topology
+        yield "grapevine_reaches_majority", int(self.health.reaches_majority)
+        yield "grapevine_voters", len(topology.voters)
+        voters = (topology.members.get(each) for each in topology.voters)
+        down = (f"{each.host}:{each.port}" for each in voters if each is not None and each.status != "alive")
+        yield "grapevine_voters_down", ",".join(sorted(down))
+        if topology.recovery is not None:
+            name = "grapevine_replaced_at" if topology.replaced else "grapevine_recovered_at"
+            yield name, topology.recovery.unix_ms // 1000
 
     def pongs_ms(self) -> dict[str, int]:
         """When each member last answered us, in Unix ms; those that never did are missing."""
