@@ -269,6 +269,16 @@ def build_parser() -> Parser:
     status.add_argument("--json", action="store_true", help="print JSON")
     status.add_argument("--failovers", action="store_true", help="show the failover history instead")
 
+    recover = commands.add_parser(
+        "recover",
+        help="make the survivors a working cluster after a majority of the voters is lost for good",
+        description="Finds the surviving members, shows which copy of each shard would lead and what may be"
+        " missing, and asks before it changes anything. Refuses while a majority answers. If it is"
+        " interrupted, run it again. See docs/recovery.md.",
+    )
+    add_access(recover)
+    recover.add_argument("--yes", action="store_true", help="do not ask")
+
     console = commands.add_parser(
         "console",
         help="show a running cluster in the browser",
@@ -654,6 +664,10 @@ def _command(options: argparse.Namespace) -> int:
         from deploy.commands.follow import follow
 
         return _closing(Screen(), lambda screen: follow(address, options, screen))
+    if options.command == "recover":
+        from deploy.commands.recover import recover
+
+        return _closing(Screen(), lambda screen: recover(address, screen, agreed=options.yes))
     if options.command == "rebalance":
         from deploy.commands.rebalance import rebalance
 

@@ -69,6 +69,8 @@ class Machine:
         self.rotten = False
         """There are bits on its disk that nobody wrote, or it lacks some that it had confirmed."""
         self.paused = False
+        self.abandoned = False
+        """A recovery goes on without it. Its process may run, but no longer counts as one of the cluster."""
         self.put_off: list[Callable[[], None]] = []
         self.lives = 0
         self.formats = 0
@@ -112,6 +114,8 @@ class Cluster:
         subnet: int = 0,
     ) -> None:
         self.prefix, self.subnet = prefix, subnet
+        self.ids = [CLUSTER_ID]
+        """Its id, and the new one of each recovery; the last one counts."""
         self.dial_source: Callable[[Process, Address, Callable[[End | None], None]], None] | None = None
         """Connects to the cluster that this one follows."""
         self.events, self.network = events, network
@@ -201,7 +205,7 @@ class Cluster:
         return self._names.get(member_id, member_id[:8])
 
     def processes(self) -> list[Process]:
-        return [machine.process for machine in self.machines if machine.process is not None]
+        return [each.process for each in self.machines if each.process is not None and not each.abandoned]
 
     def primary_of(self, shard: str) -> Machine | None:
         """The machine that acts as the shard's primary in its newest epoch, if any."""
@@ -352,7 +356,7 @@ class Cluster:
         process.later(JOIN_RETRY_MS, lambda: self._join(process))
 
     def _belongs(self, process: Process) -> bool:
-        return process.joined and process.cluster_id == CLUSTER_ID
+        return process.joined and process.cluster_id in self.ids
 
     def _join(self, process: Process) -> None:
         if self._belongs(process):
@@ -389,18 +393,20 @@ class Cluster:
 
     # -- what passes between machines
 
-    def datagram(self, source: Process, address: Address, envelope: Envelope) -> None:
+    def datagram(self, source: Process, address: Address, envelope: Envelope, cluster_id: str = "") -> None:
+        """Sends it under `cluster_id`, or the sender's own."""
         machine = self._by_address.get(address)
         self.events.mark(f"{source.life} {type(envelope.message).__name__} {address[0]}")
         if machine is None:
             return
-        back, spoken_in = source.address, source.cluster_id
+        back, spoken_in = source.address, cluster_id or source.cluster_id
 
         def arrive() -> None:
             process = machine.process
             there = process is not None and process.address == address
             if process is not None and there and process.cluster_id != spoken_in:
-                return  # not a word to it
+                process.at_once(lambda: process.answer_predecessor(spoken_in, envelope, back))
+                return
             if process is not None and there and not self.network.rejects(machine.number):
                 process.deliver(envelope, back)
             elif self.network.passes(machine.number, source.machine.number, "gossip"):
@@ -526,6 +532,8 @@ class Cluster:
 
     def takes_office(self, process: Process, shard: str, epoch: int) -> None:
         """It leads from now on."""
+        if process.machine.abandoned:
+            return
         node = process.node
         history = node.replication.history
         self.failed_over += self.reigns.present(shard) is not None
@@ -547,7 +555,7 @@ class Cluster:
     def holders(self, history: str, offset: int) -> tuple[str, ...]:
         """Who has everything before `offset` of that history, or had when it died not long ago: its word may
         still be on its way."""
-        known = (*self.processes(), *self._departed)
+        known = (*(each.process for each in self.machines if each.process is not None), *self._departed)
         if self._durability == "fsync":
             return tuple(process.life for process in known if process.node.has_on_disk(history, offset))
         return tuple(process.life for process in known if process.node.holds(history, offset))

@@ -38,8 +38,8 @@
     reshard                     one goes key by key, as redis-cli --cluster reshard has it (resharding.py)
     move                        a machine comes back under another address, its disk with it
 
-A cluster that loses a majority of its voters for good never works again, by design, so at most a minority of
-the machines is down or frozen at a time (but for kill-voters, which wants that) and one disk is lost in a
+A cluster that loses a majority of its voters for good needs a recovery (disaster.py), so at most a minority
+of the machines is down or frozen at a time (but for kill-voters, which wants that) and one disk is lost in a
 run: emptied, or, with `torn`, damaged so that the member refuses to start and somebody moves its file away.
 """
 

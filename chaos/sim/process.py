@@ -34,6 +34,7 @@ from gossip.actions import (
     Removed,
     RolledBack,
     Send,
+    SendNotice,
 )
 from gossip.config import GossipConfig
 from gossip.exchange import as_value
@@ -265,6 +266,13 @@ class Process(Membership):
             if not self.machine.paused:
                 self.wake()
 
+    def answer_predecessor(self, cluster_id: str, envelope: Envelope, source: Address) -> None:
+        """A datagram of another cluster arrives."""
+        recovery = self.core.topology.recovery
+        if recovery is not None and cluster_id in recovery.predecessors:
+            self.core.on_replaced_message(envelope, source, cluster_id)
+            self.settle(heard_only=True)
+
     def on_refused(self, address: Address) -> None:
         """Something in the network says that nobody listens there."""
         self.core.datagram_refused(address, self.now_ms())
@@ -412,6 +420,9 @@ class Process(Membership):
     def _act(self, action: Action) -> None:
         if isinstance(action, Persist):
             self._write()
+        elif isinstance(action, SendNotice):
+            if "no-notice" not in self.bugs:
+                self.cluster.datagram(self, action.address, action.envelope, action.cluster_id)
         elif isinstance(action, CheckPort):
             self.cluster.check_port(self, action.address, lambda refused: self._checked(action, refused))
         elif isinstance(action, ExchangeWith):
@@ -520,7 +531,7 @@ class Process(Membership):
     def enter(self, voters: VoterSet, records: tuple[MemberRecord, ...], decided: dict[str, Value]) -> None:
         """It is a member of the cluster that these are of."""
         self.joined = True
-        self.core.move(CLUSTER_ID, records, voters, decided, self.now_ms())
+        self.core.move(self.cluster.ids[-1], records, voters, decided, self.now_ms())
 
     def change_voters(self, voters: tuple[str, ...]) -> None:
         """Propose these instead of those we know, and never mind what comes of it."""

@@ -12,6 +12,7 @@ from typing import Final
 
 from chaos.sim.checkers import Violation
 from chaos.sim.cluster import Cluster
+from chaos.sim.disaster import Disaster
 from chaos.sim.events import Events
 from chaos.sim.faults import Faults
 from chaos.sim.network import Network, Weather
@@ -46,6 +47,8 @@ PLANTED: Final[Mapping[str, tuple[str, str]]] = {
     "any-link": ("switches", "switched"),
     "no-replica-wait": ("switches", "switched"),
     "any-fence": ("switches", "switched"),
+    "no-notice": ("recovery", "recovered"),
+    "same-generation": ("recovery", "recovered"),
 }
 """The bugs that can be planted: where each shows, and which checker has to speak."""
 BUGS: Final = tuple(PLANTED)
@@ -155,6 +158,9 @@ def _run(options: Options, seed: int, bugs: frozenset[str], tell: Callable[[str]
         faults.start()
         events.run_until(events.now_ms + options.safety_ms)
         faults.stop()
+        if options.recovery:
+            _works_within(events, cluster, events.rng("lull").choice((0, options.liveness_ms)))
+            Disaster(cluster, options, bugs).run()
         if second is not None:
             second.heal()
         if switches is not None:

@@ -4,6 +4,7 @@
     safety_ms = [20000, 30000]      # how long faults happen
     liveness_ms = 15000             # and how soon after healing everything must work
     durability = ["async", "quorum"]  # drawn from these, or one of them; async when missing
+    recovery = true                 # in the end a majority of the voters is lost, and the rest recovers
     failovers_max = 0               # more than so many count as needless; any number when missing
 
     [cluster]                       # numbers, or ranges to draw from, as everywhere
@@ -137,6 +138,7 @@ class Options:
     follower_shards: int = 0
     followers: int = 0
     redis_source: bool = False
+    recovery: bool = False
 
     def __str__(self) -> str:
         weather = self.weather
@@ -153,6 +155,7 @@ class Options:
             + (f" lasts_ms={self.lasts_ms[0]}-{self.lasts_ms[1]}" if self.lasts_ms[1] else "")
             + (f" follower_shards={self.follower_shards}" if self.follower_shards else "")
             + (f" followers={self.followers} redis_source={self.redis_source}" if self.followers else "")
+            + (" recovery" if self.recovery else "")
             + (" tagged" if self.tagged else "")
             + f" one_machine={'yes' if self.one_machine else 'no'}"
             f" settings={','.join(self.settings) or 'none'}"
@@ -225,6 +228,7 @@ def draw_from(name: str, content: Mapping[str, object], rng: Random) -> Options:
         follower_shards=cluster.integer("follower_shards", None) if cluster.has("follower_shards") else 0,
         followers=followers,
         redis_source=bool(followers) and cluster.flag("redis_source", default=None),
+        recovery=top.flag("recovery"),
     )
     for table in (top, cluster, network, clients, clocks):
         table.refuse_rest()

@@ -21,6 +21,7 @@ from client.node_view import client_map, observe
 from client.topology import Address, BadView
 from deploy.backups.backup_directory import describe_backup, open_target
 from deploy.backups.nodes_key import find_key_file
+from deploy.backups.survivors import begin_salvage
 from node.backups.manifest import Manifest
 from node.backups.primaries import Primary, close_all, open_all, take_moment
 from node.backups.receiver import BackupTarget, receive_all
@@ -44,7 +45,7 @@ def backup(address: Address, directory: Location, reporter: Reporter, key_file: 
     try:
         if key_file is None:
             key_file = find_key_file(address)
-        manifest = trio.run(save, address, directory, reporter, key_file)
+        manifest = trio.run(lambda: save(address, directory, reporter, key_file, salvages=True))
     except Failed as error:
         reporter.failed(str(error))
         return 1
@@ -57,28 +58,33 @@ def backup(address: Address, directory: Location, reporter: Reporter, key_file: 
     return 0
 
 
-async def save(address: Address, directory: Location, reporter: Reporter, key_file: str = "") -> Manifest:
+async def save(
+    address: Address, directory: Location, reporter: Reporter, key_file: str = "", *, salvages: bool = False
+) -> Manifest:
     """Saves the cluster of any member; the directory is there when it is whole.
 
     Args:
         key_file: with the keys that encrypt it [encryption-key-file]; '': it is plain.
+        salvages: without a majority of the voters, save what the survivors have instead of waiting.
 
     Raises:
         Failed: nothing was kept. OSError: it could not be written.
     """
     async with open_target(directory, key_file) as target:
-        manifest = await _save(address, target, reporter)
+        manifest = await _save(address, target, reporter, salvages=salvages)
         await trio.to_thread.run_sync(target.commit, manifest)
     return manifest
 
 
-async def _save(address: Address, target: BackupTarget, reporter: Reporter) -> Manifest:
+async def _save(address: Address, target: BackupTarget, reporter: Reporter, *, salvages: bool) -> Manifest:
     """Begins anew, with another moment, when a shard gets another primary on the way."""
     began = trio.current_time()
     hold_ms = HOLD_MS
     while True:
         primaries: list[Primary] = []
         try:
+            if salvages and (primaries := await begin_salvage(address, reporter)):
+                return await receive_all(primaries, target, reporter.progress)
             primaries = await find_primaries(address)
             await take_moment(primaries, hold_ms)
             return await receive_all(primaries, target, reporter.progress)

@@ -99,7 +99,9 @@ class Backups:
         Raises:
             CommandError: TRYAGAIN where it can soon.
         """
-        place = self._check_place()
+        return self._prepare(session, self._check_place())
+
+    def _prepare(self, session: Session, place: Place) -> Reply:
         self._check_free(session)
         if not self._engine.keyspace.snapshot_ready():
             raise CommandError("TRYAGAIN no snapshot can begin just now: their numbers are being reset")
@@ -120,9 +122,30 @@ class Backups:
 
     def begin(self, session: Session) -> Reply:
         """BACKUP BEGIN: this is the moment, and writes go on."""
+        return self._begin(session, self._check_place)
+
+    def salvage(self, session: Session) -> Reply:
+        """BACKUP SALVAGE: begins a snapshot of this node's copy, in any role and without a lease.
+
+        Raises:
+            CommandError: TRYAGAIN while the copy is being loaded or replaced.
+        """
+        cluster, replication = self._cluster(), self._replication
+        if cluster is None:
+            raise CommandError("ERR BACKUP SALVAGE is for members of a cluster: use BACKUP PREPARE")
+        if replication.loading or replication.is_syncing or not replication.complete:
+            raise CommandError("TRYAGAIN this node has no complete copy of its data just now")
+        shard = cluster.election.shard
+        epoch, ranges = cluster.election.position[0], cluster.topology.ranges_of(shard.id)
+        place = Place(cluster.service.cluster_id, cluster.id, shard.id, epoch, ranges)
+        self._prepare(session, place)
+        self._of(session).hold(self._clock_ms(), HOLD_MS_MAX)  # no other shard waits for this moment
+        return self._begin(session, lambda: place)
+
+    def _begin(self, session: Session, find_place: Callable[[], Place]) -> Reply:
         outgoing = self._of(session)
         try:
-            place = self._check_place()
+            place = find_place()
             began_s = self._now_s()
             snapshot = outgoing.begin(self._clock_ms())
         except SnapshotBusy as error:

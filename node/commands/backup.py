@@ -32,6 +32,10 @@ def begin(session: Session, _args: list[bytes]) -> Reply:
     return node_of(session).backups.begin(session)
 
 
+def salvage(session: Session, _args: list[bytes]) -> Reply:
+    return node_of(session).backups.salvage(session)
+
+
 def read(session: Session, _args: list[bytes]) -> Reply:
     return node_of(session).backups.read(session)
 
@@ -136,12 +140,16 @@ COMMANDS = (
                 summary="Checks that a backup can begin here and reports what it would cover.",
             ),
             _backup(
-                "backup|read", 2, _OUT, handler=read, complexity="O(N) in the bytes that are answered",
+                "backup|read", 2, _KEPT, handler=read, complexity="O(N) in the bytes that are answered",
                 summary="Returns the next chunk of the backup, or nothing after the last.",
             ),
             _backup(
                 "backup|restore", -2, _OUT, handler=restore, arguments="[SKIP-TYPES types:string]",
                 summary="Starts a restore into this empty node, which serves no clients meanwhile.",
+            ),
+            _backup(
+                "backup|salvage", 2, _KEPT, handler=salvage,
+                summary="Takes a snapshot of this node's copy in any role, for a cluster without a majority.",
             ),
             _backup(
                 "backup|seal", 4, _KEPT, handler=seal, arguments="name:string manifest:string",

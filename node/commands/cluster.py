@@ -20,12 +20,15 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from gossip.errors import PeerError
+from gossip.recovery_messages import RecoveryOrder
 from gossip.service import BUS_PORT_OFFSET, MeetRefused
 from gossip.shape import SHAPE_REGISTER, Shape, ShapeError, wanting
 from gossip.slots import slot_of
 from gossip.topology import SLOT_COUNT, MemberView
+from gossip.votes import MessageError
 from node.cluster.member import ClusterMember
 from node.cluster.member_node import ClusterNode
+from node.cluster.recovery import enter_recovered, survivor_report
 from node.cluster.replies import (
     info_fields,
     is_hidden,
@@ -41,6 +44,7 @@ from node.commands.arguments import integer, shown
 from node.commands.cluster_migration import MIGRATION
 from node.commands.cluster_scan import CLUSTERSCAN
 from node.commands.help import answer_help
+from node.commands.secret_arguments import all_from
 from node.commands.slot_migration import NO_CLUSTER, SUBCOMMANDS, read_slot, wrong_arguments
 from node.commands.table import CommandSpec, KeySpec, command
 from node.context import process_of
@@ -380,6 +384,26 @@ def failover_log(session: Session, args: list[bytes]) -> Reply:
         }
         for record in latest
     ]
+
+
+def recovery(session: Session, args: list[bytes]) -> Reply:
+    """CLUSTER RECOVERY REPORT, or APPLY order: the two steps of `grapevine recover`."""
+    member = _member(session)
+    if len(args) == 3 and args[2].lower() == b"report":
+        return survivor_report(member.health).encode()
+    if len(args) != 4 or args[2].lower() != b"apply":
+        raise CommandError("ERR syntax error")
+    try:
+        order = RecoveryOrder.decode(args[3])
+    except MessageError as error:
+        raise CommandError(f"ERR not applied: this is no order of grapevine recover: {error}") from None
+
+    async def enter() -> Reply:
+        enter_recovered(member.health, order)
+        await member.service.save()
+        return OK
+
+    return member.background_jobs.start(session, enter)
 
 
 def shape(session: Session, args: list[bytes]) -> Reply:
@@ -738,6 +762,12 @@ _SUBCOMMANDS = (
     _cluster(
         "cluster|nodes", 2, _READS, handler=_as_assigned(nodes), tips=_ANY_ORDER,
         complexity="O(N) in the number of members", summary="Describes every node in a line.",
+    ),
+    _cluster(
+        "cluster|recovery", -3, "admin noscript loading stale", handler=recovery, since="9.0.0",
+        arguments="step=(REPORT | APPLY order:string)", secrets=all_from(3),
+        complexity="O(N) in the number of members and registers",
+        summary="Reports this member's state to grapevine recover, or moves it into the recovered cluster.",
     ),
     _cluster(
         "cluster|replicas", 3, "admin stale", handler=replicas, since="5.0.0", tips=_ANY_ORDER,

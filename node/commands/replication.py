@@ -6,6 +6,7 @@ import logging
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from gossip.recovery_register import generation
 from node.commands.arguments import SYNTAX_ERROR, integer, shown
 from node.commands.table import command
 from node.context import node_of
@@ -200,6 +201,8 @@ def _grapevine(manager: ReplicationManager, session: Session, args: list[bytes])
             b"STALE this node is at epoch %d, the replica follows epoch %d: it must not take data from here"
             % (manager.epoch, epoch)
         )
+    if epoch >= 0 and generation(epoch) < generation(manager.epoch):
+        return Failure(b"STALE this node has entered a recovered cluster, and the replica has not")
     text = f"GRAPEVINE {manager.member_id or '-'} {manager.shard_id or '-'} {manager.epoch}"
     return Status(text.encode())
 

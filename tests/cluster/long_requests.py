@@ -121,10 +121,10 @@ ADMINISTRATIVE = """
     follow|start follow|status follow|stop follow|sync follow|ticket cluster|addslots cluster|addslotsrange
     cluster|addshard cluster|assignslots cluster|bumpepoch cluster|count-failure-reports cluster|delslots
     cluster|delslotsrange cluster|failover cluster|failover-log cluster|flushslots cluster|forget
-    cluster|meet cluster|replicas cluster|replicate cluster|reset cluster|saveconfig
+    cluster|meet cluster|recovery cluster|replicas cluster|replicate cluster|reset cluster|saveconfig
     cluster|set-config-epoch cluster|setslot cluster|shape cluster|slaves cluster|cancelslotmigrations
     cluster|flushslot cluster|getslotmigrations cluster|migrateslots cluster|syncslots cluster|migration
-    grapevine
+    grapevine backup|salvage
 """
 
 

@@ -19,7 +19,7 @@ ROWS = {row.name: row for row in all_commands()}
 ALL = {spec.name: spec for row in ROWS.values() for spec in (row, *row.subcommands)}
 
 OWN_COMMANDS = {
-    *("cluster|failover-log", "cluster|shape", "cluster|addshard", "cluster|assignslots"),
+    *("cluster|failover-log", "cluster|shape", "cluster|addshard", "cluster|assignslots", "cluster|recovery"),
     *("grapevine", "memcached", "tag", "invalidate"),
     *(name for name in ALL if name.partition("|")[0] == "backup"),
 }

@@ -1,0 +1,205 @@
+"""`grapevine recover`, `status` and `backup` on real processes, after a majority of the voters is lost."""
+
+import io
+import json
+import secrets
+import signal
+from collections.abc import Callable, Iterable
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+import redis
+import trio
+from redis.backoff import NoBackoff
+from redis.retry import Retry
+
+from chaos.faults.processes import freeze, prove, thaw
+from client.survivors import survey_members
+from client.topology import Address
+from deploy.commands.backup import backup
+from deploy.commands.recover import recover
+from deploy.commands.status import status
+from deploy.commands.verify import verify
+from deploy.local.processes import is_alive, send_signal
+from deploy.local.record import read_record
+from deploy.screen import Screen
+from gossip.recovery_plan import RecoveryUnclear, plan_recovery
+from gossip.slots import slot_of
+from gossip.votes import VOTERS, VoterSet
+from node.backups.manifest import parse_manifest
+from tests.cluster.access import HOST, connect, logged_in
+from tests.cluster.local import LocalCluster, grapevine, raw, running_cluster
+from tests.oracle import RedisServer
+from tests.waiting import wait_until
+
+pytestmark = pytest.mark.slow
+
+KEYS = [f"doc:{number}" for number in range(60)]
+WITHIN_S = 60
+
+
+def ask(port: int, *words: object, **options: object):
+    with connect(port, socket_timeout=30, retry=Retry(NoBackoff(), 0), **options) as client:
+        return client.execute_command(*words)
+
+
+def eventually(condition: Callable[[], object], what: str, cluster: LocalCluster):
+    def holds():
+        try:
+            return condition()
+        except redis.RedisError:
+            return False
+
+    return wait_until(holds, what, within_s=WITHIN_S, describe=cluster.logs)
+
+
+def survey(port: int):
+    with logged_in(port):
+        return trio.run(survey_members, Address(HOST, port))
+
+
+def choose_survivors(cluster: LocalCluster) -> list[int]:
+    """One node of each shard, in slot order. With the router they are at most two of five voters."""
+
+    def voters() -> VoterSet | None:
+        found = VoterSet.from_value(next(iter(survey(cluster.port).reports.values())).decided[VOTERS])
+        return found if len(found.voters) == 5 and not found.joining else None
+
+    voting, view = wait_until(voters, "five voters", within_s=WITHIN_S).voters, cluster.whole()
+    shards = [[*view.replicas_of(primary.id), primary] for primary in view.primaries()]
+    return [min(lines, key=lambda line: line.id in voting).address.port for lines in shards]
+
+
+def kill(cluster: LocalCluster, ports: Iterable[int]) -> None:
+    keys = [each.key for each in read_record(cluster.directory).started if each.port in ports]
+    for key in keys:
+        send_signal(key, signal.SIGKILL)
+    wait_until(lambda: not any(map(is_alive, keys)), "they have ended")
+
+
+class Operator:
+    """Runs commands in this process, which is cheaper than starting one for each."""
+
+    def __init__(self, capsys: pytest.CaptureFixture[str]) -> None:
+        self._capsys = capsys
+
+    def run(
+        self, command: Callable[..., int], port: int, *words: object, **options: object
+    ) -> tuple[int, str]:
+        with logged_in(port):
+            code = command(Address(HOST, port), *words, Screen(), **options)
+        return code, "".join(self._capsys.readouterr())
+
+
+def interrupted_recovery(cluster: LocalCluster, port: int) -> None:
+    """What a command leaves behind that is killed after its first order."""
+
+    def planned():
+        found = survey(port)
+        try:
+            return found, plan_recovery(list(found.reports.values()), {}, secrets.token_hex(20), 1)
+        except RecoveryUnclear:
+            return None
+
+    found, plan = wait_until(planned, "a plan", within_s=WITHIN_S, describe=cluster.logs)
+    first = found.addresses[plan.targets[0].id].port
+    assert ask(first, "CLUSTER", "RECOVERY", "APPLY", plan.order.encode()) == b"OK"
+
+
+def values(ports: Iterable[int]) -> dict[str, bytes]:
+    found = {}
+    for port in ports:
+        with connect(port, socket_timeout=30) as client:
+            found |= {key.decode(): client.hget(key, "n") for key in client.keys("doc:*")}
+    return found
+
+
+@pytest.mark.long
+def test_survivors_recover_twice_with_all_their_state(tmp_path: Path, capsys, monkeypatch) -> None:
+    key_file, operator = tmp_path / "gossip.keys", Operator(capsys)
+    key_file.write_text(f"{secrets.token_hex(32)}\n")
+    key_file.chmod(0o600)
+    settings = (f"gossip-key-file={key_file}", "cluster-allow-replica-migration=no")
+    with running_cluster(tmp_path / "c", shards=2, replicas=2, restart=False, settings=settings) as cluster:
+        router, expected = cluster.router_port, dict.fromkeys(KEYS, b"1")
+        first, second = survivors = choose_survivors(cluster)
+        ask(first, "ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all")
+        owners = [each.port for each in cluster.primaries()]
+        ask(owners[0], "FT.CREATE", "docs", "PREFIX", 1, "doc:", "SCHEMA", "n", "NUMERIC")
+        with cluster.client() as client:
+            for key in KEYS:
+                client.hset(key, "n", 1)
+        eventually(lambda: sum(ask(port, "DBSIZE") for port in survivors) == len(KEYS), "copies", cluster)
+        code, said = operator.run(recover, router, agreed=True)
+        assert (code, "needs no recovery" in said) == (1, True), said
+
+        # The other nodes only stand still, as if they were cut off. They have a majority among themselves.
+        lost = [port for port in cluster.ports if port not in survivors]
+        frozen = [prove(Address(HOST, port), cluster.pid(port)) for port in lost]
+        try:
+            for each in frozen:
+                freeze(each)
+            interrupted_recovery(cluster, first)
+            done = grapevine("recover", "--port", str(second), "--yes")
+            assert done.returncode == 0, done.stdout + done.stderr + cluster.logs()
+            assert "was interrupted" in done.stdout
+            assert values(survivors) == expected
+            with cluster.client() as client:
+                assert [client.hincrby(key, "n") for key in KEYS] == [2] * len(KEYS)
+            expected = dict.fromkeys(KEYS, b"2")
+        finally:
+            for each in frozen:
+                thaw(each)
+        for port in lost:
+            eventually(lambda port=port: "grapevine_replaced_at" in ask(port, "INFO"), "the notice", cluster)
+            assert raw(port, "SET a b")[0].startswith("-CLUSTERDOWN")
+        for asker, answerer in ((lost[0], first), (first, lost[0])):
+            assert "a recovery has replaced" in raw(asker, f"CLUSTER MEET {HOST} {answerer}")[0]
+        code, said = operator.run(recover, lost[0], agreed=True)
+        assert (code, "recovered without it" in said) == (1, True), said
+        assert [ask(port, "INFO")["connected_slaves"] for port in survivors] == [0, 0]
+        assert {each.port for each in survey(router).addresses.values()} == {router, *survivors}
+        assert values(survivors) == expected
+        assert operator.run(status, router, as_json=False)[0] == 0
+        kill(cluster, lost)
+
+        # Each register is still there, and can change.
+        for port in (router, *survivors):
+            assert ask(port, "ACL", "WHOAMI", username="app", password="secret") == b"app"
+        ask(second, "ACL", "SETUSER", "app", ">another")
+        assert ask(second, "ACL", "WHOAMI", username="app", password="secret") == b"app"
+        search = ("FT.SEARCH", "docs", "@n:[2 2]", "LIMIT", 0, 0)
+        eventually(lambda: ask(first, *search, protocol=2)[0] == len(KEYS), "the index", cluster)
+
+        with RedisServer() as source, closing(redis.Redis(HOST, source.port)) as writer:
+            for key in KEYS:
+                writer.hset(key, "n", 3)
+            ask(first, "FOLLOW", "START", f"{HOST}:{source.port}", "REPLACE")
+            eventually(lambda: values(survivors) == dict.fromkeys(KEYS, b"3"), "it follows", cluster)
+
+            # The second time a whole shard is lost.
+            kill(cluster, (router, second))
+            eventually(lambda: len(ask(first, "INFO")["grapevine_voters_down"]) == 2, "both", cluster)
+            eventually(lambda: not ask(first, "INFO")["grapevine_reaches_majority"], "no majority", cluster)
+            code, said = operator.run(status, first, as_json=True)
+            report = json.loads(said)
+            assert code == 1
+            assert "ok" not in [each["state"] for each in report["members"]]
+            assert report["troubles"][-1].startswith("no majority: 2 of 3 voters are down")
+
+            code, said = operator.run(backup, first, tmp_path / "saved")
+            assert (code, "slots 8192-16383 NOT SAVED" in said) == (0, True), said
+            manifest = parse_manifest((tmp_path / "saved" / "manifest.json").read_bytes())
+            assert manifest.keys == sum(slot_of(key.encode()) < 8192 for key in KEYS)
+            assert verify([tmp_path / "saved"], None, Screen(), "") == 0
+
+            monkeypatch.setattr("sys.stdin", io.StringIO("no\nyes\n"))
+            code, said = operator.run(recover, first, agreed=False)
+            assert (code, "no copy survives" in said, "nothing was changed" in said) == (1, True, True), said
+            assert ask(first, "INFO")["grapevine_voters"] == 3
+            code, said = operator.run(recover, first, agreed=False)
+            assert code == 0, said + cluster.logs()
+            writer.hset(KEYS[0], "n", 4)
+            expected = {**dict.fromkeys(KEYS, b"3"), KEYS[0]: b"4"}
+            eventually(lambda: values([first]) == expected, "it follows again, with all slots", cluster)
