@@ -4,6 +4,8 @@
 from __future__ import annotations
 
 import re
+import subprocess
+import sys
 import time
 from pathlib import Path
 
@@ -131,9 +133,32 @@ def test_similar_values_are_no_slower_than_different_ones(ours: Ours) -> None:
     assert processor_s(b"x .. i .. x") < 10 * processor_s(b"(i .. ':'):rep(167)")
 
 
-def test_the_hash_is_found_by_both_of_its_shifts() -> None:
-    length, state = bytes.fromhex("48c1e905"), bytes.fromhex("c1ee02")
-    assert hash_shifts(length + bytes(20) + state, "x86_64") == {3: 16}
-    assert hash_shifts(length + bytes(200) + state, "x86_64") == {}
-    assert hash_shifts(bytes.fromhex("00fc45d3 817e0253"), "aarch64") == {2: 0x50}
-    assert hash_shifts(length + state, "riscv64") == {}
+def test_only_whole_copies_of_the_hash_are_changed() -> None:
+    length, right, left = bytes.fromhex("48c1e905"), bytes.fromhex("c1ee02"), bytes.fromhex("c1e005")
+    whole = length + bytes(20) + right + left
+    assert hash_shifts(whole, "x86_64") == {3: 14}
+    assert hash_shifts(whole + bytes(200) + length + right, "x86_64") == {3: 14}
+    assert hash_shifts(whole + bytes(200) + right + left, "x86_64") == {}
+    assert hash_shifts(length + whole, "x86_64") == {}
+    assert hash_shifts(bytes.fromhex("00fc45d3 817e0253 2114040b"), "aarch64") == {2: 0x4E}
+    assert hash_shifts(whole, "riscv64") == {}
+
+
+def test_scripts_run_where_code_cannot_be_changed() -> None:
+    program = """if True:
+        import ctypes, sys
+        if ctypes.CDLL(None).prctl(65, *map(ctypes.c_ulong, (1, 0, 0, 0))):  # PR_SET_MDWE, since Linux 6.3
+            sys.exit(77)
+        from node.config.config import Config
+        from node.engine.requests.session import Session
+        from node.engine.scripts.lua_image import hashes_every_byte
+        from node.server import Node
+        session = Session(Node(Config.load(None, [])).engine)
+        assert session.feed(b"eval \\"return ('x'):rep(99) == 'x' .. ('x'):rep(98)\\" 0\\r\\n") == b":1\\r\\n"
+        assert not hashes_every_byte()
+    """
+    ended = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
+    if ended.returncode == 77:
+        pytest.skip("this kernel cannot forbid writable code")
+    assert ended.returncode == 0, ended.stderr
+    assert "cannot change Lua's string hash" in ended.stderr

@@ -2,8 +2,8 @@
 
 Lua keeps all strings in one hash table. Stock 5.1 hashes every `(length >> 5) + 1`-th byte, so values that differ only in
 a few digits collide, and a script that holds N of them takes time in N squared. Redis compiles its Lua to hash every byte.
-Lua has no setting for this, so we change the 5 to 16 in our copy of the loaded code: strings below 64 KB then have Redis's
-hash. The file stays as it is.
+Lua has no setting for this, so we change the 5 to 14 in our copy of the loaded code: strings below 16 KB then have Redis's
+hash. Of longer ones it reads at most 16 KB, which bounds the cost of `s = s .. piece`. The file stays as it is.
 
 The compiler has inlined the hash in several functions. A test checks that they still agree. If they do not, or the system
 forbids the change, Lua keeps its own hash and the log says so: scripts give the same results, some of them slowly.
@@ -12,6 +12,7 @@ forbids the change, Lua keeps its own hash and the log says so: scripts give the
 import logging
 import os
 import re
+import sys
 from pathlib import Path
 
 from libc.stdint cimport uint8_t, uintptr_t
@@ -24,7 +25,9 @@ cdef extern from *:
     void clear_instruction_cache "__builtin___clear_cache"(void *begin, void *end) noexcept
 
 cdef enum:
-    SHIFT = 16
+    SHIFT = 14
+    MIX_BYTES = 24  # between the two shifts of one round of the hash, at most
+    HASH_BYTES = 100  # from the shift of the length to those, at most
     PROBE_BYTES = 100
 
 log = logging.getLogger("grapevine.scripts")
@@ -41,20 +44,39 @@ cdef bint is_lua_code(const void *instruction) noexcept:
     return code_begin <= <uintptr_t> instruction < code_end
 
 
+# The offsets of each `length >> 5` of 64 bits, and of each `h >> 2` and `h << 5` of 32 bits.
+cdef tuple _find_shifts(bytes code, str processor):
+    if processor == "x86_64":
+        forms = rb"[\x48\x49]\xc1[\xe8-\xef]\x05", rb"(?<![\x48\x49])\xc1[\xe8-\xef]\x02", rb"(?<![\x48\x49])\xc1[\xe0-\xe7]\x05"
+        return tuple([[each.start() for each in re.finditer(form, code)] for form in forms])
+    lengths, rights, lefts = [], [], []
+    if processor == "aarch64":
+        for at, word in enumerate(memoryview(code).cast("I")):
+            if word >> 10 == 0x34D17F:  # lsr x, x, #5
+                lengths.append(4 * at)
+            elif word >> 10 == 0x14C09F or (word >> 10) & 0x3FF83F == 0x2D002:  # lsr w, w, #2, alone or within an add
+                rights.append(4 * at)
+            elif word >> 10 == 0x14C6DA or (word >> 10) & 0x3FF83F == 0x2C005:  # lsl w, w, #5, likewise
+                lefts.append(4 * at)
+    return lengths, rights, lefts
+
+
 def hash_shifts(bytes code not None, str processor not None):
-    """Finds each `length >> 5` that the hash's `h >> 2` follows closely. Returns offset -> the byte that shifts by SHIFT."""
-    if processor == "x86_64":  # shr $5, r64 ... shr $2, r32
-        found = re.finditer(rb"(?s)[\x48\x49]\xc1[\xe8-\xef]\x05(?=.{0,96}?(?<![\x48\x49])\xc1[\xe8-\xef]\x02)", code)
-        return {each.start() + 3: SHIFT for each in found}
-    if processor == "aarch64":  # lsr x, x, #5 ... lsr w, w, #2 or add w, w, w, lsr #2
-        words = memoryview(code).cast("I")
-        return {
-            4 * at + 2: 0x40 | SHIFT
-            for at, word in enumerate(words)
-            if word >> 10 == 0x34D17F
-            and any([later >> 10 == 0x14C09F or (later >> 10) & 0x3FF83F == 0x2D002 for later in words[at : at + 24]])
-        }
-    return {}
+    """Returns offset -> new byte for each copy of the hash; nothing unless each copy is recognised.
+
+    A copy has `h >> 2` beside `h << 5`, and exactly one `length >> 5` shortly before them. No other code is changed.
+    """
+    lengths, rights, lefts = _find_shifts(code, processor)
+    offset = 3 if processor == "x86_64" else 2
+    byte = SHIFT | (0 if processor == "x86_64" else 0x40)
+    changes = {}
+    for right in rights:
+        if any([abs(left - right) <= MIX_BYTES for left in lefts]):
+            before = [length for length in lengths if 0 < right - length <= HASH_BYTES]
+            if len(before) != 1:
+                return {}
+            changes[before[0] + offset] = byte
+    return changes
 
 
 def hashes_every_byte():
@@ -126,14 +148,16 @@ cdef bint _hashes_agree() except -1:
 
 cdef int prepare_image() except -1:
     global code_begin, code_end, changed
-    cdef bytes code
+    cdef bytes code = b"", rights = b""
     if code_end != 0:
         return 0
     for line in Path("/proc/self/maps").read_bytes().splitlines():
         begin, end = [int(address, 16) for address in line.split()[0].split(b"-")]
         if begin <= <uintptr_t> lua.newstate < end:
-            code_begin, code_end = begin, end
-    code = (<const char *> code_begin)[: code_end - code_begin]
+            code_begin, code_end, rights = begin, end, line.split()[1]
+    # The code must be readable and our own copy. An interpreter that somebody made with lupa has strings with the old hash.
+    if rights == b"r-xp" and "lupa.lua51" not in sys.modules:
+        code = (<const char *> code_begin)[: code_end - code_begin]
     shifts = hash_shifts(code, os.uname().machine)
     changed = len(shifts) > 0 and _write(shifts)
     if changed and not _hashes_agree():
