@@ -22,6 +22,7 @@ from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import ShardView, shard_register
 from node.cluster.endpoints import member_address
 from node.cluster.shard_register import cession
+from node.engine.memory.checkpoints import is_write_halted
 from node.replication.link import command_bytes
 from node.slots.slot_register import nomination
 
@@ -125,6 +126,10 @@ class PlannedFailover:
 
     async def _let_go(self) -> None:
         """From here on nobody writes here; the heir gets the rest, and the voters get our lease back."""
+        if is_write_halted():
+            await self._node.background_jobs.within(CATCH_UP_MS, self._until_written())
+        if is_write_halted():
+            raise NotReady("a long write is still running")
         node, ours = self._node, self._node.election
         if not ours.leads or ours.shard.epoch != self._shard.epoch:
             raise NotReady("this node does not lead it any more")
@@ -135,6 +140,10 @@ class PlannedFailover:
         await node.background_jobs.within(CATCH_UP_MS, self._until_confirmed())
         self._drained_ms = node.service.now_ms()
         node.service.release_lease()
+
+    async def _until_written(self) -> None:
+        while is_write_halted():
+            await self._node.background_jobs.pause(LOOK_MS)
 
     async def _until_confirmed(self) -> None:
         """With `quorum`: what was executed before is acknowledged. Else it would end as unknown."""

@@ -71,7 +71,7 @@ def cluster_scan(session: Session, args: list[bytes]) -> Reply:
         name
         for name in names
         if keyspace.slot_of(name) <= end
-        and (options.pattern == b"*" or matches(options.pattern, name, may_halt=True))
+        and (options.pattern == b"*" or matches(options.pattern, name))
         and (not options.type or keyspace.type(session.database, name) == options.type)
     ]
     slot, position = divmod(following, 1 << _POSITION_BITS)

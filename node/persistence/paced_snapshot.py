@@ -23,6 +23,7 @@ from node.search_hooks import catalog_fields
 from node.version import GRAPEVINE_VERSION, REDIS_VERSION
 
 SLICE_BYTES: Final = 8 << 10  # less is not worth another look at the clock
+CATCH_UP_US: Final = 20_000  # a step after a halted command, which allowed none
 STEP_BYTES_MAX: Final = 1 << 20  # more the kernel would not take in one send
 
 
@@ -114,6 +115,7 @@ class Paced:
         self._pace = Throttle(step_us, step_share, clock_ms(), self._commands())
         # The writer gives up when more waits than the limit; what clients change comes on top of a step.
         self._most_bytes = max(SLICE_BYTES, min(STEP_BYTES_MAX, limit_bytes // 2))
+        self._was_halted = False
         _open.add(self)
 
     @property
@@ -152,15 +154,19 @@ class Paced:
             SnapshotError: too much was waiting, or an entry cannot be written. It is to be closed then.
         """
         if scripts_in(self.engine).halted:  # a value may be half changed
+            self._was_halted = True
             return True
         began_us = self._work_us()
+        limit_us = CATCH_UP_US if self._was_halted else self._pace.limit_us
+        self._was_halted = False
         more = True
         for want_bytes in range(SLICE_BYTES, self._most_bytes + 1, SLICE_BYTES):
             more = self._writer.step(want_bytes)
-            if not more or self._work_us() - began_us >= self._pace.limit_us:
+            if not more or self._work_us() - began_us >= limit_us:
                 break
         receive(self._writer.take())
-        self._pace.spent(self._work_us() - began_us)
+        if limit_us != CATCH_UP_US:
+            self._pace.spent(self._work_us() - began_us)
         if not more:
             _open.discard(self)
         return more

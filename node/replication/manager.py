@@ -545,6 +545,7 @@ class ReplicationManager:
         that was written. Callers set the deadline; who still lacks something then is named in the log."""
         if self.is_replica:
             return
+        finish_halted(writes_only=True)
         self._engine.pause(FOREVER_MS, False, "shutdown")
         self.feeder.ask_offsets()
         offset = self.offset

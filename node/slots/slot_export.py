@@ -32,7 +32,7 @@ from node.engine.data.rdb import SnapshotError
 from node.engine.data.snapshot import SnapshotBusy
 from node.engine.requests.reply import CommandError
 from node.engine.requests.slot_changes import SlotChanges
-from node.persistence.paced_snapshot import check_quiet
+from node.engine.scripts.scripts import scripts_in
 from node.replication.link import command_bytes
 from node.shard_state import sent_with_slots
 from node.slots.move_rules import may_export, too_old
@@ -344,7 +344,7 @@ class SlotExport:
 
     async def _decide(self) -> None:
         node, shard = self._node, self._shard
-        while not (self.has_turn or self._turn()):
+        while self._is_halted() or not (self.has_turn or self._turn()):
             await node.background_jobs.pause(LOOK_MS)
             self._check()
             self._collect()
@@ -381,6 +381,10 @@ class SlotExport:
     async def _hold(self, began_ms: int) -> None:
         """From here on nobody changes these slots; the target gets the rest, and so do its replicas."""
         node = self._node
+        if self._is_halted():
+            await node.background_jobs.within(DRAIN_MS, self._until_quiet())
+        if self._is_halted():
+            raise MigrationAborted("a long command or script is running; try again")
         self._check()
         self._deciding = True
         self._enter("failover-paused")
@@ -391,13 +395,15 @@ class SlotExport:
             raise MigrationAborted("this node does not lead the slots' shard any more")
         node.engine.hold_slots(list(self.ranges), True, began_ms + HOLD_MS)
 
+    def _is_halted(self) -> bool:
+        return scripts_in(self._node.engine).halted
+
+    async def _until_quiet(self) -> None:
+        """A command, transaction or script that has begun must end before its slot is held."""
+        while self._is_halted():
+            await self._node.background_jobs.pause(LOOK_MS)
+
     async def _drain(self) -> None:
-        while True:
-            try:
-                check_quiet(self._node.engine)  # a script that has begun is let to its end
-                break
-            except SnapshotBusy:
-                await self._node.background_jobs.pause(LOOK_MS)
         self._collect()
         await self._send_changes()
         await self._send_state()

@@ -18,6 +18,7 @@ from client.resp import encode_command
 from client.topology import Address, parse_address
 from node.cluster.endpoints import member_address
 from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT, Backend, Pool
+from node.engine.requests.reply import ROUTER_NAME
 from node.engine.sockets.tls import TlsStream
 from node.network.member_tls import present_context, shake_hands
 from router.proxy.databases import prefix_of
@@ -65,8 +66,9 @@ class Identity:
     imports: bool = False
 
     def greeting(self, *, reading: bool = False, connection: int = 0) -> list[bytes]:
-        """Commands that begin a connection. The last one only asks whether the node answers: the kernel
-        accepts connections for a process that stands still.
+        """Commands that begin a connection. The last two may fail. One sets the name, with HELLO because
+        every user may send that. The other only asks whether the node answers: the kernel accepts
+        connections for a process that stands still.
 
         Args:
             connection: the node's number of the connection that hears which keys have changed.
@@ -91,7 +93,7 @@ class Identity:
                 if at is None
                 else encode_command(*words[:at], connection, *words[at + 1 :])
             )
-        return [*commands, encode_command("PING")]
+        return [*commands, encode_command("HELLO", self.resp, "SETNAME", ROUTER_NAME), encode_command("PING")]
 
     @property
     def redirects(self) -> bool:
@@ -367,9 +369,7 @@ class NodeConnections:
         replies = [UNKNOWN]
         with trio.move_on_after(DIAL_S):
             replies = await asked(backend, b"".join(greeting), len(greeting))
-        refusal = next(
-            (each for each in replies[:-1] if each.startswith(b"-")), None
-        )  # PING may be forbidden
+        refusal = next((each for each in replies[:-2] if each.startswith(b"-")), None)
         if refusal is not None:
             self._pump.close(backend, "the node refused the login")
             raise LoginRefused(refusal)

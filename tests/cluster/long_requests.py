@@ -1,7 +1,8 @@
 """Long requests for every command whose work a client chooses, and the values that they run on.
 
 A request is a line of words. `@name` is a key, and `<name>` stands for the words of that name in `words`.
-`list > ltrim @t 1 1` first copies the key `list` to `t`. `a; b` sends two commands.
+`list > ltrim @t 1 1` first copies the key `list` to `t`, and `<payload>` is the DUMP of that.
+`a; b` sends two commands.
 """
 
 import json
@@ -17,7 +18,9 @@ VALUES = """
     pfadd @hll <members> | <entries> | xgroup create @stream g 0 | xreadgroup group g c streams @stream >
     json.set @json $ <document> | bf.madd @bloom <members> | <vectors> | sadd @longs <letters>
     hset @longh <letters> 1 | zadd @longz 1 <letters>
-    ft.create index on json prefix 1 @json schema $[0].a as a numeric
+    ft.create index on json prefix 1 @json schema $[0].a as a numeric | setrange @huge <huge_bytes> x
+    set @large <large> | bf.reserve @sieve 0.001 <capacity> nonscaling | <many_vectors>
+    json.set @wide $ <wide_document>
 """
 
 REQUESTS = """
@@ -51,7 +54,7 @@ REQUESTS = """
     geosearchstore @t @geo fromlonlat 1 1 byradius 9000 km | georadius_ro @geo 1 1 9000 km
     georadiusbymember @geo 1 9000 km | georadiusbymember_ro @geo 1 9000 km | sort @list alpha store @t
     sort_ro @list by {w}k* get {w}k* get # | sort @set by nosort get {w}small* | dump @hash | dump @zset
-    dump @list | dump @stream | dump @json | restore @t 0 <payload> | copy @hash @t | copy @zset @t
+    dump @list | dump @stream | dump @json | copy @hash @t | copy @zset @t
     copy @list @t | copy @stream @t | copy @set @t | lpush @t <members> | rpush @t <members>
     list > lpushx @t <members> | list > rpushx @t <members> | list > linsert @t before none x
     list > lpop @t <most> | list > rpop @t <most> | list > lrem @t 0 none | list > ltrim @t <half> <half>
@@ -83,13 +86,30 @@ REQUESTS = """
     ssubscribe <letters>; pubsub shardchannels <pattern>; reset | config get <stars> | command info <gets>
     command docs <gets> | command getkeys mget <keys> | command getkeysandflags mget <keys> | info <members>
     clusterscan 0-{w}-0 count <count> match <pattern> | latency histogram <gets> | client list id <numbers>
-    tag @small <tags> | invalidate gone <tags>
+    tag @small <tags> | invalidate gone <tags> | json.get @wide <long_filter> | eval <trim> 0 <spaces>
+    hash > restore @t 0 <payload> replace | stream > restore @t 0 <payload> replace
+    wide > restore @t 0 <payload> replace | sieve > restore @t 0 <payload> replace
+    graph > restore @t 0 <payload> replace | large > restore @t 0 <payload> replace | dump @wide | dump @sieve
+    dump @graph | dump @huge | copy @wide @t | copy @sieve @t | copy @graph @t | copy @huge @t | get @huge
+    getrange @huge 1 -2 | bitcount @huge | bitpos @huge 1 | bitop not @t @huge | huge > bitop or @t @t @huge
+    digest @huge | huge > delex @t ifdeq 0123456789abcdef | lcs @small @large | lcs @none @large len
+    setbit @t <huge_bits> 1 | setrange @t <huge_bytes> x | setrange @t 1 <large> | large > append @t <large>
+    huge > multi; get @t; setbit @t 1 1; exec | multi; <slow_commands>; exec | set @t <large>
+    pfadd @t <large> | bf.add @t <large> | sadd @t <large> | hset @t f <large> | rpush @t <large>
+    zadd @t 1 <large> | xadd @t * f <large> | get <large> | echo <large> | publish x <large>
+    function load replace <library>; function list libraryname <class>
+    command list filterby pattern <class> | config get <class>
+    acl setuser walker on nopass +@all <key_pattern>; auth walker x; get <long_name>
+    acl setuser walker resetchannels <channel_pattern>; auth walker x; publish <letters> x
+    config set notify-keyspace-events KEA; hello 3; psubscribe <pattern>; set <long_name> 1
+    hello 3; psubscribe none; client tracking on; get @t; mset <keys_values>; del <keys>
+    config set notify-keyspace-events K
 """
 
 # Their work is constant, or linear in one string or in what the node's limits allow.
 BOUNDED = """
-    get set setnx setex psetex getset getdel delex delifeq digest getex append strlen getrange substr
-    setrange incr decr incrby decrby incrbyfloat setbit getbit bitcount bitpos hsetnx hget hlen hexists
+    setnx setex psetex getset getdel delifeq getex strlen substr
+    incr decr incrby decrby incrbyfloat getbit hsetnx hget hlen hexists
     hstrlen hincrby hincrbyfloat sismember scard smove zincrby zcard zscore zrank zrevrank zcount zlexcount
     geodist type ttl pttl expiretime pexpiretime expire pexpire expireat pexpireat persist rename renamenx
     move randomkey dbsize flushdb flushall swapdb object|encoding object|freq object|idletime
@@ -183,6 +203,19 @@ def words(count: int) -> dict[str, Callable[[], list[bytes]]]:
         "terms": lambda: [b" or ".join(b".z==%d" % number for number in range(10_000))],
         "script": lambda: [b"return #redis.call('lcs', KEYS[1], KEYS[1])"],
         "stars": lambda: [b"*a*b%d" % number for number in range(count // 100)],
+        "huge_bytes": lambda: [b"%d" % (count * 512)],
+        "huge_bits": lambda: [b"%d" % (count * 512 * 8)],
+        "large": lambda: [b"x" * count * 100],
+        "capacity": lambda: [b"%d" % (count * 50)],
+        "wide_document": lambda: [json.dumps([{"a": at, "b": "c" * 180} for at in range(tenth)]).encode()],
+        "two_mb": lambda: [json.dumps([{"a": at, "b": "c" * 20} for at in range(count // 22)]).encode()],
+        "long_filter": lambda: [b"$[?(" + b"||".join(b"@.a==-%d" % at for at in range(1, 101)) + b")]"],
+        "trim": lambda: [b"return (string.gsub(ARGV[1], '%s+$', ''))"],
+        "spaces": lambda: [b" " * int(count**0.5 * 40) + b"x"],
+        "library": lambda: [b"#!lua name=library\nredis.register_function('f', function() end)"],
+        "class": lambda: [b"*[" + b"#" * tenth + b"]"],
+        "key_pattern": lambda: [b"~*" + b"[wx]" * (length // 2) + b"y"],
+        "channel_pattern": lambda: [b"&*" + b"[wx]" * (length // 2) + b"y"],
         "gets": lambda: [b"get"] * tenth,
     }
 
@@ -197,6 +230,23 @@ def _batch(name: str, count: int) -> list[list[bytes]] | None:
             [b"vadd", _key("vectors"), b"values", b"2", b"1", b"%d" % at, b"%d" % at, b"setattr", attributes]
             for at in range(64)
         ]
+    if name == "<many_vectors>":
+        options = [b"setattr", b'"%b"' % (b"x" * 4000), b"m", b"4", b"ef", b"10"]
+        return [
+            [
+                b"vadd",
+                _key("graph"),
+                b"values",
+                b"2",
+                b"%d" % (at % 997),
+                b"%d" % (at % 991),
+                b"%d" % at,
+                *options,
+            ]
+            for at in range(1, count // 40 + 1)
+        ]
+    if name == "<slow_commands>":
+        return [[b"bitcount", _key("large")], [b"strlen", _key("large")]] * 100
     return [[b"incr", _key("t")]] * (count // 5) if name == "<commands>" else None
 
 

@@ -4,7 +4,8 @@
 
 A wait is the node's processor time between a probe and its reply, so other load does not inflate it. The
 shard's replica is probed too, and a single server on its memcached port. The walk fails after a failover, a
-full sync or a wait over 250 ms. Behind a script or a transaction any wait is allowed.
+full sync, an error for a probe or a wait over 250 ms.
+Behind a script or a transaction any wait is allowed.
 """
 
 import argparse
@@ -40,6 +41,7 @@ class Outcome:
     head: bytes
     took_ms: float
     waits_ms: list[float]
+    probe_errors: list[str]
 
     @property
     def wait_ms(self) -> float:
@@ -84,7 +86,7 @@ class Probe:
 
     @contextmanager
     def running(self) -> Iterator[None]:
-        self.longest_ms = 0.0
+        self.longest_ms, self.errors = 0.0, []
         done = threading.Event()
         thread = threading.Thread(target=self._run, args=(done,))
         thread.start()
@@ -93,7 +95,6 @@ class Probe:
         finally:
             done.set()
             thread.join()
-        assert self.errors == []
 
 
 def measure(
@@ -107,7 +108,13 @@ def measure(
         head = exchange(port, data, end)
         took_ms = processor_ms(probes[0].pid) - before_ms
         _await_replicas(probes)
-    return Outcome(line, head, took_ms, [probe.longest_ms for probe in probes])
+    return Outcome(
+        line,
+        head,
+        took_ms,
+        [probe.longest_ms for probe in probes],
+        [each for probe in probes for each in probe.errors[:1]],
+    )
 
 
 def _await_replicas(probes: Sequence[Probe]) -> None:
@@ -121,13 +128,12 @@ def walk(
     for line in lines(VALUES):
         head = exchange(port, encode(line, count))
         assert not head.startswith(b"-"), (line, head)
-    client = probes[0].client
-    payload = client.dump("{w}hash")
     for line in lines(REQUESTS)[skipped:]:
         if re.search(only, line):
             source, _, commands = line.rpartition(" > ")
             exchange(port, encode(f"unlink @t; copy @{source or 'none'} @t", count))
             _await_replicas(probes)
+            payload = probes[0].client.dump("{w}t") if "<payload>" in line else b""
             yield measure(line, encode(commands, count, payload), port, probes)
 
 
@@ -142,7 +148,7 @@ def walk_memcached(count: int) -> Iterator[Outcome]:
 
 
 def is_excused(line: str) -> bool:
-    return line.startswith(("multi", "eval"))
+    return line.rpartition(" > ")[2].startswith(("multi", "eval"))
 
 
 def main() -> int:
@@ -158,7 +164,7 @@ def main() -> int:
         for each in found:
             waits = " ".join(f"{wait_ms:6.0f}" for wait_ms in each.waits_ms)
             error = each.head[:70].decode("latin-1").split("\r")[0] if each.head.startswith(b"-") else ""
-            print(f"{each.took_ms:7.0f} {waits:13}  {each.line}  {error}", flush=True)
+            print(f"{each.took_ms:7.0f} {waits:13}  {each.line}  {error}", *each.probe_errors, flush=True)
             outcomes.append(each)
 
     print("   took   wait replica  (ms of processor time)")
@@ -185,7 +191,11 @@ def main() -> int:
         "no failover or full sync" if steady else "FAILOVER OR FULL SYNC",
         f"in {time.monotonic() - began_s:.0f} s",
     )
-    return 0 if steady and longest.wait_ms <= WAIT_MS_MAX else 1
+    return (
+        0
+        if steady and not any(each.probe_errors for each in outcomes) and longest.wait_ms <= WAIT_MS_MAX
+        else 1
+    )
 
 
 if __name__ == "__main__":

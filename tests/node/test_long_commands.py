@@ -1,6 +1,7 @@
 """A long command halts: other keys are served meanwhile, and its reply is held to the limits as it grows."""
 
 import json
+import random
 import re
 import select
 import socket
@@ -142,7 +143,9 @@ def test_everybody_is_answered_right_beside_an_endless_script(server, client):
             assert b"Script killed" in script.recv(1000)
 
 
-def peak_bytes(pid):
+def peak_bytes(pid, reset=False):
+    if reset:
+        Path(f"/proc/{pid}/clear_refs").write_text("5")
     return int(re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())[1]) << 10
 
 
@@ -172,13 +175,90 @@ def test_a_reply_ends_at_the_output_limit_while_it_is_built(server, client, line
     client.execute_command("json.set", "{w}json", "$", json.dumps("x" * 10_000))
     client.config_set("client-output-buffer-limit", "normal 2mb 0 0")
     before = client.info()
-    Path(f"/proc/{before['process_id']}/clear_refs").write_text("5")
-    before_bytes = peak_bytes(before["process_id"])
+    before_bytes = peak_bytes(before["process_id"], reset=True)
     exchange(server.port, encode(line, 10), (b"", b"never"))
     assert peak_bytes(before["process_id"]) - before_bytes < 50 << 20
     name = "client_output_buffer_limit_disconnections"
     assert client.info()[name] == before[name] + 1
     assert client.exists("{w}last") == line.startswith("multi")
+
+
+def test_all_writes_of_a_transaction_run_after_its_reply_is_dropped(server, client):
+    client.config_set("client-output-buffer-limit", "normal 2mb 0 0")
+    client.sadd("{w}set", "a", "b")
+    writes = (
+        "sunionstore @union @set; json.set @json $ [1]; json.arrappend @json $ 2; sort @set alpha store @list"
+    )
+    exchange(server.port, encode(f"multi; srandmember long -10; {writes}; exec", 10), (b"", b"never"))
+    assert client.scard("{w}union") == client.llen("{w}list") == 2
+    assert client.execute_command("json.arrlen", "{w}json") == 2
+
+
+def test_a_halted_command_keeps_its_notifications_apart(server, client):
+    """DEL notes the keys that it removes, and the commands that run meanwhile must not reset that."""
+    keys = [b"k%d" % number for number in range(40_000)]
+    client.mset(dict.fromkeys(keys, 1))
+    client.config_set("notify-keyspace-events", "Eg")
+    try:
+        with sent(server, [b"subscribe", b"__keyevent@0__:del"]) as listener:
+            assert b"subscribe" in listener.recv(100)
+            with sent(server, [b"del", *keys]) as deleting:
+                while not is_answered(deleting):
+                    client.incr("other")
+            client.publish("__keyevent@0__:del", "the end")
+            messages = b""
+            while not messages.endswith(b"the end\r\n"):
+                messages += listener.recv(1 << 20)
+    finally:
+        client.config_set("notify-keyspace-events", "")
+    assert re.findall(rb"\n(k\d+)", messages) == keys
+
+
+def test_a_pattern_too_slow_for_notifications_costs_only_its_subscriber(server, client):
+    client.config_set("notify-keyspace-events", "K$")
+    try:
+        with (
+            sent(server, [b"psubscribe", b"*" + b"x" * 5000 + b"y"]) as slow,
+            sent(server, [b"psubscribe", b"__keyspace@*__:*x"]) as plain,
+        ):
+            for each in (slow, plain):
+                received = b""
+                while not received.endswith(b":1\r\n"):
+                    received += each.recv(10_000)
+            assert client.set(LONG[:100_000], 1)
+            assert b"takes too long to match" in slow.recv(1000)
+            assert b"pmessage" in plain.recv(1000)
+    finally:
+        client.config_set("notify-keyspace-events", "")
+
+
+@pytest.mark.parametrize(("rule", "command"), [(b"~", "get"), (b"&", "spublish")])
+def test_a_command_is_refused_if_its_users_patterns_take_too_long(server, client, rule, command):
+    client.execute_command(
+        "acl", "setuser", "u", "reset", "on", "nopass", "+@all", rule + PATTERN[:5000] + b"y"
+    )
+    rest = ["message"] * (command == "spublish")
+    with redis.Redis(port=server.port, username="u", password="any", protocol=2) as user:
+        with pytest.raises(redis.ResponseError, match="take too long to match"):
+            user.execute_command(command, LONG, *rest)
+        assert not user.execute_command(command, LONG[:5000] + b"y", *rest)
+        with pytest.raises(redis.ResponseError, match="No permissions to access"):
+            user.execute_command(command, "other", *rest)
+
+
+def test_passes_over_a_string_give_the_same_in_pieces(client):
+    value = bytes(700_001) + random.Random(1).randbytes(900_000)
+    number = int.from_bytes(value)
+    client.set("a", value)
+    assert client.bitcount("a") == number.bit_count()
+    assert client.bitpos("a", 1) == len(value) * 8 - number.bit_length()
+    client.restore("b", 0, client.dump("a"))
+    client.copy("b", "c")
+    before, *_ = client.pipeline().get("c").append("c", value).setrange("c", 4_000_000, value).execute()
+    assert before == value
+    assert client.get("c") == (value * 2).ljust(4_000_000, b"\0") + value
+    client.mset({"short": "ab", "wide": "b" + "-" * 200_000 + "a" + "-" * 200_000 + "b"})
+    assert client.lcs("short", "wide") == b"ab"
 
 
 def test_the_reply_of_a_command_in_a_script_is_limited(client):

@@ -10,7 +10,8 @@ from libc.stdint cimport INT64_MAX, int64_t, uint8_t, uint64_t
 from libc.stdlib cimport free, malloc
 from libc.string cimport memcpy, memset
 
-from node.engine.memory.checkpoints cimport checkpoint_quietly
+from node.engine.memory.checkpoints cimport checkpoint, checkpoint_quietly
+from node.engine.memory.long_copy cimport PIECE_BYTES, copy_long
 from node.engine.memory.entry cimport (
     ENCODING_LARGE,
     ENCODING_RAW,
@@ -248,20 +249,27 @@ cdef int _getbit(Session s) except -1:
 # --- counting and searching ------------------------------------------------------------------------------
 
 # Set bits from first to last, both inside the value.
-cdef int64_t _count(Span value, int64_t first, int64_t last) noexcept nogil:
-    cdef Span part
+cdef int64_t _count(Span value, int64_t first, int64_t last) except -1:
+    cdef Span part, piece
+    cdef Py_ssize_t at = 0
+    cdef int64_t count = 0
     if not span_slice(value, first >> 3, (last >> 3) - (first >> 3) + 1, &part):
         return 0
+    while at < part.len_bytes:
+        piece = part_of(part, at, PIECE_BYTES)
+        checkpoint(piece.len_bytes // 8)
+        count += <int64_t> bits_count(piece.at, <size_t> piece.len_bytes)
+        at += piece.len_bytes
     return (
-        <int64_t> bits_count(part.at, <size_t> part.len_bytes)
+        count
         - __builtin_popcount(part.at[0] & ~(0xFF >> (first & 7)) & 0xFF)
         - __builtin_popcount(part.at[part.len_bytes - 1] & (0x7F >> (last & 7)))
     )
 
 
 # The first position from first to last, both inside the value, that holds `bit`; -1: none does.
-cdef int64_t _search(Span value, int64_t first, int64_t last, bint bit) noexcept nogil:
-    cdef Span part
+cdef int64_t _search(Span value, int64_t first, int64_t last, bint bit) except -2:
+    cdef Span part, piece
     cdef Py_ssize_t at = 0
     cdef uint8_t other = 0 if bit else 0xFF
     cdef unsigned int found
@@ -269,8 +277,10 @@ cdef int64_t _search(Span value, int64_t first, int64_t last, bint bit) noexcept
     if not span_slice(value, first >> 3, (last >> 3) - (first >> 3) + 1, &part):
         return -1
     found = (part.at[0] ^ other) & (0xFF >> (first & 7))
-    if found == 0:
-        at = 1 + <Py_ssize_t> bytes_equal(part.at + 1, <size_t> (part.len_bytes - 1), other)
+    while found == 0:
+        piece = part_of(part, at + 1, PIECE_BYTES)
+        checkpoint(piece.len_bytes // 8)
+        at += 1 + <Py_ssize_t> bytes_equal(piece.at, <size_t> piece.len_bytes, other)
         if at == part.len_bytes:
             return -1
         found = part.at[at] ^ other
@@ -457,7 +467,7 @@ cdef int _store_as_set(Session s, Key *target, int how, const Operand *operands,
         while at < len_bytes:
             _select_block(how, operands, count, result + at, at, min(<Py_ssize_t> BLOCK_BYTES, len_bytes - at))
             at += BLOCK_BYTES
-        memcpy(entry_mutable_bytes(s.keyspace.put_blank(s.database, target, len_bytes)), result, <size_t> len_bytes)
+        copy_long(entry_mutable_bytes(s.keyspace.put_blank(s.database, target, len_bytes)), result, <size_t> len_bytes)
         s.changed(1)
         s.effect(3)
         s.effect_arg_word("SET")

@@ -22,6 +22,7 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
 from node.engine.data.contents cimport Contents, Element, contents_next, contents_open
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
+from node.engine.memory.long_copy cimport PIECE_BYTES
 from node.engine.memory.crc64 cimport crc64_update
 from node.engine.memory.entry cimport TYPE_STRING, Entry, entry_type
 from node.engine.commands.hashes_expiry cimport begin_effects, effect_field_expiry, end_effects
@@ -61,10 +62,10 @@ cdef class _Payload(ValueReader):
         try:
             self.begin_value(value.at[0])
             while self._piece != PIECE_NONE:
-                checkpoint(LOOKUP_WORK)
                 self._cursor = self._at
                 if not self.value_piece():
                     return False
+                checkpoint(LOOKUP_WORK + (self._cursor - self._at))
                 self.offset += <uint64_t> (self._cursor - self._at)
                 self._at = self._cursor
         except SnapshotError:
@@ -89,15 +90,29 @@ cdef int write_payload(Buf *out, const Entry *entry, int form) except -1:
     cdef Py_ssize_t begin = out.used_bytes
     buf_append(out, &kind, 1)
     write_value(out, entry, form)
-    return end_payload(out, begin, VERSION_OF_KIND.get(kind, VERSION_OLDEST))
+    return _end_payload(out, begin, VERSION_OF_KIND.get(kind, VERSION_OLDEST), form & MAY_HALT != 0)
 
 
 cdef int end_payload(Buf *out, Py_ssize_t begin, int version) except -1:
+    return _end_payload(out, begin, version, False)
+
+
+cdef int _end_payload(Buf *out, Py_ssize_t begin, int version, bint may_halt) except -1:
     cdef uint16_t said = <uint16_t> version
     cdef uint64_t crc
     buf_append(out, &said, 2)
-    crc = crc64_update(0, out.data + begin, out.used_bytes - begin)
+    crc = _checksum(span_of(out.data + begin, out.used_bytes - begin), may_halt)
     return buf_append(out, &crc, 8)
+
+
+cdef uint64_t _checksum(Span data, bint may_halt) except? 0:
+    cdef uint64_t crc = 0
+    cdef Py_ssize_t at = 0
+    while may_halt and data.len_bytes - at > PIECE_BYTES:
+        crc = crc64_update(crc, data.at + at, PIECE_BYTES)
+        at += PIECE_BYTES
+        checkpoint(PIECE_BYTES // 4)
+    return crc64_update(crc, data.at + at, data.len_bytes - at)
 
 
 # The version that a payload says; 0: it is none, or one that we do not read.
@@ -110,7 +125,7 @@ cdef int _version_of(Span payload) except -1:
     memcpy(&crc, payload.at + payload.len_bytes - 8, 8)
     if crc == 0 and version in (15, 16):  # Redis 8.10 replicates HIMPORT as RESTORE without a checksum
         return version
-    return version if version in VERSIONS_READ and crc == crc64_update(0, payload.at, payload.len_bytes - 8) else 0
+    return version if version in VERSIONS_READ and crc == _checksum(span_of(payload.at, payload.len_bytes - 8), True) else 0
 
 
 # Replicas hear of the value in a form that the oldest of them knows.
@@ -129,6 +144,7 @@ cdef int _effect_restored(Session s, Key *key, const Entry *entry, int64_t expir
     if lapses:
         contents_open(&contents, entry)
         while contents_next(&contents, &element):
+            checkpoint(LOOKUP_WORK)
             if element.expiry_ms >= 0:
                 effect_field_expiry(s, key.name, element.name, element.expiry_ms)
     return end_effects(s, begun)

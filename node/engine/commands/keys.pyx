@@ -23,7 +23,7 @@ from node.engine.memory.entry cimport (
     entry_type,
     is_module_type,
 )
-from node.engine.memory.glob cimport glob_matches, glob_matches_long
+from node.engine.memory.glob cimport glob_matches_long, glob_matches_within
 from node.engine.memory.hashing cimport SLOT_COUNT
 from node.engine.structures.recency cimport HEAT_FREQUENCY, HEAT_QUEUE, heat_frequency, heat_idle
 from node.engine.data.keyspace cimport EXPIRY_NONE, Key
@@ -488,7 +488,7 @@ cdef int64_t _own_names(Session s, list names) except -1:
 # Adds the names that match. `pattern` and `type` may be NULL. Other clients may change any key at a checkpoint, so the
 # entries are read before the first one.
 cdef int _collect(Session s, Entry **found, uint32_t count, const Span *pattern, const int *type, list names) except -1:
-    cdef int64_t work = ITEM_WORK
+    cdef int64_t work = ITEM_WORK, steps = CHECK_WORK
     cdef list deferred = None
     cdef bytes copy
     cdef uint32_t index
@@ -497,18 +497,17 @@ cdef int _collect(Session s, Entry **found, uint32_t count, const Span *pattern,
         work += LOOKUP_WORK
         if not _shown(s, found[index], &name) or (type != NULL and entry_type(found[index]) != type[0]):
             continue
-        if pattern != NULL and pattern.len_bytes * name.len_bytes > CHECK_WORK:
+        work += name.len_bytes
+        if pattern == NULL or (steps >= 0 and glob_matches_within(pattern[0], name, &steps)):
+            names.append(span_bytes(name))
+        elif steps < 0:
             deferred = deferred or []
             deferred.append(span_bytes(name))
-            continue
-        work += name.len_bytes * (1 if pattern == NULL else pattern.len_bytes)
-        if pattern == NULL or glob_matches(pattern[0], name, False):
-            names.append(span_bytes(name))
     if deferred is not None:
         for copy in deferred:
             if glob_matches_long(pattern[0], span_of(<const char *> copy, len(copy))):
                 names.append(copy)
-    return checkpoint(work)
+    return checkpoint(work + CHECK_WORK - steps)
 
 
 cdef list _without_repeats(list names):

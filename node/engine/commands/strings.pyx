@@ -7,9 +7,10 @@ needs neither our clock nor our rounding. A command without such an effect is pr
 
 from libc.stdint cimport INT32_MAX, INT64_MAX, INT64_MIN, int64_t, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport free, malloc
-from libc.string cimport memcpy, memset
+from libc.string cimport memset
 
 from node.engine.memory.checkpoints cimport checkpoint, checkpoint_quietly
+from node.engine.memory.long_copy cimport copy_long
 from node.engine.memory.decimals cimport DECIMAL_BYTES_MAX, is_finite, parse_decimal, write_decimal
 from node.engine.memory.entry cimport (
     ENCODING_INT,
@@ -521,8 +522,7 @@ cdef int _append(Session s) except -1:
     if not _fits(s, old_bytes, more.len_bytes):
         return 0
     entry = s.keyspace.resize_string(s.database, &key, entry, old_bytes + more.len_bytes)
-    if more.len_bytes > 0:
-        memcpy(entry_mutable_bytes(entry) + old_bytes, more.at, <size_t> more.len_bytes)
+    copy_long(entry_mutable_bytes(entry) + old_bytes, more.at, <size_t> more.len_bytes)
     s.changed(1)
     return s.reply_int64(old_bytes + more.len_bytes)
 
@@ -589,7 +589,7 @@ cdef int _setrange(Session s) except -1:
         return 0
     new_bytes = max(old_bytes, offset + patch.len_bytes)
     entry = s.keyspace.resize_string(s.database, &key, entry, <Py_ssize_t> new_bytes)
-    memcpy(entry_mutable_bytes(entry) + offset, patch.at, <size_t> patch.len_bytes)
+    copy_long(entry_mutable_bytes(entry) + offset, patch.at, <size_t> patch.len_bytes)
     s.changed(1)
     return s.reply_int64(new_bytes)
 
@@ -673,6 +673,10 @@ cdef int _incrbyfloat(Session s) except -1:
 
 # --- the longest common subsequence ----------------------------------------------------------------------
 
+cdef enum:
+    LCS_COLUMNS = 65536  # between two checkpoints
+
+
 cdef Span _string_at(Session s, int index, uint8_t *scratch, bint *ok) except *:
     cdef Key key = s.key_at(index)
     cdef Entry *entry = _read(s, &key)
@@ -684,23 +688,30 @@ cdef Span _string_at(Session s, int index, uint8_t *scratch, bint *ok) except *:
 
 # lengths[i * (len(right) + 1) + j] = length of the longest subsequence common to left[:i] and right[:j].
 cdef void _fill_lengths(Span left, Span right, uint32_t *lengths) noexcept nogil:
-    cdef Py_ssize_t row, column
+    cdef Py_ssize_t row, column, first, end
     cdef Py_ssize_t width = right.len_bytes + 1
     cdef uint32_t *above
     cdef uint32_t *here
     for column in range(width):
         lengths[column] = 0
+        if column % LCS_COLUMNS == 0 and checkpoint_quietly(2 * min(width, <Py_ssize_t> LCS_COLUMNS)):
+            return
     for row in range(1, left.len_bytes + 1):
         above = lengths + (row - 1) * width
         here = above + width
         here[0] = 0
-        if checkpoint_quietly(2 * width):
-            return
-        for column in range(1, width):
-            if left.at[row - 1] == right.at[column - 1]:
-                here[column] = above[column - 1] + 1
-            else:
-                here[column] = above[column] if above[column] > here[column - 1] else here[column - 1]
+        end = 1
+        while True:
+            first, end = end, min(end + LCS_COLUMNS, width)
+            if checkpoint_quietly(4 + 2 * (end - first)):
+                return
+            for column in range(first, end):
+                if left.at[row - 1] == right.at[column - 1]:
+                    here[column] = above[column - 1] + 1
+                else:
+                    here[column] = above[column] if above[column] > here[column - 1] else here[column - 1]
+            if end == width:
+                break
 
 
 cdef int _lcs(Session s) except -1:
@@ -769,6 +780,7 @@ cdef int _reply_lcs(
     cdef char *into = common
     matches = []
     while row > 0 and column > 0:
+        checkpoint(4)
         if left.at[row - 1] == right.at[column - 1]:
             row -= 1
             column -= 1

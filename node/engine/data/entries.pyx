@@ -71,10 +71,10 @@ from node.engine.memory.table cimport (
     word_has_expiry,
     word_replace,
 )
+from node.engine.memory.long_copy cimport copy_long, zero_long
 from node.engine.memory.value cimport (
     VALUE_BYTES_MIN,
     value_bytes,
-    value_copy,
     value_held_bytes,
     value_leave,
     value_new,
@@ -563,7 +563,7 @@ cdef class Entries:
 
     cdef Entry *put_copied(self, int database, Key *key, Span text, int64_t expire_ms) except NULL:
         cdef Value *value = self.new_value(text.len_bytes)
-        memcpy(value_bytes(value), text.at, <size_t> text.len_bytes)
+        copy_long(value_bytes(value), text.at, <size_t> text.len_bytes)
         return self.put_own(database, key, value, expire_ms)
 
     # resize_string, where the string is or becomes a large one.
@@ -583,7 +583,7 @@ cdef class Entries:
             value = self.new_value(new_len_bytes)
             if kept_bytes > 0:
                 memcpy(value_bytes(value), old.at, kept_bytes)
-            memset(value_bytes(value) + kept_bytes, 0, len_bytes - kept_bytes)
+            zero_long(value_bytes(value) + kept_bytes, len_bytes - kept_bytes)
             if entry != NULL and entry_encoding(entry) == ENCODING_ITEM:
                 value.client_flags = entry_item(entry).client_flags
             entry = self.put_own(database.number, key, value, EXPIRY_KEEP)
@@ -601,7 +601,7 @@ cdef class Entries:
         elif len_bytes >= value.room_bytes // 2:
             room_bytes = value.room_bytes
         if shared:  # what others are reading stays as it is
-            moved = value_copy(&self.store.values, value, room_bytes)
+            moved = value_new(&self.store.values, room_bytes, room_bytes)
         elif room_bytes != value.room_bytes:
             moved = value_resize(&self.store.values, value, room_bytes, room_bytes)
         else:
@@ -609,6 +609,8 @@ cdef class Entries:
         if moved == NULL:
             raise self.no_memory(room_bytes, True)
         if shared:
+            moved.client_flags = value.client_flags
+            copy_long(value_bytes(moved), value_bytes(value), kept_bytes)
             value_leave(&self.store.values, value)
             value_store(&self.store.values, moved)
             value_unpin(&self.store.values, moved)
@@ -617,7 +619,7 @@ cdef class Entries:
         moved.cas = 0
         table.used_bytes += value_held_bytes(moved) - before
         if kept_bytes < len_bytes:
-            memset(value_bytes(moved) + kept_bytes, 0, len_bytes - kept_bytes)
+            zero_long(value_bytes(moved) + kept_bytes, len_bytes - kept_bytes)
         return entry
 
     cdef Entry *set_expiry(self, int database, Key *key, Entry *entry, int64_t when_ms) except NULL:

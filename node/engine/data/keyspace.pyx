@@ -40,6 +40,7 @@ from node.engine.structures.reclaim cimport reclaim_database, reclaim_entry, rec
 from node.engine.structures.tags cimport Label, label_find, label_put, label_remove
 from node.engine.structures.stream cimport Stream
 from node.engine.memory.span cimport span_bytes, span_of
+from node.engine.memory.checkpoints import finish_halted_in
 from node.engine.memory.table cimport (
     BUCKET_WAYS,
     DIRECTORY,
@@ -551,7 +552,7 @@ cdef class Keyspace(Collections):
         self.check_database(source)
         self.check_database(target)
         self.check_slot(slot)
-        finish_halted()
+        finish_halted_in(slot)
         here = self.databases[source]
         if source == target or here == NULL or here.table[slot].root.count == 0:
             return 0

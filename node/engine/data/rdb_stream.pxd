@@ -14,7 +14,7 @@ cdef StreamId read_raw_id(const void *at) noexcept nogil  # 16 bytes, big endian
 cdef bint read_stream_node(
     Heap *heap, Stream *s, StreamId master, Span blob, int64_t node_bytes, int64_t node_entries
 ) except -1
-cdef int write_stream(Buf *out, const Stream *s) except -1
+cdef int write_stream(Buf *out, const Stream *s, bint may_halt) except -1
 # The same in pieces, behind the number of nodes that have live entries: each of those, the ids, the number of groups; of each group
 # its head, how much is pending, that, the number of consumers; of each consumer its head, how much is pending, the ids of that.
 cdef int write_stream_node(Buf *out, const StreamNode *node, uint32_t live) except -1

@@ -20,9 +20,10 @@ Deleted entries are not written: they only wait for their node to go.
 Source: https://rdb.fnordig.de/file_format.html, files written by redis-server 7.0 and 8.6, and t_stream.c for the listpack.
 """
 
-from libc.stdint cimport INT64_MAX, uint8_t, uint16_t, uint32_t
+from libc.stdint cimport uint8_t, uint16_t, uint32_t
 from libc.string cimport memcpy, memset
 
+from node.engine.memory.checkpoints cimport ITEM_WORK, LOOKUP_WORK, checkpoint
 from node.engine.memory.buf cimport buf_append, buf_free, buf_reserve
 from node.engine.memory.directory cimport directory_at, word_count
 from node.engine.structures.groups cimport (
@@ -64,6 +65,7 @@ from node.engine.structures.stream_idempotency cimport (
 cdef enum:
     FLAG_DELETED = 1
     FLAG_SAME_FIELDS = 2
+    RECORDS_PER_STEP = 1000
     FIELDS_MAX = 1 << 26  # of an entry: each takes two bytes of a listpack, which has a gigabyte at most
 
 
@@ -171,10 +173,14 @@ cdef int _id(Buf *out, StreamId id) except -1:
     return write_length(out, id.seq)
 
 
-cdef int write_stream(Buf *out, const Stream *s) except -1:
+cdef inline int _checkpoint(bint may_halt, int64_t work) except -1:
+    return checkpoint(work) if may_halt else 0
+
+
+cdef int write_stream(Buf *out, const Stream *s, bint may_halt) except -1:
     cdef uint32_t index, live
     cdef uint64_t nodes = 0
-    cdef int64_t budget = INT64_MAX
+    cdef int64_t budget = RECORDS_PER_STEP
     cdef IdempotencyView *view
     for index in range(s.nodes.count):
         nodes += word_count(directory_at(&s.nodes, index)[0]) > 0
@@ -183,14 +189,17 @@ cdef int write_stream(Buf *out, const Stream *s) except -1:
         live = word_count(directory_at(&s.nodes, index)[0])
         if live > 0:
             write_stream_node(out, stream_node(s, index), live)
+            _checkpoint(may_halt, ITEM_WORK * live + stream_node(s, index).end)
     write_stream_ids(out, s.length, s.last_id, s.first_id, s.deleted_id, s.added)
-    _groups(out, s)
+    _groups(out, s, may_halt)
     if s.idempotency != NULL:
         view = idempotency_view(s.idempotency)
         if view == NULL:
             raise MemoryError("no memory to list a stream's producers")
         try:
-            write_idempotency(out, view, &budget)
+            while write_idempotency(out, view, &budget):
+                budget = RECORDS_PER_STEP
+                _checkpoint(may_halt, LOOKUP_WORK * RECORDS_PER_STEP)
         finally:
             idempotency_view_close(view)
     return 0
@@ -268,7 +277,7 @@ cdef int write_consumer_head(Buf *out, Span name, int64_t seen_ms, int64_t activ
     return buf_append(out, &active_ms, 8) if idempotent else 0
 
 
-cdef int _groups(Buf *out, const Stream *s) except -1:
+cdef int _groups(Buf *out, const Stream *s, bint may_halt) except -1:
     cdef StreamGroup *group
     cdef StreamConsumer *consumer
     cdef OrderedCursor cursor
@@ -279,18 +288,22 @@ cdef int _groups(Buf *out, const Stream *s) except -1:
         group = stream_group_at(s, index)
         write_group_head(out, group_name(group), group.last_id, group.entries_read)
         write_length(out, group.pending.count)
+        _checkpoint(may_halt, LOOKUP_WORK)
         more = pending_seek(&group.pending, id_of(0, 0), &cursor)
         while more:
             write_pending(out, cursor_pending(&cursor))
+            _checkpoint(may_halt, ITEM_WORK)
             more = ordered_next(&cursor)
         write_length(out, group.consumers.count)
         for which in range(group.consumers.count):
             consumer = group_consumer_at(group, which)
             write_consumer_head(out, consumer_name(consumer), consumer.seen_ms, consumer.active_ms, s.idempotency != NULL)
             write_length(out, consumer.pending.count)
+            _checkpoint(may_halt, LOOKUP_WORK)
             more = pending_seek(&consumer.pending, id_of(0, 0), &cursor)
             while more:
                 write_raw_id(out, cursor_pending(&cursor).id)
+                _checkpoint(may_halt, ITEM_WORK)
                 more = ordered_next(&cursor)
     return 0
 
@@ -365,6 +378,7 @@ cdef bint read_stream_node(
                 return False
             if count < 0 or count > min(<int64_t> FIELDS_MAX, <int64_t> blob.len_bytes):
                 return False
+            checkpoint(LOOKUP_WORK + ITEM_WORK * count)
             pairs.used_bytes = 0
             buf_reserve(&pairs, 2 * count * (<Py_ssize_t> sizeof(Span) + 24) + 1)
             pair = <Span *> pairs.data

@@ -28,6 +28,7 @@ from libc.stdint cimport int8_t, int16_t, int32_t
 from libc.stdint cimport uint32_t
 from libc.string cimport memcpy
 
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.buf cimport buf_append, buf_free, buf_reserve
 from node.engine.memory.entry cimport TYPE_HASH, TYPE_LIST, TYPE_SET, TYPE_STREAM, TYPE_ZSET
 from node.engine.structures.groups cimport (
@@ -714,6 +715,7 @@ cdef class ValueReader:
         if not packed_open(&packed, form, blob):
             raise self._damage(f"a packed {KIND_NAMES[self._kind]} of {blob.len_bytes} bytes is damaged")
         while True:
+            checkpoint(LOOKUP_WORK)
             got = packed_next(&packed, &item)
             if got == 0:
                 return 0

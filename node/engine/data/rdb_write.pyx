@@ -18,6 +18,7 @@ from libc.string cimport memcpy
 from node.engine.memory.buf cimport buf_append
 from node.engine.data.contents cimport Contents, Element, contents_count, contents_next, contents_open
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
+from node.engine.memory.long_copy cimport PIECE_BYTES
 from node.engine.memory.entry cimport (
     ENCODING_INT,
     ENCODING_OBJECT,
@@ -46,7 +47,7 @@ from node.engine.data.lists cimport ListWalk, list_walk_from, list_walk_next
 from node.engine.memory.run cimport RUN_INTEGER, Item
 from node.engine.structures.zset cimport Sorted, Walk, sorted_open, walk_begin, walk_next
 from node.engine.memory.rdb_length cimport write_length
-from node.engine.structures.module_type cimport FIELD_END, module_type, save_module_id, save_object
+from node.engine.structures.module_type cimport FIELD_END, ModuleSaver, module_type, new_saver, save_module_id, save_object
 from node.engine.structures.object cimport Object
 
 cdef enum:
@@ -66,6 +67,7 @@ cdef enum:
     SHORT_TEXT_BYTES = 11
     PACKED_FROM_BYTES = 21
     PACKED_GAIN_BYTES = 4
+    ELEMENTS_PER_STEP = 1000
 
 cdef uint8_t _packed[LZF_PACK_MAX]
 
@@ -81,7 +83,20 @@ cdef int _written(Buf *out, Span text, int form) except -1:
             write_length(out, <uint64_t> packed_bytes)
             write_length(out, <uint64_t> text.len_bytes)
             return buf_append(out, _packed, packed_bytes)
+    if form & MAY_HALT and text.len_bytes > PIECE_BYTES:
+        write_length(out, <uint64_t> text.len_bytes)
+        return _append_long(out, text)
     return _plain(out, text)
+
+
+cdef int _append_long(Buf *out, Span text) except -1:
+    cdef Py_ssize_t at = 0, len_bytes
+    while at < text.len_bytes:
+        len_bytes = min(text.len_bytes - at, <Py_ssize_t> PIECE_BYTES)
+        buf_append(out, text.at + at, len_bytes)
+        checkpoint(len_bytes)
+        at += len_bytes
+    return 0
 
 
 cdef inline int _plain(Buf *out, Span text) except -1:
@@ -189,8 +204,8 @@ cdef int write_member(Buf *out, int type, const Entry *member, int64_t earliest_
     return 0
 
 
-cdef inline int _checkpoint(int form) except -1:
-    return checkpoint(LOOKUP_WORK) if form & MAY_HALT else 0
+cdef inline int _checkpoint(int form, Py_ssize_t len_bytes) except -1:
+    return checkpoint(LOOKUP_WORK + len_bytes) if form & MAY_HALT else 0
 
 
 cdef int _write_list(Buf *out, const Entry *entry, int form) except -1:
@@ -198,7 +213,7 @@ cdef int _write_list(Buf *out, const Entry *entry, int form) except -1:
     cdef Item item
     list_walk_from(entry, 0, &walk)
     while list_walk_next(&walk, &item):
-        _checkpoint(form)
+        _checkpoint(form, 0 if item.kind == RUN_INTEGER else item.text.len_bytes)
         if item.kind == RUN_INTEGER:
             write_int64(out, item.integer)
         else:
@@ -213,15 +228,35 @@ cdef int _write_sorted_set(Buf *out, const Entry *entry, int form) except -1:
     sorted_open(&zset, entry)
     walk_begin(&walk, &zset, 0, False)
     while walk_next(&walk):
-        _checkpoint(form)
+        _checkpoint(form, walk.member.len_bytes)
         write_text(out, walk.member, form)
         buf_append(out, &walk.score, 8)
     return 0
 
 
-cdef int _write_module_value(Buf *out, const Entry *entry) except -1:
+cdef int _save_in_steps(Buf *out, Object *value) except -1:
+    cdef ModuleSaver saver = new_saver(value)
+    cdef int64_t budget
+    try:
+        saver.begin()
+        while not saver.done and not saver.failed:
+            budget = ELEMENTS_PER_STEP
+            saver.done = not saver.step(&budget)
+            _append_long(out, span_of(saver.out.data, saver.out.used_bytes))
+            saver.out.used_bytes = 0
+            checkpoint(LOOKUP_WORK * ELEMENTS_PER_STEP)
+    finally:
+        saver.end()
+    if saver.failed:
+        raise MemoryError("no memory to save a value")
+    return 0
+
+
+cdef int _write_module_value(Buf *out, const Entry *entry, int form) except -1:
     save_module_id(out, entry_type(entry))
-    if entry_encoding(entry) == ENCODING_OBJECT:
+    if entry_encoding(entry) == ENCODING_OBJECT and form & MAY_HALT:
+        _save_in_steps(out, <Object *> entry_object(entry))
+    elif entry_encoding(entry) == ENCODING_OBJECT:
         save_object(out, <Object *> entry_object(entry))
     else:
         module_type(entry_type(entry)).save_run(entry_run(entry), out)
@@ -239,9 +274,9 @@ cdef int write_value(Buf *out, const Entry *entry, int form) except -1:
             return write_int64(out, entry_int64(entry))
         return _written(out, entry_string(entry, scratch), form)
     if type == TYPE_STREAM:
-        return write_stream(out, <const Stream *> entry_object(entry))
+        return write_stream(out, <const Stream *> entry_object(entry), form & MAY_HALT != 0)
     if is_module_type(type):
-        return _write_module_value(out, entry)
+        return _write_module_value(out, entry, form)
     earliest_ms = _earliest_ms(entry)
     write_large_head(out, contents_count(entry), earliest_ms, form)
     if type == TYPE_LIST:
@@ -250,7 +285,7 @@ cdef int write_value(Buf *out, const Entry *entry, int form) except -1:
         return _write_sorted_set(out, entry, form)
     contents_open(&contents, entry)
     while contents_next(&contents, &element):
-        _checkpoint(form)
+        _checkpoint(form, element.name.len_bytes + (element.value.len_bytes if type == TYPE_HASH else 0))
         if earliest_ms != -1 and form & FIELDS_FORM == FIELDS_REDIS:
             _write_expiry(out, element.expiry_ms, earliest_ms)
         write_text(out, element.name, form)

@@ -14,6 +14,8 @@ from node.engine.json.paths cimport READ, Path, match_at
 from node.engine.json.text cimport Parser, Printer, double_of
 from node.engine.memory.alloc cimport heap_block_bytes, heap_give, heap_take
 from node.engine.memory.buf cimport Buf, buf_append, buf_append_span, buf_free
+from node.engine.memory.checkpoints cimport checkpoint
+from node.engine.memory.long_copy cimport copy_long
 from node.engine.data.collections cimport Edit
 from node.engine.memory.entry cimport TYPE_JSON, entry_mutable_bytes, entry_type
 from node.engine.memory.hashing cimport HashKey, hash_span
@@ -34,6 +36,7 @@ from node.engine.requests.reply import CommandError
 cdef enum:
     ELEMENT_BYTES = 100  # the unit of work in module_type.pxd
     MEASURED_BYTES_PER_STEP = 65536
+    PARSED_BYTES_PER_STEP = 65536
 
 
 cdef inline uint64_t _held_bytes(LargeDocument *large) noexcept nogil:
@@ -54,12 +57,16 @@ cdef Object *_around(Store *store, Value *block) noexcept nogil:
     return &large.head
 
 
-cdef Object *_large_copy(Store *store, Span document) noexcept nogil:
+# `may_halt`: the document is not in a buffer that commands share.
+cdef Object *_large_copy(Store *store, Span document, bint may_halt) noexcept nogil:
     cdef Value *block = value_new(&store.values, <size_t> document.len_bytes, <size_t> document.len_bytes)
     if block == NULL:
         return NULL
     block.len_bytes = <size_t> document.len_bytes
-    memcpy(value_bytes(block), document.at, block.len_bytes)
+    if may_halt:
+        copy_long(value_bytes(block), document.at, block.len_bytes)
+    else:
+        memcpy(value_bytes(block), document.at, block.len_bytes)
     cdef Object *large = _around(store, block)
     value_unpin(&store.values, block)
     return large
@@ -75,7 +82,7 @@ cdef int put_document(Keyspace keyspace, int database, Key *key, Span document, 
     if document.len_bytes <= INLINE_BYTES_MAX:
         keyspace.put_run(database, key, TYPE_JSON, document, expire_ms)
     else:
-        keyspace.put_object(database, key, _allocated(_large_copy(&keyspace.store, document)), expire_ms)
+        keyspace.put_object(database, key, _allocated(_large_copy(&keyspace.store, document, False)), expire_ms)
     return 0
 
 
@@ -150,7 +157,7 @@ cdef bint _free_some(Store *store, Object *value, int64_t *budget) noexcept nogi
 
 
 cdef Object *_copy(Store *store, Object *value) noexcept nogil:
-    return _large_copy(store, value_span((<LargeDocument *> value).block))
+    return _large_copy(store, value_span((<LargeDocument *> value).block), True)
 
 
 cdef bint _compact(Store *store, Mover *mover, Object **value, Progress *progress) noexcept:
@@ -228,13 +235,15 @@ cdef class Loader(ModuleLoader):
             raise ValueError("a JSON document must be one string")
         cdef bytes text = json_of_cbor(span_bytes(field.text)) if self.version == 4 else None
         try:
-            parser.parse(field.text if text is None else span_of(<const char *> text, len(text)))
+            parser.begin(field.text if text is None else span_of(<const char *> text, len(text)))
+            while parser.step(PARSED_BYTES_PER_STEP):
+                checkpoint(4 * PARSED_BYTES_PER_STEP)
         except CommandError as error:
             raise ValueError(error.text.decode()) from None
         cdef Span document = span_of(parser.out.data, parser.out.used_bytes)
         if document.len_bytes <= INLINE_BYTES_MAX:
             return buf_append_span(&self.run, document)
-        self.value = _allocated(_large_copy(self.store, document))
+        self.value = _allocated(_large_copy(self.store, document, True))
         return 0
 
     cdef int finish(self) except -1:

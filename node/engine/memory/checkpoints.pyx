@@ -14,6 +14,8 @@ Without a supervisor, as in the simulator, checkpoints do nothing.
 
 from greenlet import GreenletExit, getcurrent, greenlet
 
+from node.engine.memory.stack_switch cimport before_stack_switch
+
 cdef Supervisor supervisor = None
 
 
@@ -26,6 +28,12 @@ cdef class Supervisor:
 
     def start(self, job):
         job.run()
+
+    def has_write(self):
+        return False
+
+    def finish_in_slot(self, slot):
+        pass
 
     cdef int check(self, Py_ssize_t pending_bytes) except -1:
         """Returns 1 if the reply is dropped."""
@@ -60,6 +68,7 @@ cdef int look(Py_ssize_t pending_bytes) except -1:
     progress.work_left = CHECK_WORK
     current = getcurrent()
     if type(current) is _Stepping:
+        before_stack_switch()
         current.parent.switch()
         return 0
     if supervisor is None or progress.session == NULL:
@@ -99,6 +108,17 @@ cdef int close_halted(object session, str reason) except -1:
 
 cpdef int finish_halted(bint writes_only=False) except -1:
     return supervisor.finish(writes_only) if progress.halted > 0 and supervisor is not None else 0
+
+
+def is_write_halted():
+    """Whether a client's write or transaction is halted. A script does not count, because it may never end."""
+    return progress.halted > 0 and supervisor is not None and supervisor.has_write()
+
+
+def finish_halted_in(int slot):
+    """As `finish_halted`, but the commands go on halting if none of them can use this slot."""
+    if progress.halted > 0 and supervisor is not None:
+        supervisor.finish_in_slot(slot)
 
 
 class Job:
@@ -146,6 +166,7 @@ def in_steps(function):
     try:
         while True:
             stack.parent = getcurrent()
+            before_stack_switch()
             result = stack.switch()
             if stack.dead:
                 return result
@@ -153,4 +174,5 @@ def in_steps(function):
     finally:
         if stack:
             stack.parent = getcurrent()
+            before_stack_switch()
             stack.throw(GreenletExit)

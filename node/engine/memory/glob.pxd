@@ -1,9 +1,9 @@
-# Patterns of KEYS, SCAN MATCH, CONFIG GET, PSUBSCRIBE.
-from libc.stdint cimport uint8_t
+# Patterns of KEYS, SCAN MATCH, CONFIG GET, PSUBSCRIBE and ACL rules. A match takes at most pattern * text steps.
+from libc.stdint cimport int64_t
 
 from node.engine.memory.span cimport Span
 
-# At most pattern * text steps, however many stars there are.
-cdef bint glob_matches(Span pattern, Span text, bint ignore_case) noexcept nogil
-# The same with checkpoints, for a pattern and a text that stay while the command is halted.
+# For code that cannot halt. It subtracts its steps from steps[0], and gives up when that is negative.
+cdef bint glob_matches_within(Span pattern, Span text, int64_t *steps) noexcept nogil
+# With checkpoints, for a pattern and a text that stay while the command is halted.
 cdef bint glob_matches_long(Span pattern, Span text) except -1

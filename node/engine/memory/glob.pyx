@@ -11,11 +11,23 @@ the pattern, and a backslash at the very end stands for itself.
 """
 
 from libc.stdint cimport uint8_t
-
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
+from libc.string cimport memchr
 
 from node.engine.memory.checkpoints cimport checkpoint, checkpoint_quietly
 from node.engine.memory.span cimport span_of
+
+cdef enum:
+    STEP_WORK = 3
+    SKIP_BYTES_MAX = 65536
+    SKIPPED_BYTES_PER_STEP = 32
+
+
+# Counts steps against steps[0], or at a checkpoint if that is NULL. True: give up.
+cdef inline bint _spend(int64_t *steps, int64_t count) noexcept nogil:
+    if steps == NULL:
+        return checkpoint_quietly(STEP_WORK * count)
+    steps[0] -= count
+    return steps[0] < 0
 
 
 cdef inline uint8_t _lower(uint8_t byte, bint ignore_case) noexcept nogil:
@@ -23,7 +35,7 @@ cdef inline uint8_t _lower(uint8_t byte, bint ignore_case) noexcept nogil:
 
 
 # Matches one byte against the piece of pattern at at[0] (no star), which is moved behind the piece.
-cdef bint _match_byte(Span pattern, Py_ssize_t *at, uint8_t raw, bint ignore_case) noexcept nogil:
+cdef bint _match_byte(Span pattern, Py_ssize_t *at, uint8_t raw, bint ignore_case, int64_t *steps) noexcept nogil:
     cdef Py_ssize_t index = at[0]
     cdef uint8_t byte = _lower(raw, ignore_case)
     cdef uint8_t kind = pattern.at[index]
@@ -42,7 +54,7 @@ cdef bint _match_byte(Span pattern, Py_ssize_t *at, uint8_t raw, bint ignore_cas
     if index < pattern.len_bytes and pattern.at[index] == 94:  # ^
         negated = True
         index += 1
-    while index < pattern.len_bytes:
+    while index < pattern.len_bytes and not _spend(steps, 1):
         if pattern.at[index] == 92 and index + 1 < pattern.len_bytes:
             if _lower(pattern.at[index + 1], ignore_case) == byte:
                 matched = True
@@ -64,8 +76,15 @@ cdef bint _match_byte(Span pattern, Py_ssize_t *at, uint8_t raw, bint ignore_cas
     return matched != negated
 
 
-cdef inline bint _matches(Span pattern, Span text, bint ignore_case, bint may_halt) noexcept nogil:
-    cdef Py_ssize_t pattern_at = 0, text_at = 0, before
+# How many bytes from `at` on differ from this one, up to SKIP_BYTES_MAX.
+cdef inline Py_ssize_t _bytes_before(uint8_t byte, Span text, Py_ssize_t at) noexcept nogil:
+    cdef Py_ssize_t len_bytes = min(text.len_bytes - at, <Py_ssize_t> SKIP_BYTES_MAX)
+    cdef const uint8_t *found = <const uint8_t *> memchr(text.at + at, byte, <size_t> len_bytes)
+    return len_bytes if found == NULL else found - (text.at + at)
+
+
+cdef inline bint _matches(Span pattern, Span text, bint ignore_case, int64_t *steps) noexcept nogil:
+    cdef Py_ssize_t pattern_at = 0, text_at = 0, skipped
     cdef Py_ssize_t star_at = -1  # behind the last star
     cdef Py_ssize_t star_text_at = 0  # where its part was last tried
     cdef bint matched
@@ -73,18 +92,18 @@ cdef inline bint _matches(Span pattern, Span text, bint ignore_case, bint may_ha
         return pattern.len_bytes == 0
     while text_at < text.len_bytes:
         if pattern_at < pattern.len_bytes and pattern.at[pattern_at] == 42:
-            while pattern_at < pattern.len_bytes and pattern.at[pattern_at] == 42:
-                pattern_at += 1
+            pattern_at += 1
             if pattern_at == pattern.len_bytes:
                 return True
+            if _spend(steps, 1):
+                return False
             star_at = pattern_at
             star_text_at = text_at
             continue
         matched = False
-        before = pattern_at
         if pattern_at < pattern.len_bytes:
-            matched = _match_byte(pattern, &pattern_at, text.at[text_at], ignore_case)
-        if may_halt and checkpoint_quietly(2 + pattern_at - before):
+            matched = _match_byte(pattern, &pattern_at, text.at[text_at], ignore_case, steps)
+        if _spend(steps, 1):
             return False
         if matched:
             text_at += 1
@@ -92,29 +111,34 @@ cdef inline bint _matches(Span pattern, Span text, bint ignore_case, bint may_ha
         if star_at < 0:
             return False
         star_text_at += 1
+        if not ignore_case and pattern.at[star_at] not in (63, 91, 92):
+            skipped = _bytes_before(pattern.at[star_at], text, star_text_at)
+            star_text_at += skipped
+            if _spend(steps, skipped // SKIPPED_BYTES_PER_STEP):
+                return False
         text_at = star_text_at
         pattern_at = star_at
     while pattern_at < pattern.len_bytes and pattern.at[pattern_at] == 42:
         pattern_at += 1
+        if _spend(steps, 1):
+            return False
     return pattern_at == pattern.len_bytes
 
 
-cdef bint glob_matches(Span pattern, Span text, bint ignore_case) noexcept nogil:
-    return _matches(pattern, text, ignore_case, False)
+cdef bint glob_matches_within(Span pattern, Span text, int64_t *steps) noexcept nogil:
+    return _matches(pattern, text, False, steps)
 
 
 cdef bint glob_matches_long(Span pattern, Span text) except -1:
-    cdef bint matched = _matches(pattern, text, False, True)
-    checkpoint(pattern.len_bytes)
+    cdef bint matched = _matches(pattern, text, False, NULL)
+    checkpoint(0)
     return matched
 
 
-def matches(bytes pattern, bytes text, *, bint ignore_case=False, bint may_halt=False):
-    """Whether all of `text` matches the pattern. `may_halt`: with checkpoints, and then case always counts."""
-    if may_halt:
-        return glob_matches_long(span_of(<const char *> pattern, len(pattern)), span_of(<const char *> text, len(text)))
-    return glob_matches(
-        span_of(PyBytes_AS_STRING(pattern), PyBytes_GET_SIZE(pattern)),
-        span_of(PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text)),
-        ignore_case,
+def matches(bytes pattern not None, bytes text not None, *, bint ignore_case=False):
+    """Whether all of `text` matches the pattern. A command may halt in here."""
+    cdef bint matched = _matches(
+        span_of(<const char *> pattern, len(pattern)), span_of(<const char *> text, len(text)), ignore_case, NULL
     )
+    checkpoint(0)
+    return matched

@@ -12,6 +12,8 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
 from libc.stdint cimport uint8_t, uint16_t, uint32_t
 from libc.string cimport memcpy
 
+from node.engine.memory.checkpoints cimport checkpoint_quietly
+
 
 cdef bint lzf_unpack(
     const uint8_t *packed, Py_ssize_t packed_bytes, uint8_t *plain, Py_ssize_t plain_bytes
@@ -20,8 +22,12 @@ cdef bint lzf_unpack(
     cdef Py_ssize_t written = 0
     cdef Py_ssize_t length
     cdef Py_ssize_t back
+    cdef Py_ssize_t counted = 0
     cdef uint8_t control
     while at < packed_bytes:
+        if written - counted > LZF_PACK_MAX:
+            checkpoint_quietly(2 * (written - counted))
+            counted = written
         control = packed[at]
         at += 1
         if control < 32:

@@ -1,10 +1,14 @@
 """XXH3 with seed 0 and the default secret. Clients compute the 64-bit hash for IFDEQ, and Redis the 128-bit one for XADD IDMPAUTO.
 
+A command may halt while it hashes a long input.
+
 Specification: https://github.com/Cyan4973/xxHash/blob/dev/doc/xxhash_spec.md
 """
 
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy
+
+from node.engine.memory.checkpoints cimport checkpoint_quietly
 
 cdef extern from "<endian.h>" nogil:
     uint32_t le32toh(uint32_t word)
@@ -132,6 +136,7 @@ cdef uint64_t _long(const uint8_t *at, uint64_t size, uint64_t *high) noexcept n
         if stripe % BLOCK_STRIPES == BLOCK_STRIPES - 1:
             for lane in range(8):
                 lanes[lane] = (lanes[lane] ^ lanes[lane] >> 47 ^ _read64(SECRET + 128 + 8 * lane)) * PRIME32_1
+            checkpoint_quietly(STRIPE_BYTES * BLOCK_STRIPES // 4)
     _add_stripe(lanes, at + size - STRIPE_BYTES, SECRET + 121)
     if high != NULL:
         high[0] = _merge(lanes, SECRET + 117, ~(size * PRIME64_2))

@@ -73,6 +73,7 @@ cdef enum:  # of _slot
     NO_KEYS = -1
     SEVERAL = -2
 
+cdef bytes DROPPED = b"-ERR the reply exceeds client-output-buffer-limit\r\n"
 cdef bytes CROSSSLOT = (
     b"CROSSSLOT Keys in request don't hash to the same slot: database 0 is spread over shards, in others (SELECT 1) any"
     b" keys go together"
@@ -110,6 +111,16 @@ cdef bytes _forbids(Client client, Command command, bint queued):
     refusal = forbids(client, command, queued)
     client.argv = words
     return refusal
+
+
+# Whether the parts of a split command exceed the output limit with so many bytes more. The pump then closes the client.
+cdef bint _overflows(Client client, Py_ssize_t more_bytes) except -1:
+    if not client.flooded and client.pump is not None:
+        if 0 < client.pump.output_hard_limit_bytes < client.early_bytes + more_bytes:
+            client.close_reason = client.pump.reply_refusal(client, client.early_bytes + more_bytes)
+            client.flooded = True
+            client._speak()
+    return client.flooded
 
 
 cdef class Client(Asker):
@@ -700,6 +711,8 @@ cdef class Client(Asker):
             self.first += 1
         else:
             request.state = ANSWERED
+            if request.join != ROUTING_OWN and _overflows(self, reply.len_bytes):
+                reply = span_of(<const char *> DROPPED, len(DROPPED))
             self._keep_reply(request, reply)
             head = &self.requests[(number - request.back) & (self.room - 1)]
             head.missing -= 1

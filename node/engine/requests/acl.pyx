@@ -12,11 +12,12 @@ Source: https://redis.io/docs/latest/operate/oss_and_stack/management/security/a
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from libc.stdint cimport uint8_t
+from libc.stdint cimport int64_t, uint8_t
 from libc.stdlib cimport calloc, free
 from libc.string cimport memset
 
-from node.engine.memory.glob cimport glob_matches
+from node.engine.memory.checkpoints cimport progress
+from node.engine.memory.glob cimport glob_matches_within
 from node.engine.memory.span cimport Span, span_bytes, span_equal, span_of
 from node.engine.requests.registry cimport (
     CHANNELS_NONE,
@@ -34,7 +35,10 @@ cdef enum:
     EVERY_KEY = 4
     BEGINNING = 8  # the glob is what stands before its star
     WHOLE = 16
+    MATCH_STEPS_MAX = 20000000  # for all keys and channels of one command: about 50 ms
 
+# The check runs before a command begins, so it cannot halt. It refuses the command when these steps are used up.
+cdef int64_t steps_left = MATCH_STEPS_MAX
 cdef int set_number = -1  # of the command SET; -1: it was not met yet
 cdef int set_access = 0
 
@@ -97,15 +101,29 @@ cdef inline bint _matches(KeyPattern *pattern, Span key) noexcept:
         return key.len_bytes == len_bytes and same_bytes(key.at, pattern.glob.at, <size_t> len_bytes)
     if pattern.access & EVERY_KEY:
         return key.len_bytes > 0
-    return glob_matches(pattern.glob, key, False)
+    return _matches_glob(pattern.glob, key)
+
+
+cdef bint _matches_glob(Span pattern, Span name) noexcept:
+    cdef int64_t before = steps_left
+    cdef bint matched = steps_left >= 0 and glob_matches_within(pattern, name, &steps_left)
+    progress.work_left -= before - steps_left
+    return matched
+
+
+def gave_up():
+    """Whether the last check has refused its command because matching took too many steps."""
+    return steps_left < 0
 
 
 cdef inline bint _one_matches(KeyPattern *patterns, int count, Span key, int access) noexcept:
     cdef int index
+    global steps_left
     cdef KeyPattern matching
     for index in range(count):
         if patterns[index].access & access == access and _matches(&patterns[index], key):
             if index > 0:  # one place on: those that are needed most come to stand first
+                steps_left -= index
                 matching = patterns[index]
                 patterns[index] = patterns[index - 1]
                 patterns[index - 1] = matching
@@ -213,7 +231,7 @@ cdef class Selector:
         return span_bytes(argv[1]).lower() in self.first_words.get(command.number, ())
 
     cdef bint _has_key(self, Span key, int access) noexcept:
-        return _one_matches(self._patterns, self._pattern_count, key, access)
+        return steps_left >= 0 and _one_matches(self._patterns, self._pattern_count, key, access)
 
     cdef bint _has_channel(self, Span channel, bint literal) except -1:
         cdef bytes glob
@@ -221,12 +239,14 @@ cdef class Selector:
         for glob in self.channels:
             pattern = span_of(PyBytes_AS_STRING(glob), PyBytes_GET_SIZE(glob))
             # A pattern of the client's must be one of the user's, word by word: whether one includes another cannot be told.
-            if span_equal(pattern, channel) if literal else glob_matches(pattern, channel, False):
+            if span_equal(pattern, channel) if literal else _matches_glob(pattern, channel):
                 return True
         return False
 
     def has_channel(self, bytes channel not None, bint literal):
         """Whether a subscription to a channel, or (`literal`) to a pattern, is allowed."""
+        global steps_left
+        steps_left = MATCH_STEPS_MAX
         return self.all_channels or self._has_channel(
             span_of(PyBytes_AS_STRING(channel), PyBytes_GET_SIZE(channel)), literal
         )
@@ -278,6 +298,8 @@ cdef class User:
         cdef int found
         cdef int at = 0
         cdef Lane *lane = _lane_of(<void *> self, command.number)
+        global steps_left
+        steps_left = MATCH_STEPS_MAX
         if (
             lane.user == <void *> self
             and lane.number == command.number

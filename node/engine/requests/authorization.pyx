@@ -9,6 +9,8 @@ from node.engine.requests.call cimport Call
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.registry cimport FLAG_NO_AUTH, Command
 
+from node.engine.requests.acl import gave_up
+
 cdef bytes CHANGED_MEANWHILE = (
     b"NOPERM ACLs rules changed between the moment the transaction was accumulated and the EXEC call."
     b" This command is no longer allowed for the following reason: %b"
@@ -51,6 +53,8 @@ cdef bytes forbids_called(Call call, Command command, Call client):
 cdef bytes _reason(Call call, Command command, int refusal):
     if refusal == DENIED_COMMAND:
         return b"User %b has no permissions to run the '%b' command" % (call.user.name, command.name.encode("ascii"))
+    if gave_up():
+        return b"The user's patterns take too long to match this command's keys or channels: send fewer or shorter ones"
     return b"No permissions to access a key" if refusal == DENIED_KEY else b"No permissions to access a channel"
 
 

@@ -11,7 +11,7 @@ from libc.stdint cimport INT64_MIN, UINT64_MAX, int16_t, int64_t, uint64_t
 from libc.stdlib cimport calloc, free
 from libc.string cimport memset
 
-from node.engine.memory.checkpoints cimport finish_halted, progress
+from node.engine.memory.checkpoints cimport progress
 from node.engine.requests.acl cimport User
 from node.engine.structures.database cimport Database
 from node.engine.structures.effects cimport Effects
@@ -215,7 +215,6 @@ cdef class Engine:
             until_ms: on the monotonic clock; who would wait longer hears TRYAGAIN.
         """
         cdef int slot, first, last
-        finish_halted(True)
         self.held_until_ms = until_ms
         for first, last in ranges:
             if not 0 <= first <= last < SLOT_COUNT:
@@ -269,12 +268,13 @@ cdef class Engine:
     def pause(self, int64_t until_ms, bint all_commands, str owner="office"):
         """Holds clients back until until_ms on the monotonic clock. Of two pauses of one owner the later end counts.
 
+        It does not end a halted write: see `is_write_halted` and `finish_halted`.
+
         Args:
             all_commands: else only those that write.
             owner: one of PAUSE_OWNERS_BY_NAME; each has a pause of its own, and the strictest of all counts.
         """
         cdef Pause *own = &self.pauses[PAUSE_OWNERS_BY_NAME.index(owner)]
-        finish_halted(True)  # the caller counts on it that no write follows
         self.review_pauses()
         own.mode = max(own.mode, PAUSE_ALL if all_commands else PAUSE_WRITE)
         own.until_ms = max(own.until_ms, until_ms)

@@ -11,6 +11,7 @@ import re
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 
 from node.engine.data.entries cimport GONE_EVICTED, GONE_EXPIRED
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly
 from node.engine.memory.span cimport Span, span_bytes, span_of
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.hot_keys cimport HotKeys
@@ -21,6 +22,7 @@ from node.engine.requests.session cimport Session
 from node.engine.requests.tracking cimport Tracker, Tracking
 
 from node.engine.requests.key_events import events_of_write, events_of
+from node.engine.requests.pubsub import publish_notification
 
 cdef dict ESCAPES = {
     7: b"\\a", 8: b"\\b", 9: b"\\t", 10: b"\\n", 13: b"\\r", 34: b'\\"', 92: b"\\\\",
@@ -183,6 +185,7 @@ cdef class Listeners(HotKeys):
     cdef int key_changed(self, int database, bytes key, bint changed, object call) except -1:
         if call is not None:  # `wrote` comes when the command has told all its keys
             self._keys.append((database, key, changed))
+            checkpoint_quietly(2 * LOOKUP_WORK)
         elif changed and self.tracking.trackers:
             self.tracking.invalidate(key, None)
             self.due = True
@@ -216,13 +219,29 @@ cdef class Listeners(HotKeys):
         if self.tracking.trackers:
             for _database, key, changed in keys:
                 if changed:
+                    self.due = True
                     self.tracking.invalidate(key, session.tracking)
+                    checkpoint_quietly(2 * LOOKUP_WORK)
             self.due = True
         if not self._classes or self.pubsub.subscription_count == 0:
             return 0
         for kind, event, key, database in events_of(command.spec, session.arguments(), keys, made, removed, besides):
             self._notify(kind, event, key, database)
+            checkpoint_quietly(8 * LOOKUP_WORK)
         return 0
+
+    def take_noted(self):
+        """Returns and forgets what is known of the running command's keys, because it halts."""
+        noted = self._keys, self._besides, self._made, self._removed, self._counted == self.engine.counters.commands
+        self._keys, self._besides, self._made, self._removed = [], [], {}, {}
+        return noted
+
+    def put_noted(self, tuple noted not None):
+        """The halted command goes on, with what `take_noted` has returned."""
+        self._keys, self._besides, self._made, self._removed, own = noted
+        if not own:
+            self._made, self._removed = {}, {}
+        self._counted = self.engine.counters.commands
 
     cdef int key_gone(self, int database, bytes key, int why) except -1:
         if why == GONE_EXPIRED:
@@ -273,7 +292,7 @@ cdef class Listeners(HotKeys):
                 database = int(own[1])
                 key = key[own.end():]
         if "K" in self.notified:
-            self.pubsub.publish(_span(b"__keyspace@%d__:%b" % (database, key)), _span(event))
+            publish_notification(self.pubsub, b"__keyspace@%d__:%b" % (database, key), event)
         if "E" in self.notified:
-            self.pubsub.publish(_span(b"__keyevent@%d__:%b" % (database, event)), _span(key))
+            publish_notification(self.pubsub, b"__keyevent@%d__:%b" % (database, event), key)
         return 0

@@ -14,8 +14,8 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport int64_t
 
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
-from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly
-from node.engine.memory.glob cimport glob_matches, glob_matches_long
+from node.engine.memory.checkpoints cimport ITEM_WORK, LOOKUP_WORK, checkpoint_quietly, progress
+from node.engine.memory.glob cimport glob_matches_long, glob_matches_within
 from node.engine.memory.span cimport Span, span_of
 from node.engine.requests.replies cimport REPLIES_ON
 from node.engine.requests.resp cimport resp_bulk, resp_prefixed
@@ -24,12 +24,14 @@ from node.engine.requests.session cimport Session
 from node.engine.requests.reply import CommandError
 
 cdef enum:
-    PUBLISH_WORK_MAX = 10000000  # bytes of patterns times bytes of the channel that are matched without checkpoints
+    MATCH_STEPS_MAX = 4000000  # for one message without checkpoints: about 10 ms
+    PATTERN_STEPS = 256  # that each pattern may take for a notification, whatever the others have taken
     KEPT_BYTES = 65536  # of a buffer, for the next message
     SUBSCRIPTION_BYTES = 320  # beside its name: two dictionary entries, and a dictionary of receivers
 
 BY_WORD = {"channels": CHANNELS, "patterns": PATTERNS, "shard channels": SHARD_CHANNELS}
 
+cdef str SLOW_PATTERN = "a pattern of PSUBSCRIBE takes too long to match a keyspace notification: use a simpler one"
 cdef tuple BEGUN = ("subscribe", "psubscribe", "ssubscribe")
 cdef tuple ENDED = ("unsubscribe", "punsubscribe", "sunsubscribe")
 
@@ -60,11 +62,38 @@ cdef int64_t _send_to_pattern(PubSub pubsub, bytes pattern, object sessions, Spa
     return pubsub._send(sessions)
 
 
-# A keyspace notification is published in the middle of a change, where no command may halt.
-cdef list _matching(list patterns, Span channel):
-    if channel.len_bytes >= 5 and channel.at[:5] == b"__key":
-        return [pattern for pattern in patterns if glob_matches(_span(pattern), channel, False)]
-    return [pattern for pattern in patterns if glob_matches_long(_span(pattern), channel)]
+cdef int64_t _send_to_channel(PubSub pubsub, Span channel, Span payload) except -1:
+    cdef dict channels = pubsub.receivers[CHANNELS]
+    sessions = channels.get(channel.at[:channel.len_bytes]) if channels else None
+    if sessions is None:
+        return 0
+    pubsub._begin(3, "message", 7)
+    resp_bulk(&pubsub.message, channel)
+    resp_bulk(&pubsub.message, payload)
+    return pubsub._send(sessions)
+
+
+def publish_notification(PubSub pubsub not None, bytes channel not None, bytes payload not None):
+    """Publishes a keyspace notification. That happens in the middle of a change, where no command may halt.
+
+    So the subscribers of a pattern that takes too many steps are disconnected. A pattern may use
+    half of the steps that are left, so one slow pattern does not starve the others.
+    """
+    cdef int64_t shared_steps = MATCH_STEPS_MAX, granted, steps
+    cdef bytes pattern
+    cdef Session session
+    _send_to_channel(pubsub, _span(channel), _span(payload))
+    for pattern, sessions in (<dict> pubsub.receivers[PATTERNS]).items():
+        steps = granted = PATTERN_STEPS + shared_steps // 2
+        if glob_matches_within(_span(pattern), _span(channel), &steps):
+            _send_to_pattern(pubsub, pattern, sessions, _span(channel), _span(payload))
+        elif steps < 0:
+            for session in sessions:
+                session.push(_span(b"-ERR closing the connection: %b\r\n" % SLOW_PATTERN.encode()))
+                session.close_after_reply(SLOW_PATTERN)
+        shared_steps -= max(granted - steps - PATTERN_STEPS, 0)
+        progress.work_left -= ITEM_WORK + granted - steps
+    pubsub._end()
 
 
 cdef class PubSub:
@@ -180,27 +209,21 @@ cdef class PubSub:
 
     cdef int64_t publish(self, Span channel, Span payload) except -1:
         cdef dict patterns = self.receivers[PATTERNS]
-        cdef int64_t count = 0, work = 0
+        cdef int64_t count = _send_to_channel(self, channel, payload), steps = MATCH_STEPS_MAX
         cdef list deferred = None
         cdef bytes pattern
-        sessions = (<dict> self.receivers[CHANNELS]).get(channel.at[:channel.len_bytes]) if self.receivers[CHANNELS] else None
-        if sessions is not None:
-            self._begin(3, "message", 7)
-            resp_bulk(&self.message, channel)
-            resp_bulk(&self.message, payload)
-            count += self._send(sessions)
         if patterns:
             for pattern, sessions in patterns.items():
-                work += len(pattern) * channel.len_bytes
-                if work > PUBLISH_WORK_MAX:
+                if steps >= 0 and glob_matches_within(_span(pattern), channel, &steps):
+                    count += _send_to_pattern(self, pattern, sessions, channel, payload)
+                elif steps < 0:
                     if deferred is None:
                         deferred = []
                     deferred.append(pattern)
-                elif glob_matches(_span(pattern), channel, False):
-                    count += _send_to_pattern(self, pattern, sessions, channel, payload)
+            progress.work_left -= ITEM_WORK * len(patterns) + MATCH_STEPS_MAX - steps
         self._end()
         if deferred is not None:  # subscriptions may change while the command is halted
-            for pattern in _matching(deferred, channel):
+            for pattern in [pattern for pattern in deferred if glob_matches_long(_span(pattern), channel)]:
                 if pattern in patterns:
                     count += _send_to_pattern(self, pattern, patterns[pattern], channel, payload)
             self._end()
@@ -232,6 +255,7 @@ cdef class PubSub:
         for session in sessions:
             self.message.data[0] = 62 if session.resp >= 3 else 42
             session.push(message)
+        progress.work_left -= (ITEM_WORK + message.len_bytes) * len(sessions)
         return len(sessions)
 
     cdef int _end(self) noexcept:

@@ -29,7 +29,7 @@ from node.engine.requests.registry cimport FLAG_NOSCRIPT, Command
 from node.engine.memory.span cimport Span, span_is, span_of
 
 cdef enum:
-    COMMAND_WORK = 1024
+    COMMAND_WORK = 16384  # as in transaction.pyx
 
 APPLYING_NOTE = "applying"  # in Session.notes: the commands of the transaction that runs
 cdef object QUOTE = re.compile(r"(?<!\w)'")  # not an apostrophe

@@ -198,6 +198,10 @@ class CommandError(Exception):
         return Failure(self.text)
 
 
+# A router gives its connections to nodes this name. Many clients share one, so a node answers a request whose
+# reply exceeds the output limit with an error, and keeps the connection.
+ROUTER_NAME: Final = b"grapevine-router"
+
 # A handler that returns BLOCKED stores a callback under this key of `session.notes`. CLIENT UNBLOCK calls it:
 # with True to end the wait with UNBLOCKED, with False to end it like a timeout.
 UNBLOCK_NOTE: Final = "unblock"

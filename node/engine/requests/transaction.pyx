@@ -12,7 +12,8 @@ from node.engine.requests.registry cimport FLAG_DENYOOM, FLAG_LOADING, FLAG_MAY_
 from node.engine.memory.span cimport Span
 
 cdef enum:
-    COMMAND_WORK = 1024
+    COMMAND_WORK = 16384  # more than most take: a few slow ones without checkpoints must not add up
+    WATCH_WORK = 1024
     FROM_ONE = FLAG_WRITE | FLAG_DENYOOM | FLAG_MAY_REPLICATE  # EXEC has these when one command has
     FROM_ALL = FLAG_STALE | FLAG_LOADING  # and these when all have
 
@@ -132,7 +133,7 @@ cdef class Watch:
     cdef int forget(self) except -1:
         """The end of it: nobody tells this one of changes any more."""
         for place in self.places:
-            checkpoint_quietly(COMMAND_WORK)
+            checkpoint_quietly(WATCH_WORK)
             others = self.engine.watched[place]
             others.remove(self)
             if not others:

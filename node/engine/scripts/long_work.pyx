@@ -13,11 +13,17 @@ A command that is not admitted stays in its client's input, as during CLIENT PAU
 stays atomic. While anything is halted, no key is evicted, no blocked client is woken, no snapshot begins and background work
 rests (`Scripts.halted`). Code that cannot wait calls `finish_halted`.
 
+While clients are paused for a late lease or a failover, halted writes and scripts rest too: the node may not be the primary any more.
+
+Some commands replicate as a transaction. While its MULTI is open in the stream of effects, no other write runs: it would become
+part of that transaction, and a crash would lose it although it was acknowledged.
+
 Rejected: to refuse long commands, which Redis serves; and to write each command as a generator, which slows the short ones.
 """
 
 import contextvars
 import select
+import time
 from collections import deque
 
 cimport cython
@@ -27,44 +33,41 @@ from libc.stdint cimport int64_t, uint8_t, uint64_t
 from libc.stdlib cimport calloc, free, malloc
 from libc.string cimport memcmp
 
+from node.engine.memory.alloc cimport Heap
 from node.engine.memory.checkpoints cimport Progress, Supervisor, begin_work, end_work, progress, supervise
 from node.engine.memory.hashing cimport hash_span
 from node.engine.memory.span cimport Span, span_bytes, span_is, span_of
-from node.engine.requests.call cimport NOTHING_RUNS
-from node.engine.requests.engine cimport Engine
+from node.engine.memory.stack_switch cimport before_stack_switch
+from node.engine.requests.call cimport EFFECTS_OPEN, NOTHING_RUNS
+from node.engine.requests.engine cimport PAUSE_NONE, PAUSED_BY_FAILOVER, Engine
 from node.engine.requests.registry cimport (
     FLAG_ALLOW_BUSY,
     FLAG_DENYOOM,
+    FLAG_MAY_REPLICATE,
     FLAG_MOVABLEKEYS,
+    FLAG_PUBSUB,
     FLAG_READONLY,
     FLAG_WRITE,
     Command,
 )
+from node.engine.requests.resp cimport resp_line
 from node.engine.requests.session cimport Session
 from node.engine.scripts.scripts cimport Scripts, scripts_of
 from node.engine.sockets.pump cimport Pump
 
 from node.engine.memory.checkpoints import Stopped
 from node.engine.requests.replica_apply import APPLYING_NOTE
+from node.engine.requests.reply import ROUTER_NAME
 from node.engine.sockets.pump import boottime_ms
-
-cdef extern from *:
-    """
-    /* greenlet copies stacks, so the address sanitizer has to forget the red zones of the frames that exist. */
-    #ifdef __SANITIZE_ADDRESS__
-    void __asan_handle_no_return(void);
-    #define before_stack_switch() __asan_handle_no_return()
-    #else
-    #define before_stack_switch() ((void) 0)
-    #endif
-    """
-    void before_stack_switch() noexcept
 
 cdef enum:
     READ_BYTES = 65536  # as the pump's own buffer
     FIRST_SLICE_US = 20000  # nearly all commands end within it
     SLICE_US = 5000
+    FINISH_US = 100000  # a write that has to finish may take so long. Then it is stopped, as far as it has changed nothing
     OTHERS_US = 1000  # between two slices
+    OVERLAP_MS = 1000  # when commands have been halted for so long without a break, their clients' next ones wait for a break
+    DRAIN_MS = 5000  # unless one of them has run for so long: it may never end
     HALTED_MAX = 16  # with so many, only HARMLESS commands begin
     BITS_PER_KEY = 256  # so a command on another key waits by mistake once in 256 times at most
     KEY_BITS_MIN = 1 << 16
@@ -84,6 +87,8 @@ HARMLESS = frozenset(
 # These hold no key, but a transaction that is half done must not be visible to them.
 cdef frozenset KEYLESS = frozenset(("clusterscan", "dbsize", "keys", "publish", "scan", "spublish"))
 cdef frozenset SCRIPTS = frozenset(("eval", "eval_ro", "evalsha", "evalsha_ro", "fcall", "fcall_ro"))
+cdef frozenset WHOLE_VALUES = frozenset(("copy", "dump", "restore"))  # their key may be a vector set
+cdef double REST_S = 0.0005  # between two looks while no halted stack may go on
 cdef bytes CANNOT_WAIT = b"TRYAGAIN the command was stopped: it ran for long, and the node's keys or role had to change"
 cdef bytes CLIENT_LEFT = b"ERR the command was stopped: its connection is closed"
 
@@ -99,6 +104,10 @@ cdef bint _names_its_keys(Command command) except -1:
     if command.name in SCRIPTS or command.name == "migrate":
         return False
     return command.first_key > 0 or command.flags & FLAG_MOVABLEKEYS or command.name in KEYLESS
+
+
+cdef bint _is_vector_command(Command command) except -1:
+    return "vector_sets" in (command.spec.engine_module or "")
 
 
 # The arguments that may be keys: all of them, unless their places are fixed.
@@ -136,11 +145,13 @@ cdef class Stack:
     cdef bint in_command  # False: a script between two of its commands, which holds no pointers
     cdef bint in_step  # it halted first in a step, which may go on to run a command
     cdef bint writes
+    cdef bint in_effects  # the MULTI of its effects is open
     cdef bint holds_all
+    cdef bint holds_vectors
+    cdef int slot  # of all its keys; -1: unknown
     cdef uint8_t *key_bits  # owned; a bit for the hash of each held key
     cdef uint64_t key_mask
     cdef list prefixes  # it reads keys that begin with one of these
-    cdef object engine_module  # of its command
     cdef bytes stop  # the error that ends it as soon as it may
     cdef str dropped  # why its reply is dropped
     cdef str closed  # why its connection is to be closed
@@ -157,7 +168,7 @@ cdef class Stack:
     cdef int hold_keys(self, Session session) except -1:
         cdef Command command = session.command
         cdef int index, first, end, step
-        self.prefixes, self.engine_module = [], None
+        self.prefixes, self.holds_vectors, self.slot = [], False, -1
         self.holds_all = progress.any_key or session.running_script_or_multi or session.engine._serving_waiters
         if self.holds_all:
             return 0
@@ -174,7 +185,9 @@ cdef class Stack:
             self._hold(session, session.argv[index])
             index += step
         self.prefixes = _pattern_prefixes(command, session.argv, session.argc)
-        self.engine_module = command.spec.engine_module
+        self.holds_vectors = _is_vector_command(command) or command.name in WHOLE_VALUES
+        if session.engine.cluster and session.first_key_index > 0 and not session.apply_stream:
+            self.slot = <int> session.first_key.slot
         return 0
 
     # A replica writes no effects of its own, so readers of other keys may run within its primary's transaction.
@@ -226,7 +239,9 @@ cdef class Stack:
         cdef bytes prefix
         if self.holds_all or _pattern_prefixes(command, argv, argc):
             return True
-        if command.spec.engine_module == self.engine_module and "vector_sets" in (self.engine_module or ""):
+        if self.in_effects and command.flags & (FLAG_WRITE | FLAG_MAY_REPLICATE) and not command.flags & FLAG_PUBSUB:
+            return True
+        if self.holds_vectors and _is_vector_command(command):
             return True  # all vector sets share one queue of elements to link
         _key_range(command, argc, &index, &end, &step)
         while index < end:
@@ -239,11 +254,17 @@ cdef class Stack:
             index += step
         return False
 
+    # The error that takes the place of the dropped reply. None: the connection is closed instead.
+    cdef bytes refusal(self, Session session):
+        if self.closed is not None or session.name != ROUTER_NAME or session.subscriptions is not None or session.blocked:
+            return None
+        return b"ERR the reply is too large: %b" % self.dropped.encode()
+
     cdef void forget_command(self) noexcept:
         free(self.key_bits)
         self.key_bits = NULL
         self.session = self.stop = self.dropped = self.closed = None
-        self.holds_all = self.is_script = False
+        self.holds_all = self.is_script = self.in_effects = False
 
 
 @cython.final
@@ -265,6 +286,9 @@ cdef class LongWork(Supervisor):
     cdef tuple order  # the function that the next run calls, and its arguments
     cdef Session own  # in whose name jobs run
     cdef object thread_root  # the greenlet on which trio runs
+    cdef int64_t halted_since_ms
+    cdef set long_clients  # the ids of the sessions whose long commands have ended since then
+    cdef bint draining  # those sessions wait
     cdef bint finishing  # nothing halts, and no command begins
     cdef bint in_command  # of the script's next halt
     cdef int64_t memory_limit_bytes  # maxmemory, while the evictor must not know it
@@ -278,6 +302,7 @@ cdef class LongWork(Supervisor):
         self.first_slice_us = FIRST_SLICE_US
         self.idle = []
         self.waiting = deque()
+        self.long_clients = set()
         self.thread_root = getcurrent()
 
     @property
@@ -287,10 +312,11 @@ cdef class LongWork(Supervisor):
     # ---------------------------------------------------------------------------------------------- stacks
 
     def run(self, int64_t budget_us, int64_t sleep_us):
-        cdef Stack first
+        cdef Stack first, stack
         if not self.waiting:
             self._begin_run(budget_us, sleep_us)
             return
+        self._review_draining()
         first = self.waiting[0]
         if not first.is_script:
             self._begin_run(OTHERS_US, 0)
@@ -302,8 +328,37 @@ cdef class LongWork(Supervisor):
                 self.scripts.refuse_others(False)
         else:
             self.pump.send_replies()  # of the commands that ran before the script in its turn
-        if self.waiting:
-            self._resume(self.waiting[0])
+        stacks = self._in_turn()
+        if self._is_role_in_doubt():
+            stacks = [stack for stack in stacks if not stack.writes]
+        if stacks:
+            self._resume(stacks[0])
+        elif self.waiting:
+            time.sleep(REST_S)
+
+    # Background work and blocked clients need a moment without halted commands. Overlapping ones would never leave it.
+    cdef int _review_draining(self) except -1:
+        cdef Stack stack
+        cdef int64_t now_ms = boottime_ms()
+        cdef bint was_draining = self.draining
+        self.draining = len(self.long_clients) > 0 and now_ms - self.halted_since_ms > OVERLAP_MS
+        for stack in self.waiting:
+            self.draining &= now_ms - stack.began_ms < DRAIN_MS
+        if was_draining and not self.draining:
+            self.pump.resume_stalled()
+        return 0
+
+    cdef bint _is_role_in_doubt(self) except -1:
+        return self.engine.pauses[PAUSED_BY_FAILOVER].mode != PAUSE_NONE and boottime_ms() < self.engine.pauses[PAUSED_BY_FAILOVER].until_ms
+
+    # The halted stacks in the order in which they may go on: no write comes before one whose effects are open.
+    cdef list _in_turn(self):
+        cdef Stack stack
+        cdef list stacks = list(self.waiting)
+        if not any([stack.in_effects for stack in stacks]):
+            return stacks
+        later = [stack for stack in stacks if stack.writes and not stack.in_effects]
+        return [stack for stack in stacks if stack not in later] + later
 
     def close(self):
         cdef Stack stack
@@ -392,13 +447,20 @@ cdef class LongWork(Supervisor):
     cdef int _leave(self, Stack stack) except -1:
         """Returns when the stack gets its next slice."""
         cdef Progress own = progress
-        cdef bint applying = self.engine.keyspace.applying
+        cdef bint applying = self.engine.keyspace.applying, keeps_expired = self.engine.keyspace.keeps_expired
+        cdef Heap *heap = self.engine.keyspace.store.heap
+        cdef uint64_t room_bytes = max(heap.used_bytes_max, heap.used_bytes) - heap.used_bytes
+        cdef bint guarded = heap.used_bytes_max > 0, refused = heap.refused
+        # What the listeners have noted of this command must not mix with the events of others.
+        noted = (<object> self.engine.observer).take_noted() if self.engine.keys_observed else None
         if stack.kept is None:
             stack.kept = [*self.pump.sessions.values(), *self.pump._graveyard]
         self.waiting.append(stack)
         progress.halted += 1
         progress.session, progress.noted = NULL, False
         self.engine.keyspace.applying = False
+        self._keep_expired_as_paused()
+        heap.used_bytes_max, heap.refused = 0, False
         try:
             before_stack_switch()
             self.caller.switch(None)
@@ -408,7 +470,15 @@ cdef class LongWork(Supervisor):
             progress.session, progress.reply_mark, progress.any_key, progress.noted = own.session, own.reply_mark, own.any_key, True
             progress.due_ticks = self.engine.tick_source() + <uint64_t> (SLICE_US * self.engine.ticks_per_us)
             self.engine.keyspace.applying = applying
+            if stack.writes:  # it began before any pause, so it deletes the expired keys that it meets
+                self.engine.keyspace.keeps_expired = keeps_expired
+            heap.used_bytes_max, heap.refused = heap.used_bytes + room_bytes if guarded else 0, refused
+            if noted is not None:
+                (<object> self.engine.observer).put_noted(noted)
         return 0
+
+    cdef void _keep_expired_as_paused(self) noexcept:
+        self.engine.keyspace.keeps_expired = self.engine.import_mode or self.engine.pause_mode != PAUSE_NONE
 
     def _halt_script(self):
         """Scripts.breathe calls this. Returns the monotonic clock's ms."""
@@ -417,6 +487,7 @@ cdef class LongWork(Supervisor):
             stack.session = <Session> <PyObject *> progress.session
             stack.is_script = stack.holds_all = stack.writes = True
             stack.in_command = self.in_command
+            stack.in_effects = True
             try:
                 self._leave(stack)
             finally:
@@ -430,12 +501,16 @@ cdef class LongWork(Supervisor):
         cdef object changer = engine.changer
         cdef bint in_transaction = session.running_script_or_multi
         if stack.session is None:
+            if not self.waiting:
+                self.halted_since_ms, self.draining = engine.monotonic_ms, False
+                self.long_clients.clear()
             stack.session, stack.began_ms = session, engine.monotonic_ms
             stack.writes = session is self.own or session.running_script_or_multi or not session.command.flags & FLAG_READONLY
             stack.in_step = session.changes_mark == NOTHING_RUNS and not session.apply_stream
             stack.hold_keys(session)
         stack.holds_all |= progress.any_key or (stack.in_step and session.changes_mark != NOTHING_RUNS)
         stack.in_command = True
+        stack.in_effects = session.transaction_effects == EFFECTS_OPEN
         stack.fd, session.fd = session.fd, -1
         session.running_script_or_multi = True  # messages wait for the end of its reply
         engine.changer = None
@@ -450,8 +525,9 @@ cdef class LongWork(Supervisor):
                 session.changes_mark += session.keyspace.changes - changes
             engine.changer, engine.ticks_mark, engine.timed_count = changer, ticks_mark, 0
             engine.monotonic_ms = boottime_ms()
-        if not stack.writes and 0 < self.scripts.busy_after_ms <= engine.monotonic_ms - stack.began_ms and _has_left(session):
-            stack.stop = CLIENT_LEFT
+        if 0 < self.scripts.busy_after_ms <= engine.monotonic_ms - stack.began_ms and _has_left(session):
+            if not in_transaction and not session.command.flags & FLAG_WRITE:
+                stack.stop = CLIENT_LEFT
         return 0
 
     cdef int check(self, Py_ssize_t pending_bytes) except -1:
@@ -478,6 +554,9 @@ cdef class LongWork(Supervisor):
                     scripts.breathe()
                 finally:
                     self.in_command = False
+        elif self.finishing and stack.session is not None and session is not self.own:
+            if engine.tick_source() >= progress.due_ticks + <uint64_t> (FINISH_US * engine.ticks_per_us):
+                stack.stop = CANNOT_WAIT
         stop = stack.stop
         pending_bytes += inner.out.used_bytes - inner.out_sent + inner.pinned_bytes
         if inner is not session:
@@ -486,9 +565,11 @@ cdef class LongWork(Supervisor):
             elif <size_t> pending_bytes > scripts.machine.limit_bytes:
                 stop = b"ERR the reply exceeds script-memory-limit (%d bytes)" % scripts.machine.limit_bytes
         elif stack.dropped is None and session.fd >= 0:
+            if session.name == ROUTER_NAME:  # the earlier replies are other clients'
+                pending_bytes -= max(progress.reply_mark - session.out_sent, 0)
             stack.dropped = self.pump.reply_refusal(session, pending_bytes)
         if stop is None and inner is session and stack.dropped is not None:
-            stop = CLIENT_LEFT
+            stop = stack.refusal(session) or CLIENT_LEFT
         if stop is None:
             return 0
         progress.noted = True
@@ -501,14 +582,23 @@ cdef class LongWork(Supervisor):
     cdef int end(self) except -1:
         cdef Stack stack = self.current
         cdef Session session = <Session> <PyObject *> progress.session
+        cdef bytes refusal
         if stack is None or getcurrent() is not stack.greenlet:
             return 0
         if stack.dropped is not None:
             session.rewind(progress.reply_mark)
             session.call_mark = progress.reply_mark
-            session.flooded = stack.closed is None
-            session.close_after_reply(stack.dropped)
+            refusal = stack.refusal(session)
+            if refusal is None:
+                session.flooded = stack.closed is None
+                session.close_after_reply(stack.dropped)
+            else:
+                session.evicted = False
+                resp_line(&session.out, c'-', span_of(<const char *> refusal, len(refusal)))
         if stack.session is not None:
+            if self.waiting:
+                self.long_clients.add(session.id)
+            self._keep_expired_as_paused()
             self.pump.resume_stalled()
         stack.forget_command()
         return 0
@@ -526,6 +616,8 @@ cdef class LongWork(Supervisor):
             return False
         if _is_harmless(command):
             return True
+        if self.draining and session.id in self.long_clients:
+            return False
         if session.transaction is not None:
             return command.name != "exec" or self._admits_transaction(session)
         return self._admits_words(session, command, session.argv, session.argc)
@@ -583,7 +675,7 @@ cdef class LongWork(Supervisor):
         progress.halted += 1  # the rest of each turn asks `admits`
         progress.session, progress.noted = NULL, False
         try:
-            for stack in list(self.waiting):
+            for stack in self._in_turn():
                 if stack.in_command and (stack.writes or not writes_only):
                     if not stack.writes or stack.is_script:
                         stack.stop = CANNOT_WAIT
@@ -596,6 +688,15 @@ cdef class LongWork(Supervisor):
             (&progress)[0] = own
         self.pump.resume_stalled()
         return 0
+
+    def has_write(self):
+        cdef Stack stack
+        return any([stack.writes and not stack.is_script and stack.session is not self.own for stack in self.waiting])
+
+    def finish_in_slot(self, int slot):
+        cdef Stack stack
+        if any([stack.holds_all or stack.in_effects or stack.slot in (-1, slot) for stack in self.waiting]):
+            self.finish(False)
 
     cdef int close_halted(self, object client, str reason) except -1:
         cdef Session session = client
@@ -618,6 +719,8 @@ cdef bint _may_stop(Session session) except -1:
     name = session.command.name
     if name == "exec" or session.dirty != 0 or session.effect_written or session.changes_mark != session.keyspace.changes:
         return False
+    if session.command.flags & FLAG_WRITE and session.running_script_or_multi and session.id >= 0:
+        return False  # all writes of a transaction run
     # These writes compute their whole result before they change anything. Others may have begun, unseen by the keyspace.
     return not session.command.flags & FLAG_WRITE or name.endswith("store") or name.startswith("json.") or name == "sort"
 

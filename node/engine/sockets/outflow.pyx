@@ -31,6 +31,7 @@ from node.engine.sockets.tls cimport EPROTO, TLS_RECORD_BYTES, tls_problem, tls_
 
 from node.engine.data.accounts import trim_malloc
 from node.engine.memory.buf import set_memory_scarce
+from node.engine.requests.reply import ROUTER_NAME
 
 
 cdef extern from "sys/socket.h" nogil:
@@ -303,6 +304,8 @@ cdef class Outflow(Connections):
             session.output_over_since_s = 0
         if not over or session.is_replica or not self._has_limits(session):
             return False
+        if not session.flooded and not subscribed and session.name == ROUTER_NAME:
+            return False  # each reply was held to the limit while it was built, and the router applies it to its clients
         if session.evicted:
             self._evict(session, session.close_reason or self._no_room("the messages for all subscribers"))
             return True

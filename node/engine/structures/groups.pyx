@@ -20,6 +20,7 @@ from libc.stdint cimport INT64_MAX
 from libc.string cimport memcmp, memcpy, memset
 
 from node.engine.memory.alloc cimport heap_block_bytes, heap_give, heap_take
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly
 from node.engine.memory.directory cimport directory_free, directory_insert, directory_move, directory_remove, word_count, word_of
 from node.engine.memory.moves cimport LOOK_NS, move_block, must_move
 from node.engine.structures.ordered cimport (
@@ -173,15 +174,18 @@ cdef int _copy(Heap *heap, Stream *into, const StreamGroup *group) except -1:
     cdef OrderedCursor cursor
     cdef uint32_t index
     cdef bint more
+    checkpoint_quietly(4 * LOOKUP_WORK)
     copied = stream_group_add(heap, into, group_name(group), group.last_id, group.entries_read)
     for index in range(group.consumers.count):
         consumer = group_consumer_at(group, index)
         fresh = group_consumer_add(heap, into, copied, consumer_name(consumer), consumer.seen_ms)
         fresh.active_ms = consumer.active_ms
+        checkpoint_quietly(4 * LOOKUP_WORK)
         more = pending_seek(&consumer.pending, id_of(0, 0), &cursor)
         while more:
             pending = cursor_pending(&cursor)
             pending_add(heap, into, copied, fresh, pending.id, pending.delivered_ms, pending.count)
+            checkpoint_quietly(LOOKUP_WORK)
             more = ordered_next(&cursor)
     return 0
 

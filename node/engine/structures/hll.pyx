@@ -23,6 +23,8 @@ arXiv 1702.01284; https://redis.io/docs/latest/develop/data-types/probabilistic/
 from libc.math cimport llround, sqrt
 from libc.string cimport memcmp, memcpy, memmove, memset
 
+from node.engine.memory.checkpoints cimport checkpoint_quietly
+
 cdef enum:
     INDEX_BITS = 14
     RANK_BITS = 50  # 64 - INDEX_BITS
@@ -51,6 +53,8 @@ cdef uint64_t _murmur(Span text) noexcept nogil:
         hash ^= word
         hash *= MURMUR_FACTOR
         at += 8
+        if at & 0xFFFF == 0:
+            checkpoint_quietly(0x4000)
     rest = text.len_bytes - at
     if rest > 0:
         word = 0

@@ -40,6 +40,7 @@ from libc.stdlib cimport malloc
 from libc.string cimport memcpy, memset
 
 from node.engine.memory.alloc cimport heap_block_bytes, heap_give, heap_take
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly
 from node.engine.structures.chunks cimport back_bytes
 from node.engine.memory.directory cimport (
     directory_free,
@@ -233,6 +234,7 @@ cdef Stream *stream_copy(Heap *heap, const Stream *s) noexcept nogil:
         return NULL
     for index in range(s.nodes.count):
         node = stream_node(s, index)
+        checkpoint_quietly(LOOKUP_WORK + node.end)
         fresh = _node_new(heap, copied, node.end)
         if fresh == NULL:
             done = False

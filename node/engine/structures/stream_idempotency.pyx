@@ -18,6 +18,7 @@ from libc.string cimport memcmp, memcpy, memset
 
 from node.engine.memory.alloc cimport heap_block_bytes, heap_give, heap_take
 from node.engine.memory.span cimport span_equal
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly
 from node.engine.memory.moves cimport move_block
 from node.engine.structures.ordered cimport (
     OrderedCursor,
@@ -203,6 +204,7 @@ cdef bint idempotency_copy(const Idempotency *state, Object *owner, Idempotency 
             while more:
                 producer = <Producer *> ordered_word(&cursor)
                 _insert(into[0], _producer_new(into[0], producer_name(producer), producer, 0))
+                checkpoint_quietly(LOOKUP_WORK * (1 + producer.count))
                 more = ordered_next(&cursor)
         except MemoryError:
             return False

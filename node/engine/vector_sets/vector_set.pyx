@@ -9,6 +9,7 @@ from libc.string cimport memcmp, memcpy, memset
 from node.engine.memory.alloc cimport heap_block_bytes, heap_give, heap_take
 from node.engine.memory.entry cimport TYPE_VECTOR_SET
 from node.engine.memory.xxh3 cimport xxh3_64
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly
 from node.engine.memory.moves cimport move_block, next_stage
 from node.engine.structures.object cimport object_move
 from node.engine.structures.ordered cimport (
@@ -282,6 +283,7 @@ cdef Object *set_copy(Store *store, Object *value) noexcept nogil:
                 element = <Element *> ordered_word(&cursor)
                 fresh = _element_new(copy, element_name(element), element_attributes(element))
                 fresh.id = element.id
+                checkpoint_quietly(LOOKUP_WORK + element.attributes_bytes)
                 vector_node(copy.index, fresh.id).owner = fresh
                 ordered_append(copy.heap, &copy.names, <uint64_t> fresh)
                 fresh = NULL

@@ -9,6 +9,7 @@ from libc.stdlib cimport free, malloc
 from libc.string cimport memcmp, memcpy, memset
 
 from node.engine.memory.alloc cimport heap_block_bytes, heap_give, heap_take
+from node.engine.memory.checkpoints cimport checkpoint_quietly
 from node.engine.memory.moves cimport LOOK_NS, may_move, move_block
 from node.engine.vectors.graph cimport (
     PAGE_IDS, PAGE_SHIFT, VECTOR_LEVEL_MAX, VECTOR_NONE, VectorNode, VectorPage, links_max, offer_entry, queue_place, vector_find,
@@ -159,6 +160,7 @@ cdef VectorIndex *vector_index_copy(const VectorIndex *index) noexcept nogil:
     if copy == NULL:
         return NULL
     while copy.id_limit < index.id_limit:
+        checkpoint_quietly(<int64_t> _node_bytes(index, 0))
         if not _copy_next_id(copy, index):
             vector_index_free_some(copy, &unlimited_ns)
             return NULL
