@@ -60,6 +60,9 @@ def build(python, place, sources):
         run(python, "-m", "venv", place / "tools")
     run(builder, "-m", "pip", "install", *tools)
     if place.name != "{}.{}".format(*sys.version_info):
+        # The checkout's C files suit every Python. Cython would redo them if its own files were newer.
+        for declarations in place.glob("tools/lib/*/site-packages/Cython/Includes/**/*.pxd"):
+            os.utime(declarations, (0, 0))
         run(builder, "setup.py", "--quiet", "build_ext", "--inplace", cwd=checkout)
     wheel = checkout / run(builder, "-m", "deploy.wheel", cwd=checkout).strip()
     assert "manylinux" in wheel.name

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -24,17 +25,12 @@ STEADY_S: Final = 2.5  # longer than a member pauses between two attempts to joi
 ORDER_MS: Final = 15_000  # for a command that the voters decide about
 
 
-async def form(address: Address, shape: Shape, screen: Screen, stop: trio.Event, *, dry_run: bool) -> bool:
-    """Assigns all slots and replicas. False if it was interrupted, or is a dry run.
+async def form(views: Sequence[NodeView], shape: Shape, screen: Screen, *, dry_run: bool) -> None:
+    """Shows the roles of the members that `wait_for_nodes` found, and assigns all slots and replicas.
 
     Raises:
-        Failed: too few nodes have joined, or a member refuses.
+        Failed: a member refuses.
     """
-    views = await _wait_for_nodes(address, shape, screen, stop)
-    if stop.is_set():
-        return False
-    if any(view.ranges for view in views):
-        raise Failed(f"{address} has joined a cluster that has slots: see it with grapevine status")
     if shape.shards > 1 and any(view.plain for view in views):
         raise Failed("cluster mode is disabled here, so there is one shard")
     nodes = planned_nodes(views, hosts_as_zones=True)
@@ -42,7 +38,7 @@ async def form(address: Address, shape: Shape, screen: Screen, stop: trio.Event,
     screen.note(f"forming {shape}")
     screen.rows(("slots", "primary", "replicas"), _rows(nodes, roles))
     if dry_run:
-        return False
+        return
     places = {view.id: view.address for view in views}
     slot_map = [word for primary, bounds in roles.slots.items() for word in (primary, *bounds)]
     for primary in roles.slots:
@@ -50,17 +46,24 @@ async def form(address: Address, shape: Shape, screen: Screen, stop: trio.Event,
     await call_ok(places[next(iter(roles.slots))], "CLUSTER", "ASSIGNSLOTS", *slot_map, timeout_ms=ORDER_MS)
     for replica, primary in roles.replicas.items():
         await _order(places[replica], "REPLICATE", primary)
-    return True
 
 
-async def _wait_for_nodes(address: Address, shape: Shape, screen: Screen, stop: trio.Event) -> list[NodeView]:
-    """All members, once there are enough nodes, all know each other, and that has held for STEADY_S."""
+async def wait_for_nodes(address: Address, shape: Shape, screen: Screen, stop: trio.Event) -> list[NodeView]:
+    """All members, once there are enough nodes, all know each other, and that has held for STEADY_S.
+
+    Returns at once if the member at `address` joins a cluster that has slots, or at `stop`.
+
+    Raises:
+        Failed: not within JOIN_S.
+    """
     deadline_s = trio.current_time() + JOIN_S
     before: set[str] = set()
     since_s = trio.current_time()
     while not stop.is_set():
         _, seen = await discover(address)
         views = [view for view in seen.values() if isinstance(view, NodeView)]
+        if any(view.ranges for view in views):
+            return views
         nodes = [view for view in views if view.role != "router"]
         ids = {view.id for view in nodes}
         strangers = [str(view.address) for view in views if not ids <= view.known_ids]

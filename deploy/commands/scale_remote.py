@@ -12,14 +12,16 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from client.call import call, call_ok
+from client.cluster_view import timed_out
 from client.connection import ConnectionLost, NotConnected
 from client.discovery import BUSY_TIMEOUT_MS, discover, explain_no_answer
 from client.errors import Failed
+from client.health import SPARES_ALLOWED, find_troubles
 from client.node_view import NodeView, observe, observe_all
 from client.resp import ErrorReply
 from client.topology import Address, BadView
 from deploy.commands.rebalance import see
-from deploy.commands.scale_first import form
+from deploy.commands.scale_first import form, wait_for_nodes
 from deploy.local.interrupts import until_interrupted
 from deploy.machines.roles import in_one_zone, next_trade, planned_nodes
 from deploy.rolling import HEALTHY_S, is_in_sync, wait_healthy
@@ -31,7 +33,8 @@ if TYPE_CHECKING:
 
 SHAPE_TIMEOUT_MS: Final = 15_000  # the node waits for a vote, or is busy moving slots
 LOOK_S: Final = 0.3
-START_S: Final = 10.0
+START_S: Final = 30.0
+LINK_S: Final = 10.0  # for a new replica to connect; copying the data does not count
 FIRST_REPLICAS: Final = 1  # as with `grapevine up`
 CALM_S: Final = 3.0  # pods that can go say so when the shape has changed, and what they have moves then
 MORE: Final = "needed"  # what is to do ends with it where only nodes are missing
@@ -55,14 +58,22 @@ async def _want(
     dry_run: bool,
     stop: trio.Event,
 ) -> int:
-    first = await _first_view(address, screen)
-    if first.cluster and not first.ranges:
+    joined = [await _first_view(address, screen)]
+    if joined[0].cluster and not joined[0].ranges:
         if shards is None:
             raise Failed("these members have no slots yet: form a cluster with --shards N --replicas N")
         shape = Shape(shards, FIRST_REPLICAS if replicas is None else replicas)
-        if not await form(address, shape, screen, stop, dry_run=dry_run):
-            return 130 if stop.is_set() else 0
+        joined = await wait_for_nodes(address, shape, screen, stop)
+        if stop.is_set():
+            return 130
+    if joined[0].cluster and not any(view.ranges for view in joined):
+        await form(joined, shape, screen, dry_run=dry_run)
+        if dry_run:
+            return 0
     else:
+        await _wait_for_syncs(address, screen, stop)
+        if stop.is_set():
+            return 130
         views = list((await see(address, needs_slots=False)).values())
         there = _shape_of(views)
         shape = Shape(
@@ -84,11 +95,26 @@ async def _first_view(address: Address, reporter: Reporter) -> NodeView:
     """Waits a little for a closed port: the command often follows the start of the processes at once."""
     deadline_s = trio.current_time() + START_S
     while isinstance(view := (await observe_all([address], BUSY_TIMEOUT_MS))[address], str):
-        if "refused" not in view.lower() or trio.current_time() > deadline_s:
+        if not ("refused" in view.lower() or timed_out(view)) or trio.current_time() > deadline_s:
             raise Failed(explain_no_answer(address, view))
         reporter.progress(f"waiting for {address} to start")
         await trio.sleep(LOOK_S)
     return view
+
+
+async def _wait_for_syncs(address: Address, reporter: Reporter, stop: trio.Event) -> None:
+    """Nodes that have just joined may be taking roles. It does not wait for members that are down."""
+    deadline_s = trio.current_time() + LINK_S
+    while not stop.is_set() and trio.current_time() < deadline_s:
+        _, seen = await discover(address)
+        views = [view for view in seen.values() if isinstance(view, NodeView) and view.cluster]
+        troubles = find_troubles(seen, SPARES_ALLOWED)
+        if not troubles or len(views) < len(seen):
+            return
+        if any(view.loading for view in views):
+            deadline_s = trio.current_time() + LINK_S
+        reporter.progress(f"waiting: {troubles[0]}")
+        await trio.sleep(LOOK_S)
 
 
 async def _spread(views: list[NodeView], shape: Shape, reporter: Reporter, stop: trio.Event) -> bool:

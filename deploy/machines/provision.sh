@@ -50,5 +50,27 @@ for template in *@.service; do
     printf '[Service]\nSupplementaryGroups=grapevine-keys\n' >"/etc/systemd/system/$template.d/keys.conf"
 done
 systemctl daemon-reload
-xargs systemctl enable --quiet --now <units
+xargs systemctl enable --quiet --now <units || fail "the units do not start: see journalctl -u 'grapevine*'"
+
+# A process answers a TLS handshake once it has looked for its cluster. Nothing is sent, so any certificate will do.
+answers() {
+    "$python" - "$address" "$1" <<'PYTHON'
+import socket, ssl, sys, time
+
+context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+deadline = time.monotonic() + 120
+while time.monotonic() < deadline:
+    try:
+        context.wrap_socket(socket.create_connection(sys.argv[1:], 5)).close()
+        sys.exit(0)
+    except OSError:
+        time.sleep(0.2)
+sys.exit(1)
+PYTHON
+}
+while read -r unit; do
+    port=${unit#*@}
+    answers "${port%.service}" || fail "$unit does not start: $(journalctl --output cat --lines 5 --unit "$unit")"
+done <units
 say "$address runs $(xargs <units)"

@@ -17,6 +17,8 @@ for each in run tmp dev; do mount -t tmpfs -o mode=755 tmpfs $each; done
 chmod 1777 tmp
 for each in null zero full random urandom tty; do cp -a /dev/$each dev/; done
 mkdir dev/shm dev/pts run/old
+mount -t devpts -o newinstance devpts dev/pts
+ln -s pts/ptmx dev/ptmx
 
 if [ ! -e test-units ]; then
     rm -rf etc/systemd/system etc/machine-id

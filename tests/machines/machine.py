@@ -3,7 +3,6 @@
 import os
 import re
 import shutil
-import signal
 import subprocess
 import sys
 import time
@@ -65,9 +64,9 @@ class Machine:
                 ["sh", "-c", script, self._cgroup, HERE / "boot.sh", self._disk], stdin=subprocess.DEVNULL
             )
         children = Path(f"/proc/{self._unshare.pid}/task/{self._unshare.pid}/children")
-        self._init = int(wait_until(children.read_text))
-        wait_until(lambda: Path(f"/proc/{self._init}/root/run/systemd/private").exists(), "systemd")
-        (self._place / f"{self.address}.pid").write_text(str(self._init))
+        init = int(wait_until(children.read_text))
+        wait_until(lambda: Path(f"/proc/{init}/root/run/systemd/private").exists(), "systemd")
+        (self._place / f"{self.address}.pid").write_text(str(init))
         ip("-n", name(self.number), "link", "set", "eth0", "up")
 
     def power_off(self):
@@ -77,7 +76,7 @@ class Machine:
         ip("-n", name(self.number), "link", "set", "eth0", "down")
         (self._place / f"{self.address}.pid").unlink(missing_ok=True)
         if self._unshare.poll() is None:
-            os.kill(self._init, signal.SIGKILL)
+            self._unshare.kill()  # process 1 follows it (--kill-child), and with that all others
         self._unshare.wait()
         self._unshare = None
         for group, _, _ in os.walk(self._cgroup, topdown=False):
