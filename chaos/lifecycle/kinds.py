@@ -347,7 +347,8 @@ class BloomFilter(Key):
 
     def change(self, rng: Random, item: Item) -> Change:
         added = rng.randrange(40)
-        words = ("BF.INSERT", item.name, "CAPACITY", 8, "ERROR", "0.000000000001", "ITEMS", added)
+        # The model knows no false positives. A filter of a few hundred bits has some at any error rate.
+        words = ("BF.INSERT", item.name, "CAPACITY", 16, "ERROR", "1e-200", "ITEMS", added)
         return words, lambda old: (old or frozenset()) | {added}
 
     def read(self, key: str) -> Words:
