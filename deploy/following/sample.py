@@ -128,7 +128,8 @@ async def _lasting_fields_differ(old: Layout, new: Layout, key: SampledKey) -> b
             return True
         words = [each for each in reply if isinstance(each, bytes)]
         copies.append(dict(zip(words[::2], words[1::2], strict=True)))
-    for side, own, other in ((old, *copies), (new, *reversed(copies))):
+    before, after = copies
+    for side, own, other in ((old, before, after), (new, after, before)):
         if any(other.get(name, value) != value for name, value in own.items()):
             return True
         if surplus := own.keys() - other.keys():
