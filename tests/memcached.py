@@ -94,7 +94,7 @@ class Process:
         def answers() -> bool:
             assert self.process.poll() is None, log.read_text()
             with suppress(OSError), self.connect() as wire:
-                return wire.ask(b"version\r\n").startswith(b"VERSION ")
+                return wire.ask(b"version\r\n").startswith((b"VERSION ", b"CLIENT_ERROR unauth"))
             return False
 
         try:
@@ -148,7 +148,7 @@ def real_memcached(*options: str) -> Process:
     )
 
 
-def node(*settings: str, redis_port: int = 0) -> Process:
+def node(*settings: str, redis_port: int = 0, config: Path | None = None) -> Process:
     """A stand-alone node of ours; `port` is its memcached-port."""
 
     def command(port: int, directory: Path) -> list[str]:
@@ -162,6 +162,7 @@ def node(*settings: str, redis_port: int = 0) -> Process:
             "--dir",
             str(directory),
         ]
+        words += ["--config", str(config)] if config else []
         return words + [word for setting in said for word in ("--set", setting)]
 
     return Process(command)

@@ -851,12 +851,12 @@ ROUTER_PARAMETERS = (
 MEMCACHED_PARAMETERS = (
     Parameter(
         "memcached-port", _PORT, 0, runtime=False,
-        doc="Port for the memcached text protocol. Its clients share one data set with Redis clients"
+        doc="Port for the memcached protocols. Its clients share one data set with Redis clients"
         " (docs/memcached.md). Set it on a node without cluster mode, or on a router. 0: off.",
     ),
     Parameter(
         "memcached-tls-port", _PORT, 0, runtime=False,
-        doc="Port for the memcached text protocol over TLS. `tls-cert-file` and `tls-auth-clients` apply to"
+        doc="Port for the memcached protocols over TLS. `tls-cert-file` and `tls-auth-clients` apply to"
         " it. 0: off.",
     ),
     Parameter(

@@ -110,8 +110,6 @@ class Answers:
         }
         if words[0] in groups:
             return _lines(groups[words[0]]())
-        if words[0] == b"cachedump":
-            return b"CLIENT_ERROR stats cachedump not allowed\r\n"
         if words[0] == b"detail":
             return self._detail(words[1] if len(words) > 1 else b"")
         return b"ERROR\r\n"
@@ -174,7 +172,8 @@ class Answers:
         yield "tcp_backlog", config.integer("tcp-backlog")
         yield "item_size_max", config.integer("item-size-max")
         yield "flush_enabled", "yes"
-        yield "dump_enabled", "no"
+        yield "dump_enabled", "yes"
+        yield "binding_protocol", "auto-negotiate"
         yield "idle_timeout", config.integer("timeout")
 
     def _items(self) -> Figures:

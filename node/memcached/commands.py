@@ -21,6 +21,7 @@ _COUNT = _row("incrby", -2, "write denyoom fast", keys=(KeySpec("RW access updat
 _GET_AND_TOUCH = _row("getex", -2, "write fast", keys=(KeySpec("RW access update"),))
 _TOUCH = _row("expire", -2, "write fast", keys=(KeySpec("RW update"),))
 _DELETE = _row("del", -2, "write fast", keys=(KeySpec("RW delete"),))
+_LIST = _row("keys", -2, "readonly", categories="keyspace dangerous")
 
 COUNTS_AS: Final = {
     "get": _GET,
@@ -43,4 +44,5 @@ COUNTS_AS: Final = {
     "meta_delete": _DELETE,
     "meta_arithmetic": _COUNT,
     "meta_debug": _GET_ONE,
+    "list": _LIST,
 }

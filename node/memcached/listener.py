@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager
 from typing import TYPE_CHECKING, Any, Final
 
 from node.config.config import StartError
-from node.engine.memcached import classic, meta
+from node.engine.memcached import binary, classic, listing, meta
 from node.engine.memcached.conversation import Memcached
 from node.memcached.answers import Answers
 from node.memcached.commands import COUNTS_AS
@@ -29,7 +29,7 @@ _PORTS: Final = {"memcached-port": False, "memcached-tls-port": True}  # whether
 def make_memcached(engine: Engine) -> Memcached:
     """Builds the state that the memcached clients of this engine share, without sockets."""
     memcached = Memcached(engine, COUNTS_AS, version=MEMCACHED_VERSION.encode())
-    for module in (classic, meta):
+    for module in (classic, meta, binary, listing):
         module.install(memcached)
     return memcached
 

@@ -6,6 +6,7 @@ The way of a plain request is compiled: node/engine/proxy/memcached_client.pyx.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from client.resp import encode_command
@@ -70,9 +71,11 @@ class WholeCluster:
             said = self._endpoint.answer(client, words)
             return said if words[0] == b"config" else said + b"END\r\n"
         request = encode_command("MEMCACHED", b" ".join(words) + b"\r\n")
-        reply = await self._ask_all(
-            links, request, added_up if words[0] == b"stats" else fan_out.all_succeeded
-        )
+        join: Join = added_up if words[0] == b"stats" else fan_out.all_succeeded
+        if words[1:2] in ([b"cachedump"], [b"metadump"]):
+            limited = words[1] == b"cachedump" and len(words) > 3 and words[3].isdigit()
+            join = partial(_concatenated, int(words[3][-10:]) if limited else 0)
+        reply = await self._ask_all(links, request, join)
         return reply if reply.startswith(b"-") else _inside(reply)
 
 
@@ -106,6 +109,18 @@ def added_up(replies: Sequence[bytes]) -> bytes:
     )
     text = text + b"END\r\n" if text else _inside(replies[0])
     return b"$%d\r\n%b\r\n" % (len(text), text)
+
+
+def _concatenated(lines_max: int, replies: Sequence[bytes]) -> bytes:
+    """Joins the nodes' lists of items. `lines_max`: 0 for all."""
+    if error := fan_out.first_error(replies):
+        return error
+    if refusal := next((each for each in replies if not each.endswith(b"END\r\n\r\n")), None):
+        return refusal
+    text = b"".join(_inside(each).removesuffix(b"END\r\n") for each in replies)
+    if lines_max:
+        text = b"".join(text.splitlines(keepends=True)[:lines_max])
+    return b"$%d\r\n%bEND\r\n\r\n" % (len(text) + 5, text)
 
 
 def _inside(reply: bytes) -> bytes:

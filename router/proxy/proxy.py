@@ -209,8 +209,7 @@ class Proxy:
     def _handle_in_python(self, client: Client, name: str, words: list[bytes]) -> None:
         """The session's: it is blocked until this is answered."""
         if name == "memcached|login":  # that it was right has been said
-            who, _, password = words[0].strip(b" ").partition(b" ")
-            self.on_login(client, who, password.strip(b" "))
+            self.on_login(client, words[0], words[1])
         elif client.subscribed and name not in WHILE_SUBSCRIBED:
             client.unblock(Failure(ONLY_LISTENS % name.encode()))
         elif name == "role":  # to its clients the proxy is one primary without replicas

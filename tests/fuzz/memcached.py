@@ -1,4 +1,4 @@
-"""Conversations in memcached's text protocol, beside changes by Redis clients."""
+"""Conversations in memcached's text and binary protocols, beside changes by Redis clients."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from tests.fuzz.blocks import cut, fed
 from tests.fuzz.grammar import encode
 from tests.fuzz.target import NOW_MS, Target, must
 from tests.memcached import Ours, comparable
+from tests.memcached_packets import packets, random_request
 
 KEYS = (b"a", b"b", b"k" * 250, b"k" * 251)
 REDIS = (
@@ -89,6 +90,8 @@ class Memcached(Target):
         self._runs = 0
 
     def generate(self, chance: random.Random) -> bytes:
+        if chance.random() < 0.4:
+            return b"".join(random_request(chance)[1]({})[:9_000] for _ in range(1 + chance.randrange(8)))
         out = b""
         for _ in range(1 + chance.randrange(8)):
             key = chance.choice(KEYS)
@@ -152,4 +155,6 @@ class Memcached(Target):
 
 def _told(answer: bytes) -> bytes:
     """Without cas, which follows the clock and what was given before."""
+    if answer.startswith(b"\x81"):
+        return repr([each._replace(cas=0) for each in packets(answer)]).encode()
     return re.sub(rb"cas=\d+", b"", comparable(answer))

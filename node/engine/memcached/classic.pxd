@@ -8,7 +8,10 @@ from node.engine.memory.entry cimport Entry
 cdef int effect_put(MemcachedSession s, Key *key, const Entry *entry) except -1  # it was stored, or its notes changed
 cdef int remove(MemcachedSession s, Key *key) except -1
 cdef Entry *expire(MemcachedSession s, Key *key, Entry *entry, int64_t expire_ms) except NULL
+cdef int touch(MemcachedSession s, Key *key, Entry *entry) except -1  # applies the request's exptime
+cdef Entry *read(MemcachedSession s, Key *key) except? NULL  # NULL also for another type
 cdef void note_fetched(Entry *entry) noexcept
+cdef int say_bytes(MemcachedSession s, const Entry *entry) except -1
 cdef int say_value(MemcachedSession s, const Entry *entry) except -1  # with the end of its line
 # verb: VERB_SET to VERB_PREPEND says on what condition. want_cas counts with has_cas; new_cas 0: the next one.
 # `stored` becomes the entry; NULL: there is none, for it has expired already.

@@ -125,6 +125,14 @@ cdef Entry *expire(MemcachedSession s, Key *key, Entry *entry, int64_t expire_ms
     return entry
 
 
+cdef int touch(MemcachedSession s, Key *key, Entry *entry) except -1:
+    cdef int64_t expire_ms = expires_at(s.keyspace.now_ms, s.request.exptime)
+    if expire_ms != EXPIRY_NONE and expire_ms <= s.keyspace.now_ms:
+        return remove(s, key)
+    expire(s, key, entry, expire_ms)
+    return 0
+
+
 # --- reading -----------------------------------------------------------------------------------------------
 
 cdef Entry *read(MemcachedSession s, Key *key) except? NULL:
@@ -137,28 +145,30 @@ cdef void note_fetched(Entry *entry) noexcept:
         entry.flags |= ENTRY_FETCHED
 
 
-cdef int say_value(MemcachedSession s, const Entry *entry) except -1:
+cdef int say_bytes(MemcachedSession s, const Entry *entry) except -1:
     cdef uint8_t scratch[24]
     cdef Span text = entry_string(entry, scratch)
     cdef Pin pin
     if checkpoint_reply(text.len_bytes):
         return 0
-    if entry_encoding(entry) != ENCODING_LARGE:
-        buf_reserve(&s.out, text.len_bytes + 2)
-        memcpy(s.out.data + s.out.used_bytes, text.at, <size_t> text.len_bytes)
-        s.out.used_bytes += text.len_bytes
-        return buf_append(&s.out, b"\r\n", 2)
-    # It goes to the socket from where it lies (replies.pyx).
+    if entry_encoding(entry) != ENCODING_LARGE or text.len_bytes < 2:
+        return buf_append(&s.out, text.at, text.len_bytes)
+    # It goes to the socket from where it lies (replies.pyx). A pin cannot end a reply, so the last byte is copied.
     buf_reserve(&s.pins, sizeof(Pin))
     pin.at_bytes = s.out.used_bytes
     pin.value = entry_value(entry)
     pin.from_byte = text.at
-    pin.len_bytes = text.len_bytes
-    buf_append(&s.out, b"\r\n", 2)
+    pin.len_bytes = text.len_bytes - 1
+    buf_append(&s.out, text.at + pin.len_bytes, 1)
     buf_append(&s.pins, &pin, sizeof(Pin))
     value_pin(pin.value)
-    s.pinned_bytes += text.len_bytes
+    s.pinned_bytes += pin.len_bytes
     return 0
+
+
+cdef int say_value(MemcachedSession s, const Entry *entry) except -1:
+    say_bytes(s, entry)
+    return buf_append(&s.out, b"\r\n", 2)
 
 
 cdef int _say_item(MemcachedSession s, Span name, const Entry *entry, bint with_cas, uint64_t cas) except -1:
@@ -214,7 +224,6 @@ cdef int _say_endpoint(MemcachedSession s) except -1:
 cdef int _gat(MemcachedSession s) except -1:
     cdef Key key = s.key_at(1)
     cdef Entry *entry = read(s, &key)
-    cdef int64_t expire_ms = expires_at(s.keyspace.now_ms, s.request.exptime)
     cdef bint with_cas = s.request.verb == VERB_GATS
     cdef uint64_t cas = 0
     s.shared.counters.cmd_touch += 1
@@ -226,10 +235,7 @@ cdef int _gat(MemcachedSession s) except -1:
         cas = settle_cas(s.keyspace, s.database, &key, &entry)
     note_fetched(entry)
     _say_item(s, key.name, entry, with_cas, cas)
-    if expire_ms != EXPIRY_NONE and expire_ms <= s.keyspace.now_ms:
-        return remove(s, &key)
-    expire(s, &key, entry, expire_ms)
-    return 0
+    return touch(s, &key, entry)
 
 
 # --- storing -----------------------------------------------------------------------------------------------
@@ -370,16 +376,12 @@ cdef int _arithmetic(MemcachedSession s) except -1:
 cdef int _touch(MemcachedSession s) except -1:
     cdef Key key = s.key_at(1)
     cdef Entry *entry = read(s, &key)
-    cdef int64_t expire_ms = expires_at(s.keyspace.now_ms, s.request.exptime)
     s.shared.counters.cmd_touch += 1
     if entry == NULL:
         s.shared.counters.touch_misses += 1
         return s.say(b"NOT_FOUND")
     s.shared.counters.touch_hits += 1
-    if expire_ms != EXPIRY_NONE and expire_ms <= s.keyspace.now_ms:
-        remove(s, &key)
-    else:
-        expire(s, &key, entry, expire_ms)
+    touch(s, &key, entry)
     return s.say(b"TOUCHED")
 
 

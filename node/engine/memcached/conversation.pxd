@@ -1,8 +1,9 @@
-# One client that speaks memcached's text protocol: its session, and what all of them share.
-from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
+# One client that speaks memcached's text or binary protocol: its session, and what all of them share.
+from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t, uint64_t
 
 from node.engine.data.keyspace cimport Key
 from node.engine.memcached.words cimport KEY_BYTES_MAX
+from node.engine.memory.buf cimport Buf
 from node.engine.memory.entry cimport Entry
 from node.engine.memory.span cimport Span
 from node.engine.requests.engine cimport Engine
@@ -33,13 +34,27 @@ cdef enum Verb:
     VERB_META_DEBUG
     VERB_FLUSH_ALL
     VERB_ASK  # what is asked seldom: Python answers
+    VERB_LIST  # of all items
     VERB_VERSION
     VERB_NOOP
+    VERB_LOG_IN  # SASL
     VERB_QUIT
     VERB_COUNT
 
 cdef enum:
     BATCH_REQUESTS = 16
+    BINARY_REQUEST = 0x80  # the first byte of each binary request
+    BINARY_HEADER_BYTES = 24
+    FUNCTION_COUNT = 2 * VERB_COUNT  # the binary protocol's come second
+
+cdef enum:  # of a request that has had its turn
+    ANSWERED = 0
+    STALLED = 1
+
+cdef enum Protocol:  # a connection's first byte decides
+    UNDECIDED
+    TEXT
+    BINARY
 
 cdef enum:  # of MemcachedSession.frame
     FRAME_MORE = 0
@@ -55,12 +70,14 @@ cdef struct Request:
     Verb verb
     bint quiet  # noreply
     bint has_value  # it is the last word
-    bint bad_value  # no line ends behind it
+    bint bad_value  # no line ends behind it; binary: the request is malformed
     uint32_t client_flags
     int64_t exptime
     uint64_t number  # cas, or by how much
     const char *refusal
     Py_ssize_t swallow_bytes  # of a value that nobody wants, behind the line
+    const uint8_t *header  # of a binary request, in the input
+    uint16_t status  # of a binary request: why it is refused; 0: it is not
     bint located
     Key key  # the first
 
@@ -133,13 +150,18 @@ cdef class MemcachedSession
 
 ctypedef bint (*reads_fn)(MemcachedSession s) except -1
 ctypedef int (*verb_fn)(MemcachedSession s) except -1
+ctypedef int (*frame_fn)(MemcachedSession s, Span input, Request *request) except -1
+ctypedef int (*translate_fn)(Buf *out, const uint8_t *asked, bytes text) except -1
 
 
 cdef class Memcached:
     cdef readonly Engine engine
     cdef list _commands  # owns them
     cdef void *commands[VERB_COUNT]  # borrowed; what a verb counts as for users' rights, events and pauses
-    cdef void *functions[VERB_COUNT]  # what answers it
+    cdef void *functions[FUNCTION_COUNT]  # what answers it
+    cdef void *frame_binary  # a frame_fn, a verb_fn and a translate_fn of binary.pyx
+    cdef void *run_binary
+    cdef void *translate
     cdef void *reads_meta  # what understands the words of a meta command (meta.pyx)
     cdef public int64_t item_size_max
     cdef public bytes version
@@ -150,11 +172,15 @@ cdef class Memcached:
     cdef int64_t flush_due_ms  # wall clock: a delayed flush_all; 0: none
 
     cdef int answer(self, Verb verb, void *function) except -1
+    cdef int answer_binary(self, Verb verb, void *function) except -1
+    cdef bint is_too_large(self, Py_ssize_t key_bytes, uint32_t client_flags, Py_ssize_t len_bytes) noexcept
 
 
 cdef class MemcachedSession(Session):
     cdef Memcached shared
     cdef Request *request  # while it is answered
+    cdef Protocol protocol
+    cdef uint8_t header[BINARY_HEADER_BYTES]  # of the last binary request; its reply repeats parts of it
     cdef MetaFlags meta
     cdef bint meta_quiet  # q: what comes as expected is not answered
     cdef uint8_t binary_key[KEY_BYTES_MAX]
@@ -162,15 +188,25 @@ cdef class MemcachedSession(Session):
     cdef Py_ssize_t scanned_bytes  # of an unfinished line: there is no end of it in them
 
     cdef int frame(self, Span input, Request *request) except -1
+    cdef Span *begin_request(self, Request *request, Py_ssize_t words_max) except NULL  # returns the room for its words
     cdef int frame_words(self, Request *request) except -1
     cdef int frame_value(self, Span input, Py_ssize_t line_bytes, Request *request) except -1
     cdef int refuse_line(self, Request *request, const char *text) noexcept
     cdef int run_requests(self, Request *batch, int count, Py_ssize_t *consumed_bytes, int *command_budget) except -1
     cdef int run_request(self, Request *request) except -1
+    cdef int dispatch_request(self) except -1
+    cdef int drop_too_large(self) except -1
+    cdef int hold_as_acknowledgement(self, Py_ssize_t mark) except -1
+    cdef int run_flush(self) except -1
     cdef int run_each(self, Request *request) except -1
     cdef int run_refused(self, Request *request) except -1
     cdef int run_asked(self) except -1
     cdef int run_log_in(self, Request *request) except -1
     cdef int say(self, const char *text) except -1  # a line
+    cdef int say_either(self, bytes text) except -1  # a line, or its binary form
     cdef int say_error(self, bytes text) except -1
     cdef int flush(self) except -1
+
+
+cdef inline int function_index(MemcachedSession s) noexcept:
+    return <int> s.request.verb + (VERB_COUNT if s.protocol == BINARY else 0)

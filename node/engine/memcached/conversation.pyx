@@ -13,12 +13,14 @@ are asked for together. A large value is received into the block that becomes th
 What is answered to bad input is what memcached answers, to the letter: clients compare. So is what happens to a value behind a
 line that was wrong: nobody knows how long it is, so it is read as the next request.
 
+A connection that begins with a binary request is read and answered by binary.pyx.
+
 Source: https://github.com/memcached/memcached/blob/master/doc/protocol.txt
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from cpython.object cimport PyObject
-from libc.stdint cimport int64_t, uint8_t
+from libc.stdint cimport int64_t, uint8_t, uint32_t
 from libc.stdlib cimport realloc
 from libc.string cimport memchr, memset, strlen
 
@@ -36,11 +38,6 @@ cdef enum:
     LEADING_BLANKS_MAX = 100
     HEADER_BYTES = 48  # what memcached counts besides key and value, for item-size-max
     RELATIVE_S_MAX = 60 * 60 * 24 * 30  # a larger one is a moment in Unix time
-    BINARY_REQUEST = 0x80  # how each request of the old binary protocol begins
-
-cdef enum:
-    ANSWERED = 0
-    STALLED = 1
 
 cdef const char *ERROR = b"ERROR"
 cdef const char *BAD_FORMAT = b"CLIENT_ERROR bad command line format"
@@ -49,7 +46,7 @@ cdef bytes NO_ROOM = b"SERVER_ERROR out of memory storing object"
 
 
 cdef int _run_verb(MemcachedSession s) except -1:
-    return (<verb_fn> s.shared.functions[<int> s.request.verb])(s)
+    return (<verb_fn> s.shared.functions[function_index(s)])(s)
 
 
 cdef bytes in_our_words(bytes text):
@@ -95,6 +92,13 @@ cdef class Memcached:
         self.functions[<int> verb] = function
         return 0
 
+    cdef int answer_binary(self, Verb verb, void *function) except -1:
+        self.functions[VERB_COUNT + <int> verb] = function
+        return 0
+
+    cdef bint is_too_large(self, Py_ssize_t key_bytes, uint32_t client_flags, Py_ssize_t len_bytes) noexcept:
+        return HEADER_BYTES + 8 + key_bytes + 1 + (4 if client_flags else 0) + len_bytes + 2 > self.item_size_max
+
     def look(self):
         """From time to time: a flush_all with a delay may be due."""
         cdef MemcachedSession session
@@ -117,6 +121,7 @@ VERBS = {
     "decr": VERB_DECR, "touch": VERB_TOUCH, "delete": VERB_DELETE, "meta_get": VERB_META_GET,
     "meta_change": VERB_META_CHANGE, "meta_set": VERB_META_SET, "meta_delete": VERB_META_DELETE,
     "meta_arithmetic": VERB_META_ARITHMETIC, "meta_debug": VERB_META_DEBUG, "flush_all": VERB_FLUSH_ALL, "ask": VERB_ASK,
+    "list": VERB_LIST,
 }
 
 
@@ -127,12 +132,29 @@ cdef class MemcachedSession(Session):
         buf_append(&self.out, text, <Py_ssize_t> strlen(text))
         return buf_append(&self.out, b"\r\n", 2)
 
+    cdef int say_either(self, bytes text) except -1:
+        if self.protocol == BINARY:
+            return (<translate_fn> self.shared.translate)(&self.out, self.header, text)
+        buf_append(&self.out, PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text))
+        return buf_append(&self.out, b"\r\n", 2)
+
     cdef int say_error(self, bytes text) except -1:
         self.engine.count_error(text.split(b" ", 1)[0])
         if text is NO_ROOM:
             self.shared.counters.store_no_memory += 1
-        buf_append(&self.out, PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text))
-        return buf_append(&self.out, b"\r\n", 2)
+        return self.say_either(text)
+
+    def end_held(self, bytes wrote_text not None, bytes read_text not None):
+        """Drops the replies from the first held one on, and closes: memcached has no reply for an unknown outcome."""
+        cdef Py_ssize_t sendable_bytes = self.sendable_bytes()
+        ended = self.held_count
+        if ended:
+            self.rewind(sendable_bytes)
+            self.holds.used_bytes = self.hold_at = 0
+            self.queued_at = 0
+            self.closing = True
+            self.close_reason = wrote_text.decode("utf-8", "replace")
+        return ended
 
     # What the checks before a command and a command that broke say.
 
@@ -198,7 +220,7 @@ cdef class MemcachedSession(Session):
             self.scanned_bytes = scanned
             if outcome == FRAME_BROKEN:
                 self.closing = True
-                self.close_reason = "it does not speak memcached's text protocol"
+                self.close_reason = "it does not speak memcached's protocol"
                 break
             if outcome == FRAME_MORE:
                 break
@@ -207,16 +229,20 @@ cdef class MemcachedSession(Session):
     cdef int frame(self, Span input, Request *request) except -1:
         """Finds one request at the front of the input."""
         cdef Py_ssize_t scanned = self.scanned_bytes
-        cdef const uint8_t *feed = <const uint8_t *> memchr(input.at + scanned, 10, <size_t> (input.len_bytes - scanned))
+        cdef const uint8_t *feed
         cdef Py_ssize_t line_bytes, end, index = 0, start
-        cdef Py_ssize_t most
         cdef Span *words
         self.scanned_bytes = 0
         self.parser.bulk_len = -1
         self.parser.at_bytes = 0
         self.parser.argc = 0
+        if self.protocol == UNDECIDED:
+            self.protocol = BINARY if input.at[0] == BINARY_REQUEST else TEXT
+        if self.protocol == BINARY:
+            return (<frame_fn> self.shared.frame_binary)(self, input, request)
         if input.at[0] == BINARY_REQUEST:
             return FRAME_BROKEN
+        feed = <const uint8_t *> memchr(input.at + scanned, 10, <size_t> (input.len_bytes - scanned))
         if feed == NULL:
             if input.len_bytes > LINE_BYTES_MAX:
                 while index < LEADING_BLANKS_MAX and input.at[index] == 32:
@@ -229,15 +255,7 @@ cdef class MemcachedSession(Session):
         end = line_bytes - 1
         if end > 1 and input.at[end - 1] == 13:
             end -= 1
-        most = self.parser.argv_base + end // 2 + 2
-        if most > self.parser.argv_cap:
-            words = <Span *> realloc(self.parser.argv, <size_t> (most + 64) * sizeof(Span))
-            if words == NULL:
-                raise MemoryError("no memory for the words of a request")
-            self.parser.argv = words
-            self.parser.argv_cap = most + 64
-        words = self.parser.argv + self.parser.argv_base
-        request.argc = 0
+        words = self.begin_request(request, end // 2 + 2)
         while index < end:
             if input.at[index] == 32:
                 index += 1
@@ -247,18 +265,30 @@ cdef class MemcachedSession(Session):
                 index += 1
             words[request.argc] = Span(input.at + start, index - start)
             request.argc += 1
-        request.argv_base = self.parser.argv_base
         request.len_bytes = line_bytes
+        self.frame_words(request)
+        if request.has_value:
+            return self.frame_value(input, line_bytes, request)
+        return FRAME_DONE
+
+    cdef Span *begin_request(self, Request *request, Py_ssize_t words_max) except NULL:
+        cdef Py_ssize_t most = self.parser.argv_base + words_max
+        cdef Span *words
+        if most > self.parser.argv_cap:
+            words = <Span *> realloc(self.parser.argv, <size_t> (most + 64) * sizeof(Span))
+            if words == NULL:
+                raise MemoryError("no memory for the words of a request")
+            self.parser.argv = words
+            self.parser.argv_cap = most + 64
+        request.argc = 0
+        request.argv_base = self.parser.argv_base
         request.quiet = False
         request.has_value = False
         request.bad_value = False
         request.located = False
         request.refusal = NULL
         request.swallow_bytes = 0
-        self.frame_words(request)
-        if request.has_value:
-            return self.frame_value(input, line_bytes, request)
-        return FRAME_DONE
+        return self.parser.argv + self.parser.argv_base
 
     cdef int refuse_line(self, Request *request, const char *text) noexcept:
         request.verb = VERB_REFUSED
@@ -354,6 +384,8 @@ cdef class MemcachedSession(Session):
                 return self.refuse_line(request, b"CLIENT_ERROR invalid exptime argument")
             return 0
         else:
+            if verb == VERB_ASK and argc > 1 and _lists_items(words[0], words[1]):
+                request.verb = VERB_LIST
             return 0
         request.key = self.keyspace.locate(words[key_at])
         request.located = True
@@ -365,8 +397,7 @@ cdef class MemcachedSession(Session):
         cdef Py_ssize_t value_len = self.parser.bulk_len
         cdef Arrived *arrived
         cdef const uint8_t *end
-        cdef Py_ssize_t flags_bytes = 4 if request.verb != VERB_META_SET and request.client_flags != 0 else 0
-        if HEADER_BYTES + 8 + words[1].len_bytes + 1 + flags_bytes + value_len + 2 > self.shared.item_size_max:
+        if self.shared.is_too_large(words[1].len_bytes, 0 if request.verb == VERB_META_SET else request.client_flags, value_len):
             self.parser.bulk_len = -1
             request.refusal = TOO_LARGE
             request.swallow_bytes = value_len + 2
@@ -430,8 +461,10 @@ cdef class MemcachedSession(Session):
         return count
 
     cdef int run_request(self, Request *request) except -1:
-        cdef Command command
+        cdef Py_ssize_t mark = self.out.used_bytes
         self.first_key_index = 0
+        if self.protocol == BINARY:
+            return (<verb_fn> self.shared.run_binary)(self)
         if not self.authenticated and not self.engine.default_user.open:
             return self.run_log_in(request)
         if VERB_META_GET <= request.verb <= VERB_META_DEBUG and not (<reads_fn> self.shared.reads_meta)(self):
@@ -443,7 +476,8 @@ cdef class MemcachedSession(Session):
         if request.verb == VERB_VERSION:
             return self.say(b"VERSION " + self.shared.version)
         if request.verb == VERB_NOOP:
-            return self.say(b"MN")
+            self.say(b"MN")
+            return self.hold_as_acknowledgement(mark)
         if request.verb == VERB_QUIT:
             self.closing = True
             self.close_reason = "it said quit"
@@ -457,18 +491,29 @@ cdef class MemcachedSession(Session):
                 if outermost:
                     end_work()
         if request.verb == VERB_FLUSH_ALL:
-            self.shared.counters.cmd_flush += 1
-            if request.exptime <= 0:
-                return self.flush()
-            self.shared.flush_due_ms = expires_at(self.keyspace.now_ms, request.exptime)
-            return self.say(b"OK")
+            return self.run_flush()
         if request.verb == VERB_ASK:
             return self.run_asked()
-        if request.located:
-            self.first_key = request.key
+        return self.dispatch_request()
+
+    cdef int dispatch_request(self) except -1:
+        if self.request.located:
+            self.first_key = self.request.key
             self.first_key_index = 1
-        command = <Command> <PyObject *> self.shared.commands[<int> request.verb]
-        return self.dispatch(command)
+        return self.dispatch(<Command> <PyObject *> self.shared.commands[<int> self.request.verb])
+
+    cdef int hold_as_acknowledgement(self, Py_ssize_t mark) except -1:
+        """A no-op's reply acknowledges the quiet writes before it, so it waits for the AOF as theirs would."""
+        if self.engine.gate.written > self.engine.gate.committed and self.fd >= 0:
+            self.hold(mark, self.engine.gate.written, True)
+        return ANSWERED
+
+    cdef int run_flush(self) except -1:
+        self.shared.counters.cmd_flush += 1
+        if self.request.exptime <= 0:
+            return self.flush()
+        self.shared.flush_due_ms = expires_at(self.keyspace.now_ms, self.request.exptime)
+        return self.say_either(b"OK")
 
     cdef int run_each(self, Request *request) except -1:
         """`gat` with each of its keys: to those who listen it is as many commands."""
@@ -494,14 +539,21 @@ cdef class MemcachedSession(Session):
         return self.say(b"END")
 
     cdef int run_refused(self, Request *request) except -1:
-        cdef Py_ssize_t mark = self.out.used_bytes
-        if request.refusal == TOO_LARGE:
-            self.shared.counters.store_too_large += 1
-            if request.verb == VERB_SET or request.verb == VERB_META_SET:  # whoever reads it shall not take the old value for this one
-                if self.run_arguments([b"del", span_bytes(self.argv[1])]) == STALLED:
-                    return STALLED
-                self.rewind(mark)
+        if request.refusal == TOO_LARGE and self.drop_too_large() == STALLED:
+            return STALLED
         return self.say(request.refusal)
+
+    cdef int drop_too_large(self) except -1:
+        """A refused `set` deletes the old value, so that no reader takes it for the new one."""
+        cdef Py_ssize_t mark = self.out.used_bytes
+        cdef Py_ssize_t held_bytes = self.holds.used_bytes
+        self.shared.counters.store_too_large += 1
+        if self.request.verb == VERB_SET or self.request.verb == VERB_META_SET:
+            if self.run_arguments([b"del", span_bytes(self.argv[1])]) == STALLED:
+                return STALLED
+            self.rewind(mark)
+            self.holds.used_bytes = held_bytes
+        return ANSWERED
 
     cdef int run_asked(self) except -1:
         cdef bytes text
@@ -545,7 +597,7 @@ cdef class MemcachedSession(Session):
             return STALLED
         if self.out.used_bytes > mark and self.out.data[mark] == 43:  # '+'
             self.rewind(mark)
-            self.say(b"OK")
+            self.say_either(b"OK")
         return 0
 
 
@@ -555,6 +607,12 @@ cdef int64_t expires_at(int64_t now_ms, int64_t exptime) noexcept nogil:
     if exptime < 0:
         return 0
     return exptime * 1000 if exptime > RELATIVE_S_MAX else now_ms + exptime * 1000
+
+
+cdef bint _lists_items(Span first, Span second) noexcept nogil:
+    if word_is(first, b"stats", 5):
+        return word_is(second, b"cachedump", 9)
+    return word_is(first, b"lru_crawler", 11) and word_is(second, b"metadump", 8)
 
 
 cdef Verb _verb_of(Span word) noexcept nogil:

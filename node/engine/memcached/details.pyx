@@ -8,6 +8,7 @@ What answers a request is replaced by something that counts and then calls it, s
 from libc.string cimport memchr
 
 from node.engine.memcached.conversation cimport (
+    FUNCTION_COUNT,
     VERB_CAS,
     VERB_COUNT,
     VERB_DELETE,
@@ -18,6 +19,7 @@ from node.engine.memcached.conversation cimport (
     Memcached,
     MemcachedSession,
     Verb,
+    function_index,
     verb_fn,
 )
 from node.engine.data.keyspace cimport Key
@@ -36,7 +38,7 @@ cdef enum:  # places in the counts of a prefix
 
 cdef class Details:
     cdef Memcached memcached
-    cdef void *answers[VERB_COUNT]  # of requests that are counted
+    cdef void *answers[FUNCTION_COUNT]  # of requests that are counted
     cdef dict counts
     cdef readonly bint counting
 
@@ -47,16 +49,16 @@ cdef class Details:
 
     def count(self, bint counting):
         """Begins, or ends. What was counted stays."""
-        cdef Verb verb
+        cdef int index
         if counting == self.counting:
             return
         self.counting = counting
-        for verb in COUNTED:
+        for index in range(FUNCTION_COUNT):
+            if index % VERB_COUNT not in COUNTED:
+                continue
             if counting:
-                self.answers[<int> verb] = self.memcached.functions[<int> verb]
-                self.memcached.answer(verb, <void *> _count)
-            else:
-                self.memcached.answer(verb, self.answers[<int> verb])
+                self.answers[index] = self.memcached.functions[index]
+            self.memcached.functions[index] = <void *> _count if counting else self.answers[index]
 
     def clear(self):
         """As if nothing had been counted."""
@@ -105,4 +107,4 @@ cdef int _count(MemcachedSession s) except -1:
             details.note(key.name, GETS)
             if entry != NULL and entry_type(entry) == TYPE_STRING:
                 details.note(key.name, HITS)
-    return (<verb_fn> details.answers[<int> verb])(s)
+    return (<verb_fn> details.answers[function_index(s)])(s)

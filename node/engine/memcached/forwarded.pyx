@@ -10,7 +10,7 @@ whoever knows only Redis's protocol finds.
 
 from libc.stdint cimport uint64_t
 
-from node.engine.memcached.conversation cimport Memcached, MemcachedSession
+from node.engine.memcached.conversation cimport UNDECIDED, Memcached, MemcachedSession
 from node.engine.memory.buf cimport buf_append
 from node.engine.memory.span cimport Span
 from node.engine.requests.registry cimport Registry
@@ -58,6 +58,7 @@ cdef int _memcached(Session s) except -1:
     guest.user = s.user
     guest.authenticated = s.authenticated
     guest.asking = s.asking
+    guest.protocol = UNDECIDED  # the connection carries the requests of many clients
     guest.refused = None
     guest.stalled = False
     guest.rewind(0)  # of one that broke
@@ -71,7 +72,7 @@ cdef int _memcached(Session s) except -1:
         return s.reply_error_bytes(guest.refused)
     if taken_bytes == 0 or guest.closing:
         del s.notes[GUEST]
-        return s.reply_error("ERR incomplete memcached text protocol request")
+        return s.reply_error("ERR incomplete memcached request")
     resp_prefixed(&s.out, 36, guest.out.used_bytes + guest.pinned_bytes)
     if guest.pins.used_bytes > 0:  # large values go out from where they lie
         guest.move_pins(0, PY_SSIZE_T_MAX, s.out.used_bytes)

@@ -1,4 +1,4 @@
-"""Somebody who speaks memcached's text protocol, and takes the whole cluster for one server.
+"""A client that speaks memcached's text or binary protocol, and takes the whole cluster for one server.
 
     get a b        MEMCACHED "get a"  a      to the node that has it
                    MEMCACHED "get b"  b
@@ -11,20 +11,26 @@ A client like those of Redis's protocol in all but the words: its requests go th
 Requests are found, and refused, by the conversation that a node has with such clients.
 """
 
-from libc.string cimport memchr
+from libc.string cimport memchr, memcpy
 
+from node.engine.memcached.binary cimport plain_login, text_words, translate, translate_value
 from node.engine.memcached.conversation cimport (
+    BINARY,
+    BINARY_HEADER_BYTES,
+    BINARY_REQUEST,
     FRAME_BROKEN,
     FRAME_MORE,
-    VERB_ASK,
     VERB_FLUSH_ALL,
     VERB_GAT,
     VERB_GATS,
     VERB_GET,
     VERB_GETS,
+    VERB_LIST,
+    VERB_LOG_IN,
     VERB_META_DEBUG,
     VERB_META_GET,
     VERB_QUIT,
+    VERB_REFUSED,
     VERB_VERSION,
     Memcached,
     MemcachedSession,
@@ -61,6 +67,7 @@ cdef class MemcachedClient(Client):
     # Of the request that is being sent:
     cdef Span key
     cdef int first_key  # how many words stand before its keys
+    cdef bint asks_for_value  # Python answers a `get`
 
     def speak(self, Memcached memcached not None):
         """Before its first word: what all such clients of this process share."""
@@ -84,8 +91,10 @@ cdef class MemcachedClient(Client):
             if self.first != self.next:
                 return self._wait_for_replies(0)
             self.closing = True
-            self.close_reason = "it does not speak memcached's text protocol"
+            self.close_reason = "it does not speak memcached's protocol"
             return UNFINISHED
+        if own.protocol == BINARY:
+            memcpy(own.header, line.header, BINARY_HEADER_BYTES)
         self.argv = own.parser.argv
         self.argc = line.argc
         self.reply_mode = REPLIES_SKIP if line.quiet else REPLIES_ON
@@ -97,11 +106,12 @@ cdef class MemcachedClient(Client):
 
     cdef int _take_line(self, Line *line, Span raw) except -1:
         cdef MemcachedSession own = self.own
-        cdef int first_key = 2 if line.verb == VERB_GAT or line.verb == VERB_GATS else 1
+        cdef int first_key = 2 if own.protocol != BINARY and (line.verb == VERB_GAT or line.verb == VERB_GATS) else 1
         cdef int outcome
         cdef bint reads
         if (
             line.bad_value
+            or line.verb == VERB_REFUSED
             or (line.refusal != NULL and line.swallow_bytes == 0)
             or VERB_VERSION <= line.verb <= VERB_QUIT
             or not (own.authenticated or self.engine.default_user.open)
@@ -113,7 +123,7 @@ cdef class MemcachedClient(Client):
             own.argc = self.argc
             if not (<reads_fn> own.shared.reads_meta)(own):  # it has said what is wrong, and says so again
                 return self._answer(line, raw)
-        if line.verb == VERB_ASK or line.verb == VERB_FLUSH_ALL or (line.verb <= VERB_GETS and self._asks_for_nodes()):
+        if VERB_FLUSH_ALL <= line.verb <= VERB_LIST or (line.verb <= VERB_GETS and self._asks_for_nodes()):
             return self._hand_line_to_python(line, raw)
         if self.argc <= first_key:
             return self._answer(line, raw)
@@ -140,6 +150,8 @@ cdef class MemcachedClient(Client):
         cdef Py_ssize_t taken_bytes = 0
         cdef bint known = own.authenticated
         cdef Span value = self.argv[self.argc - 1] if self.argc > 0 else span_of(NULL, 0)
+        cdef Span mechanism = self.argv[1] if self.argc > 1 else value
+        cdef long long errors = own.shared.counters.auth_errors
         own.rewind(0)
         if self.first != self.next:
             return self._wait_for_replies(0)
@@ -150,15 +162,22 @@ cdef class MemcachedClient(Client):
         if own.closing:
             self.closing = True
             self.close_reason = own.close_reason
-        if own.authenticated and not known:
-            self.user = own.user
-            self.authenticated = True
-            self.pool.handle_in_python(self, "memcached|login", [span_bytes(value)])
+        if line.verb == VERB_LOG_IN and self.argc == 3 and own.shared.counters.auth_errors == errors:
+            name, password = plain_login(mechanism, value)
+        elif own.authenticated and not known:
+            name, _blank, password = span_bytes(value).strip(b" ").partition(b" ")
+            password = password.strip(b" ")
+        else:
+            return TAKEN
+        self.user = own.user
+        self.authenticated = True
+        self.pool.handle_in_python(self, "memcached|login", [name, password])
         return TAKEN
 
     cdef int _hand_line_to_python(self, Line *line, Span raw) except -1:
         cdef Span last = self.argv[self.argc - 1]
-        if last.len_bytes > 5 and word_is(span_of(last.at, 5), b"HTTP/", 5):
+        cdef bint binary = self.own.protocol == BINARY
+        if not binary and last.len_bytes > 5 and word_is(span_of(last.at, 5), b"HTTP/", 5):
             return self._answer(line, raw)
         if self.first != self.next:
             return self._wait_for_replies(0)
@@ -166,7 +185,9 @@ cdef class MemcachedClient(Client):
         self.engine.counters.commands += 1
         self.engine.python_calls += 1
         self.blocked = True
-        self.pool.handle_in_python(self, "memcached", self.arguments())
+        self.asks_for_value = line.verb <= VERB_GETS
+        words = text_words(line, self.argv) if binary and not self.asks_for_value else self.arguments()
+        self.pool.handle_in_python(self, "memcached", words)
         return TAKEN
 
     cdef int _keep_request(self, Span raw) except -1:
@@ -194,9 +215,17 @@ cdef class MemcachedClient(Client):
     # --------------------------------------------------------------------------------------------- replies
 
     cdef int _write_reply(self, Span reply) except -1:
-        if reply.at[0] == 45:
-            return self._say_error(span_bytes(span_of(reply.at + 1, reply.len_bytes - 3)))
-        return buf_append_span(&self.out, _inside(reply))
+        cdef Request *request
+        cdef const unsigned char *asked
+        if reply.at[0] != 45:
+            return buf_append_span(&self.out, _inside(reply))
+        text = span_bytes(span_of(reply.at + 1, reply.len_bytes - 3))
+        if self.own.protocol != BINARY:
+            return self._say_error(text)
+        # The oldest request is the one that is answered. Its first byte above 127 is the magic of its header.
+        request = &self.requests[self.first & (self.room - 1)]
+        asked = <const unsigned char *> memchr(self.kept.data + (request.at_bytes - self.kept_from), BINARY_REQUEST, request.len_bytes)
+        return translate(&self.out, asked, in_our_words(text))
 
     cdef int _write_joined(self, Request *head) except -1:
         """The values of all parts, or the first error."""
@@ -215,12 +244,24 @@ cdef class MemcachedClient(Client):
         return buf_append(&self.out, b"END\r\n", 5)
 
     cdef int _say_error(self, bytes text) except -1:
+        if self.own.protocol == BINARY:
+            return translate(&self.out, self.own.header, in_our_words(text))
         text = in_our_words(text) + b"\r\n"
         return buf_append(&self.out, PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text))
 
     def finish(self, bytes reply not None):
         """Answers the line that Pool.handle_in_python was told of; an error may come as a node words it."""
-        Client.finish(self, in_our_words(reply[1:-2]) + b"\r\n" if reply.startswith(b"-") else reply)
+        cdef MemcachedSession own = self.own
+        failed = reply.startswith(b"-")
+        if failed:
+            reply = in_our_words(reply[1:-2]) + b"\r\n"
+        if own.protocol == BINARY:
+            if self.asks_for_value and not failed:
+                translate_value(&own.out, own.header, reply)
+            else:
+                translate(&own.out, own.header, reply)
+            reply = own.take_output()
+        Client.finish(self, reply)
 
     cdef int _refuse(self, bytes text) except -1:
         self.engine.count_error(text.split(b" ", 1)[0])

@@ -41,7 +41,7 @@ def test_pieces_add_up() -> None:
 
 
 def test_a_client_that_speaks_something_else_is_hung_up_on() -> None:
-    for data in (b"\x80\x00\x00\x01", b"x" * 3_000, b"set " + b"k" * 3_000, b"POST / HTTP/1.1\r\nget k\r\n"):
+    for data in (b"x" * 3_000, b"set " + b"k" * 3_000, b"POST / HTTP/1.1\r\nget k\r\n"):
         session = Ours().connect()
         assert session.feed(data) == b""
         assert session.closing, data

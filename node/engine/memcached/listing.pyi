@@ -1,0 +1,3 @@
+from node.engine.memcached.conversation import Memcached
+
+def install(memcached: Memcached) -> None: ...
