@@ -80,6 +80,7 @@ from deploy.local.supervision import (
 from deploy.local.tls_files import process_settings
 from deploy.local.unsaved import Unsaved, find_unsaved, mark_stopping
 from gossip.pacing import pause_ms
+from gossip.state import STATE_FILE
 from node.cluster.announcement import announced
 from node.config.config import Config, ConfigError, StartError
 
@@ -129,6 +130,12 @@ def process_words(plan: ClusterPlan, process: ProcessPlan) -> list[str]:
 def process_argv(plan: ClusterPlan, process: ProcessPlan) -> list[str]:
     """The command line of a process of the cluster."""
     return grapevine_argv(process_words(plan, process))
+
+
+def _seed_with_state(plan: ClusterPlan) -> int:
+    """Processes with empty directories would form a cluster of their own around a seed that is empty too."""
+    kept = (each.port for each in plan.nodes() if (plan.process_directory(each) / STATE_FILE).exists())
+    return next(kept, plan.seed)
 
 
 def clear_directory(directory: Path) -> None:
@@ -205,7 +212,7 @@ class Launcher:
         fork_server: ForkServer | None = None,
         fork_later: bool = True,
     ) -> None:
-        self.plan = plan
+        self.plan = replace(plan, seed=_seed_with_state(plan))
         self.record = record
         self.reporter = reporter
         self._log_bytes_max = log_bytes_max
