@@ -34,9 +34,11 @@ from chaos.lifecycle.region import Region, until
 from chaos.lifecycle.world import World
 from client.node_view import NodeView
 from client.ports import BUS_OFFSET
+from client.survivors import survey_members
 from client.topology import parse_info
 from deploy.local.processes import ProcessKey, is_alive, send_signal
 from deploy.local.tls_files import ca_file
+from gossip.recovery_plan import find_survivors
 
 PORTS: Final = 20  # of a region's nodes, from its first one
 
@@ -126,6 +128,31 @@ class KillAll(Event):
         await region.tell(region.nodes, "CONFIG", "SET", "appendfsync", "always")
         await world.writers.progress(50)
         await _kill(region.record.launcher, *(each.key for each in region.record.started))
+        await region.up()
+
+
+class Recover(Event):
+    """All machines but one node of each shard are lost for good. After the recovery, empty ones join."""
+
+    name = "recover"
+
+    async def happen(self, world: World, rng: Random) -> None:
+        region = world.region
+        copies = [[primary, *region.replicas_of(primary)] for primary in region.primaries]
+        survivors = [rng.choice(each) for each in copies]
+        ports = {each.address.port for each in survivors}
+        lost = [each for each in region.record.started if each.port not in ports]
+        async with world.writers.held():  # with write-quorum 1, a slow replica may lack acknowledged writes
+            await replicated(region)
+            await _kill(region.record.launcher, *(each.key for each in lost))
+        with region.entered():
+            survey = await survey_members(survivors[0].address)
+        # Among many shards, the survivors may happen to be a majority.
+        if not find_survivors(list(survey.reports.values())).have_majority:
+            for each in lost:
+                shutil.rmtree(region.directory / each.name)
+            region.nodes.sort(key=lambda each: each.address.port not in ports)  # commands ask the first
+            await region.command("recover", *region.access, "--yes")
         await region.up()
 
 
@@ -428,5 +455,6 @@ EVENTS: Final[dict[str, Event]] = {
         Upgrade(), PlannedFailover(), KillPrimary(), KillReplica(), KillAll(), RestartFromLog(),
         RestartFromSnapshot(), Rewrite(), CutLinks(), Partition(), SlowFullSync(), ScaleOut(), ScaleIn(),
         Backup(), Restore(), RestoreFromLogs(), Flush(), Eviction(), FullDisk(), Promote(), Switch(),
+        Recover(),
     )
 }  # fmt: skip
