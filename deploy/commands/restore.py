@@ -99,6 +99,8 @@ async def fill(
     keys = sum(primary.number("keys") for primary in primaries)
     gone = f"; {expired} had expired" if expired else ""
     reporter.note(f"restored {keys} keys from {source.place} into {len(primaries)} shards{gone}")
+    if source.manifest is not None and source.manifest.lost_slots:
+        reporter.note(f"slots {source.manifest.lost_slots} are empty: they were lost before this backup")
 
 
 async def _open(address: Address, reporter: Reporter, options: Sequence[str]) -> list[Primary]:

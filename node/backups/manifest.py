@@ -68,6 +68,7 @@ class Manifest:
         time_ms: the moment, in Unix time.
         grapevine: version that wrote it.
         databases: how many are needed to hold it.
+        lost_slots: of shards without a surviving copy, in the backup of a cluster that had no majority.
     """
 
     cluster: str
@@ -76,6 +77,7 @@ class Manifest:
     cluster_mode: bool
     databases: int
     shards: tuple[ShardFile, ...]
+    lost_slots: str = ""
 
     @property
     def keys(self) -> int:

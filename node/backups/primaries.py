@@ -101,6 +101,7 @@ def manifest_of(primaries: Sequence[Primary], parts: Sequence[ShardFile]) -> Man
         cluster_mode=bool(first.number("cluster")),
         databases=1 + max(primary.number("database-max") for primary in primaries),
         shards=tuple(parts),
+        lost_slots=str(first.facts.get("lost-slots", "")),
     )
 
 

@@ -19,6 +19,7 @@ from client.survivors import survey_members
 from client.topology import Address
 from deploy.commands.backup import backup
 from deploy.commands.recover import recover
+from deploy.commands.restore import restore
 from deploy.commands.status import status
 from deploy.commands.verify import verify
 from deploy.local.processes import is_alive, send_signal
@@ -26,11 +27,13 @@ from deploy.local.record import read_record
 from deploy.screen import Screen
 from gossip.recovery_plan import RecoveryUnclear, plan_recovery
 from gossip.slots import slot_of
+from gossip.state import STATE_FILE, decode_state
 from gossip.votes import VOTERS, VoterSet
 from node.backups.manifest import parse_manifest
 from tests.cluster.access import HOST, connect, logged_in
-from tests.cluster.local import LocalCluster, grapevine, raw, running_cluster
-from tests.oracle import RedisServer
+from tests.cluster.group import running_group
+from tests.cluster.local import LocalCluster, grapevine, process, raw, running_cluster
+from tests.oracle import NodeServer, RedisServer
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -44,14 +47,14 @@ def ask(port: int, *words: object, **options: object):
         return client.execute_command(*words)
 
 
-def eventually(condition: Callable[[], object], what: str, cluster: LocalCluster):
+def eventually(condition: Callable[[], object], what: str, cluster: LocalCluster | None = None):
     def holds():
         try:
             return condition()
         except redis.RedisError:
             return False
 
-    return wait_until(holds, what, within_s=WITHIN_S, describe=cluster.logs)
+    return wait_until(holds, what, within_s=WITHIN_S, describe=cluster and cluster.logs)
 
 
 def survey(port: int):
@@ -71,8 +74,8 @@ def choose_survivors(cluster: LocalCluster) -> list[int]:
     return [min(lines, key=lambda line: line.id in voting).address.port for lines in shards]
 
 
-def kill(cluster: LocalCluster, ports: Iterable[int]) -> None:
-    keys = [each.key for each in read_record(cluster.directory).started if each.port in ports]
+def kill(directory: Path, ports: Iterable[int]) -> None:
+    keys = [each.key for each in read_record(directory).started if each.port in ports]
     for key in keys:
         send_signal(key, signal.SIGKILL)
     wait_until(lambda: not any(map(is_alive, keys)), "they have ended")
@@ -162,7 +165,7 @@ def test_survivors_recover_twice_with_all_their_state(tmp_path: Path, capsys, mo
         assert {each.port for each in survey(router).addresses.values()} == {router, *survivors}
         assert values(survivors) == expected
         assert operator.run(status, router, as_json=False)[0] == 0
-        kill(cluster, lost)
+        kill(cluster.directory, lost)
 
         # Each register is still there, and can change.
         for port in (router, *survivors):
@@ -179,7 +182,7 @@ def test_survivors_recover_twice_with_all_their_state(tmp_path: Path, capsys, mo
             eventually(lambda: values(survivors) == dict.fromkeys(KEYS, b"3"), "it follows", cluster)
 
             # The second time a whole shard is lost.
-            kill(cluster, (router, second))
+            kill(cluster.directory, (router, second))
             eventually(lambda: len(ask(first, "INFO")["grapevine_voters_down"]) == 2, "both", cluster)
             eventually(lambda: not ask(first, "INFO")["grapevine_reaches_majority"], "no majority", cluster)
             code, said = operator.run(status, first, as_json=True)
@@ -192,6 +195,7 @@ def test_survivors_recover_twice_with_all_their_state(tmp_path: Path, capsys, mo
             assert (code, "slots 8192-16383 NOT SAVED" in said) == (0, True), said
             manifest = parse_manifest((tmp_path / "saved" / "manifest.json").read_bytes())
             assert manifest.keys == sum(slot_of(key.encode()) < 8192 for key in KEYS)
+            assert manifest.lost_slots == "8192-16383"
             assert verify([tmp_path / "saved"], None, Screen(), "") == 0
 
             monkeypatch.setattr("sys.stdin", io.StringIO("no\nyes\n"))
@@ -203,3 +207,42 @@ def test_survivors_recover_twice_with_all_their_state(tmp_path: Path, capsys, mo
             writer.hset(KEYS[0], "n", 4)
             expected = {**dict.fromkeys(KEYS, b"3"), KEYS[0]: b"4"}
             eventually(lambda: values([first]) == expected, "it follows again, with all slots", cluster)
+
+
+def test_a_group_recovers_from_the_disk_of_its_primary(tmp_path: Path, capsys) -> None:
+    """All machines lose power and one comes back. Its node waits for the others, and answers LOADING."""
+    directory, operator = tmp_path / "group", Operator(capsys)
+    settings = ("--set", "appendonly=yes", "--set", "appendfsync=always", "--set", "write-durability=quorum")
+    with running_group(directory, "--no-restart", *settings) as group:
+        eventually(lambda: ask(group.primary, "SET", "kept", 1, db=3), "a write")
+        port = group.info(group.primary)["tcp_port"]
+        state_file = directory / f"node-{port}" / STATE_FILE
+
+        def saved() -> bool:
+            state = decode_state(state_file.read_bytes(), "")
+            voters = VoterSet.from_wire(state["registers"]["acceptor"]["voter_set"])
+            return (
+                len(voters.voters) == len(state["members"]) == 3 and "slots" in state["registers"]["decided"]
+            )
+
+        eventually(saved, "its state file has the whole group")
+        kill(directory, (*group.nodes, group.router))
+    words = ("node", "--port", str(port), "--dir", str(directory / f"node-{port}"), *settings)
+    with process(*words, "--set", "replication-group=yes", log=tmp_path / "log"), NodeServer() as empty:
+        eventually(lambda: ask(port, "INFO")["grapevine_election_state"] == "returning", "it waits")
+        code, said = operator.run(status, port, as_json=False)
+        assert (code, "cannot reach a majority" in said, "grapevine recover" in said) == (1, True, True), said
+
+        code, said = operator.run(backup, port, tmp_path / "saved")
+        assert (code, "had not reached this node's disk" in said) == (0, True), said
+        assert operator.run(restore, empty.port, [tmp_path / "saved"], None)[0] == 0
+        assert ask(empty.port, "GET", "kept", db=3) == b"1"
+
+        for order in (b"", b"\x94\x01\x90\x80\xc2"):
+            with pytest.raises(redis.ResponseError, match="not applied"):
+                ask(port, "GRAPEVINE", "CLUSTER", "RECOVERY", "APPLY", order)
+        code, said = operator.run(recover, port, agreed=True)
+        assert (code, "CONFIG SET write-quorum 1" in said) == (0, True), said
+        assert ask(port, "GET", "kept", db=3) == b"1"
+    with process(*words, "--set", "replication-group=yes", "--set", "write-quorum=1", log=tmp_path / "log"):
+        assert eventually(lambda: ask(port, "INCR", "kept", db=3), "it serves after a restart") == 2
