@@ -8,6 +8,8 @@ from libc.stdint cimport UINT64_MAX, uint8_t, uint32_t
 from libc.string cimport memchr, memcpy, memmove, strlen
 
 from node.engine.memory.buf cimport Buf, buf_append, buf_free, buf_reserve
+from node.engine.memory.checkpoints cimport checkpoint_quietly
+from node.engine.memory.long_copy cimport PIECE_BYTES
 from node.engine.memory.entry cimport TYPE_STREAM, entry_object, entry_type
 from node.engine.memory.run cimport Item, item_text, run_next
 from node.engine.memory.span cimport int64_to_bytes, span_of, span_to_int64
@@ -209,14 +211,18 @@ cdef int64_t _reply_backwards(Session s, const Stream *stream, StreamId least, S
 
 cdef int close_array(Session s, Py_ssize_t mark, int64_t count, char prefix) except -1:
     cdef uint8_t head[24]
-    cdef Py_ssize_t len_bytes
+    cdef Py_ssize_t len_bytes, end = s.out.used_bytes
     head[0] = <uint8_t> prefix
     len_bytes = 1 + int64_to_bytes(count, head + 1)
     head[len_bytes] = 13
     head[len_bytes + 1] = 10
     len_bytes += 2
     buf_reserve(&s.out, len_bytes)
-    memmove(s.out.data + mark + len_bytes, s.out.data + mark, <size_t> (s.out.used_bytes - mark))
+    while end - mark > PIECE_BYTES:
+        end -= PIECE_BYTES
+        memmove(s.out.data + end + len_bytes, s.out.data + end, PIECE_BYTES)
+        checkpoint_quietly(PIECE_BYTES // 4)
+    memmove(s.out.data + mark + len_bytes, s.out.data + mark, <size_t> (end - mark))
     memcpy(s.out.data + mark, head, <size_t> len_bytes)
     s.out.used_bytes += len_bytes
     return 0

@@ -13,6 +13,7 @@ A command that has taken the last element of a collection has deleted it: `del` 
 Source: https://redis.io/docs/latest/develop/use/keyspace-notifications/
 """
 
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly
 from node.engine.memory.span cimport span_of
 from node.engine.requests.expiry_options cimport expiry_unit
 
@@ -29,7 +30,12 @@ def events_of_write(str name, list keys, dict removed):
         removed: (database, key) of those that it has deleted.
     """
     if name in ("del", "unlink"):  # some may not have been there
-        return [each for each in dict.fromkeys(keys) if each[:2] in removed]
+        gone = {}
+        for each in keys:
+            checkpoint_quietly(2 * LOOKUP_WORK)
+            if each[:2] in removed:
+                gone[each] = None
+        return list(gone)
     return keys[::-1] if name in MOVES else keys
 
 

@@ -24,6 +24,7 @@ from node.engine.requests.tracking cimport Tracker, Tracking
 from node.engine.requests.key_events import events_of_write, events_of
 from node.engine.requests.pubsub import publish_notification
 
+cdef Py_ssize_t KEYS_PER_BATCH = 32768  # whose events are built without a checkpoint
 cdef dict ESCAPES = {
     7: b"\\a", 8: b"\\b", 9: b"\\t", 10: b"\\n", 13: b"\\r", 34: b'\\"', 92: b"\\\\",
 }
@@ -225,9 +226,13 @@ cdef class Listeners(HotKeys):
             self.due = True
         if not self._classes or self.pubsub.subscription_count == 0:
             return 0
-        for kind, event, key, database in events_of(command.spec, session.arguments(), keys, made, removed, besides):
-            self._notify(kind, event, key, database)
-            checkpoint_quietly(8 * LOOKUP_WORK)
+        words = session.arguments()
+        for first in range(0, max(len(keys), 1), KEYS_PER_BATCH):
+            batch = keys[first : first + KEYS_PER_BATCH]
+            checkpoint_quietly(LOOKUP_WORK * len(batch))
+            for kind, event, key, database in events_of(command.spec, words, batch, made, removed, [] if first else besides):
+                self._notify(kind, event, key, database)
+                checkpoint_quietly(8 * LOOKUP_WORK)
         return 0
 
     def take_noted(self):
