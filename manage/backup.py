@@ -6,6 +6,7 @@ import shutil
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -14,6 +15,7 @@ from manage.groups import members_of, plan_of
 from manage.settings import ManagerSettings
 from manage.snapshots import UNFINISHED
 from manage.state import Group, ManagerState, ManagerStateError, Snapshot, encode, load, save, state_file
+from node.persistence.disk import Files
 
 SAMPLES_FILE: Final = "samples.db"
 _KEPT: Final = ("secret", "encryption.key", "prices.json", "tls", "topics", "buckets")
@@ -23,17 +25,28 @@ def back_up(directory: Path, target: Path) -> ManagerState:
     """Copies a manager's directory, also while it runs. `target` appears when it is complete.
 
     Raises:
-        ManagerStateError, OSError: there is nothing to copy, or no place for it.
+        ManagerStateError: there is nothing to copy, or no place for it.
     """
     if target.exists():
         raise ManagerStateError(f"{target} exists already: name a new directory")
     state = _load(directory)
     beside = target.with_name(target.name + UNFINISHED)
     shutil.rmtree(beside, ignore_errors=True)
-    beside.mkdir(mode=0o700, parents=True)
-    _copy(state, directory, beside)
-    save(beside, encode(state))
-    beside.rename(target)
+    renamed = False
+    try:
+        beside.mkdir(mode=0o700, parents=True)
+        _copy(state, directory, beside)
+        save(beside, encode(state))
+        beside.rename(target)
+        renamed = True
+        Files().sync_directory(target.parent)
+    except (OSError, ManagerStateError) as error:
+        shutil.rmtree(target if renamed else beside, ignore_errors=True)
+        reason = error.strerror if isinstance(error, OSError) else error
+        place = f" ({error.filename})" if isinstance(error, OSError) and error.filename else ""
+        raise ManagerStateError(
+            f"cannot write {target}: {reason}{place}; the partial backup was removed"
+        ) from None
     return state
 
 
@@ -60,19 +73,19 @@ def _load(directory: Path) -> ManagerState:
             f"{state_file(directory)} is missing: this is not a manager's directory or backup"
         )
     state = load(directory)
-    state.snapshots = {name: each for name, each in state.snapshots.items() if each.status == "available"}
+    state.snapshots = {
+        name: replace(each, export="") for name, each in state.snapshots.items() if each.status == "available"
+    }
     return state
 
 
 def _copy(state: ManagerState, source: Path, target: Path) -> None:
     for snapshot in state.snapshots.values():
         folder = Path("snapshots", snapshot.folder)
-        shutil.copytree(source / folder, target / folder, dirs_exist_ok=True)
+        _copy_tree(source / folder, target / folder)
     for name in _KEPT:
-        if (source / name).is_dir():
-            shutil.copytree(source / name, target / name, dirs_exist_ok=True)
-        elif (source / name).exists():
-            shutil.copy2(source / name, target / name)
+        if (source / name).exists():
+            _copy_tree(source / name, target / name)
     try:
         with (
             closing(sqlite3.connect(source / SAMPLES_FILE)) as old,
@@ -81,6 +94,20 @@ def _copy(state: ManagerState, source: Path, target: Path) -> None:
             old.backup(new)
     except sqlite3.Error as error:
         raise ManagerStateError(f"cannot copy {source / SAMPLES_FILE}: {error}") from None
+
+
+def _copy_tree(source: Path, target: Path) -> None:
+    """Copies a file or a directory, and flushes the copy. Unlike copytree, it stops at an error."""
+    files = Files()
+    if source.is_dir():
+        files.make_directory(target)
+        shutil.copymode(source, target)
+        for each in source.iterdir():
+            _copy_tree(each, target / each.name)
+        files.sync_directory(target)
+    else:
+        files.copy_end(source, 0, target)
+        shutil.copystat(source, target)
 
 
 def _plan_groups(state: ManagerState, settings: ManagerSettings) -> Iterator[str]:

@@ -30,7 +30,7 @@ from manage.manager import Manager
 from manage.message_signatures import CERTIFICATE_PATH
 from manage.metrics_store import MetricsStore
 from manage.platform import Platform
-from manage.settings import NETWORK, PLACE_ADDRESSES, ManagerSettings
+from manage.settings import NETWORK, PLACE_ADDRESSES, USER_ID_FIELDS, ManagerSettings
 from manage.state import ManagerState, ManagerStateError, load
 from manage.step_executor import StepExecutor
 from manage.wire.dispatcher import Dispatcher
@@ -58,7 +58,12 @@ def build_parser() -> argparse.ArgumentParser:
         " with the same --dir to manage them again.",
     )
     parser.add_argument("--port", type=int, default=4566, metavar="P", help="port of the API (%(default)s)")
-    parser.add_argument("--host", default="127.0.0.1", metavar="H", help="address of the API (%(default)s)")
+    parser.add_argument(
+        "--host",
+        default="127.0.0.1",
+        metavar="H",
+        help="address of the API; *: all IPv4 and IPv6 addresses (%(default)s)",
+    )
     parser.add_argument(
         "--dir", type=Path, default=Path(".managed"), metavar="DIR", dest="directory",
         help="directory for the clusters and the manager's state (%(default)s)",
@@ -91,6 +96,11 @@ def build_parser() -> argparse.ArgumentParser:
         "--strict-capacity", action="store_true",
         help="refuse nodes whose memory limits would exceed this machine's memory",
     )  # fmt: skip
+    parser.add_argument(
+        "--s3", action="store_true",
+        help="export and import snapshots through the S3-compatible store that AWS_ENDPOINT_URL_S3 names, or"
+        " Amazon S3, with this process's AWS credentials",
+    )  # fmt: skip
     parser.add_argument("--url", metavar="URL", help="URL of the API for links in SNS messages")
     parser.add_argument(
         "--log-format", choices=("legacy", "json", "logfmt"), default="legacy",
@@ -98,11 +108,11 @@ def build_parser() -> argparse.ArgumentParser:
     )  # fmt: skip
     once = parser.add_mutually_exclusive_group()
     once.add_argument(
-        "--backup", type=Path, metavar="DIR",
+        "--backup", type=_directory, metavar="DIR",
         help="copy state, keys, metrics and snapshots of --dir to a new directory, and exit",
     )  # fmt: skip
     once.add_argument(
-        "--restore", type=Path, metavar="DIR", help="restore --dir from such a backup, and exit"
+        "--restore", type=_directory, metavar="DIR", help="restore --dir from such a backup, and exit"
     )
     pods = parser.add_argument_group("clusters as pods")
     pods.add_argument(
@@ -116,6 +126,14 @@ def build_parser() -> argparse.ArgumentParser:
         help="namespace for all pods (default: that of the context or of this pod)",
     )
     pods.add_argument("--image", metavar="I", help="image for all pods (default: that of this pod)")
+    pods.add_argument(
+        "--image-pull-secret", action="append", default=[], metavar="NAME", dest="pull_secrets",
+        help="Secret for pulling the image; can be repeated (default: those of this pod)",
+    )  # fmt: skip
+    pods.add_argument(
+        "--user-id", type=_user_ids, metavar="N", dest="user_ids",
+        help="user and group id of all pods, or `assigned` on OpenShift (default: this pod's, or 10001)",
+    )  # fmt: skip
     pods.add_argument(
         "--storage-class",
         default="",
@@ -136,6 +154,20 @@ def build_parser() -> argparse.ArgumentParser:
         help="stop the clusters when the manager stops; their files are kept",
     )
     return parser
+
+
+def _directory(text: str) -> Path:
+    if "://" in text:
+        raise argparse.ArgumentTypeError("name a local directory, and copy that to or from a store yourself")
+    return Path(text)
+
+
+def _user_ids(text: str) -> dict[str, int]:
+    if text == "assigned":
+        return {}
+    if not text.isdecimal() or not 0 < int(text) < 1 << 31:
+        raise argparse.ArgumentTypeError(f"{text}: give a number above 0, or `assigned`")
+    return dict.fromkeys(USER_ID_FIELDS, int(text))
 
 
 def _network(text: str) -> IPv4Network:
@@ -242,7 +274,8 @@ async def find_platform(
     try:
         return await open_kubernetes(
             settings, options.context, options.namespace, options.image, options.storage_class,
-            options.cluster_domain, beside_pods=options.pod_network,
+            options.cluster_domain, beside_pods=options.pod_network, pull_secrets=options.pull_secrets,
+            user_ids=options.user_ids,
         )  # fmt: skip
     except Refused as error:
         raise StartupError(f"--kubernetes: {error}") from None
@@ -261,9 +294,11 @@ async def run(options: argparse.Namespace, state: ManagerState, settings: Manage
     """Until a signal."""
     settings, platform = await find_platform(options, settings)
     keep_to_platform(state, settings)
-    listeners = await trio.open_tcp_listeners(options.port, host=options.host)
+    listeners = await trio.open_tcp_listeners(
+        options.port, host=None if options.host == "*" else options.host
+    )
     port = listeners[0].socket.getsockname()[1]
-    host = socket.getfqdn() if options.host in ("0.0.0.0", "::") else options.host
+    host = socket.getfqdn() if options.host in ("*", "0.0.0.0", "::") else options.host
     host = f"[{host}]" if ":" in host else host
     settings = replace(settings, url=(options.url or f"http://{host}:{port}").rstrip("/"))
     regions = {*options.other_regions, *(group.region for group in state.groups.values())} - {""}
@@ -302,7 +337,7 @@ async def run(options: argparse.Namespace, state: ManagerState, settings: Manage
                 "ready (pid %d): aws elasticache --endpoint-url http://%s:%d ...; in a browser"
                 " http://%s:%d/console",
                 os.getpid(),
-                *(options.host, port) * 2,
+                *(host, port) * 2,
             )
             async for _ in signals:
                 break
@@ -342,7 +377,7 @@ def main(argv: Sequence[str]) -> int:
             )
         settings = ManagerSettings(
             directory, read_secret(directory), options.region, options.network, options.cache_port,
-            options.strict_capacity, read_keys(options.encryption_key_file), secrets_of,
+            options.strict_capacity, read_keys(options.encryption_key_file), secrets_of, s3=options.s3,
         )  # fmt: skip
         if options.restore:
             print(*restore(options.restore, settings), f"start grapevine manage --dir {directory}", sep="\n")

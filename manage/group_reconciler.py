@@ -262,6 +262,16 @@ class GroupReconciler:
         if snapshot is not None:
             self._saved(snapshot.group, snapshot, outcome, now_s)
 
+    def exported(self, name: str, error: str, now_s: float) -> None:
+        """The export of a snapshot has ended; `error`: '' if it succeeded."""
+        snapshot = self.state.snapshots[name]
+        what = f"Export of snapshot {name} to {snapshot.export}-*.rdb"
+        snapshot.export = ""
+        if error:
+            self.note(snapshot.group, now_s, f"{what} failed: {error}", "SnapshotFailed")
+        else:
+            self.note(snapshot.group, now_s, f"{what} succeeded", "SnapshotComplete")
+
     def _saved(self, group: Group, snapshot: Snapshot, outcome: StepOutcome, now_s: float) -> None:
         if outcome.saved is not None:
             snapshot.status = "available"

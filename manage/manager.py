@@ -3,6 +3,7 @@
 run
 +- tend (per group)     observes the group, executes the next step, repeats
 +- keep                 scheduled snapshots, maintenance, removal of orphans
++- export               uploads snapshots to buckets, one at a time
 +- monitor              collects metrics each minute, evaluates alarms and scaling policies
 +- deliver              delivers SNS messages
 """
@@ -19,6 +20,8 @@ from typing import Final, TypeVar
 import trio
 
 from client.call import Refused
+from client.errors import Failed
+from manage.buckets import check_store, export_snapshot, names_store
 from manage.follow_executor import with_link
 from manage.group_reconciler import GroupReconciler
 from manage.groups import plan_of
@@ -79,6 +82,7 @@ class Manager:
                     first.start_soon(self._observe, group_id)
             task_status.started()
             nursery.start_soon(self._keep)
+            nursery.start_soon(self._export)
             nursery.start_soon(self._monitor)
             nursery.start_soon(self._deliver)
             while True:
@@ -101,6 +105,8 @@ class Manager:
         Raises:
             Fault: it was refused, and nothing has changed.
         """
+        if self._settings.s3 and names_store(operation, arguments):  # outside the lock: a store can be slow
+            await trio.to_thread.run_sync(check_store, operation, arguments, abandon_on_cancel=True)
         return await self._change(
             lambda: perform(self.reconciler, service, operation, arguments, time.time(), region)
         )
@@ -220,6 +226,31 @@ class Manager:
         for folder in await trio.to_thread.run_sync(self._snapshots.leftovers):
             if folder.removesuffix(UNFINISHED) not in self._folders_in_use():
                 await trio.to_thread.run_sync(self._snapshots.remove, folder)
+
+    async def _export(self) -> None:
+        while True:
+            changed = self._changed
+            snapshot = next((each for each in self.reconciler.state.snapshots.values() if each.export), None)
+            if snapshot is None:
+                await changed.wait()
+                continue
+            error = "" if self._settings.s3 else "the manager was restarted without --s3"
+            try:
+                if not error:
+                    await trio.to_thread.run_sync(
+                        export_snapshot, self._settings, snapshot, abandon_on_cancel=True
+                    )
+            except Failed as failure:
+                error = str(failure)
+            except OSError as failure:
+                error = f"cannot read {failure.filename or snapshot.name}: {failure.strerror}"
+            while True:  # a full disk must not repeat the upload
+                try:
+                    await self._change(partial(self.reconciler.exported, snapshot.name, error, time.time()))
+                    break
+                except Fault as fault:
+                    log.warning("%s", fault.message)
+                    await trio.sleep(RETRY_S)
 
     def _folders_in_use(self) -> set[str]:
         state = self.reconciler.state

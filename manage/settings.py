@@ -11,6 +11,7 @@ from typing import Final, Protocol
 from deploy.local.encryption_key import encryption_key
 from deploy.local.tls_files import ca_file
 
+USER_ID_FIELDS: Final = ("runAsUser", "runAsGroup", "fsGroup")
 ACCOUNT: Final = "000000000000"
 NETWORK: Final = IPv4Network("127.64.0.0/10")
 PLACE_ADDRESSES: Final = 512  # for one group: its router, and its nodes with room to grow
@@ -23,12 +24,17 @@ class Kubernetes:
     Attributes:
         storage_class: for volumes; '': the default class.
         cluster_domain: the DNS suffix of Services.
+        pull_secrets: the names of the Secrets for pulling the image.
+        user_ids: runAsUser, runAsGroup and fsGroup of pods; Kubernetes assigns those that are missing.
+            None: those of the manifests.
     """
 
     namespace: str
     image: str
     storage_class: str = ""
     cluster_domain: str = "cluster.local"
+    pull_secrets: tuple[str, ...] = ()
+    user_ids: Mapping[str, int] | None = None
 
     @property
     def domain(self) -> str:
@@ -49,6 +55,7 @@ class ManagerSettings:
         key_file: the keys for encryption at rest; None: a file in `directory`.
         access_keys: secrets by access key; None: signatures are not checked.
         kubernetes: None: clusters are local processes.
+        s3: buckets are in the store that the environment names, not in `directory`.
     """
 
     directory: Path
@@ -62,6 +69,7 @@ class ManagerSettings:
     kubernetes: Kubernetes | None = None
     url: str = ""  # where subscribers reach the API
     other_regions: tuple[str, ...] = ()  # for the secondaries of global datastores
+    s3: bool = False
 
     @property
     def places(self) -> int:

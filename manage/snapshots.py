@@ -75,7 +75,12 @@ def keep_automatic(reconciler: GroupReconciler, now_s: float) -> None:
         owner = reconciler.state.groups.get(snapshot.group.id)
         days = owner.snapshot_days if owner is not None else 0
         is_old = owner is None or snapshot.asked_s < now_s - max(1, days) * DAY_S
-        if is_old and snapshot.source == "automated" and snapshot.status != "creating":
+        if (
+            is_old
+            and snapshot.source == "automated"
+            and snapshot.status != "creating"
+            and not snapshot.export
+        ):
             del reconciler.state.snapshots[name]
             reconciler.state.tags.pop(f"snapshot:{name}", None)
 

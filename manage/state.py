@@ -80,7 +80,7 @@ class Group:
 
     Attributes:
         place: number of its block of addresses.
-        restore: its initial data: the directory of a snapshot, or snapshot files.
+        restore: its initial data: the directory of a snapshot, or the paths or URLs of snapshot files.
         tls: TLS is required of clients and nodes. offers_tls: clients may use TLS.
         tls_target: the TLS mode that it is changing to.
         told: the configuration last applied to its processes.
@@ -210,6 +210,7 @@ class Snapshot:
     Attributes:
         folder: unique, even if an earlier snapshot had the same name.
         group: the source group at the time of the snapshot.
+        export: while it is being exported, the URL that the names of its files begin with.
     """
 
     name: str
@@ -225,6 +226,11 @@ class Snapshot:
     member: str = ""  # the cache cluster of a replication group that the request named
     kms_key: str = ""
     failure: str = ""
+    export: str = ""
+
+    @property
+    def shown_status(self) -> str:
+        return "exporting" if self.export else self.status
 
 
 @dataclass(slots=True)

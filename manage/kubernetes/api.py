@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import ssl
 import warnings
 from collections.abc import AsyncIterator, Iterator, Mapping
@@ -55,6 +56,12 @@ def _api_errors(request: str, *more: type[Exception]) -> Iterator[None]:
         raise ApiError(NO_RESPONSE, text) from None
 
 
+def _provide_home() -> None:
+    """kr8s fails for an assigned user id without a home directory, because it looks for ~/.kube/config."""
+    if os.path.expanduser("~") == "~":
+        os.environ["HOME"] = "/"
+
+
 class KubernetesApi:
     """Reads and writes the objects of one namespace. Methods retry, and then raise ApiError.
 
@@ -87,6 +94,7 @@ class KubernetesApi:
                 warnings.simplefilter("ignore")  # about versions; our requests work with all of them
                 self._api = await kr8s.asyncio.api(context=self._context, namespace=self.namespace or None)
 
+        _provide_home()
         try:
             await with_retries(attempt)
         except LOGIN_FAILURES as error:

@@ -10,10 +10,9 @@ import logging
 import math
 import shutil
 import socket
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
-from pathlib import Path
 from typing import Final, cast
 
 import trio
@@ -38,11 +37,12 @@ from manage.kubernetes.pod_state import ZONE, address_of, is_ready, missing, num
 from manage.kubernetes.tunnels import Tunnels
 from manage.kubernetes.upkeep import FORM_S, POLL_S, Upkeep
 from manage.platform import Observe, PlatformStatus, Process
-from manage.settings import Kubernetes, ManagerSettings
+from manage.settings import USER_ID_FIELDS, Kubernetes, ManagerSettings
 from manage.state import AppliedConfig, Restart
 from manage.step_executor import LogReporter
 from manage.steps import Encrypt, Scale, Scaled, Start, StepOutcome
 from manage.tokens import renew_token_keys
+from node.config.s3_url import parse_location
 from node.version import GRAPEVINE_VERSION
 
 log = logging.getLogger("grapevine.manage")
@@ -67,25 +67,51 @@ async def open_kubernetes(
     cluster_domain: str,
     *,
     beside_pods: bool,
+    pull_secrets: Sequence[str] = (),
+    user_ids: Mapping[str, int] | None = None,
 ) -> tuple[ManagerSettings, Pods]:
     """Connects to Kubernetes and completes the settings. `grapevine manage --help` has the arguments.
+
+    A manager in a pod passes on its own image, pull secrets and user ids, unless the options name others.
 
     Raises:
         Refused: Kubernetes is unreachable or refuses.
     """
     api = KubernetesApi(context, namespace)
     await api.open()
-    cluster = Kubernetes(api.namespace, image or await _own_image(api), storage_class, cluster_domain)
+    own = await _own_spec(api, needed=not image)
+    cluster = Kubernetes(
+        api.namespace,
+        image or (own["containers"][0]["image"] if own else f"grapevine:{GRAPEVINE_VERSION}"),
+        storage_class,
+        cluster_domain,
+        tuple(pull_secrets or (each["name"] for each in own.get("imagePullSecrets", ()))),
+        _user_ids_of(own) if user_ids is None else user_ids,
+    )
     settings = replace(settings, kubernetes=cluster)
     return settings, Pods(settings, cluster, api, beside_pods=beside_pods or api.in_pod)
 
 
-async def _own_image(api: KubernetesApi) -> str:
-    """The image of this pod, or outside a pod the one that `make image` builds."""
+async def _own_spec(api: KubernetesApi, *, needed: bool) -> Object:
+    """The spec of the manager's pod; empty outside a pod."""
     if not api.in_pod:
-        return f"grapevine:{GRAPEVINE_VERSION}"
-    pod = await api.get("Pod", socket.gethostname())
-    return str(pod["spec"]["containers"][0]["image"])
+        return {}
+    try:
+        spec: Object = (await api.get("Pod", socket.gethostname()))["spec"]
+    except ApiError as error:
+        if needed or error.status != 404:  # a pod can have another host name, or another namespace
+            raise
+        return {}
+    return spec
+
+
+def _user_ids_of(spec: Object) -> dict[str, int] | None:
+    """The ids that admission has accepted for a pod. OpenShift puts the user into the container's context."""
+    if not spec:
+        return None
+    context = spec.get("securityContext", {}) | spec["containers"][0].get("securityContext", {})
+    ids = {name: context[name] for name in USER_ID_FIELDS if name in context}
+    return ids if ids.get("runAsUser") and "fsGroup" in ids else None  # never root, and volumes need a group
 
 
 class Pods:
@@ -223,7 +249,8 @@ class Pods:
     async def _restore(self, step: Start, observe: Observe) -> None:
         """Restores a snapshot. It can start over safely, because the group is not available yet."""
         keys = str(self._settings.encryption_keys()) if step.config.encrypts else ""
-        source = find_source([Path(each) for each in step.restore], files_with(keys))
+        places = [parse_location(each) for each in step.restore]
+        source = await trio.to_thread.run_sync(find_source, places, files_with(keys), abandon_on_cancel=True)
         with trio.move_on_after(FORM_S) as limit:
             while (observed := await observe()).troubles != (COMES,):  # noqa: ASYNC110  no event
                 await trio.sleep(POLL_S)

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from client.ports import BUS_OFFSET
 from deploy.local.plan import MEMCACHED, REPLICAS_MAX, SHARDS_MAX
+from manage.buckets import url_of_arn
 from manage.catalogue import CATALOGUE, GIB, EngineVersion
 from manage.groups import members_of, password_hash, plan_of
 from manage.operations.replicas import check_replica_count
@@ -370,12 +371,17 @@ def _restore(request: Request, source: Snapshot | None) -> list[str]:
     settings = request.reconciler.settings
     if source is not None:
         return [str(settings.snapshot_directory(source.folder))]
+    if settings.s3:
+        return [str(url_of_arn(arn)) for arn in request.list("SnapshotArns")]
     paths = []
     root = (settings.directory / "buckets").resolve()
     for arn in request.list("SnapshotArns"):
         path: Path = settings.bucket_path(arn).resolve()
         if not arn.startswith("arn:aws:s3:::") or not path.is_relative_to(root) or not path.is_file():
-            raise bad_value(f"SnapshotArns: {arn} maps to the file {path}, which does not exist")
+            raise bad_value(
+                f"SnapshotArns: {arn} maps to the file {path}, which does not exist. To read a real bucket,"
+                " start the manager with --s3"
+            )
         paths.append(str(path))
     return paths
 

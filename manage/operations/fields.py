@@ -19,7 +19,6 @@ REFUSED: Final = {
     "a group starts with new nodes; import data with SnapshotName": "CreateReplicationGroup.PrimaryClusterId",
     "migrate into a replication group": "*Migration.ServerlessCacheName",
     "take a snapshot, and create a cache cluster from it": "*.RetainPrimaryCluster",
-    "snapshot files are in the manager's directory, snapshots/NAME": "*.TargetBucket",
     "no other AWS service can be reached from here": "*.Integrations",
     "there is one account": "*.AccountId *.OwningAccount *.BillingViewArn",
     "there is no metric math; name one metric": (

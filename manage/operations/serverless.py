@@ -19,9 +19,9 @@ from manage.operations.creation import (
     user_group,
 )
 from manage.operations.replication_groups import change_engine, end, want_snapshot
-from manage.operations.request import Handlers, Request, moment, new_id, not_offered
+from manage.operations.request import Handlers, Request, moment, new_id
 from manage.operations.responses import encryption, endpoint
-from manage.operations.snapshots import copy_snapshot, remove_snapshot
+from manage.operations.snapshots import copy_snapshot, remove_snapshot, want_export
 from manage.scaling import NODE_GROUPS, SERVERLESS, target_key
 from manage.state import Group, ScalableTarget, Snapshot
 from manage.wire.faults import Fault, bad_value
@@ -209,7 +209,7 @@ def _describe_snapshot(request: Request, snapshot: Snapshot) -> Values:
         "ARN": request.arn("serverlesssnapshot", snapshot.name),
         "KmsKeyId": snapshot.kms_key or None,
         "SnapshotType": snapshot.source,
-        "Status": snapshot.status,
+        "Status": snapshot.shown_status,
         "CreateTime": moment(snapshot.taken_s or snapshot.asked_s),
         "BytesUsedForCache": str(sum(snapshot.shard_bytes)),
         "ServerlessCacheConfiguration": {
@@ -242,6 +242,12 @@ def copy(request: Request) -> Values:
     return {"ServerlessCacheSnapshot": _describe_snapshot(request, made)}
 
 
+def export(request: Request) -> Values:
+    snapshot = _snapshot(request)
+    want_export(request, snapshot, request.text("S3BucketName"), snapshot.name)
+    return {"ServerlessCacheSnapshot": _describe_snapshot(request, snapshot)}
+
+
 def describe_snapshots(request: Request) -> Values:
     if request.text("ServerlessCacheSnapshotName"):
         found = [_snapshot(request)]
@@ -269,7 +275,5 @@ HANDLERS: Final[Handlers] = {
     "CopyServerlessCacheSnapshot": copy,
     "DescribeServerlessCacheSnapshots": describe_snapshots,
     "DeleteServerlessCacheSnapshot": delete_snapshot,
-    "ExportServerlessCacheSnapshot": not_offered(
-        "snapshot files are in the manager's directory, snapshots/NAME: copy them from there"
-    ),
+    "ExportServerlessCacheSnapshot": export,
 }

@@ -1,10 +1,11 @@
-"""Snapshots: create, copy, describe, delete. Restoring is in creation.py."""
+"""Snapshots: create, copy, export, describe, delete. Restoring is in creation.py."""
 
 from __future__ import annotations
 
 from dataclasses import replace
 from typing import Final
 
+from manage.buckets import export_url
 from manage.catalogue import CATALOGUE, GIB
 from manage.groups import members_of, node_group_id, plan_of
 from manage.operations.cache_clusters import find_cluster
@@ -32,7 +33,7 @@ def _describe(request: Request, snapshot: Snapshot) -> Values:
     group = snapshot.group
     response: Values = {
         "SnapshotName": snapshot.name,
-        "SnapshotStatus": snapshot.status,
+        "SnapshotStatus": snapshot.shown_status,
         "SnapshotSource": snapshot.source,
         "CacheNodeType": group.node_type,
         "Engine": group.engine,
@@ -100,9 +101,28 @@ def create(request: Request) -> Values:
 
 def copy(request: Request) -> Values:
     source = find_snapshot(request, request.text("SourceSnapshotName"))
+    if bucket := request.text("TargetBucket"):
+        want_export(request, source, bucket, request.text("TargetSnapshotName"))
+        return {"Snapshot": _describe(request, source)}
     made = copy_snapshot(request, source, request.text("TargetSnapshotName"))
     request.tag("snapshot", made.name)
     return {"Snapshot": _describe(request, made)}
+
+
+def want_export(request: Request, source: Snapshot, bucket: str, name: str) -> None:
+    """Requests an export. As at AWS, it creates no new snapshot."""
+    if not request.reconciler.settings.s3:
+        raise bad_value(f"to export to the bucket {bucket}, start the manager with --s3 (docs/managed.md)")
+    if source.shown_status != "available":
+        raise Fault(
+            "InvalidSnapshotStateFault", f"Snapshot {source.name} is {source.shown_status}, not available"
+        )
+    if not name:
+        raise bad_value("TargetSnapshotName is empty")
+    url = str(export_url(bucket, name))
+    if any(each.export == url for each in request.state.snapshots.values()):
+        raise bad_value(f"another snapshot is being exported to {url}")
+    source.export = url
 
 
 def copy_snapshot(request: Request, source: Snapshot, name: str) -> Snapshot:
@@ -114,7 +134,7 @@ def copy_snapshot(request: Request, source: Snapshot, name: str) -> Snapshot:
     new_id(name, "TargetSnapshotName", 255)
     folder = new_folder(name, request.now_s)
     made = replace(
-        source, name=name, folder=folder, source="manual", status="creating", copy_of=source.folder
+        source, name=name, folder=folder, source="manual", status="creating", copy_of=source.folder, export=""
     )
     made.kms_key = snapshot_key(request, source.group)
     request.state.snapshots[name] = made
@@ -150,10 +170,11 @@ def delete(request: Request) -> Values:
 
 def remove_snapshot(request: Request, snapshot: Snapshot) -> None:
     """Forgets it; its files go soon after."""
-    if snapshot.status == "creating":
+    if snapshot.status == "creating" or snapshot.export:
+        doing = "exported" if snapshot.export else "created"
         raise Fault(
             "InvalidSnapshotStateFault",
-            f"Snapshot {snapshot.name} is being created: wait until it is available",
+            f"Snapshot {snapshot.name} is being {doing}: wait until it is available",
         )
     del request.state.snapshots[snapshot.name]
     for kind in ("snapshot", "serverlesssnapshot"):

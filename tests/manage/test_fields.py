@@ -26,7 +26,7 @@ from tests.manage.served import served
 from tests.manage.world import Driver, World
 
 service_of = cache(AwsService)
-NEVER = {*unsupported.HANDLERS, "ExportServerlessCacheSnapshot"}
+NEVER = {*unsupported.HANDLERS}
 PAGING = {"Marker", "MaxRecords", "NextToken", "MaxResults"}  # wire/model.py reads them
 # Kept or compared as a whole, and read when alarms ring or groups scale; Filter contains itself.
 WHOLE = (
@@ -106,7 +106,7 @@ def base_of(service, operation, known=VALUES):
 @cache
 def furnished():
     """A manager with one of everything, and the names that only it knows."""
-    driver = Driver(World(), ManagerSettings(Path("/nowhere"), "secret"))
+    driver = Driver(World(), ManagerSettings(Path("/nowhere"), "secret", s3=True))
 
     def make(operation, service="elasticache", **fields):
         made = driver.call(operation, service_of(service), **base_of(service, operation) | fields)

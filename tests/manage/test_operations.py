@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -380,3 +381,22 @@ def test_a_serverless_cache_has_one_address_and_scales_by_itself(driver: Driver)
     with pytest.raises(Fault) as refusal:
         driver.call("DescribeServerlessCaches", ServerlessCacheName="easy")
     assert refusal.value.name == "ServerlessCacheNotFoundFault"
+
+
+def test_a_snapshot_is_exported_only_with_a_store_and_stays_meanwhile(prod: Driver) -> None:
+    export = {"SourceSnapshotName": "monday", "TargetSnapshotName": "a", "TargetBucket": "bucket"}
+    stored = Driver(World(), replace(SETTINGS, s3=True))
+    stored.call("CreateReplicationGroup", **GOOD)
+    for each in (prod, stored):
+        each.settle()
+        each.call("CreateSnapshot", ReplicationGroupId="prod", SnapshotName="monday")
+        each.settle()
+    with pytest.raises(Fault, match="start the manager with --s3"):
+        prod.call("CopySnapshot", **export)
+    assert stored.call("CopySnapshot", **export)["Snapshot"]["SnapshotStatus"] == "exporting"
+    for operation, fields in (("CopySnapshot", export), ("DeleteSnapshot", {"SnapshotName": "monday"})):
+        with pytest.raises(Fault, match="export"):
+            stored.call(operation, **fields)
+    stored.reconciler.exported("monday", "", 1.0)
+    (snapshot,) = stored.call("DescribeSnapshots")["Snapshots"]
+    assert snapshot["SnapshotStatus"] == "available"

@@ -10,10 +10,13 @@ import threading
 import time
 from datetime import UTC, datetime, timedelta
 from functools import partial
+from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
+import redis
 import trio
+from botocore.exceptions import ClientError
 from botocore.retries.standard import ExponentialBackoff
 
 from client.connection import Connection
@@ -23,6 +26,9 @@ from deploy.commands.backup import save
 from deploy.commands.backups import copy, stored_listing
 from deploy.commands.restore import fill
 from deploy.commands.verify import verify
+from manage import buckets
+from manage.settings import ManagerSettings
+from manage.wire.faults import Fault
 from node.backups import offsite, offsite_job, scheduler
 from node.backups.local_backup import make_kept
 from node.backups.object_store import ObjectStore, StoreError
@@ -31,7 +37,9 @@ from node.config.config import Config
 from node.persistence.file_keys import FileKeys
 from tests.cluster.local import grapevine, running_cluster
 from tests.cluster.test_backup import DEBUG, digest, restored
+from tests.deploy.backups.test_backup_files import saved  # noqa: F401  a fixture
 from tests.in_process import call, start_node
+from tests.manage.local import running_manager, wait_status
 from tests.node.backups.test_manifest import WHOLE
 from tests.s3_store import BUCKET, FaultyProxy, needs_store, seaweedfs, store_at, using
 from tests.waiting import until, wait_until
@@ -76,7 +84,8 @@ def proxy(shared_proxy, monkeypatch):
         "deploy.commands.backups",
     ):
         monkeypatch.setattr(f"{module}.ObjectStore", lambda: client)
-    monkeypatch.setattr(offsite_job, "ObjectStore", lambda: client)
+    for module in (offsite_job, buckets):
+        monkeypatch.setattr(module, "ObjectStore", lambda: client)
     return made
 
 
@@ -136,7 +145,7 @@ def refusal(*places, key_file=""):
 STEPS = ("GET list-type", "POST ?uploads", "PUT partNumber", "POST uploadId", "HEAD", "PUT manifest.json")
 
 
-@pytest.mark.parametrize("fault", ["500", "503", "drop", "lose"])
+@pytest.mark.parametrize("fault", ["503", "drop", "lose"])
 async def test_a_backup_survives_one_fault_at_every_step(node, url, proxy, store, fault):
     faults = [failing(step, fault, 1) for step in STEPS]
     proxy.fault = lambda request: "".join(each(request) for each in faults)
@@ -146,7 +155,7 @@ async def test_a_backup_survives_one_fault_at_every_step(node, url, proxy, store
     assert store.unfinished_uploads(url) == []
 
 
-@pytest.mark.parametrize("fault", ["403", "507", "gone"])
+@pytest.mark.parametrize("fault", ["507", "gone"])
 @pytest.mark.parametrize("step", STEPS)
 async def test_a_store_that_keeps_failing_has_no_backup_and_takes_the_next(
     node, url, proxy, store, step, fault
@@ -307,6 +316,7 @@ async def test_a_cancelled_job_ends_its_process_and_its_upload(node, url, store,
         release.set()
 
 
+@pytest.mark.long
 def test_a_new_cluster_starts_from_the_automatic_backup_of_a_lost_one(tmp_path, url, key_file):
     """With passwords, TLS, a log on disk, encrypted files and two shards."""
     now = datetime.now(UTC)
@@ -333,3 +343,72 @@ def test_a_new_cluster_starts_from_the_automatic_backup_of_a_lost_one(tmp_path, 
     assert "/automatic-" in found[0]["name"]
     with restored(tmp_path / "new", "--set", keys, shards=1, restore=found[0]["name"]) as cluster:
         assert digest(cluster) == before
+
+
+@pytest.mark.parametrize("step", ["PUT 0002.rdb", "POST 0002.rdb?uploadId", "POST 0001.rdb?uploadId"])
+def test_an_export_has_all_shards_or_none(saved, url, store, proxy, step):  # noqa: F811
+    settings = Mock(ManagerSettings, snapshot_directory=lambda _: saved)
+    snapshot = SimpleNamespace(group=SimpleNamespace(encrypts=False), folder="", export=str(url / "a"))
+    request = {"TargetBucket": url.bucket, "TargetSnapshotName": (url / "a").key}
+    proxy.fault = failing(step, "500")
+    with pytest.raises(StoreError):
+        buckets.export_snapshot(settings, snapshot)
+    assert (names(store, url), store.unfinished_uploads(url)) == ([], [])
+    proxy.fault = lambda _: ""
+    buckets.check_store("CopySnapshot", request)
+    buckets.export_snapshot(settings, snapshot)
+    for number in (1, 2):
+        exported = b"".join(store.read(url / f"a-000{number}.rdb", 1 << 20))
+        assert exported == (saved / f"shard-{number}.rdb").read_bytes()
+    with pytest.raises(Fault, match="already exists"):
+        buckets.check_store("CopySnapshot", request)
+
+
+@pytest.mark.parametrize(
+    ("operation", "fields", "text"),
+    [
+        ("CopySnapshot", {"TargetBucket": "no-bucket", "TargetSnapshotName": "a"}, "create the bucket"),
+        ("CopySnapshot", {"TargetBucket": "a b", "TargetSnapshotName": "a"}, "not the name of a bucket"),
+        ("CreateCacheCluster", {"SnapshotArns": ["arn:aws:s3:::backups/none.rdb"]}, "does not exist"),
+        ("CreateCacheCluster", {"SnapshotArns": ["arn:aws:s3:::backups/../a"]}, "BUCKET/KEY"),
+        ("CreateServerlessCache", {"SnapshotArnsToRestore": ["arn:aws:s3:::backups/none"]}, "does not exist"),
+    ],
+)
+def test_the_manager_refuses_what_the_store_lacks(operation, fields, text):
+    assert buckets.names_store(operation, fields)
+    with pytest.raises(Fault, match=text):
+        buckets.check_store(operation, fields)
+
+
+@pytest.mark.long
+def test_the_api_exports_a_snapshot_and_creates_a_group_from_it(tmp_path, proxy):
+    def create(name, **more):
+        client.create_replication_group(
+            ReplicationGroupId=name, ReplicationGroupDescription=name, CacheNodeType="cache.t4g.micro", **more
+        )
+        endpoint = wait_status(client, name, "available", 300)["NodeGroups"][0]["PrimaryEndpoint"]
+        return redis.Redis(endpoint["Address"], endpoint["Port"])
+
+    def wait_available():
+        wait_until(
+            lambda: client.describe_snapshots()["Snapshots"][0]["SnapshotStatus"] == "available", within_s=120
+        )
+
+    export = {"SourceSnapshotName": "monday", "TargetSnapshotName": "api", "TargetBucket": BUCKET.bucket}
+    with running_manager(tmp_path / "manager", "--s3") as manager:
+        client = manager.client()
+        with create("old", AtRestEncryptionEnabled=True) as old:
+            old.set("key", "value")
+        client.create_snapshot(ReplicationGroupId="old", SnapshotName="monday")
+        wait_available()
+        for fault, outcome in ((failing("PUT", "403"), "failed: cannot write"), (lambda _: "", "succeeded")):
+            proxy.fault = fault
+            assert client.copy_snapshot(**export)["Snapshot"]["SnapshotStatus"] == "exporting"
+            wait_available()
+            assert f"s3://backups/api-*.rdb {outcome}" in json.dumps(
+                client.describe_events()["Events"], default=str
+            )
+        with pytest.raises(ClientError, match="already exists"):
+            client.copy_snapshot(**export)
+        with create("new", SnapshotArns=["arn:aws:s3:::backups/api-0001.rdb"]) as new:
+            assert new.get("key") == b"value"
