@@ -185,6 +185,7 @@ class Node:
         self.follow: FollowManager | None = None
         self._peers = ConnectedPeers(config)
         self.joined = trio.Event()  # set once `cluster` works
+        self.loaded = trio.Event()  # set once the data on disk is in memory
         self.searches = False  # it looks for its cluster by itself, as a pod does; set before `run`
         self._stop = trio.Event()
         self._drain_scope = trio.CancelScope()  # with whom this process waits for at its end
@@ -297,6 +298,7 @@ class Node:
                 replica_of = ReplicaOf(self.config, self.replication, option)
             with self._loading:
                 await self._load(found)
+                self.loaded.set()
             if replica_of is None:
                 pass  # the cluster decides
             elif replica_of.primary is not None:

@@ -3,6 +3,8 @@
 The chart is the only source of objects. The results are committed, so that kustomize users and
 `grapevine manage --kubernetes` need no Helm. The patches in the kustomization.yaml files are written by hand;
 tests/kubernetes/test_chart.py compares each overlay with the chart.
+
+It also writes the chart's parameters.json, from the table of parameters.
 """
 
 from __future__ import annotations
@@ -13,8 +15,12 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
+from deploy.helm.parameter_rules import parameter_rules
+
 CHART: Final = Path(__file__).with_name("grapevine")
 MANIFESTS: Final = Path(__file__).parents[1] / "kubernetes"
+RULES: Final = CHART / "parameters.json"
+OLDEST: Final = "1.25.0"  # kustomize cannot ask for the version, so its objects must suit all
 HEADER: Final = "# Generated from deploy/helm/grapevine by `python -m deploy.helm.export`.\n"
 
 _BASE: Final = "gossip.existingSecret=grapevine-gossip,rbac.create=false,serviceAccount.create=false"
@@ -73,7 +79,9 @@ def render(*options: str, release: str = "grapevine", namespace: str = "default"
 @cache
 def documents(directory: str) -> dict[str, str]:
     """The chart's YAML documents for a key of VALUES, by KIND/NAME. Raises as `render`."""
-    text = _RELEASE_LINE.sub("", render("--skip-tests", f"--set={_BASE},{VALUES[directory]}"))
+    text = _RELEASE_LINE.sub(
+        "", render("--skip-tests", f"--kube-version={OLDEST}", f"--set={_BASE},{VALUES[directory]}")
+    )
     return {
         f"{found[1]}/{found[2]}": document.strip() + "\n"
         for document in text.split("---\n")
@@ -89,5 +97,6 @@ def content(file: str) -> str:
 
 
 if __name__ == "__main__":
+    RULES.write_text(parameter_rules())
     for each in FILES:
         (MANIFESTS / each).write_text(content(each))

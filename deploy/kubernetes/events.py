@@ -34,6 +34,8 @@ REASONS: Final = {
     "MemoryLimitTooLow": "Warning",
     "Leaving": "Normal",
     "LeaveDelayed": "Warning",
+    "StopDelayed": "Warning",
+    "LastCopySaved": "Warning",
     "JoinRefused": "Warning",
 }
 QUEUE_MAX: Final = 32

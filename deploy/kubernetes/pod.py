@@ -6,6 +6,7 @@ router`, the process
     discovers its peers   by resolving their pod names until it has met them
     chooses its role      slots, or a primary to replicate (placement.py)
     sets maxmemory        to a share of the container's memory limit (memory_limit.py)
+    protects its shard    if it is told to stop with the last copy (last_copy.py)
     reports events        to Kubernetes (events.py)
 """
 
@@ -25,6 +26,7 @@ from typing import Final
 import trio
 
 from deploy.kubernetes.events import Record, record_roles, recording_events
+from deploy.kubernetes.last_copy import GRACE_S, GRACE_VARIABLE, LastCopy
 from deploy.kubernetes.memory_limit import MemoryLimit
 from deploy.kubernetes.node_zone import zone_of_node
 from deploy.kubernetes.placement import Assignment, part_of
@@ -268,9 +270,27 @@ async def _find_part(
         if isinstance(process, Node):
             nursery.start_soon(record_roles, service, record)
             pod_shape = PodShape(process, service, socket.gethostname(), shape, account, record)
-            process.before_end = pod_shape.before_end
+            last_copy = LastCopy(
+                process, pod_shape.stateful_set, nodes[0], shape.replicas, _grace_s(), record
+            )
+            process.before_end = partial(_before_end, pod_shape, last_copy)
+            nursery.start_soon(last_copy.run)
             nursery.start_soon(pod_shape.run)
             await _take_part(process, service, shape, pod_shape)
+
+
+def _grace_s() -> int:
+    text = os.environ.get(GRACE_VARIABLE) or str(GRACE_S)
+    if not text.isdecimal():
+        raise StartError(f"{GRACE_VARIABLE}={text}: give the pod's terminationGracePeriodSeconds, or 0")
+    return int(text)
+
+
+async def _before_end(pod_shape: PodShape, last_copy: LastCopy) -> None:
+    terminated_s = trio.current_time()
+    await pod_shape.before_end()
+    if not pod_shape.left:
+        await last_copy.protect(terminated_s)
 
 
 class Search:

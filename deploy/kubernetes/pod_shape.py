@@ -53,7 +53,7 @@ class PodShape:
 
     Attributes:
         counted: set once it is known whether the cluster grows by this pod.
-        ending: it was told to end.
+        ending: it was told to end. left: it has left the cluster for good.
     """
 
     def __init__(
@@ -69,10 +69,10 @@ class PodShape:
         named = re.fullmatch(r"(.+)-(\d+)", host)
         self._set = named[1] if named else ""
         self._number = int(named[2]) if named else -1
-        self._stateful_set = StatefulSet(account if named else None, self._set)
+        self.stateful_set = StatefulSet(account if named else None, self._set)
         self._record = record
         self.counted = trio.Event()
-        self.ending = False
+        self.ending = self.left = False
 
     async def run(self) -> None:
         service = self._service
@@ -120,7 +120,7 @@ class PodShape:
     async def _is_wanted(self) -> bool:
         """Whether the cluster is to grow by this pod. One that went for good and is wanted again has the part
         that it once had in its volume: only Kubernetes tells it from one that is about to go."""
-        wanted = await self._stateful_set.replicas()
+        wanted = await self.stateful_set.replicas()
         if wanted is not None:
             return self._number < wanted
         cluster = self._node.cluster
@@ -128,7 +128,7 @@ class PodShape:
 
     async def _read_set(self, beyond: bool) -> None:
         """Waits out an API outage, to learn the grace period before it is needed and to grow belatedly."""
-        wanted = await self._stateful_set.replicas(math.inf)
+        wanted = await self.stateful_set.replicas(math.inf)
         if beyond and self._beyond and not self.ending and self._number < (wanted or 0):
             await self._propose(growing(self._number + 1))
 
@@ -143,12 +143,12 @@ class PodShape:
                 return
 
     async def before_end(self) -> None:
-        """Returns when this pod may end: at once, if it will come back."""
+        """Leaves the cluster if this pod is being scaled away. Returns at once if it will come back."""
         self.ending = True
         wish, service = self._wish, self._service
         if wish is None or self._number <= 0:  # scaling in never removes the first pod
             return
-        wanted = await self._stateful_set.replicas()
+        wanted = await self.stateful_set.replicas()
         wish = self._wish or wish  # another pod may have reached the API meanwhile
         beyond = self._number >= wish.shape.nodes if wanted is None else 0 < wanted <= self._number
         if not beyond:  # it comes back, or, with 0, the whole cluster stops
@@ -171,6 +171,7 @@ class PodShape:
             await trio.sleep(LOOK_S)
         await until_nobody_is_redirected(self._node.engine.errors_by_code)
         await service.leave()
+        self.left = True
 
 
 async def until_nobody_is_redirected(errors: Mapping[bytes, int]) -> None:

@@ -9,10 +9,11 @@ from importlib.resources import as_file, files
 from typing import Final
 
 from client.ports import BUS_OFFSET
+from deploy.kubernetes.last_copy import GRACE_S, GRACE_VARIABLE
 from deploy.local.plan import MEMCACHED
 from manage.kubernetes.kustomization import Object, build, named, set_image
 from manage.kubernetes.plan import NAME, PodPlan
-from manage.settings import Kubernetes
+from manage.settings import USER_ID_FIELDS, Kubernetes
 from manage.state import AppliedConfig
 from node.config.config_file import quote
 from node.version import GRAPEVINE_VERSION
@@ -62,6 +63,7 @@ def objects_of(
     settings = by_name["ConfigMap", NAME]["data"]
     settings |= {"SHARDS": str(plan.shards), "REPLICAS": str(plan.replicas)}
     settings["MAXMEMORY"] = config.parameters["maxmemory"]
+    settings[GRACE_VARIABLE] = "0"  # these pods cannot read their StatefulSet, and would delay its deletion
     settings["MEMCACHED_NODES"] = " ".join(str(plan.client_address_of(port)) for port in plan.node_ports)
     settings[CONFIGURATION] += _configuration(config)
     data = {name: base64.b64encode(content).decode() for name, content in secrets.items()}
@@ -80,8 +82,11 @@ def objects_of(
         # The manager decides on restarts, by maintenance window and data safety.
         item["spec"]["updateStrategy"] = {"type": "OnDelete"}
         item["metadata"]["annotations"] = {VERSION: GRAPEVINE_VERSION}
+        pod = item["spec"]["template"]["spec"]
+        _admit(pod, cluster)
+        (container,) = pod["containers"]
+        container["readinessProbe"].pop("successThreshold", None)  # it only paces rolling updates
         if plan.engine != MEMCACHED:
-            (container,) = item["spec"]["template"]["spec"]["containers"]
             container["args"].append(f"--nodes=:{plan.port}")
         if cluster.storage_class:
             for claim in item["spec"]["volumeClaimTemplates"]:
@@ -91,6 +96,15 @@ def objects_of(
     set_image(found, NAME, cluster.image)
     named(found, plan.name.removesuffix(NAME), labels_of(group_id))
     return sorted(found, key=lambda each: each["kind"] == "StatefulSet")
+
+
+def _admit(pod: Object, cluster: Kubernetes) -> None:
+    """Gives a pod's spec what the registry and the namespace's policy demand."""
+    if cluster.pull_secrets:
+        pod["imagePullSecrets"] = [{"name": name} for name in cluster.pull_secrets]
+    if cluster.user_ids is not None:
+        others = {name: value for name, value in pod["securityContext"].items() if name not in USER_ID_FIELDS}
+        pod["securityContext"] = {**others, **cluster.user_ids}
 
 
 def _kind_of(plan: PodPlan, config: AppliedConfig) -> str:
@@ -114,6 +128,7 @@ def _configuration(config: AppliedConfig) -> str:
 def _shape(nodes: Object, plan: PodPlan, config: AppliedConfig, *, reserves: bool) -> None:
     spec = nodes["spec"]
     spec["replicas"] = plan.node_count
+    spec["template"]["spec"]["terminationGracePeriodSeconds"] = GRACE_S
     (container,) = spec["template"]["spec"]["containers"]
     usual = PORTS[plan.engine]
     moved = {usual: plan.port, usual + BUS_OFFSET: plan.port + BUS_OFFSET}

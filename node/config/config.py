@@ -38,7 +38,7 @@ Apply: TypeAlias = Callable[[Value], None]
 _REWRITE_MARK: Final = "# Set while running"
 _INCLUDES_DEEP: Final = 8  # files that include one another in a circle end here
 _PROBLEMS_SHOWN: Final = 20
-_MUST_EXCEED: Final = (
+MUST_EXCEED: Final = (
     # (longer, shorter, at least so many times)
     ("probe-interval-ms", "probe-timeout-ms", 1),
     ("lease-ms", "probe-interval-ms", 2),
@@ -130,7 +130,7 @@ class Config:
                 f"{file or 'configuration'}: replicaof is not allowed in a cluster or a replication group,"
                 " which elects its primaries: remove it"
             )
-        for longer, shorter, times in _MUST_EXCEED:
+        for longer, shorter, times in MUST_EXCEED:
             if config.integer(longer) < times * config.integer(shorter):
                 raise ConfigError(
                     f"{file or 'configuration'}: {longer} ({config.integer(longer)}) must be at least"
@@ -304,7 +304,7 @@ class Config:
 
     def _check_pairs(self, wanted: Mapping[str, Value], spelled: Mapping[str, str]) -> None:
         values = {**self._values, **wanted}
-        for longer, shorter, times in _MUST_EXCEED:
+        for longer, shorter, times in MUST_EXCEED:
             if (longer in wanted or shorter in wanted) and cast(int, values[longer]) < times * cast(
                 int, values[shorter]
             ):

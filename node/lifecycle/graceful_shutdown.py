@@ -43,10 +43,15 @@ async def depart(replication: ReplicationManager, shard_role: ShardRole | None) 
     """
     replication.ending = True
     if shard_role is not None and shard_role.election.leads:
-        await shard_role.background_jobs.within(GIVE_AWAY_MS, _GivingAway(shard_role).run())
-        if not shard_role.election.leads:
-            await shard_role.background_jobs.pause(REDIRECT_MS)
+        await hand_over(shard_role)
     await replication.drain()
+
+
+async def hand_over(shard_role: ShardRole) -> None:
+    """Gives this primary's shard to a copy in sync, if one takes it within GIVE_AWAY_MS."""
+    await shard_role.background_jobs.within(GIVE_AWAY_MS, _GivingAway(shard_role).run())
+    if not shard_role.election.leads:
+        await shard_role.background_jobs.pause(REDIRECT_MS)
 
 
 class _GivingAway:

@@ -301,6 +301,15 @@ class Persistence:
         self._ends_anyway = force
         self._ender = session
 
+    @property
+    def shutdown_requested(self) -> bool:
+        """Whether a client has sent SHUTDOWN."""
+        return self._ender is not None
+
+    def save_at_end(self) -> None:
+        """Writes a last snapshot even without save rules. The process ends also if that fails."""
+        self._save_at_end = self._ends_anyway = True
+
     # --- the life of the process --------------------------------------------------------------------------
     async def find(self) -> bool:
         """Looks for data to load and puts its position in `found`. False if there is none.

@@ -13,6 +13,8 @@ config:
   timeout: 0
   user: [one on nopass, two off]
 maxmemory: 500mb
+backups: {target: "s3://given-bucket/a b", retentionDays: 3, window: 23:30-01:00}
+s3: {endpoint: "http://127.0.0.1:9000", region: given-region, existingSecret: given-s3}
 router: {replicaCount: 3, storageClass: given-router-class}
 persistence: {enabled: true, size: 5Gi, storageClass: given-class, labels: {a: given-claim-label}, annotations: {a: given-claim-note}}
 auth: {enabled: true, existingSecret: given-auth, existingSecretPasswordKey: given-key}

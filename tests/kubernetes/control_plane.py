@@ -128,8 +128,8 @@ class ControlPlane:
         path.chmod(0o600)
         return path
 
-    def start(self) -> None:
-        """Until the API server is ready."""
+    def start(self, controllers: str = "") -> None:
+        """Until the API server is ready. `controllers`: run only these, and no scheduler."""
         client, peer = (f"http://{self.address}:{port}" for port in self._etcd)
         self._run(
             "etcd", f"--data-dir={self.directory}/etcd", "--name=one", "--unsafe-no-fsync",
@@ -156,8 +156,10 @@ class ControlPlane:
         self._run(
             "kube-controller-manager", f"--kubeconfig={self.kubeconfig('system:kube-controller-manager')}",
             f"--service-account-private-key-file={self.accounts_key}", f"--root-ca-file={self.ca}",
-            "--leader-elect=false", "--secure-port=0",
+            "--leader-elect=false", "--secure-port=0", f"--controllers={controllers or '*'}",
         )  # fmt: skip
+        if controllers:
+            return
         self._run(
             "kube-scheduler", f"--kubeconfig={self.kubeconfig('system:kube-scheduler')}",
             "--leader-elect=false", "--secure-port=0",
@@ -182,11 +184,11 @@ class ControlPlane:
 
 
 @contextmanager
-def control_plane(directory: Path) -> Iterator[ControlPlane]:
+def control_plane(directory: Path, controllers: str = "") -> Iterator[ControlPlane]:
     """One on loopback, ended with the block."""
     made = ControlPlane(directory)
     try:
-        made.start()
+        made.start(controllers)
         yield made
     finally:
         made.close()

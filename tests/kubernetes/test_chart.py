@@ -128,6 +128,8 @@ def test_a_node_understands_parameters_of_every_yaml_type(tmp_path: Path) -> Non
     file.write_text(rendered(EVERYTHING)["ConfigMap/a-grapevine"]["data"]["grapevine.conf"])
     config = Config.load(file, [])
     assert (config.flag("appendonly"), config.integer("repl-backlog-size")) == (True, 100_000_000)
+    backups = [config.shown()[f"snapshot-{name}"] for name in ("target", "retention-limit", "window")]
+    assert backups == ["s3://given-bucket/a b", "3", "23:30-01:00"]
     assert "\nuser one on nopass\nuser two off\n" in file.read_text()
 
 
@@ -140,6 +142,29 @@ def test_pods_restart_only_for_settings_that_they_read_at_start(change: str, res
         for each in (rendered(), rendered(f"--set={change}"))
     )
     assert (before != after) == restarts
+
+
+@pytest.mark.parametrize(("version", "pause_s"), [("1.33.9-eks-1", 36), ("1.34.0", 0)])
+def test_readiness_paces_a_rollout_where_min_ready_seconds_is_ignored(version: str, pause_s: int) -> None:
+    objects = rendered(
+        f"--kube-version={version}", "--set=minReadySeconds=35,terminationGracePeriodSeconds=77"
+    )
+    pod = objects["StatefulSet/a-grapevine"]["spec"]["template"]["spec"]
+    probe = pod["containers"][0]["readinessProbe"]
+    assert (probe.get("successThreshold", 1) - 1) * probe["periodSeconds"] == pause_s
+    assert objects["ConfigMap/a-grapevine"]["data"]["TERMINATION_GRACE_SECONDS"] == "77"
+    assert pod["terminationGracePeriodSeconds"] == 77
+
+
+def test_the_manager_gets_the_store_and_runs_without_fixed_user_ids() -> None:
+    unset = ",".join(f"podSecurityContext.{name}=null" for name in ("runAsUser", "runAsGroup", "fsGroup"))
+    objects = rendered(f"--set={MANAGE},s3.existingSecret=keys,s3.region=r,{unset}")
+    pod = objects["StatefulSet/a-grapevine-manage"]["spec"]["template"]["spec"]
+    (container,) = pod["containers"]
+    assert {"--s3", "--host=*"} <= set(container["args"])
+    assert container["envFrom"] == [{"secretRef": {"name": "keys"}}]
+    assert container["env"] == [{"name": "AWS_REGION", "value": "r"}]
+    assert "10001" not in json.dumps(pod)
 
 
 def test_memcached_nodes_take_their_share_of_the_memory_limit() -> None:
@@ -197,6 +222,11 @@ def test_prometheus_accepts_the_alerts_of_a_release(tmp_path: Path) -> None:
         ("persistence.enabled=true,resources.limits.memory=8Gi", "set persistence.size"),
         ("config.appendonly=yes", "needs persistence.enabled"),
         ("config.maxmemory=1gb", "memoryPercent"),
+        ("config.maxmemory-policy=lru", "maxmemory-policy cannot be 'lru': it must be one of"),
+        ("config.write-durability=fsync", "needs config.appendonly"),
+        ("persistence.enabled=true,persistence.save=0 1", "save cannot be '0 1'"),
+        ("backups.retentionDays=3", "need backups.target"),
+        ("backups.target=s3://a-bucket,backups.window=03:00-03:10", "at least an hour"),
     ],
 )
 def test_values_that_would_not_work_are_refused(values: str, message: str) -> None:

@@ -6,9 +6,12 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from client.topology import Address
+from manage.cli import build_parser, find_platform
 from manage.kubernetes import pods as module
+from manage.kubernetes.manifests import objects_of
 from manage.kubernetes.plan import name_of
-from manage.settings import ManagerSettings
+from manage.settings import USER_ID_FIELDS, ManagerSettings
+from manage.state import AppliedConfig
 from node.version import GRAPEVINE_VERSION
 from tests.manage.test_pod_platform import NAME, Namespace
 
@@ -45,3 +48,42 @@ async def test_tunnels_are_used_only_from_outside(
         assert list(map(tunnels.call_args.args[1], (address.host, "unknown"))) == [f"{NAME}-1", ""]
     await pods.erase(space.plan)
     assert pods.reach(address) == address
+
+
+OWN = {
+    "imagePullSecrets": [{"name": "registry"}],
+    "securityContext": {"fsGroup": 1000680000, "seLinuxOptions": {"level": "s0:c26,c15"}},
+    "containers": [{"image": "own", "securityContext": {"runAsUser": 1000680000}}],
+}
+ROOT = {"securityContext": {"runAsUser": 0, "fsGroup": 0}, "containers": [{"image": "own"}]}
+USUAL = dict.fromkeys(USER_ID_FIELDS, 10001)
+
+
+@pytest.mark.parametrize(
+    ("own", "words", "secrets", "ids"),
+    [
+        (OWN, "", ["registry"], {"runAsUser": 1000680000, "fsGroup": 1000680000}),
+        (OWN, "--image i --image-pull-secret a --user-id assigned", ["a"], {}),
+        (ROOT, "", [], USUAL),
+        (None, "", [], USUAL),
+        (None, "--user-id 7", [], dict.fromkeys(USER_ID_FIELDS, 7)),
+    ],
+)
+async def test_pods_get_the_pull_secrets_and_user_ids_of_the_manager(
+    tmp_path, monkeypatch, own, words, secrets, ids
+):
+    api = AsyncMock(in_pod=own is not None, namespace="caches")
+    api.get.return_value = {"spec": own}
+    monkeypatch.setattr(module, "KubernetesApi", lambda *_: api)
+    options = build_parser().parse_args(["--kubernetes", *words.split()])
+    settings, _ = await find_platform(options, ManagerSettings(tmp_path, ""))
+    config = AppliedConfig({"maxmemory": "1000"})
+    plan = replace(Namespace(tmp_path).plan, router_port=6378)
+    objects = objects_of(plan, config, {}, settings.kubernetes, reserves=False, restores=False)
+    pods = [each["spec"]["template"]["spec"] for each in objects if each["kind"] == "StatefulSet"]
+    assert len(pods) == 2
+    for pod in pods:
+        assert [each["name"] for each in pod.get("imagePullSecrets", ())] == secrets
+        context = pod["securityContext"]
+        assert {name: context[name] for name in USER_ID_FIELDS if name in context} == ids
+        assert context["runAsNonRoot"]

@@ -30,6 +30,7 @@ commonAnnotations: {} # for all objects
 
 # Parameters of nodes and routers (docs/parameters.md), such as `maxmemory-policy: allkeys-lfu`.
 # A list gives one line per item. A change restarts the pods one at a time.
+# The chart refuses unknown parameters and invalid values.
 config: {}
 
 resources: # of each node. Avoid a CPU limit: a throttled node loses its lease
@@ -38,7 +39,7 @@ resources: # of each node. Avoid a CPU limit: a throttled node loses its lease
 memoryPercent: 75 # share of the memory limit for keys and values
 maxmemory: "" # a fixed amount instead, such as 700mb
 minReadySeconds: null # pause between nodes in a rollout: 5, or 35 with TLS, to outlast cached DNS records
-terminationGracePeriodSeconds: null # of nodes: 3600 with rbac.create, else 120 with persistence, else 30
+terminationGracePeriodSeconds: null # of nodes: 3600 with rbac.create, else 600. The last copy of a shard waits about this long for a replica
 
 router:
   replicaCount: 2
@@ -57,6 +58,16 @@ persistence:
   storageClass: ""
   labels: {}
   annotations: {}
+
+backups: # one a day, streamed to an S3-compatible store (docs/backup.md). They need no persistence
+  target: "" # s3://BUCKET/PREFIX turns them on
+  retentionDays: 7 # 1 to 35
+  window: 03:00-04:00 # UTC
+
+s3: # the store: for backups, for `grapevine restore` in a pod, and for the manager's exports and imports
+  endpoint: "" # such as https://s3.example.com; default: Amazon S3
+  region: ""
+  existingSecret: "" # with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; default: the role of the service account
 
 gossip:
   existingSecret: "" # with the key gossip.keys; default: generated at installation
@@ -132,7 +143,7 @@ affinity: {}
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
-podSecurityContext:
+podSecurityContext: # any user id works. On OpenShift, set runAsUser, runAsGroup and fsGroup to null
   runAsNonRoot: true
   runAsUser: 10001
   runAsGroup: 10001

@@ -11,6 +11,7 @@ configMapGenerator:
       - SHARDS=3
       - REPLICAS=1 # of each shard; the StatefulSet of the nodes needs SHARDS x (1 + REPLICAS) pods
       - CLUSTER_MODE=enabled
+      - TERMINATION_GRACE_SECONDS=600 # as terminationGracePeriodSeconds in nodes.yaml
       - MEMORY_PERCENT=75 # of a node's memory limit for keys and values; the rest is for the process and its buffers
     files:
       - grapevine.conf

@@ -27,7 +27,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       shareProcessNamespace: true # the process is not PID 1, so SIGTERM also works during startup
-      terminationGracePeriodSeconds: 30
+      terminationGracePeriodSeconds: 600 # keep TERMINATION_GRACE_SECONDS in the ConfigMap equal to this
       enableServiceLinks: false
       securityContext:
         fsGroup: 10001
@@ -102,6 +102,7 @@ spec:
             httpGet: {path: /readyz, port: http}
             periodSeconds: 2
             timeoutSeconds: 2
+            successThreshold: 4 # the same pause: before 1.34, Parallel ignores minReadySeconds
           resources: # avoid a CPU limit: a throttled member misses its deadlines
             limits:
               memory: 1Gi

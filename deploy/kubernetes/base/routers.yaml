@@ -104,6 +104,7 @@ spec:
             httpGet: {path: /readyz, port: http}
             periodSeconds: 2
             timeoutSeconds: 2
+            successThreshold: 4 # the same pause: before 1.34, Parallel ignores minReadySeconds
           resources: # avoid a CPU limit: a throttled member misses its deadlines
             limits:
               memory: 192Mi

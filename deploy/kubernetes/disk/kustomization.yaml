@@ -9,7 +9,6 @@ patches:
   - target: {kind: StatefulSet, name: grapevine}
     patch: |
       - {op: add, path: /spec/template/spec/containers/0/args/-, value: --set=save=60 1}
-      - {op: replace, path: /spec/template/spec/terminationGracePeriodSeconds, value: 120}
       - op: replace # two snapshots, the old and the new one
         path: /spec/volumeClaimTemplates/0/spec/resources/requests/storage
         value: 2Gi

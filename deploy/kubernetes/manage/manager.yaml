@@ -55,7 +55,7 @@ spec:
           command: [grapevine, manage]
           args:
             - --kubernetes
-            - --host=0.0.0.0
+            - --host=* # IPv4 and IPv6
             - --dir=/data/managed
             - --credentials=/etc/grapevine/credentials
           ports:

@@ -7,6 +7,11 @@ kind: Kustomization
 resources:
   - ../base
   - access.yaml
+configMapGenerator:
+  - name: grapevine
+    behavior: merge
+    literals:
+      - TERMINATION_GRACE_SECONDS=3600
 patches:
   - target: {kind: StatefulSet}
     patch: |

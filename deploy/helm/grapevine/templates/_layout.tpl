@@ -19,7 +19,10 @@ nodes: {{ eq $kind "manage" | ternary 0 (mul $shards (add1 $replicas)) }}
 clusterMode: {{ $sharded | ternary "enabled" "disabled" }}
 memcached: {{ $memcached }}
 hasRouters: {{ or $sharded (eq $kind "replication") }}
-hasRole: {{ and .Values.rbac.create (not (has $kind (list "memcached" "manage"))) }}
+{{- $hasRole := and .Values.rbac.create (not (has $kind (list "memcached" "manage"))) }}
+hasRole: {{ $hasRole }}
+{{- /* A pod needs this time only to migrate its slots, or to wait for a replica. Without the Role, it also waits when the StatefulSet is scaled to zero. */}}
+graceSeconds: {{ .Values.terminationGracePeriodSeconds | default ($hasRole | ternary 3600 600) | int }}
 {{- if eq $kind "replication" }}
 routerPorts:
   - {name: primary, port: 6380, parameter: router-primary-port}
@@ -57,6 +60,28 @@ services:
 architecture={{ .Values.architecture | replace "proxy" "cluster" }} auth.enabled={{ .Values.auth.enabled }} tls.enabled={{ .Values.tls.enabled }}
 {{- end }}
 
+{{/* The parameters from config and backups as JSON: for each name, the values of its lines. */}}
+{{- define "grapevine.parameters" -}}
+{{- $given := deepCopy .Values.config }}
+{{- with .Values.backups }}
+{{- if .target }}
+{{- $_ := merge $given (dict "snapshot-target" (quote .target) "snapshot-retention-limit" .retentionDays "snapshot-window" .window) }}
+{{- end }}
+{{- end }}
+{{- $lines := dict }}
+{{- range $parameter, $value := $given }}
+{{- $texts := list }}
+{{- range kindIs "slice" $value | ternary $value (list $value) }}
+{{- /* YAML reads `yes` as a boolean, and Go would print a large number as 1e+06. */}}
+{{- if kindIs "bool" . }}{{ $texts = append $texts (ternary "yes" "no" .) }}
+{{- else }}{{ $texts = append $texts (and (kindIs "string" .) (not (empty .)) | ternary . (toJson .)) }}
+{{- end }}
+{{- end }}
+{{- $_ := set $lines $parameter $texts }}
+{{- end }}
+{{- toJson $lines }}
+{{- end }}
+
 {{/* The data of the ConfigMap. */}}
 {{- define "grapevine.settings" -}}
 {{- $layout := include "grapevine.layout" . | fromYaml }}
@@ -65,6 +90,7 @@ SHARDS: {{ quote $layout.shards }}
 REPLICAS: {{ quote $layout.replicas }}
 CLUSTER_MODE: {{ $layout.clusterMode }}
 MEMORY_PERCENT: {{ quote .Values.memoryPercent }}
+TERMINATION_GRACE_SECONDS: {{ int $layout.graceSeconds | quote }}
 {{- if or .Values.maxmemory $layout.memcached }}
 MAXMEMORY: {{ .Values.maxmemory | default (div (mul (include "grapevine.limitBytes" .) .Values.memoryPercent) 100) | quote }}
 {{- end }}
@@ -75,10 +101,9 @@ grapevine.conf: |
   # Parameters of all nodes and routers (docs/parameters.md). A change restarts the pods one by one.
   bind * -::*
   gossip-key-file /etc/grapevine/keys/gossip.keys
-  {{- range $parameter, $value := .Values.config }}
-  {{- range kindIs "slice" $value | ternary $value (list $value) }}
-  {{- /* YAML reads `yes` as a boolean, and Go would print a large number as 1e+06. */}}
-  {{ $parameter }} {{ if kindIs "bool" . }}{{ ternary "yes" "no" . }}{{ else if and . (kindIs "string" .) }}{{ . }}{{ else }}{{ toJson . }}{{ end }}
+  {{- range $parameter, $lines := include "grapevine.parameters" . | fromJson }}
+  {{- range $lines }}
+  {{ $parameter }} {{ . }}
   {{- end }}
   {{- end }}
 {{- end }}

@@ -34,7 +34,7 @@ spec:
       serviceAccountName: {{ include "grapevine.account" $root }}
       {{- end }}
       shareProcessNamespace: true # the process is not PID 1, so SIGTERM also works during startup
-      terminationGracePeriodSeconds: {{ int .graceSeconds }}
+      terminationGracePeriodSeconds: {{ int .graceSeconds }}{{ if not $router }} # keep TERMINATION_GRACE_SECONDS in the ConfigMap equal to this{{ end }}
       {{- include "grapevine.podSettings" $root | nindent 6 }}
       {{- with $values.affinity }}
       affinity: {{- toYaml . | nindent 8 }}
@@ -113,6 +113,9 @@ spec:
           {{- end }}
           envFrom:
             - configMapRef: {name: {{ $name }}}
+            {{- if and $values.s3.existingSecret (not $router) }}
+            - secretRef: {name: {{ quote $values.s3.existingSecret }}}
+            {{- end }}
           env:
             - name: POD_IP
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
@@ -126,7 +129,7 @@ spec:
             - name: POD_UID # turns on events
               valueFrom: {fieldRef: {fieldPath: metadata.uid}}
             {{- end }}
-            {{- with $values.extraEnv }}
+            {{- with concat ($router | ternary list (include "grapevine.s3Env" $root | fromYamlArray)) $values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
           {{- if and $router $values.router.preStopSeconds }}
@@ -147,6 +150,9 @@ spec:
             httpGet: {path: /readyz, port: http}
             periodSeconds: 2
             timeoutSeconds: 2
+            {{- if semverCompare "<1.34-0" $root.Capabilities.KubeVersion.Version }}
+            successThreshold: {{ div (add 3 (.minReadySeconds | default 5)) 2 }} # the same pause: before 1.34, Parallel ignores minReadySeconds
+            {{- end }}
           resources: # avoid a CPU limit: a throttled member misses its deadlines
             {{- toYaml .resources | nindent 12 }}
           volumeMounts:

@@ -25,6 +25,15 @@ terminationMessagePolicy: FallbackToLogsOnError
 securityContext: {{- toYaml .Values.securityContext | nindent 2 }}
 {{- end }}
 
+{{/* The variables that name the S3-compatible store, as a list. */}}
+{{- define "grapevine.s3Env" -}}
+{{- range $name, $value := dict "AWS_ENDPOINT_URL_S3" .Values.s3.endpoint "AWS_REGION" .Values.s3.region }}
+{{- if $value }}
+- {name: {{ $name }}, value: {{ quote $value }}}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{/* Takes (list $ COMPONENT). The chart's version is left out, so that it alone restarts no pod. */}}
 {{- define "grapevine.podLabels" -}}
 {{ include "grapevine.selector" . }}

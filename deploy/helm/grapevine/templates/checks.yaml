@@ -18,7 +18,7 @@
 {{- end }}
 {{- if has $kind (list "memcached" "manage") }}
 {{- $_ := merge $unsupported (dict "auth.enabled" $v.auth.enabled "tls.enabled" $v.tls.enabled "persistence.enabled" $v.persistence.enabled
-      "encryption.existingSecret" $v.encryption.existingSecret "zones.readFromNodes" $v.zones.readFromNodes) }}
+      "encryption.existingSecret" $v.encryption.existingSecret "zones.readFromNodes" $v.zones.readFromNodes "backups.target" $v.backups.target) }}
 {{- end }}
 {{- if eq $kind "manage" }}
 {{- $_ := merge $unsupported (dict "config" $v.config "maxmemory" $v.maxmemory "metrics.serviceMonitor.enabled" $v.metrics.serviceMonitor.enabled
@@ -31,6 +31,7 @@
 {{- if $given }}{{ fail (printf "architecture=%s does not support %s" $kind $value) }}{{ end }}
 {{- end }}
 
+{{- $durability := get $v.config "write-durability" | default "async" | toString | lower }}
 {{- range $message, $applies := dict
   "auth.password and auth.existingSecret need auth.enabled=true"
     (and (not $v.auth.enabled) (or $v.auth.password $v.auth.existingSecret))
@@ -52,6 +53,14 @@
     (and $v.persistence.enabled (not $v.persistence.size) (or (not $limit) (gt $limit 1073741824)))
   "config.appendonly needs persistence.enabled=true"
     (and (has (get $v.config "appendonly") (list true "yes")) (not $v.persistence.enabled))
+  "config.write-durability fsync needs config.appendonly"
+    (and (eq $durability "fsync") (not (has (get $v.config "appendonly") (list true "yes"))))
+  "architecture=memcached supports only config.write-durability async"
+    (and (eq $kind "memcached") (ne $durability "async"))
+  "backups.retentionDays and backups.window need backups.target"
+    (and (not $v.backups.target) (or (ne (int $v.backups.retentionDays) 7) (ne $v.backups.window "03:00-04:00")))
+  "set either backups.target or the snapshot-* parameters in config"
+    (and $v.backups.target (pick $v.config "snapshot-target" "snapshot-retention-limit" "snapshot-window"))
   "architecture=manage needs manage.existingSecret: kubectl create secret generic NAME --from-file=credentials=FILE"
     (and (eq $kind "manage") (not $v.manage.existingSecret))
 }}
@@ -72,6 +81,14 @@
 {{- range $parameters }}
 {{- if hasKey $v.config . }}{{ fail (printf "the chart sets config.%s itself: see %s in values.yaml" . $instead) }}{{ end }}
 {{- end }}
+{{- end }}
+
+{{- $parameters := include "grapevine.parameters" . | fromJson }}
+{{- if $v.persistence.enabled }}
+{{- $_ := set $parameters "save" (list ($v.persistence.save | default `""`)) }}
+{{- end }}
+{{- with include "grapevine.parameterProblems" (list (.Files.Get "parameters.json" | fromJson) $parameters) }}
+{{- fail (print "a node would refuse these parameters:" .) }}
 {{- end }}
 
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}

@@ -1,12 +1,10 @@
 {{- $layout := include "grapevine.layout" . | fromYaml }}
 {{- if $layout.nodes }}
 {{- $onDisk := .Values.persistence.enabled }}
-{{- /* A pod that is scaled away migrates its slots first. A restart takes only seconds. */}}
-{{- $grace := .Values.terminationGracePeriodSeconds | default ($layout.hasRole | ternary 3600 ($onDisk | ternary 120 30)) }}
 {{- $storage := .Values.persistence.size | default ($onDisk | ternary "2Gi" "128Mi") }}
 {{- $resources := merge (deepCopy .Values.resources) (dict "requests" (pick (.Values.resources.limits | default dict) "memory")) }}
 {{- /* With TLS, clients reach nodes by name. A new pod must not become primary while DNS has its old address. */}}
 {{- $pause := .Values.minReadySeconds | default (and .Values.tls.enabled $layout.hasRouters | ternary 35 5) }}
 # The nodes: they hold the data, form the shards and elect a new primary when one is lost.
-{{ include "grapevine.members" (dict "root" . "component" "node" "replicas" $layout.nodes "graceSeconds" $grace "resources" $resources "storage" $storage "minReadySeconds" $pause) }}
+{{ include "grapevine.members" (dict "root" . "component" "node" "replicas" $layout.nodes "graceSeconds" $layout.graceSeconds "resources" $resources "storage" $storage "minReadySeconds" $pause) }}
 {{- end }}

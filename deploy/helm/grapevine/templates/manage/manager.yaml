@@ -39,7 +39,7 @@ spec:
           command: [grapevine, manage]
           args:
             - --kubernetes
-            - --host=0.0.0.0
+            - --host=* # IPv4 and IPv6
             - --dir=/data/managed
             - --credentials=/etc/grapevine/credentials
             {{- if ne .Values.clusterDomain "cluster.local" }}
@@ -48,10 +48,17 @@ spec:
             {{- with .Values.persistence.storageClass | default .Values.global.defaultStorageClass }}
             - --storage-class={{ . }}
             {{- end }}
+            {{- if or .Values.s3.endpoint .Values.s3.region .Values.s3.existingSecret }}
+            - --s3
+            {{- end }}
             {{- with .Values.manage.extraArgs }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
-          {{- with .Values.extraEnv }}
+          {{- with .Values.s3.existingSecret }}
+          envFrom:
+            - secretRef: {name: {{ quote . }}}
+          {{- end }}
+          {{- with concat (include "grapevine.s3Env" . | fromYamlArray) .Values.extraEnv }}
           env: {{- toYaml . | nindent 12 }}
           {{- end }}
           ports:

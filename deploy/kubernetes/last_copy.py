@@ -1,0 +1,203 @@
+"""Keeps a terminating pod alive while it has the last copy of its shard.
+
+With `podManagementPolicy: Parallel`, a rolling update deletes the next pod even if one with a lower number
+is Pending or syncing, and disruption budgets do not apply. So the pod uses its grace period:
+
+    1. It keeps serving until a replica is in sync, and hands the shard over.
+    2. If none comes in time, or the cluster has no replicas, it saves its data to its volume. Without
+       persistence, the next process deletes that snapshot after loading it.
+
+It does neither when the whole cluster is being removed, or after SHUTDOWN.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import socket
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from client.problems import has_link
+from deploy.kubernetes.events import Record
+from deploy.kubernetes.stateful_set import StatefulSet
+from gossip.transport import resolve
+from node.engine.requests.reply import CommandError
+from node.lifecycle.graceful_shutdown import hand_over
+from node.server import Node
+
+log = logging.getLogger("grapevine.pod")
+
+GRACE_VARIABLE: Final = "TERMINATION_GRACE_SECONDS"  # 0 turns the protection off
+GRACE_S: Final = 30  # Kubernetes's default
+SAVE_S: Final = 300  # of the grace period is left for saving, but at most half
+LOOK_S: Final = 0.1
+RETRY_S: Final = 1.0  # after a handover that failed
+REMOVAL_S: Final = 2.0
+MISSING_LOOKUPS: Final = 3
+REPORT_S: Final = 300.0
+UNLINKED_S: Final = 10.0  # a primary that is alive for so long has not just died
+MARKER: Final = "temporary-snapshot"
+
+
+class LastCopy:
+    """Of one node's pod.
+
+    Args:
+        service_name: the DNS name of the nodes' headless Service.
+        replicas: of each shard, unless the cluster has a wanted shape.
+        grace_s: the pod's terminationGracePeriodSeconds.
+    """
+
+    def __init__(
+        self,
+        node: Node,
+        stateful_set: StatefulSet,
+        service_name: str,
+        replicas: int,
+        grace_s: int,
+        record: Record,
+    ) -> None:
+        self._node, self._stateful_set, self._service_name = node, stateful_set, service_name
+        self._replicas, self._grace_s, self._record = replicas, grace_s, record
+        self._marker = Path(node.config.text("dir")) / MARKER
+        self._service_seen = False
+        self._unlinked_s = math.inf  # since when this replica has a live primary but no link
+
+    async def run(self) -> None:
+        """Deletes a temporary snapshot once it is loaded, and waits for the Service to appear in DNS."""
+        node = self._node
+        if await trio.Path(self._marker).exists():
+            await node.loaded.wait()
+            await trio.to_thread.run_sync(self._delete_snapshot)
+        pause_s = 1.0
+        while not self._service_seen:
+            await self._service_is_missing()
+            await trio.sleep(pause_s := min(2 * pause_s, REPORT_S))
+
+    def _delete_snapshot(self) -> None:
+        """It would bring back old values at some later restart."""
+        try:
+            if not self._is_persistent:
+                self._node.files.remove(self._node.persistence.path)
+            self._node.files.remove(self._marker)
+        except OSError as error:
+            log.error("cannot delete %s: %s", error.filename, error.strerror)
+
+    @property
+    def _is_persistent(self) -> bool:
+        return self._node.config.flag("appendonly") or bool(self._node.config.text("save"))
+
+    async def protect(self, terminated_s: float) -> None:
+        """Returns when the pod may stop. `terminated_s`: trio's time at SIGTERM."""
+        if not self._grace_s or await self._pass_on():
+            return
+        # A kustomize patch may have shortened the StatefulSet's grace period alone.
+        grace_s = min(self._grace_s, self._stateful_set.grace_s or math.inf)
+        with trio.move_on_at(terminated_s + max(grace_s / 2, grace_s - SAVE_S)) as limit:
+            if await self._stateful_set.is_stopped():
+                return
+            if self._expects_copies():
+                await self._wait(limit.deadline)
+                return
+        if self._node.persistence.shutdown_requested or self._is_persistent:
+            return
+        text = "Stops with the last copy of its shard, and saves it to its volume if there is room"
+        log.warning("this pod has the last copy of its shard: saving it to the volume")
+        self._record("LastCopySaved", text)
+        try:
+            await trio.to_thread.run_sync(self._mark)
+        except OSError as error:
+            log.error("cannot write %s, so the data is lost: %s", self._marker, error.strerror)
+        else:
+            self._node.persistence.save_at_end()
+
+    def _mark(self) -> None:
+        self._marker.touch()
+        self._node.files.sync_directory(self._marker.parent)
+
+    def _expects_copies(self) -> bool:
+        cluster = self._node.cluster
+        assert cluster is not None
+        wish = cluster.topology.wish
+        return not cluster.election.leads or (wish.shape.replicas if wish else self._replicas) > 0
+
+    async def _wait(self, deadline_s: float) -> None:
+        """Until another member has the shard, or the cluster is being removed."""
+        if self._node.config.text("save"):  # a drain may grant less than the grace period
+            with suppress(CommandError):  # it is saving already
+                self._node.persistence.save_beside()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._report, deadline_s)
+            nursery.start_soon(self._watch_removal, nursery.cancel_scope)
+            while not await self._pass_on():  # noqa: ASYNC110 - replication has no event for this
+                await trio.sleep(LOOK_S)
+            nursery.cancel_scope.cancel()
+
+    async def _pass_on(self) -> bool:
+        """Hands the shard over if that is possible. Returns whether the data survives this pod."""
+        node, cluster = self._node, self._node.cluster
+        assert cluster is not None
+        if node.persistence.shutdown_requested or not node.loaded.is_set():
+            return True
+        if cluster.election.leads and self._has_heir():
+            await hand_over(cluster.shard_role)
+            if cluster.election.leads:
+                await trio.sleep(RETRY_S)
+        shard, topology = cluster.election.shard, cluster.topology
+        if not topology.ranges_of(shard.id):
+            return True
+        if cluster.election.leads or shard.heir == cluster.id:
+            return False
+        info = {name: str(value) for name, value in node.info_sections["replication"]()}
+        if info.get("grapevine_data_complete") != "1" or has_link(info):
+            return True
+        # Its primary may have died a moment ago, and then this replica is about to be elected.
+        primary = topology.members.get(shard.primary)
+        alive = primary is not None and primary.status == "alive" and cluster.health.reaches_majority
+        alive = alive and shard.primary != cluster.id
+        self._unlinked_s = min(self._unlinked_s, trio.current_time()) if alive else math.inf
+        return trio.current_time() - self._unlinked_s >= UNLINKED_S
+
+    def _has_heir(self) -> bool:
+        cluster = self._node.cluster
+        assert cluster is not None
+        members = cluster.topology.members
+        others = set(cluster.election.shard.in_sync) - {cluster.id}
+        return any(name in members and members[name].usable for name in others)
+
+    async def _report(self, deadline_s: float) -> None:
+        await trio.sleep(RETRY_S)  # an ordinary handover is not worth a warning
+        while True:
+            left_s = deadline_s - trio.current_time()
+            text = (
+                f"Has the last copy of its shard, and keeps serving for up to {left_s:.0f} s until a replica"
+                " is in sync. Repair or delete the pods that are not ready"
+            )
+            log.warning("not stopping yet: %s", text)
+            self._record("StopDelayed", text)
+            await trio.sleep(REPORT_S)
+
+    async def _watch_removal(self, waiting: trio.CancelScope) -> None:
+        """An uninstall also deletes the permission to read the StatefulSet, so DNS is the second source."""
+        missing = 0
+        while missing < MISSING_LOOKUPS:
+            await trio.sleep(REMOVAL_S)
+            stopped = await self._stateful_set.is_stopped()
+            if stopped:
+                break
+            missing = missing + 1 if stopped is None and await self._service_is_missing() else 0
+        log.info("the whole cluster is being removed")
+        waiting.cancel()
+
+    async def _service_is_missing(self) -> bool:
+        """Only a definite answer counts, and only for a name that has existed."""
+        try:
+            await resolve(self._service_name)
+        except OSError as error:
+            return self._service_seen and error.errno == socket.EAI_NONAME
+        self._service_seen = True
+        return False
