@@ -3,12 +3,25 @@
 from libc.stdint cimport uint64_t
 
 from node.engine.data.keyspace cimport SLOT_COUNT, Database, Keyspace
-from node.engine.data.rdb cimport SnapshotWriter
-from node.engine.data.snapshot cimport _Large
+from node.engine.data.rdb cimport SnapshotWriter, _EncodingSink, _PinnedString
+from node.engine.data.snapshot cimport Snapshot, _Large
 from node.engine.structures.reclaim cimport reclaim_pinned_bytes
 
 cdef extern from "malloc.h" nogil:
     int malloc_trim(size_t kept_bytes)
+
+
+# Of the strings that only snapshots still need.
+cdef uint64_t _replaced_bytes(Keyspace keyspace) except? 0:
+    cdef _EncodingSink sink
+    cdef _PinnedString string
+    cdef uint64_t total = 0
+    for observer in keyspace.observers:
+        if isinstance(observer, Snapshot) and isinstance((<Snapshot> observer).sink, _EncodingSink):
+            sink = (<Snapshot> observer).sink
+            for string in sink.pinned + sink.pinned_aside:
+                total += 0 if string.value.stored else string.value.len_bytes
+    return total
 
 
 cdef class HeapAccounts:
@@ -19,11 +32,12 @@ cdef class HeapAccounts:
     def __cinit__(self, Keyspace keyspace not None):
         cdef Database *database
         cdef int number, slot
+        cdef uint64_t replaced_bytes = min(_replaced_bytes(keyspace), keyspace.store.values.loose_bytes)
         self.held = keyspace.held_bytes()
         self.used = keyspace.used_bytes()
         self.wanted = keyspace.wanted_bytes()
-        self.loose = keyspace.store.values.loose_bytes
-        self.kept_for_snapshots = reclaim_pinned_bytes(&keyspace.reclaim)
+        self.loose = keyspace.store.values.loose_bytes - replaced_bytes
+        self.kept_for_snapshots = reclaim_pinned_bytes(&keyspace.reclaim) + replaced_bytes
         if keyspace.indexer is not None:
             self.indexes = keyspace.indexer.used_bytes() - keyspace.indexer.condemned_bytes()
         for number in range(keyspace.database_count):

@@ -1,4 +1,5 @@
 # The snapshot format of Redis and Valkey: read as a stream, written as a stream.
+cimport cython
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 
 from node.engine.memory.buf cimport Buf
@@ -7,6 +8,7 @@ from node.engine.data.keyspace cimport Keyspace
 from node.engine.data.rdb_values cimport ValueReader
 from node.engine.data.snapshot cimport Snapshot, SnapshotSink
 from node.engine.memory.span cimport Span
+from node.engine.memory.value cimport Value
 
 
 # Where the decoder is: which piece of the file comes next.
@@ -84,9 +86,20 @@ cdef class Decoder(ValueReader):
 
 # Writes entries into a buffer that the caller empties. Entries that a write came upon arrive between two
 # steps, so the buffer has a limit of its own: a reader that stands still must not cost the data set twice.
+# A long string that belongs at `at` in one of the sink's buffers. It is pinned, so a write to its key makes a copy.
+@cython.final
+cdef class _PinnedString:
+    cdef Keyspace keyspace
+    cdef Value *value
+    cdef Py_ssize_t at
+    cdef Py_ssize_t taken_bytes
+
+
 cdef class _EncodingSink(SnapshotSink):
     cdef Buf out  # owned; encoded and not taken yet
     cdef Buf aside  # owned; entries that were met while a large value is being written: they follow it
+    cdef list pinned  # the _PinnedStrings of `out`, in order
+    cdef list pinned_aside
     cdef bint large_open
     cdef int large_type
     cdef int64_t large_earliest_ms

@@ -35,6 +35,7 @@ how new its reader is (`newest_version`); what cannot be said in that is refused
 Source: https://rdb.fnordig.de/file_format.html, and files written by redis-server 7.0.
 """
 
+cimport cython
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
@@ -42,7 +43,9 @@ from libc.string cimport memcmp, memcpy
 
 from node.engine.memory.buf cimport Buf, buf_append, buf_drop_front, buf_free
 from node.engine.memory.crc64 cimport crc64_update
-from node.engine.memory.entry cimport TYPE_HASH, TYPE_STRING, Entry, entry_expiry_ms, entry_key, entry_type, is_module_type
+from node.engine.memory.entry cimport (
+    ENCODING_LARGE, TYPE_HASH, TYPE_STRING, Entry, entry_encoding, entry_expiry_ms, entry_key, entry_type, entry_value, is_module_type,
+)
 from node.engine.memory.hashing cimport SLOT_COUNT, slot_of_span
 from node.engine.data.items cimport NOTES_BYTES_MAX, has_notes, put_notes, read_notes, write_notes
 from node.engine.data.keyspace cimport EXPIRY_NONE, Key, Keyspace
@@ -63,6 +66,7 @@ from node.engine.data.rdb_write cimport (
 )
 from node.engine.data.snapshot cimport Snapshot, SnapshotSink
 from node.engine.memory.span cimport Span, span_bytes, span_is, span_of
+from node.engine.memory.value cimport value_bytes, value_pin, value_unpin
 from node.engine.structures.stream cimport StreamNode
 from node.engine.memory.rdb_length cimport write_length
 from node.engine.structures.module_type cimport FIELD_END, ModuleField, save_module_id
@@ -102,6 +106,8 @@ cdef enum:
     TAG_DOUBLE = 2
     TAG_LAST = 3
 
+cdef size_t PINNED_BYTES_MIN = 1 << 20  # such a string leaves in pieces: there may be no room for a copy of it
+cdef Py_ssize_t PINNED_PIECE_BYTES_MIN = 1 << 18
 cdef Py_ssize_t KEPT_BUFFER_BYTES = 1 << 20  # a larger one is given back after the piece it was for
 
 cdef enum:
@@ -573,11 +579,20 @@ cdef int _write_fact(Buf *out, bytes name, bytes value) except -1:
     return 0
 
 
+@cython.final
+@cython.no_gc_clear
+cdef class _PinnedString:
+    def __dealloc__(self):
+        if self.value != NULL:
+            value_unpin(&self.keyspace.store.values, self.value)
+
+
 cdef class _EncodingSink(SnapshotSink):
     def __cinit__(self, Keyspace keyspace not None, Py_ssize_t limit_bytes):
         self._keyspace = keyspace
         self.limit_bytes = limit_bytes
         self._database = -1
+        self.pinned, self.pinned_aside = [], []
 
     def __dealloc__(self):
         buf_free(&self.out)
@@ -621,8 +636,16 @@ cdef class _EncodingSink(SnapshotSink):
 
     cdef int entry(self, int database, uint32_t slot, Entry *entry) except -1:
         cdef Buf *out = &self.aside if self.large_open else &self.out
+        cdef _PinnedString string
         self._begin_entry(out, database, entry, value_kind(entry, self.form))
-        return write_value(out, entry, self.form)
+        if entry_encoding(entry) != ENCODING_LARGE or entry_value(entry).len_bytes < PINNED_BYTES_MIN:
+            return write_value(out, entry, self.form)
+        write_length(out, entry_value(entry).len_bytes)
+        string = _PinnedString()
+        string.keyspace, string.value, string.at = self._keyspace, entry_value(entry), out.used_bytes
+        value_pin(string.value)
+        (self.pinned_aside if self.large_open else self.pinned).append(string)
+        return 0
 
     cdef int begin_large(self, int database, uint32_t slot, Entry *entry, int64_t count, int64_t earliest_ms) except -1:
         self.large_type = entry_type(entry)
@@ -646,15 +669,20 @@ cdef class _EncodingSink(SnapshotSink):
         return buf_append(&self.out, rest.data, rest.used_bytes)
 
     cdef int end_large(self) except -1:
+        cdef _PinnedString string
         if is_module_type(self.large_type):
             write_length(&self.out, FIELD_END)
         self.large_open = False
+        for string in self.pinned_aside:
+            string.at += self.out.used_bytes
+        self.pinned += self.pinned_aside
+        self.pinned_aside.clear()
         buf_append(&self.out, self.aside.data, self.aside.used_bytes)
         buf_free(&self.aside)
         return 0
 
     cdef bint full(self) noexcept:
-        return self.out.used_bytes >= self.want_bytes
+        return self.out.used_bytes >= self.want_bytes or len(self.pinned) > 0
 
     cdef void end_step(self) noexcept:
         self.want_bytes = 0
@@ -745,6 +773,7 @@ cdef class SnapshotWriter:
 
     def close(self):
         self._snapshot.close()
+        self._sink.pinned, self._sink.pinned_aside = [], []
 
     @property
     def entry_count(self):
@@ -756,6 +785,7 @@ cdef class SnapshotWriter:
         self._sink.want_bytes = want_bytes
         while more and not self._sink.full():
             more = self._snapshot.step(ENTRIES_PER_LOOK)
+        more = more or len(self._sink.pinned) > 0  # the checksum follows them
         if not more:
             buf_append(&self._sink.out, &end, 1)
             self._sum()
@@ -771,8 +801,30 @@ cdef class SnapshotWriter:
             )
         self._summed_bytes = out.used_bytes
 
+    def _take_pinned(self):
+        """What precedes the first pinned string, and its next piece."""
+        cdef _EncodingSink sink = self._sink
+        cdef _PinnedString string = sink.pinned[0], later
+        cdef Py_ssize_t head_bytes = string.at, rest_bytes = <Py_ssize_t> string.value.len_bytes - string.taken_bytes
+        cdef Py_ssize_t piece_bytes = min(rest_bytes, max(sink.want_bytes, PINNED_PIECE_BYTES_MIN))
+        cdef bytes taken = PyBytes_FromStringAndSize(NULL, head_bytes + piece_bytes)
+        memcpy(PyBytes_AS_STRING(taken), sink.out.data, <size_t> head_bytes)
+        memcpy(PyBytes_AS_STRING(taken) + head_bytes, value_bytes(string.value) + string.taken_bytes, <size_t> piece_bytes)
+        buf_drop_front(&sink.out, head_bytes)
+        for later in sink.pinned:
+            later.at -= head_bytes
+        string.taken_bytes += piece_bytes
+        if piece_bytes == rest_bytes:
+            del sink.pinned[0]
+        if self._summed:
+            self._crc = crc64_update(self._crc, <const uint8_t *> PyBytes_AS_STRING(taken), len(taken))
+        self.written_bytes += <uint64_t> len(taken)
+        return taken
+
     def take(self):
         cdef Buf *out = &self._sink.out
+        if self._sink.pinned:
+            return self._take_pinned()
         if self._summed_bytes < out.used_bytes:
             self._sum()
         taken = PyBytes_FromStringAndSize(<const char *> out.data, out.used_bytes)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 import shutil
 import subprocess
 import time
@@ -16,6 +17,7 @@ from hypothesis import strategies as st
 
 from client.ports import free_port
 from gossip.slots import slot_of
+from node.engine.data.accounts import HeapAccounts
 from node.engine.data.audit import audit
 from node.engine.data.digest import digest
 from node.engine.data.keyspace import Keyspace
@@ -76,6 +78,33 @@ def test_a_step_ends_with_the_entry_that_makes_it_long_enough() -> None:
             assert len(piece) <= 150_000 + 100_100
             taken += len(piece)
     assert 100 * 100_000 <= taken <= 100 * 100_100
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_long_strings_leave_in_pieces_and_keep_their_old_value(seed: int) -> None:
+    node, roll = Ours(), random.Random(seed)
+    keyspace, names = node.engine.keyspace, [b"%d" % number for number in range(5)]
+    for name in names:
+        node.call(b"SET", name, roll.randbytes((1 << 20) + roll.randrange(1 << 19)))
+    node.call(b"SADD", b"set", *(b"m%d" % number for number in range(3000)))  # strings wait behind it
+    before, pieces, more = digest(keyspace), [], True
+    with SnapshotWriter(keyspace, {}, limit_bytes=1 << 20) as writer:
+        node.call(b"SADD", b"set", b"new")
+        while more:
+            more = writer.step(4000)
+            pieces.append(writer.take())
+            name, other = roll.sample(names, 2)
+            changes = (
+                (b"SETRANGE", name, b"1000000", b"x"), (b"APPEND", name, b"x"), (b"DEL", name),
+                (b"BITOP", b"NOT", name, name), (b"BITOP", b"XOR", name, name, other), (b"RENAME", name, other),
+                (b"PING",), (b"PING",),
+            )  # fmt: skip
+            node.call(*roll.choice(changes))
+    assert max(map(len, pieces)) < 300_000
+    assert digest(decoded(b"".join(pieces))) == before
+    with SnapshotWriter(keyspace, {}, limit_bytes=1 << 20):  # an abandoned one frees what it has pinned
+        node.call(b"DEL", *names)
+    assert HeapAccounts(keyspace).loose == 0
 
 
 def decoded(data: bytes, piece_bytes: int = 1 << 20, *, keep_expired: bool = False) -> Keyspace:
