@@ -250,8 +250,6 @@ cdef class Replies:
         cdef Pin pin
         if part.len_bytes < VALUE_BYTES_MIN:
             return Replies.reply_bulk(self, part)
-        if checkpoint_reply(part.len_bytes):
-            return 0
         if self.pin_at >= PINS_BYTES_KEPT and self.pin_at * 2 >= self.pins.used_bytes:
             buf_drop_front(&self.pins, self.pin_at)
             self.pin_at = 0
@@ -265,7 +263,7 @@ cdef class Replies:
         buf_append(&self.pins, &pin, sizeof(Pin))
         value_pin(value)
         self.pinned_bytes += part.len_bytes
-        return 0
+        return checkpoint(part.len_bytes)  # only now: memory-limit does not count what is pinned
 
     cdef int reply_wrong_type(self) except -1:
         return self.reply_error("WRONGTYPE Operation against a key holding the wrong kind of value")
