@@ -10,6 +10,7 @@ from node.commands.help import answer_help
 from node.commands.table import KeySpec, command
 from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.memory.glob import matches
+from node.engine.memory.resident import is_above_limit
 from node.engine.requests.reply import OK, CommandError, Reply, SetReply, Status
 from node.engine.scripts.functions import (
     Library,
@@ -29,6 +30,8 @@ if TYPE_CHECKING:
 
 def load(session: Session, args: list[bytes]) -> Reply:
     """SCRIPT LOAD text: its digest."""
+    if not session.apply_stream and is_above_limit():
+        raise CommandError("OOM 'memory-limit' leaves no room for scripts: see MEMORY DOCTOR")
     with Compiling(session, function=False):
         return scripts_in(session.engine).keep(args[2])
 

@@ -220,6 +220,10 @@ class Budget:
             growth_step=min(max(room // 8, share // 32, STEP_BYTES_MIN), STEP_BYTES_MAX),
         )
 
+    def resident_bytes_max(self, usage: Usage) -> int:
+        """Above this, a long command that is still growing is stopped. Half of the reserve is gone then."""
+        return max(self.limit_bytes - self.share_bytes // 2 - usage.outside, 1)
+
     def query_bytes(self, usage: Usage) -> int:
         """All queries leave as much free as they take, because a result is copied into its reply."""
         return max(self.share_bytes // 4, (usage.queries + self._mark_bytes - usage.total) // 2)

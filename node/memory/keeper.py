@@ -19,6 +19,7 @@ from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms
 from node.config.config import Config
 from node.engine.data.accounts import trim_malloc
 from node.engine.memory.queries import QUERIES
+from node.engine.memory.resident import limit_resident
 from node.engine.scripts.scripts import scripts_in
 from node.engine.sockets.pump import Pump, boottime_ms
 from node.memory.budget import Budget, Limits, Step, Usage
@@ -97,6 +98,7 @@ class MemoryKeeper:
         finally:
             self._pump.set_budget(0, 0)
             QUERIES.limit_bytes, QUERIES.on_shortage = 0, None
+            limit_resident(-1, 0)
             os.close(self._statm)
             self._statm = -1
 
@@ -123,6 +125,7 @@ class MemoryKeeper:
             if step is Step.COMPACT and {Step.RETURN_PAGES, Step.COMPACT} <= finished:
                 budget.tidied(usage)
         self._usage = usage
+        limit_resident(self._statm, budget.resident_bytes_max(usage))
         self._apply(budget.limits(usage), usage)
         if self._beat_ms() < self._planned_beat_ms:  # a snapshot has begun, for example
             self._pause.cancel()
@@ -262,6 +265,7 @@ class MemoryKeeper:
 
     def _lift_limits(self) -> None:
         self._is_due = False
+        limit_resident(-1, 0)
         QUERIES.limit_bytes, QUERIES.on_shortage = 0, None
         self._pump.set_budget(0, 0)
         self._scripts.memory_limit_bytes = self._config.integer("script-memory-limit")

@@ -9,7 +9,7 @@ from libc.stdint cimport INT64_MAX, int64_t
 from libc.stdlib cimport free, malloc, qsort
 
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
-from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint, checkpoint_draft
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint, checkpoint_draft, checkpoint_reply
 from node.engine.memory.entry cimport TYPE_SET, Entry, entry_type
 from node.engine.data.keyspace cimport Key
 from node.engine.structures.members cimport Members, members_count, members_prefetch, members_remove
@@ -36,6 +36,9 @@ cdef struct Operand:
     Entry *entry
     int64_t count
 
+
+cdef enum:
+    COPIED_BYTES = 262144
 
 # Where results go: into a buffer as bulks, into members, or nowhere but the count.
 cdef struct Results:
@@ -207,12 +210,15 @@ cdef int _answer(Session s, algebra_fn function) except -1:
     cdef Operand *operands = _operands(s, 1, s.argc - 1)
     cdef Buf buf = Buf(NULL, 0, 0)
     cdef Results results = Results(0, INT64_MAX, &buf, NULL)
+    cdef Py_ssize_t at
     if operands == NULL:
         return 0
     try:
         function(s, operands, s.argc - 1, &results)
         s.reply_set(results.count)
-        buf_append(&s.out, buf.data, buf.used_bytes)
+        for at in range(0, buf.used_bytes, COPIED_BYTES):  # in pieces, because the copy may not fit
+            if not checkpoint_reply(min(buf.used_bytes - at, <Py_ssize_t> COPIED_BYTES)):
+                buf_append(&s.out, buf.data + at, min(buf.used_bytes - at, <Py_ssize_t> COPIED_BYTES))
     finally:
         buf_free(&buf)
         free(operands)

@@ -56,6 +56,7 @@ from node.engine.scripts.scripts cimport Scripts, scripts_of
 from node.engine.sockets.pump cimport Pump
 
 from node.engine.memory.checkpoints import Stopped
+from node.engine.memory.resident import grows_above_limit
 from node.engine.requests.replica_apply import APPLYING_NOTE
 from node.engine.requests.reply import ROUTER_NAME
 from node.engine.sockets.pump import boottime_ms
@@ -540,6 +541,7 @@ cdef class LongWork(Supervisor):
             return 0
         if scripts.running is not None and scripts.frame.session.changes_mark != NOTHING_RUNS:
             inner = scripts.frame.session
+        _stop_without_memory(inner)
         if engine.tick_source != NULL and not self.finishing:
             ticks = engine.tick_source()
             if progress.due_ticks == 0:
@@ -723,6 +725,27 @@ cdef bint _may_stop(Session session) except -1:
         return False  # all writes of a transaction run
     # These writes compute their whole result before they change anything. Others may have begun, unseen by the keyspace.
     return not session.command.flags & FLAG_WRITE or name.endswith("store") or name.startswith("json.") or name == "sort"
+
+
+cdef uint64_t starved_command = 0  # by the engine's count of commands; 0: none
+
+
+# Stops a long command whose temporary results take the process past memory-limit. Each later checkpoint of it raises too.
+cdef int _stop_without_memory(Session session) except -1:
+    global starved_command
+    cdef Command command = session.command
+    if session.changes_mark == NOTHING_RUNS:
+        return 0
+    if starved_command != session.engine.counters.commands:
+        starved_command = 0
+        if progress.due_ticks == 0 or not grows_above_limit():
+            return 0
+        if command.name in SCRIPTS or not (command.first_key > 0 or command.flags & FLAG_MOVABLEKEYS) or not _may_stop(session):
+            return 0
+        starved_command = session.engine.counters.commands
+        session.engine.event_counts["memory_limit_queries_refused"] += 1
+    progress.work_left = -1
+    raise Stopped(b"OOM the command needs more memory than 'memory-limit' leaves: ask for less at once, or raise the limit")
 
 
 cdef bint _has_left(Session session) except -1:

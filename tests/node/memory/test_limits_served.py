@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 import redis
 
-from bench.client import Client, command
+from bench.client import Client, CommandRefused, command
 from bench.fairness import targets
 from bench.memory_limit import MB, STALLS, confined, own_cgroup, status_bytes, write
 from bench.servers import grapevine_kind, running
@@ -160,6 +160,36 @@ def test_many_large_queries_at_once_stay_below_the_limit(tmp_path):
         wait_until(lambda: holding(stack, server.port, search).recv(1) == b"*")
 
 
+@pytest.mark.long
+def test_temporary_results_and_large_strings_stay_below_the_limit(tmp_path):
+    def attempt(line):
+        with ExitStack() as stack:
+            link = holding(stack, server.port, command(*line.split()))
+            with suppress(ConnectionError):
+                assert link.recv(1) == b"-", line
+        assert status_bytes(server, "VmHWM") < 128 * MB, line
+
+    with node(tmp_path, "memory-limit=128mb") as server, Client(server.port) as client:
+        client.ask([command(b"SETRANGE", b"s", b"%d" % (45 * MB), b"x"), command(b"SAVE")])
+        assert len(client.ask([command(b"GET", b"s"), command(b"DEL", b"s")])[0]) == 45 * MB + 1
+        assert status_bytes(server, "VmHWM") < 128 * MB
+        for _ in range(50):
+            client.ask([command(b"RPUSH", b"l", *[b"7"] * 100_000)])
+        for line in (b"SORT l LIMIT 0 1", b"SORT l STORE d"):
+            attempt(line)
+        client.ask([command(b"DEL", b"l")])
+        for first in range(0, 200_000, 2000):
+            client.ask([command(b"SADD", b"t", *(b"%0200d" % n for n in range(first, first + 2000)))])
+        for line in (b"SINTER t t", b"SDIFF t x", b"ZUNION 1 t"):
+            attempt(line)
+        assert client.integer(b"SCARD", b"t") == 200_000
+        scripts = (b"return %d --%b" % (number, b"x" * (MB // 4)) for number in range(400))
+        with pytest.raises(CommandRefused, match="no room for scripts"):
+            all(client.ask([command(b"SCRIPT", b"LOAD", script)]) for script in scripts)
+        assert status_bytes(server, "VmHWM") < 128 * MB
+
+
+@pytest.mark.long
 def test_endpoints_close_stalled_clients_at_the_router_and_at_the_node(tmp_path):
     with running_group(tmp_path, "--set", "maxmemory-clients=1mb", replicas=0) as group, ExitStack() as stack:
         admin = stack.enter_context(group.client(group.primary))

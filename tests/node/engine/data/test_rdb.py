@@ -96,8 +96,8 @@ def test_long_strings_leave_in_pieces_and_keep_their_old_value(seed: int) -> Non
             name, other = roll.sample(names, 2)
             changes = (
                 (b"SETRANGE", name, b"1000000", b"x"), (b"APPEND", name, b"x"), (b"DEL", name),
-                (b"BITOP", b"NOT", name, name), (b"BITOP", b"XOR", name, name, other), (b"RENAME", name, other),
-                (b"PING",), (b"PING",),
+                (b"BITOP", b"NOT", name, name), (b"BITOP", b"XOR", name, name, other),
+                (b"RENAME", name, other), (b"PING",), (b"PING",),
             )  # fmt: skip
             node.call(*roll.choice(changes))
     assert max(map(len, pieces)) < 300_000

@@ -1,0 +1,52 @@
+"""The last guard of memory-limit: the kernel's own figure, read while a long command runs.
+
+SORT, ZUNION and their like build temporary results that no account knows. The checks of node/memory/ come too seldom for
+them, so the supervisor of long commands asks here at its checkpoints.
+"""
+
+from libc.stdint cimport int64_t
+from libc.stdlib cimport strtoll
+from posix.unistd cimport pread
+
+import resource
+
+cdef int64_t PAGE_BYTES = resource.getpagesize()
+
+cdef int statm = -1
+cdef int64_t bytes_max = 0
+cdef int64_t last_bytes = 0
+
+
+def limit_resident(int statm_fd, int64_t limit_bytes):
+    """Sets the limit.
+
+    Args:
+        statm_fd: /proc/self/statm, which the caller keeps open; -1: there is no limit.
+    """
+    global statm, bytes_max, last_bytes
+    statm, bytes_max, last_bytes = statm_fd, limit_bytes, _resident_bytes(statm_fd)
+
+
+# 0: unknown.
+cdef int64_t _resident_bytes(int fd) noexcept:
+    cdef char text[128]
+    cdef char *second
+    cdef Py_ssize_t len_bytes = 0 if fd < 0 else pread(fd, text, sizeof(text) - 1, 0)
+    if len_bytes <= 0:
+        return 0
+    text[len_bytes] = 0
+    strtoll(text, &second, 10)
+    return strtoll(second, NULL, 10) * PAGE_BYTES
+
+
+def is_above_limit():
+    """Whether the process has too much resident memory."""
+    return _resident_bytes(statm) > bytes_max
+
+
+def grows_above_limit():
+    """The same, and it has grown since the last call."""
+    global last_bytes
+    cdef int64_t before_bytes = last_bytes
+    last_bytes = _resident_bytes(statm)
+    return last_bytes > max(bytes_max, before_bytes)
