@@ -54,10 +54,12 @@ SHAPES: Final[dict[str, Callable[[int], bytes]]] = {
 }
 
 
-def _send(client: Client, template: bytes, numbers: Iterable[int]) -> None:
+def _send(client: Client, template: bytes, numbers: Iterable[int], *, may_refuse: bool = False) -> None:
     template, left = template.replace(MARK, KEY), iter(numbers)
     while batch := [template % number for number in islice(left, BATCH_BYTES // len(template) + 1)]:
-        client.ask(batch)
+        for reply in client.lines(batch):
+            if reply.startswith(b"-") and not (may_refuse and reply.startswith(b"-OOM")):
+                raise CommandRefused(reply[1:].decode().strip())
 
 
 def _set(client: Client, settings: str) -> None:
@@ -95,7 +97,8 @@ def drift(kind: Kind, shape: str, limit_bytes: int) -> list[float] | None:
             count = limit_bytes // len(template) // READS_PER_PHASE + 1
             reset_peak_resident(server.pid)
             for _ in range(READS_PER_PHASE + 2):  # a quarter more than fits
-                _send(client, template, range(first, first + count))
+                # Redis refuses a few writes although its policy could evict.
+                _send(client, template, range(first, first + count), may_refuse=kind.name == "redis")
                 kept += range(first, first + count, KEPT_EVERY)
                 _send(client, command(b"TOUCH", MARK), kept)
                 first += count
