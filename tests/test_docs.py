@@ -32,7 +32,7 @@ LINK = re.compile(r"\]\((?!https?:)([^)#]+)")
 ANCHOR = re.compile(r"\]\(([\w./-]*)#([^)]+)\)")
 HEADING = re.compile(r"^#+ (.+)$", re.MULTILINE)
 COMMAND = re.compile(
-    r"grapevine ((?:up|down|status|scale|rebalance|backups?|restore|console|node|router|chaos|bench)\b"
+    r"grapevine ((?:up|down|setup|status|scale|rebalance|backups?|restore|console|node|router|chaos|bench)\b"
     r"(?: [a-z][a-z-]*)*)"
     r"([^`|]*)"
 )

@@ -262,7 +262,7 @@ def _next_steps(directory: Path, layout: Layout, members: Sequence[Member], *, n
 
     nodes = sum(each.kind == "node" for each in members)
     access = f"-u rediss://{members[0].address} --cacert {quoted(ca_file(directory))}"
-    lines = [f"wrote the files for {nodes} nodes and {len(members) - nodes} routers into {directory}"]
+    lines = [f"wrote the files for {len(members)} processes into {directory}"]
     if layout.subnet:
         lines.append(f"start    docker compose --project-directory {quoted(directory)} up --detach")
     else:

@@ -12,10 +12,11 @@ from redis.cluster import RedisCluster
 
 from client.ports import free_ports
 from deploy.cli import main
+from tests.cluster import namespaces
 from tests.cluster.local import HERE, grapevine
 from tests.waiting import wait_until
 
-pytestmark = [pytest.mark.slow, pytest.mark.long]
+pytestmark = pytest.mark.slow
 
 HOSTS = ("127.0.0.2", "127.0.0.3", "127.0.0.4")
 
@@ -44,6 +45,7 @@ def supervised(kind, config, directory):
             thread.join()
 
 
+@pytest.mark.long
 def test_a_cluster_is_set_up_formed_and_restarted(tmp_path):
     port, router = free_ports(2)
     place = tmp_path / "cluster"
@@ -82,6 +84,24 @@ def test_a_cluster_is_set_up_formed_and_restarted(tmp_path):
             each["node"] for each in json.loads(grapevine("status", "--json", *access).stdout)["members"]
         }
         assert names == {f"{HOSTS[0]}:{router}", *(f"{host}:{port}" for host in HOSTS)}
+
+
+def test_a_local_cluster_names_the_address_that_other_machines_use(tmp_path):
+    (tmp_path / "password").write_bytes("secret\r\n".encode("utf-16"))
+    up = ("up", "--detach", "--auth", "--shards", "1", "--replicas", "0", "--dir", str(tmp_path))
+    own = namespaces.host(1)
+    with namespaces.machines(1), namespaces.inside(1):
+        try:
+            assert f"'bind={own} 127.0.0.1'" in grapevine(*up, "--set", f"bind={own}").stderr
+            started = grapevine(*up, "--set", "bind=0.0.0.0")
+            assert f"{own}:7000" in started.stdout, started.stdout + started.stderr
+            assert "127.0.0.1:7000" not in started.stdout
+            shown = grapevine("status", "--json", "-u", "redis://:secret@127.0.0.1:6379")
+            assert [each["address"] for each in json.loads(shown.stdout)["members"]] == [
+                f"{own}:7000", f"{own}:6379",
+            ]  # fmt: skip
+        finally:
+            grapevine("down", "--dir", str(tmp_path))
 
 
 def listens(host, port):

@@ -71,5 +71,7 @@ def test_the_only_copy_is_not_restarted(tmp_path: Path) -> None:
         pid = cluster.pid(cluster.port)
         done = grapevine("restart", "--dir", str(tmp_path))
         assert (done.returncode, "--force" in done.stderr, cluster.pid(cluster.port)) == (1, True, pid)
+        done = grapevine("restart", "-u", f"redis://127.0.0.1:{cluster.port}")
+        assert (done.returncode, "--force" in done.stderr, cluster.pid(cluster.port)) == (1, True, pid)
         advised = grapevine("scale", "--port", str(cluster.router_port), "--replicas", "1", "--dry-run")
         assert "1 nodes start" in advised.stdout, advised.stderr

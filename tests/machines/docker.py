@@ -32,7 +32,8 @@ def start(place, namespace, name, service):
         "mkdir proc",
         "mount -t proc proc proc",
     ]
-    lines += [f"ln -s usr/{each} {each}" for each in ("bin", "lib", "lib64")]
+    lines += [f"ln -s usr/{each} {each}" for each in ("bin", "sbin", "lib", "lib64")]
+    lines += ["mkdir etc", "cp /etc/ld.so.cache etc/"]
     mounts = [("/usr", "/usr", "ro"), ("/dev", "/dev", "ro"), (place / "image", place / "image", "ro")]
     for volume in service["volumes"]:
         source = Path(volume["source"])
@@ -44,7 +45,7 @@ def start(place, namespace, name, service):
     for source, target, mode in mounts:
         lines += [f"mkdir -p .{target}", f"mount --bind -o {mode} {source} .{target}"]
     user = f"--userspec={USER}:{USER} --groups={','.join(service['group_add'])}"
-    command = f"chroot {user} . {place}/image/bin/{shlex.join(service['command'])}"
+    command = f"chroot {user} . /usr/bin/env -C /data {place}/image/bin/{shlex.join(service['command'])}"
     lines += ["mount -o remount,ro .", f"exec {command}"]
     container = shlex.join(
         ["nsenter", f"--net=/run/netns/{namespace}", "unshare", "-mpf", "sh", "-ec", "\n".join(lines)]
