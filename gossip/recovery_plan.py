@@ -165,12 +165,12 @@ def plan_recovery(
             " majority: the cluster needs no recovery. See grapevine status"
         )
     _refuse_if_unclear(survivors, refusals)
-    if not any(each.copy for each in survivors.reports):
-        raise RecoveryRefused(
-            "only routers survive, and they hold no data: start a node that still has its directory, or"
-            " restore a backup into a new cluster"
-        )
     shards = plan_shards(survivors)
+    if not any(each.copies for each in shards):
+        raise RecoveryRefused(
+            "no node of any shard survives: start a node that still has its directory, or restore a backup"
+            " into a new cluster"
+        )
     return RecoveryPlan(survivors, _order(survivors, shards, cluster_id, unix_ms), survivors.reports, shards)
 
 

@@ -532,7 +532,7 @@ class Election:
             self._record.stood_ms = event.now_ms if self._record.stood_ms < 0 else self._record.stood_ms
             self._record.attempts = self._attempts
             self._record.offset = self.offset
-            if self.heard_ms > 0:
+            if self.heard_ms >= 0:
                 self._record.silent_ms = event.now_ms - self.heard_ms
         self._actions.append(StopStream())
         change = promotion(self.member_id, self.shard, floor=self._floor)

@@ -45,6 +45,7 @@ from node.cluster.election import (
 )
 from node.cluster.endpoints import client_port
 from node.cluster.failover_log import FailoverLog
+from node.cluster.failover_record import UNKNOWN
 from node.cluster.health import ClusterHealth
 from node.cluster.isolated_primary import IsolatedPrimary
 from node.cluster.planned_failover import PlannedFailover
@@ -318,7 +319,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
     def note_data(self) -> None:
         self.replication.note_durability(self.election.shard.quorum)
         self.election.offset = self.replication.offset
-        self.election.heard_ms = self.replication.heard_ms
+        self.election.heard_ms = self.replication.heard_ms or UNKNOWN
         if self.election.data_epoch == 0:
             led = self.topology.shard_led_by(self.id)
             self.election.slotless = led is not None and not self.topology.ranges_of(led.id)

@@ -128,7 +128,8 @@ def test_slots_that_were_moving_to_a_lost_shard_go_back() -> None:
     ("reports", "refusals", "kind", "text"),
     [
         ([report(A), report(D), report(R)], {}, RecoveryRefused, "3 of 5 voters answer"),
-        ([report(R)], {}, RecoveryRefused, "only routers survive"),
+        ([report(R)], {}, RecoveryRefused, "no node of any shard"),
+        ([report(C, shard_id="")], {}, RecoveryRefused, "no node of any shard"),
         ([replace(report(C), reaches_majority=True)], {}, RecoveryUnclear, "reaches a majority"),
         ([replace(report(C), heard=(F,))], {}, RecoveryUnclear, "7005 is running"),
         ([replace(report(C), records=(record(C), record(F, "alive")))], {F: "ERR"}, RecoveryUnclear, "ERR"),
