@@ -224,11 +224,11 @@ def _credential(file: Path, profile: configparser.SectionProxy, name: str) -> st
         KeyError: the profile lacks it.
         StartupError: no client could sign with it.
     """
-    found = re.fullmatch(r"""(?:"([^"]+)"|'([^']+)'|([^\s"'#;][^\s"']*))(?:\s+[#;].*)?""", profile[name])
+    found = re.fullmatch(r"""(?:"([^"]+)"|'([^']+)'|([^\s"'#;][^"']*?))(?:\s+[#;].*)?""", profile[name])
     value = found and (found[1] or found[2] or found[3])
     if not value or not value.isprintable() or value[0] in "\u201c\u201d\u201e\u2018\u2019":
         raise StartupError(
-            f"--credentials {file}: {name} of [{profile.name}] is empty, or has blanks or stray quotes:"
+            f"--credentials {file}: {name} of [{profile.name}] is empty, or has stray quotes:"
             f" write {name} = VALUE"
         )
     return value
@@ -358,7 +358,8 @@ def main(argv: Sequence[str]) -> int:
     options = build_parser().parse_args(argv)
     logging.basicConfig(level="INFO", stream=sys.stderr)
     set_log_format(options.log_format, legacy="%(asctime)s %(message)s")
-    logging.getLogger("httpx").setLevel(logging.WARNING)  # it logs every request
+    for library in ("httpx", "botocore"):  # they log every request
+        logging.getLogger(library).setLevel(logging.WARNING)
     directory: Path = options.directory.absolute()
     try:
         if options.backup:

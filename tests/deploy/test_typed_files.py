@@ -78,7 +78,7 @@ def test_credentials_may_have_quotes_and_comments(tmp_path, form, indent):
 
 @pytest.mark.parametrize(
     "text",
-    [CREDENTIALS.replace("se/cr+et", each) for each in ("", '"hush', "hush hush", "# hush", "“hush”")]
+    [CREDENTIALS.replace("se/cr+et", each) for each in ("", '"hush', "# hush", "“hush”")]
     + ["aws_secret_access_key = hush\n", "[default]\nhush\n"],
 )
 def test_credentials_that_nobody_could_sign_with_are_refused_unquoted(tmp_path, text):
