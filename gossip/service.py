@@ -67,11 +67,13 @@ from gossip.messages import (
     MemberRecord,
     Meta,
     RegisterNews,
+    RegisterRound,
 )
 from gossip.pacing import SMALL_CLUSTER, without_repeats
 from gossip.recovery_register import RECOVERY_REGISTER
 from gossip.register import Change, ChangeRefused, Learned, NoMajority, RegisterError
 from gossip.removal import voters_without, was_removed
+from gossip.repeats import Repeats
 from gossip.sealing import PLAIN, Keyring, Seal
 from gossip.state import Encryption, StateError
 from gossip.state_writer import StateWriter
@@ -214,6 +216,7 @@ class Service(Membership):
         self.on_exchange: Callable[[], None] = lambda: None
         """Called after another member's whole state has been merged into `topology`."""
         self._dropped: Counter[str] = Counter()
+        self._repeats = Repeats()
         self._logged_ms: dict[str, int] = {}
         self._counts: Counter[str] = Counter()
 
@@ -436,6 +439,12 @@ class Service(Membership):
                         await listener.aclose()
                     await self._state_writer.save(self.core.saved_state)
 
+    def _is_early_repeat(self, action: Deliver) -> bool:
+        match action.envelope.message:
+            case RegisterRound((kind, register, ballot, *_)):
+                return not self._repeats.may_send((action.address, kind, register, ballot), boottime_ms())
+        return False
+
     async def _refuse_duplicate(self, address: Address) -> None:
         saved_state = self._state_writer.saved_state
         if not saved_state.members:  # a copy of a member that is alone contacts no other process
@@ -616,7 +625,7 @@ class Service(Membership):
             data = self._codec.encode(action.envelope)
             if len(data) <= self.config.datagram_bytes_max:
                 self._post(data, action.address)
-            else:
+            elif not self._is_early_repeat(action):
                 conversations.deliver_soon(self._codec.encode(action.envelope, frame=True), action.address)
         elif isinstance(action, SendNotice):
             self._post(self._codec.of(action.cluster_id).encode(action.envelope), action.address)

@@ -1,8 +1,11 @@
 """Real services on real sockets: joining, dying, voting, coming back."""
 
+import itertools
 import socket
+import threading
+import time
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -372,3 +375,40 @@ async def test_a_member_that_knows_better_stays(tmp_path: Path) -> None:
             await services[0].remove(services[2].id)
         await until(lambda: {status(each, services[2]) for each in services} == {"alive"})
         assert services[2].cluster_id == services[0].cluster_id
+
+
+@pytest.mark.long
+async def test_a_busy_member_can_change_a_register_that_needs_tcp(tmp_path: Path) -> None:
+    """Each repeated request brought it a connection from every voter, faster than it could accept them. After
+    one lost round, it only read old answers."""
+    busy = threading.Event()
+
+    async def busy_member() -> None:
+        async with trio.open_nursery() as nursery:
+            service = await Village(tmp_path, nursery, ports=dict(others.ports)).start("busy", join="m0")
+            await until(lambda: settled(service, 5))
+            nursery.start_soon(hold_the_thread)
+            busy.set()
+            for _ in range(6):
+                with suppress(NoMajority):
+                    await service.propose("user/large", lambda _: "y" * 4_000)
+                    break
+            else:
+                pytest.fail("no majority in six attempts")
+            nursery.cancel_scope.cancel()
+
+    async def hold_the_thread() -> None:
+        while True:
+            time.sleep(0.2)  # noqa: ASYNC251 (as a node does in a long turn)
+            await trio.lowlevel.checkpoint()
+
+    async with village(tmp_path) as others:
+        rival, *_ = await others.with_voters(4, 3)
+        await rival.propose("user/large", lambda _: "x" * 4_000)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(trio.to_thread.run_sync, trio.run, busy_member)
+            await until(busy.is_set)
+            with trio.move_on_after(3):
+                for number in itertools.count():
+                    await rival.propose("user/large", lambda _, number=number: f"{number:4000}")
+                    await trio.sleep(0.2)
