@@ -10,18 +10,20 @@ cdef Py_ssize_t EXACT_BYTES_MAX = 1 << 16  # in that build, up to here a buffer 
 cdef Py_ssize_t SMALLEST_BYTES = 512
 cdef Py_ssize_t LARGEST_BYTES = 1 << 46  # far beyond any machine; keeps the doubling from overflowing
 cdef Py_ssize_t PIECE_BYTES = 1 << 16  # a multiple of any page size
-cdef Py_ssize_t MAPPED_BYTES_MIN = 1 << 24  # as in keep_pages (alloc.pyx); realloc moves such a block without a copy
+COPIED_BYTES_MAX = 1 << 25  # malloc maps larger blocks (keep_pages in alloc.pyx), and realloc moves those without a copy
 
-cdef bint scarce = False
+cdef set scarce = set()  # the limits that are near
 
 
-def set_memory_scarce(bint is_scarce):
-    """While memory is scarce, a buffer that grows returns its old pages to the system. That costs page faults.
+def set_memory_scarce(str limit not None, bint is_scarce):
+    """While any limit is near, a buffer that grows returns its old pages to the system. That costs page faults.
 
     Otherwise malloc keeps them, and the buffers of stalled clients take up to twice what they contain.
     """
-    global scarce
-    scarce = is_scarce
+    if is_scarce:
+        scarce.add(limit)
+    else:
+        scarce.discard(limit)
 
 
 # As realloc, but the content is never resident twice.
@@ -50,7 +52,7 @@ cdef int buf_grow(Buf *buf, Py_ssize_t extra_bytes) except -1:
     cap = buf.cap_bytes * 2 if buf.cap_bytes > 0 else SMALLEST_BYTES
     if cap < wanted or (GRAPEVINE_PLAIN_MALLOC and wanted <= EXACT_BYTES_MAX):
         cap = wanted
-    if scarce and 2 * PIECE_BYTES <= buf.cap_bytes < MAPPED_BYTES_MIN:
+    if 2 * PIECE_BYTES <= buf.cap_bytes and scarce and buf.cap_bytes <= COPIED_BYTES_MAX:
         moved = _move_in_pieces(buf.data, buf.cap_bytes, cap)
     else:
         moved = <uint8_t *> realloc(buf.data, <size_t> cap)

@@ -10,6 +10,8 @@ from posix.unistd cimport pread
 
 import resource
 
+from node.engine.memory.buf import COPIED_BYTES_MAX, set_memory_scarce
+
 cdef int64_t PAGE_BYTES = resource.getpagesize()
 
 cdef int statm = -1
@@ -23,8 +25,16 @@ def limit_resident(int statm_fd, int64_t limit_bytes):
     Args:
         statm_fd: /proc/self/statm, which the caller keeps open; -1: there is no limit.
     """
-    global statm, bytes_max, last_bytes
-    statm, bytes_max, last_bytes = statm_fd, limit_bytes, _resident_bytes(statm_fd)
+    global statm, bytes_max
+    statm, bytes_max = statm_fd, limit_bytes
+    _measure()
+
+
+cdef int _measure() except -1:
+    global last_bytes
+    last_bytes = _resident_bytes(statm)
+    set_memory_scarce("process", last_bytes > 0 and last_bytes + COPIED_BYTES_MAX > bytes_max)
+    return 0
 
 
 # 0: unknown.
@@ -46,7 +56,7 @@ def is_above_limit():
 
 def grows_above_limit():
     """The same, and it has grown since the last call."""
-    global last_bytes
     cdef int64_t before_bytes = last_bytes
-    last_bytes = _resident_bytes(statm)
+    if statm >= 0:
+        _measure()
     return last_bytes > max(bytes_max, before_bytes)

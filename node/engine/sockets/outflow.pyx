@@ -71,7 +71,7 @@ cdef inline int _note_scarcity(int64_t buffer_bytes, int64_t room_bytes) except 
     global was_scarce
     if was_scarce != (0 < room_bytes < 4 * buffer_bytes):
         was_scarce = not was_scarce
-        set_memory_scarce(was_scarce)
+        set_memory_scarce("clients", was_scarce)
     return 0
 
 
