@@ -1,8 +1,8 @@
 """Thins out the repetitions of votes that travel by TCP.
 
-A proposer repeats its request several times a second, because datagrams get lost. A vote that is too large for
-a datagram costs a connection each time. A busy member accepts those more slowly than they arrive, so it would
-only ever read answers to rounds that are over.
+A proposer repeats its request several times a second, because datagrams get lost. A vote that is too large
+for a datagram costs a connection each time. A busy member accepts those more slowly than they arrive, so it
+would only ever read answers to rounds that are over.
 """
 
 from __future__ import annotations
