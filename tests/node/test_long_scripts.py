@@ -106,6 +106,7 @@ async def served() -> AsyncIterator[Served]:
 
 @pytest.mark.slow
 async def test_tasks_live_and_clients_wait_while_a_script_runs(served: Served) -> None:
+    served.scripts.busy_after_ms = 600_000  # however slow the machine is
     longest_s = 0.0
     one, other = await served.connect(), await served.connect()
     await one.send("EVAL", SPIN % 0.4 + " return 1", "0")
