@@ -159,7 +159,7 @@ class ListedBackup:
     Attributes:
         manifest: None if it is missing or unreadable.
         time_ms: Unix time of the backup, or without a manifest that of its last file.
-        problem: why it cannot be restored, as far as a listing shows; '' if it is whole.
+        problem: what it lacks, as far as a listing shows; '' if it is whole.
     """
 
     UNFINISHED: ClassVar = "unfinished"
@@ -195,6 +195,8 @@ def look_at(store: ObjectStore, url: S3Url, keys: FileKeys) -> ListedBackup | No
         if shard.file not in files or files[shard.file].size_bytes < shard.bytes
     ]
     problem = f"missing or cut: {', '.join(lost)}" if lost else ""
+    if manifest.lost_slots and not problem:
+        problem = f"lacks slots {manifest.lost_slots}"
     return ListedBackup(url, manifest, manifest.time_ms, manifest.bytes, problem)
 
 

@@ -8,6 +8,7 @@ import random
 import sys
 import threading
 import time
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from types import SimpleNamespace
@@ -245,9 +246,11 @@ async def test_a_listing_shows_what_can_be_restored(node, url, store, capsys):
     for name, lost in (("b", ""), ("c", "manifest.json")):
         manifest = await save(node, url / name, Mock())
         store.delete(url / name / (lost or manifest.shards[0].file))
+    survivors = replace(WHOLE, shards=(), lost_slots="0-16383")
+    store.create(url / "d" / "manifest.json", survivors.to_text().encode())
     assert await in_thread(partial(stored_listing, url, Mock(), "", as_json=True)) == 0
     states = {each["name"][-1]: each["state"].split()[0] for each in json.loads(capsys.readouterr().out)}
-    assert states == {"a": "whole", "b": "missing", "c": "unfinished"}
+    assert states == {"a": "whole", "b": "missing", "c": "unfinished", "d": "lacks"}
     assert "is missing, with slots" in await in_thread(refusal, url / "b")
     assert await load(node, url / "a") == b"small"
 
