@@ -284,3 +284,13 @@ def test_an_endpoint_passes_on_the_nodes_limit(tmp_path):
         for port in (group.primary, group.reader):
             assert b"client-output-buffer-limit" in last_reply(port, "srandmember @one -500000")
         assert client.scard("{w}one") == 1
+
+
+def test_a_member_refuses_an_element_that_would_outlast_its_lease():
+    short_lease = ("--set", "lease-ms=100", "--set", "probe-interval-ms=50", "--set", "probe-timeout-ms=25")
+    with NodeServer("--cluster", *short_lease) as member, member.connect() as wire:
+        huge = b"x" * 25_600_001
+        for line in ("SADD k", "HSET k f", "RPUSH k", "ZADD k 1", "XADD k * f", "GEOADD k 1 1"):
+            assert b"above 25600000 bytes" in wire.call(*line.encode().split(), huge), line
+        assert wire.call(b"SET", b"k", huge).startswith(b"-CLUSTERDOWN")
+        assert wire.call(b"SADD", b"k", huge[1:]).startswith(b"-CLUSTERDOWN")

@@ -114,6 +114,27 @@ cdef Py_ssize_t _arrived_bytes(const Parser *parser) noexcept:
     return total
 
 
+# One element is copied and replicated without a halt, so a member refuses one that would cost it the lease.
+cdef Py_ssize_t element_bytes_max = 0
+cdef frozenset COLLECTIONS = frozenset(("geo", "hash", "list", "set", "sorted-set", "stream"))
+
+
+def limit_elements(Py_ssize_t bytes_max):
+    """Sets the size of the largest element that this process adds to a collection for a client; 0: any size."""
+    global element_bytes_max
+    element_bytes_max = bytes_max
+
+
+cdef bint _adds_huge_element(const Parser *parser, Command command) except -1:
+    cdef size_t at
+    if element_bytes_max == 0 or command is None or not command.flags & FLAG_DENYOOM:
+        return False
+    for at in range(<size_t> parser.arrived.used_bytes // sizeof(Arrived)):
+        if <Py_ssize_t> (<Arrived *> parser.arrived.data)[at].value.len_bytes > element_bytes_max:
+            return command.spec.group in COLLECTIONS
+    return False
+
+
 cdef class Session(Blocking):
     def __cinit__(self, Engine engine not None, *, str address="", str local_address="", int64_t session_id=0):
         self.engine = engine
@@ -468,7 +489,13 @@ cdef class Session(Blocking):
                 self.argv = self.key_prefix.put(command, self.argv, self.argc)
                 self.first_key_index = 0  # it was located by the name that the client gave it
             unread_bytes = self.out.used_bytes + self.pinned_bytes
-            if self.dispatch(command) == STALLED:
+            if self.parser.arrived.used_bytes > 0 and not self.apply_stream and _adds_huge_element(&self.parser, command):
+                self._reject(
+                    command,
+                    b"ERR an element above %d bytes could cause a failover: split it, store it as a string, or raise lease-ms"
+                    % element_bytes_max,
+                )
+            elif self.dispatch(command) == STALLED:
                 consumed_bytes[0] = item.start_bytes
                 self.stalled = True
                 return 0
