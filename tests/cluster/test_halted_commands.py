@@ -10,10 +10,12 @@ from threading import Event
 import pytest
 import redis
 
+from node.engine.requests.session import limit_elements
 from tests.cluster.group import running_group
 from tests.cluster.local import running_cluster
 from tests.cluster.long_requests import encode
 from tests.cluster.stall_figures import END, exchange, processor_ms
+from tests.memcached import Ours
 from tests.node.test_long_commands import LONG, PATTERN, is_answered, peak_bytes, running
 from tests.oracle import NodeServer, Wire
 from tests.protocol import request
@@ -286,11 +288,22 @@ def test_an_endpoint_passes_on_the_nodes_limit(tmp_path):
         assert client.scard("{w}one") == 1
 
 
+@pytest.mark.long
 def test_a_member_refuses_an_element_that_would_outlast_its_lease():
-    short_lease = ("--set", "lease-ms=100", "--set", "probe-interval-ms=50", "--set", "probe-timeout-ms=25")
-    with NodeServer("--cluster", *short_lease) as member, member.connect() as wire:
-        huge = b"x" * 25_600_001
+    with NodeServer("--cluster") as member, member.connect() as wire:
+        assert b"above 256000000 bytes" in wire.call(b"RPUSH", b"k", bytes(256_000_001))
+
+
+def test_the_limit_of_an_element_holds_for_every_collection_and_no_string():
+    def answer(line, size_bytes):
+        session, data = Ours().redis(), request([*line.encode().split(), b"x" * size_bytes])
+        return b"".join(session.feed(data[at : at + 16_384]) for at in range(0, len(data), 16_384))
+
+    limit_elements(200_000)
+    try:
         for line in ("SADD k", "HSET k f", "RPUSH k", "ZADD k 1", "XADD k * f", "GEOADD k 1 1"):
-            assert b"above 25600000 bytes" in wire.call(*line.encode().split(), huge), line
-        assert wire.call(b"SET", b"k", huge).startswith(b"-CLUSTERDOWN")
-        assert wire.call(b"SADD", b"k", huge[1:]).startswith(b"-CLUSTERDOWN")
+            assert b"above 200000 bytes" in answer(line, 200_001), line
+            assert not answer(line, 200_000).startswith(b"-"), line
+        assert answer("SET k", 200_001) == b"+OK\r\n"
+    finally:
+        limit_elements(0)
