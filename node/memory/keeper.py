@@ -18,8 +18,8 @@ from gossip.alarm import Alarm
 from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms
 from node.config.config import Config
 from node.engine.data.accounts import trim_malloc
-from node.engine.memory.queries import QUERIES
 from node.engine.memory.resident import limit_resident
+from node.engine.requests.queries import QUERIES
 from node.engine.scripts.scripts import scripts_in
 from node.engine.sockets.pump import Pump, boottime_ms
 from node.memory.budget import Budget, Limits, Step, Usage

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from node.engine.data.accounts import HeapAccounts
-from node.engine.memory.queries import QUERIES
+from node.engine.requests.queries import QUERIES
 from node.engine.scripts.scripts import scripts_in
 from node.memory.budget import Usage
 from node.persistence.paced_snapshot import open_snapshots

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any, Final, TypeAlias
 
-from node.engine.memory.queries import QueryMemory
+from node.engine.requests.queries import QueryMemory
 from node.engine.requests.reply import CommandError
 from node.search.expressions import Expression, Row, Value, as_number
 from node.search.merging import Pace, Steps, drain, sort, sort_key, truncate

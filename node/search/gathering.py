@@ -16,7 +16,7 @@ from typing import Final, Literal
 
 import msgspec
 
-from node.engine.memory.queries import CountedList
+from node.engine.requests.queries import CountedList
 from node.follow.slot_set import SlotSet, from_ranges, union
 from node.search.query import Hit, IndexStats, Query, ShardResult
 

@@ -11,7 +11,7 @@ import trio
 from client.connection import Connection, ConnectionLost, NotConnected
 from client.login import Login, acting_as
 from client.resp import ErrorReply, Reply
-from node.engine.memory.queries import QueryMemory
+from node.engine.requests.queries import QueryMemory
 
 if TYPE_CHECKING:
     from client.topology import Address

@@ -11,8 +11,8 @@ import msgspec
 
 from client.resp import encode_command
 from gossip.slots import slot_of
-from node.engine.memory.queries import QUERIES
 from node.engine.requests.followed_stream import applying_session
+from node.engine.requests.queries import QUERIES
 from node.engine.requests.reply import CommandError
 from node.engine.scripts.scripts import scripts_in
 from node.search.catalog import Catalog, Definition, IndexKey, encode

@@ -4,7 +4,7 @@ from libc.stdint cimport int32_t, int64_t, uint8_t
 
 from node.engine.json.paths cimport Match
 from node.engine.memory.buf cimport Buf
-from node.engine.memory.queries cimport QueryMemory
+from node.engine.requests.queries cimport QueryMemory
 
 # A run of bytes in Editor.data.
 cdef struct Piece:

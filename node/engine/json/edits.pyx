@@ -15,7 +15,7 @@ from node.engine.json.layout cimport (
 from node.engine.json.paths cimport ABSENT
 from node.engine.json.text cimport Names, close_value, names_of, open_value, refuse_size
 from node.engine.memory.buf cimport buf_append, buf_free
-from node.engine.memory.queries cimport count_peak
+from node.engine.requests.queries cimport count_peak
 from node.engine.memory.span cimport Span
 
 

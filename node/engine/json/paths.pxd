@@ -4,7 +4,7 @@ from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t
 
 from node.engine.json.text cimport Parser
 from node.engine.memory.buf cimport Buf
-from node.engine.memory.queries cimport QueryMemory
+from node.engine.requests.queries cimport QueryMemory
 from node.engine.memory.span cimport Span
 
 # The purpose of a selection. All but READ match a value only once. From UPDATE on, commands report `Path.miss`.

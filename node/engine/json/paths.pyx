@@ -13,7 +13,7 @@ from node.engine.json.layout cimport ARRAY, NUMBER, NUMBER_BYTES_MAX, OBJECT, ST
 from node.engine.json.text cimport Names, double_of, names_of, put_scalar
 from node.engine.memory.buf cimport buf_append, buf_free, buf_reserve
 from node.engine.memory.checkpoints cimport ITEM_WORK, checkpoint, checkpoint_quietly
-from node.engine.memory.queries cimport count_peak
+from node.engine.requests.queries cimport count_peak
 from node.engine.memory.span cimport span_equal, span_of, span_to_int64
 
 from node.engine.requests.reply import CommandError

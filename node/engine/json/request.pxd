@@ -7,7 +7,7 @@ from node.engine.json.edits cimport Editor, Piece
 from node.engine.json.paths cimport Path
 from node.engine.json.text cimport Parser, Printer
 from node.engine.memory.entry cimport Entry
-from node.engine.memory.queries cimport QueryMemory, count_peak
+from node.engine.requests.queries cimport QueryMemory, count_peak
 from node.engine.memory.span cimport Span, span_of
 from node.engine.memory.value cimport Value
 from node.engine.requests.session cimport Session

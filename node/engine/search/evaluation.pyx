@@ -28,7 +28,7 @@ from node.engine.search.documents cimport (
     section_vector,
 )
 from node.engine.memory.entry cimport TYPE_JSON, Entry, entry_key
-from node.engine.memory.queries cimport CountedList, QueryMemory, count_peak
+from node.engine.requests.queries cimport CountedList, QueryMemory, count_peak
 from node.engine.search.filters cimport Filter
 from node.engine.data.hashes cimport Fields, fields_begin, fields_next, hash_get
 from node.engine.search.indexer cimport Index

@@ -19,7 +19,7 @@ from libc.stdint cimport uint64_t
 from libc.string cimport memset
 
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
-from node.engine.memory.queries cimport query_account
+from node.engine.requests.queries cimport query_account
 from node.engine.structures.effects cimport NOBODY_READS, READER_FEEDS
 from node.engine.requests.engine cimport Engine
 from node.engine.sockets.census cimport session_bytes

@@ -14,7 +14,7 @@ from node.engine.data.sample cimport sample_below
 from node.engine.memory.buf cimport Buf, buf_append, buf_free, buf_reserve
 from node.engine.memory.checkpoints cimport checkpoint_draft
 from node.engine.memory.entry cimport TYPE_VECTOR_SET, Entry, entry_object, entry_type
-from node.engine.memory.queries cimport QueryMemory, count_peak
+from node.engine.requests.queries cimport QueryMemory, count_peak
 from node.engine.memory.scores cimport span_to_double
 from node.engine.memory.span cimport Span, span_is, span_of, span_to_int64
 from node.engine.memory.table cimport __builtin_prefetch

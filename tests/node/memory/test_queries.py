@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from node.engine.memory.queries import QUERIES, QueryMemory
+from node.engine.requests.queries import QUERIES, QueryMemory
 from node.engine.requests.reply import CommandError
 from node.engine.requests.session import Session
 from tests.oracle import Ours
