@@ -38,6 +38,7 @@ Source: https://rdb.fnordig.de/file_format.html, and files written by redis-serv
 cimport cython
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
+from cpython.list cimport PyList_GET_SIZE
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcmp, memcpy
 
@@ -682,7 +683,7 @@ cdef class _EncodingSink(SnapshotSink):
         return 0
 
     cdef bint full(self) noexcept:
-        return self.out.used_bytes >= self.want_bytes or len(self.pinned) > 0
+        return self.out.used_bytes >= self.want_bytes or PyList_GET_SIZE(self.pinned) > 0
 
     cdef void end_step(self) noexcept:
         self.want_bytes = 0
