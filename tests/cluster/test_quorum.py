@@ -52,6 +52,7 @@ def test_nothing_acknowledged_is_lost(quorum_cluster: LocalCluster, fault: Fault
     assert result.false_refusals == ()
 
 
+@pytest.mark.long
 def test_every_failover_is_told_of(quorum_cluster: LocalCluster) -> None:
     """Needs the failovers of the tests above; a killed node forgets its own, so the last one counts."""
     quorum_cluster.whole()

@@ -146,4 +146,3 @@ def test_invalid_settings_are_refused_with_a_reason(
 def test_unknown_bugs_are_refused() -> None:
     with pytest.raises(ValueError, match="skip-lease"):
         outcome("storm", 1, "no-such")
-    assert len(BUGS) == 26

@@ -211,9 +211,9 @@ async def test_a_move_waits_for_a_running_script(shards, autojump_clock, monkeyp
 
     replication = shards.source.replication
     replication.picture_of = busy_until(0.15, replication.picture_of)
-    monkeypatch.setattr(slot_export, "check_quiet", busy_until(0.25, slot_export.check_quiet))
-    await assert_moved(shards, export := await move(shards))
-    assert export.held_ms > 0
+    monkeypatch.setattr(slot_export.SlotExport, "_is_halted", lambda _: trio.current_time() < 0.25)
+    await assert_moved(shards, await move(shards))
+    assert trio.current_time() >= 0.25
 
 
 async def test_a_flush_during_a_move_brings_no_key_back(shards, autojump_clock):
