@@ -91,7 +91,7 @@ class Timing:
     long a round waits for the others after it has met a higher ballot, or a voter that lets somebody else
     finish; else the dead would hold it up.
     `backoff_*`: after a lost round a proposer rests for a random part of `backoff_floor_ms` doubled per
-    attempt, at most `backoff_cap_ms`; random, since duels end only when somebody yields.
+    attempt, at most `backoff_cap_ms` or 4/3 of a round; random, since duels end only when one yields.
     `proposal_timeout_ms`: when to give up altogether; longer than a lease, so that a failover whose voters
     still honour one comes through without being asked again.
     """

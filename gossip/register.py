@@ -580,9 +580,9 @@ class Registers:
         if now_ms >= proposal.deadline_ms:
             self._give_up(proposal, now_ms)
             return
-        span_ms = min(
-            self.timing.backoff_cap_ms, self.timing.backoff_floor_ms << min(proposal.attempts - 1, 16)
-        )
+        # Each attempt makes some voters wait for us anew, so a rest must be able to outlast that wait.
+        cap_ms = max(self.timing.backoff_cap_ms, self.timing.round_timeout_ms * 4 // 3)
+        span_ms = min(cap_ms, self.timing.backoff_floor_ms << min(proposal.attempts - 1, 16))
         if proposal.gate:  # if it has promised to us, we ask again before that turn is over
             span_ms = min(span_ms, self.timing.round_timeout_ms // 3)
         if proposal.gate != self.member_id:

@@ -7,6 +7,7 @@ import itertools
 import random
 from collections.abc import Callable, Mapping
 from dataclasses import replace
+from functools import partial
 
 import msgpack
 import pytest
@@ -790,3 +791,15 @@ def test_noise_is_refused_as_the_peers_fault(item: object) -> None:
 def test_values_that_are_not_plain_are_refused(value: object) -> None:
     with pytest.raises(MessageError):
         freeze(value)
+
+
+@pytest.mark.parametrize("round_timeout_ms", [300, 1_500, 9_000])
+def test_two_proposers_that_block_each_others_voter_both_finish(round_timeout_ms: int) -> None:
+    """A long lease lengthens the time for which a voter waits for a round."""
+    timing = Timing(round_timeout_ms=round_timeout_ms, proposal_timeout_ms=30 * round_timeout_ms)
+    for seed in range(20):
+        world = World(seed, 2, make=partial(Registers, timing=timing))
+        for voter, rival in (world.ids, reversed(world.ids)):
+            world.up[voter].acceptor.handle(Prepare("r", Ballot(0, rival), world.voter_set), None, 0)
+        keys = [world.propose(member, member[-1]) for member in world.ids]
+        assert [type(each) for each in world.settle(*keys)] == [Decided, Decided], seed
