@@ -2,7 +2,7 @@
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import partial
 from random import Random
 
@@ -136,7 +136,7 @@ def test_a_switch_that_is_killed_at_each_step_can_be_repeated(two, name):
         ask(a.port, "SET k v")
         run(b, url(a.port))
         for last in range(200):
-            with pytest.raises((Killed, Failed)):
+            with suppress(Killed, Failed):  # the last attempt may need fewer steps than it is granted
                 trio.run(shell.run, Mortal(a.port, b, last))
             ask(a.port, "CLIENT UNPAUSE")
             if takes_writes(b):
