@@ -78,6 +78,7 @@ def pack(kind: str, place: Path, to: Path, build: str = "none") -> Path:
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_sources_are_packed_whole_and_the_wheel_has_what_runs(tmp_path: Path) -> None:
     checkout = tmp_path / "checkout"
     shutil.copytree(ROOT, checkout, ignore=MADE)

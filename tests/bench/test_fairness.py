@@ -21,6 +21,7 @@ def servers(tmp_path_factory):
 
 
 @pytest.mark.parametrize("workload", [each for each in WORKLOADS if not each.atomic], ids=lambda w: w.name)
+@pytest.mark.long
 def test_a_busy_client_does_not_hold_up_another(servers, workload):
     crowd = min(workload.crowd, allow_clients(3_000))
     shorter = replace(workload, count=max(1, workload.count // 3), crowd=crowd)

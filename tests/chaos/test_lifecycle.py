@@ -77,6 +77,7 @@ def test_bad_options_start_nothing(words):
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_a_restarted_replica_with_a_cut_link_keeps_every_kind_of_state():
     try:
         machine.check_available()

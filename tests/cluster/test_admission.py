@@ -136,6 +136,7 @@ def test_no_other_user_can_read_data_or_state(group: Group) -> None:
     assert {each.suffix for each in files if each.stat().st_mode & 0o077} <= {".log", ".lock"}
 
 
+@pytest.mark.long
 def test_idle_connections_keep_neither_probes_nor_clients_out(group: Group, tmp_path: Path) -> None:
     def gets_in() -> bool:
         with suppress(OSError):

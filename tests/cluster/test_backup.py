@@ -135,6 +135,7 @@ def test_five_shards_have_what_three_had(source: LocalCluster, tmp_path: Path) -
             assert copy.execute_command("DEBUG", "DIGEST") == node.execute_command("DEBUG", "DIGEST")
 
 
+@pytest.mark.long
 def test_all_shards_are_saved_at_the_same_instant(source: LocalCluster, tmp_path: Path) -> None:
     """What a writer wrote is there up to some number and no further, on whichever shards the keys are."""
     with counting(source, "abcd") as writers:
@@ -263,6 +264,7 @@ def _bytes_in(directory: Path) -> int:
     return 0
 
 
+@pytest.mark.long
 def test_what_goes_wrong_leaves_nothing_behind(large: LocalCluster, tmp_path: Path) -> None:
     # Tests that run in the background of a shell inherit that this signal is ignored.
     heard = partial(signal.signal, signal.SIGINT, signal.SIG_DFL)

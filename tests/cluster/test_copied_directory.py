@@ -79,6 +79,7 @@ def test_every_copied_member_stops_and_the_cluster_never_sees_it(live, copy, sav
     assert not any(f"127.0.0.1:{port}" in live.logs(1000) for port in ports)
 
 
+@pytest.mark.long
 def test_commands_on_the_copy_leave_the_original_alone(live, copy):
     before = [live.pid(port) for port in live.ports]
     started = grapevine("up", "--detach", "--dir", str(copy))

@@ -204,6 +204,7 @@ def test_a_backup_restores_every_database(ports, tmp_path):
     assert ask(router, READ) == VALUES
 
 
+@pytest.mark.long
 def test_members_with_different_numbers_lose_no_key(tmp_path):
     first, second = free_ports(2)
 

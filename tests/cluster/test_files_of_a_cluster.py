@@ -12,6 +12,7 @@ from tests.waiting import wait_until
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.long
 def test_down_does_not_kill_a_primary_that_cannot_save(tmp_path):
     with (
         small_disk(tmp_path / "disk") as disk,
@@ -42,6 +43,7 @@ def test_down_does_not_kill_a_primary_that_cannot_save(tmp_path):
         assert "is lost" in forced.stdout + forced.stderr
 
 
+@pytest.mark.long
 def test_logs_are_restored_after_a_scale(tmp_path):
     wanted = {b"key:%d" % number: b"old" for number in range(600)}
     settings = ("appendonly=yes", "cluster-databases=2")

@@ -174,6 +174,7 @@ def test_a_firewall_that_rejects_makes_no_second_primary(
         assert len(others) == 1, f"served in turn: {shard.reigns()}"
 
 
+@pytest.mark.long
 def test_a_proxy_that_ends_makes_no_second_primary(tmp_path: Path, network: None) -> None:
     """The others reach the primary by way of proxies, one for its bus; its own requests need none."""
     with ExitStack() as stack:
@@ -190,6 +191,7 @@ def test_a_proxy_that_ends_makes_no_second_primary(tmp_path: Path, network: None
     [(ONE_MACHINE, 0.5), (THREE_MACHINES, LEASE_S + 0.3)],
     ids=["one-machine", "three-machines"],
 )
+@pytest.mark.long
 def test_a_killed_primary_is_replaced_in_time(
     tmp_path: Path, network: None, places: tuple[Place, ...], limit_s: float
 ) -> None:

@@ -116,6 +116,7 @@ def test_keys_change_under_load_without_a_suspicion(tmp_path: Path) -> None:
         cluster.whole()
 
 
+@pytest.mark.long
 def test_hangup_ends_nobody_and_a_key_file_that_was_set_outlives_restarts(tmp_path: Path) -> None:
     file, key = tmp_path / "gossip.keys", secrets.token_hex(32)
     file.touch(0o600)

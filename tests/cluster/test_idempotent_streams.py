@@ -25,6 +25,7 @@ def send(node: redis.Redis, batch: int) -> list[Any]:
     return list(pipeline.execute())
 
 
+@pytest.mark.long
 def test_retries_add_nothing_after_a_slot_migration_and_a_failover(cluster: LocalCluster) -> None:
     view, slot = cluster.whole(), slot_of(b"b")
     first, second, _ = sorted(view.primaries(), key=lambda each: each.first_slot)

@@ -110,6 +110,7 @@ def test_three_nodes(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_nodes_come_and_go(tmp_path: Path) -> None:
     directory = tmp_path / "cache"
     port = free_ports(4).start

@@ -16,6 +16,7 @@ pytestmark = pytest.mark.slow
 MOVE_LIMIT_S = 30.0  # five seconds of patience, a full sync, and a busy machine
 
 
+@pytest.mark.long
 def test_an_orphaned_primary_gets_a_replica(tmp_path: Path) -> None:
     with running_cluster(tmp_path, shards=2, replicas=2, restart=False) as cluster:
         view = cluster.whole()

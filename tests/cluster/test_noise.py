@@ -130,6 +130,7 @@ def test_many_silent_connections_do_not_keep_others_out(cluster: LocalCluster) -
                 each.close()
 
 
+@pytest.mark.long
 def test_messages_of_another_cluster_are_dropped(cluster: LocalCluster, tmp_path: Path) -> None:
     """Two clusters on one machine: one is told about the other and must not merge with it."""
     with running_cluster(tmp_path, shards=1, replicas=0) as other:

@@ -87,6 +87,7 @@ def move(cluster: LocalCluster, slot: int, source: int, target: int, ids: dict[i
 
 
 @pytest.mark.parametrize("part", [5, 15])
+@pytest.mark.long
 def test_redis_cli_brings_keys_together_whose_move_was_given_up(cluster: LocalCluster, part: int) -> None:
     """Some of them are with the shard that was to get the slot. Nobody can have it assigned until it has all.
     redis-cli takes whoever has most of them for the owner."""
@@ -127,6 +128,7 @@ def test_redis_cli_brings_keys_together_whose_move_was_given_up(cluster: LocalCl
         )
 
 
+@pytest.mark.long
 def test_redis_cli_creates_a_cluster(tmp_path: Path) -> None:
     ports = free_ports(5)
     with ExitStack() as stack:

@@ -23,6 +23,7 @@ def portrait(cluster: LocalCluster) -> dict[tuple[int, int], tuple[Who, frozense
     }
 
 
+@pytest.mark.long
 def test_an_ordered_restart_keeps_the_topology(own_cluster: LocalCluster) -> None:
     before = portrait(own_cluster)
     own_cluster.close()

@@ -45,6 +45,7 @@ def test_every_process_restarts_with_the_new_parameters_and_the_data(group: Grou
     ("setting", "reason", "stay"),
     [("hz=x", "cannot be 'x'", 3), ("port=1", "has its own", 3), ("aclfile=absent", "does not exist", 2)],
 )
+@pytest.mark.long
 def test_parameters_that_do_not_work_are_not_kept(group: Group, setting: str, reason: str, stay: int) -> None:
     before, settings = pids(group), read_record(group.directory).settings
     done = grapevine("restart", "--dir", str(group.directory), "--set", setting)

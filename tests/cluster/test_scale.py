@@ -107,6 +107,7 @@ def test_who_interrupts_leaves_a_whole_cluster(tmp_path: Path) -> None:
             assert all(client.get(f"key:{number}") == str(number).encode() for number in range(2_000))
 
 
+@pytest.mark.long
 def test_a_cluster_grows_by_itself_when_its_memory_fills(tmp_path: Path) -> None:
     with running_cluster(tmp_path, shards=1, replicas=0) as cluster:
         with cluster.client() as client:

@@ -30,6 +30,7 @@ def replicas_of(cluster: LocalCluster, primary: Address) -> list[int]:
     ]
 
 
+@pytest.mark.long
 def test_a_script_of_three_seconds_causes_no_failover(cluster: LocalCluster) -> None:
     before = cluster.primaries()
     owner = slot_owner(cluster, "long")

@@ -112,6 +112,7 @@ def writes(cluster: RedisCluster) -> bool:
 
 
 @pytest.mark.parametrize("mode", ["disabled", "proxy"])
+@pytest.mark.long
 def test_clients_that_know_no_cluster(tmp_path: Path, mode: str) -> None:
     first, second, router, primary, reader, sentinel, memcached = free_ports(7)
     words = ["--dir", str(tmp_path), "--port", str(first), "--router-port", str(router)]

@@ -131,6 +131,7 @@ def test_an_unknown_part(checkout: Path, tools: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_no_network(checkout: Path) -> None:
     done = prepare(
         checkout, Path(os.environ["PATH"]), PYTHON=sys.executable,

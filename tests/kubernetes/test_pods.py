@@ -48,6 +48,7 @@ def primary_of(cluster: Kubernetes, key: str) -> str:
     raise AssertionError(f"nobody serves slot {slot}")
 
 
+@pytest.mark.long
 def test_a_deleted_pod_is_missed_by_nobody(cluster: Kubernetes) -> None:
     assert cluster.client(*CLIENT, "set", "greeting", "hello") == "OK\n"
     with cluster.writing() as felt:

@@ -213,6 +213,7 @@ def test_a_presigned_request_is_a_password(aws: Any, plain: Any) -> None:
                 at(endpoint, username="app", password=wrong).ping()
 
 
+@pytest.mark.long
 def test_a_group_switches_to_tls_under_load(aws: Any, plain: Any, tls: dict[str, Any]) -> None:
     endpoint = plain["PrimaryEndpoint"]
     at(endpoint).set("greeting", "hello")

@@ -36,6 +36,7 @@ def pair(redis_server: object) -> Iterator[Pair]:
 @pytest.mark.parametrize("name", FAMILIES)
 @settings(max_examples=40, deadline=None, suppress_health_check=list(HealthCheck))
 @given(data=st.data())
+@pytest.mark.long
 def test_short_sequences(pair: Pair, name: str, data: st.DataObject) -> None:
     """Few, but what fails becomes small by itself."""
     wanted = script(FAMILIES[name], Drawn(data), 1, 12)

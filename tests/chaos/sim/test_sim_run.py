@@ -20,7 +20,10 @@ def outcome(scenario: str, seed: int, *bugs: str) -> Outcome:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("scenario", names())
+@pytest.mark.parametrize(
+    "scenario",
+    [pytest.param(name, marks=[pytest.mark.long] * (at % 3 > 0)) for at, name in enumerate(names())],
+)
 def test_no_invariant_breaks_under_faults(scenario: str) -> None:
     found = outcome(scenario, 1)
     assert found.violation == ""

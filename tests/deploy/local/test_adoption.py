@@ -72,6 +72,7 @@ async def test_an_adopted_process_can_be_awaited_and_stopped() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_up_takes_a_running_cluster_over(tmp_path: Path) -> None:
     with running_cluster(tmp_path, shards=2, restart=False) as cluster:
         with cluster.client() as client:
@@ -117,6 +118,7 @@ def test_up_takes_a_running_cluster_over(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("with_launcher", [True, False])
+@pytest.mark.long
 def test_down_ends_a_node_that_was_started_by_hand(tmp_path: Path, with_launcher: bool) -> None:
     directory = tmp_path / "cluster"
     with running_cluster(directory, shards=1, restart=False, secured=False) as cluster:

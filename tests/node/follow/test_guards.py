@@ -113,6 +113,7 @@ async def test_a_ticket_that_was_replaced_or_called_off_changes_nothing(nursery,
 
 
 @needs("valkey-9")
+@pytest.mark.long
 async def test_a_valkey_cluster_with_replicas_a_password_and_tls_can_reshard(nursery, tmp_path) -> None:
     authority = Authority(tmp_path, "ca")
     certificate, key = authority.vouch("old")

@@ -139,6 +139,7 @@ def test_files_that_do_not_open_end_the_start_and_stay(tmp_path: Path, key_file:
 @pytest.mark.parametrize(
     ("place", "keys", "why"), [(1.0, 19, "it ends in the middle"), (0.5, 10, "it is damaged")]
 )
+@pytest.mark.long
 def test_a_log_that_was_cut_or_damaged_loads_up_to_there(
     tmp_path: Path, key_file: Path, place: float, keys: int, why: str
 ) -> None:
@@ -171,6 +172,7 @@ def grapevine(*words: str) -> subprocess.CompletedProcess[str]:
     )
 
 
+@pytest.mark.long
 def test_backups_are_encrypted_too(tmp_path: Path, key_file: Path) -> None:
     saved, key = tmp_path / "saved", ("--encryption-key-file", str(key_file))
     with Lasting(tmp_path / "node").start() as node, Lasting(tmp_path / "other").start() as other:

@@ -28,6 +28,7 @@ def last(directory: Path) -> Path:
 
 
 @pytest.mark.parametrize("policy", ["no", "everysec", "always"])
+@pytest.mark.long
 def test_a_killed_process_loses_nothing(tmp_path: Path, policy: str) -> None:
     with Lasting(tmp_path / "a", *LOG, f"appendfsync={policy}").start() as node:
         write_everything(node, seed=1, steps=100)

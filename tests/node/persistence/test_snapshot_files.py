@@ -39,6 +39,7 @@ def test_data_outlives_the_process(tmp_path: Path) -> None:
 
 @oracle
 @pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.long
 def test_redis_and_we_load_each_others_files(tmp_path: Path, seed: int) -> None:
     with LastingRedis(tmp_path / "redis").start() as theirs, Lasting(tmp_path / "ours") as ours:
         write_everything(theirs, seed)

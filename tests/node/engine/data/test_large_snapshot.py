@@ -158,6 +158,7 @@ def _fill(ours: Ours, roll: random.Random) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
+@pytest.mark.long
 def test_every_snapshot_is_the_moment_it_began(seed: int) -> None:
     roll = random.Random(seed)
     ours = Ours()
