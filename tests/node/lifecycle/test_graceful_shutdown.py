@@ -71,8 +71,8 @@ async def test_with_quorum_nobody_waits_for_one_who_left_if_others_are_enough(
         first, *others = await cluster.shard(replicas)
         await until(lambda: first.cluster.election.shard.quorum)
         await until(lambda: len(first.cluster.election.shard.in_sync) == 1 + replicas)
-        while await first.call("SET", "k", "v") != b"OK":  # the refusal ends at the primary's next look
-            await trio.sleep(0.01)
+        await until(lambda: first.node.engine.write_refusal is None)
+        assert await first.call("SET", "k", "v") == b"OK"
         await leave(first)
         (second,) = (other for other in others if other.leads)
         in_sync = set(second.cluster.election.shard.in_sync)
