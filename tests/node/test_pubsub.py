@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import socket
+import time
 from collections.abc import Callable
 from contextlib import ExitStack
 
@@ -11,6 +12,7 @@ import pytest
 import redis.cache
 
 from node.engine.requests.session import Session
+from tests import memcached
 from tests.oracle import NodeServer, Ours, Wire
 from tests.protocol import request, split_replies
 from tests.waiting import wait_until
@@ -219,3 +221,22 @@ def test_redis_py_keeps_copies_and_learns_of_changes() -> None:
         writer.set("k", "3", px=20)
         wait_until(lambda: reader.get("k") is None, "its end")
         assert writer.info("clients")["tracking_clients"] == 1
+
+
+def test_patterns_that_were_given_up_cost_a_message_nothing() -> None:
+    ours = memcached.Ours()
+    many, one, publisher = (ours.redis() for _ in range(3))
+    one.feed(request([b"PSUBSCRIBE", b"n*"]))
+    messages = request([b"PUBLISH", b"other", b"x"]) * 2_000
+
+    def processor_s() -> float:
+        began_s = time.process_time()
+        publisher.feed(messages)
+        return time.process_time() - began_s
+
+    before_s = processor_s()
+    patterns = [b"p%d*" % number for number in range(100_000)]
+    for verb in (b"PSUBSCRIBE", b"PUNSUBSCRIBE"):
+        many.feed(request([verb, *patterns]))
+    assert processor_s() < 10 * before_s + 0.05
+    assert publisher.feed(request([b"PUBLISH", b"news", b"x"])) == b":1\r\n"

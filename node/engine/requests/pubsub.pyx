@@ -26,6 +26,7 @@ from node.engine.requests.reply import CommandError
 cdef enum:
     MATCH_STEPS_MAX = 4000000  # for one message without checkpoints: about 10 ms
     PATTERN_STEPS = 256  # that each pattern may take for a notification, whatever the others have taken
+    SPARSE_BYTES = 512  # for each entry of a dictionary that is worth rebuilding; a full one has about 40
     KEPT_BYTES = 65536  # of a buffer, for the next message
     SUBSCRIPTION_BYTES = 320  # beside its name: two dictionary entries, and a dictionary of receivers
 
@@ -71,6 +72,15 @@ cdef int64_t _send_to_channel(PubSub pubsub, Span channel, Span payload) except 
     resp_bulk(&pubsub.message, channel)
     resp_bulk(&pubsub.message, payload)
     return pubsub._send(sessions)
+
+
+# Each message walks all patterns, and a dictionary walks its deleted entries too.
+cdef int _shrink(dict patterns) except -1:
+    if patterns.__sizeof__() > SPARSE_BYTES * (len(patterns) + 8):
+        kept = list(patterns.items())
+        patterns.clear()
+        patterns.update(kept)
+    return 0
 
 
 def publish_notification(PubSub pubsub not None, bytes channel not None, bytes payload not None):
@@ -180,6 +190,8 @@ cdef class PubSub:
         del sessions[session]
         if not sessions:
             del (<dict> self.receivers[kind])[name]
+            if kind == PATTERNS:
+                _shrink(self.receivers[kind])
         self.subscription_count -= 1
         own.held_bytes -= len(name) + SUBSCRIPTION_BYTES
         if not any(own.names):
