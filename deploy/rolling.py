@@ -1,4 +1,4 @@
-"""The rules of a rolling restart, whoever starts the processes again: the launcher, systemd or Docker."""
+"""The rules of a rolling restart. The launcher, systemd or Docker starts each process again."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ async def wait_healthy(
 
 
 async def wait_out_leases(address: Address) -> None:
-    """A voter that has just started helps nobody take over until the leases it may have granted are over."""
+    """A voter that has just started refuses a takeover until the leases it may have granted have ended."""
     await trio.sleep(int((await parameters(address))["lease-ms"]) / 1000)
 
 

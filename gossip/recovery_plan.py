@@ -119,7 +119,7 @@ class RecoveryPlan:
 
 
 def find_survivors(reports: Sequence[SurvivorReport]) -> Survivors:
-    """Selects those who belong with the first report's member. Other clusters may have reused addresses."""
+    """Selects the members of the first report's cluster. Other clusters may have reused addresses."""
     cluster_id, recovery, version = reports[0].cluster_id, None, 0
     for report in reports:
         made = report.recovery

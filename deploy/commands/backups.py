@@ -83,7 +83,7 @@ def _note(found: dict[str, StoredBackup], name: str, text: bytes, at: Address, m
 
 
 def listing(address: Address, screen: Screen, *, as_json: bool) -> int:
-    """Shows those on the nodes. Returns 1 when nobody answers at `address`."""
+    """Lists the backups on the nodes. Returns 1 if no member answers at `address`."""
     try:
         found = trio.run(find_kept, address)
     except Failed as error:

@@ -621,7 +621,7 @@ class ReplicationManager:
         self._restoring = True
         shard_state.discard(self._engine)
         self._update_loading()
-        self._move_stream(self.offset + 1)  # nobody has come so far: all take a full sync
+        self._move_stream(self.offset + 1)  # no replica has this offset, so each takes a full sync
         self.feeder.drop_all("this node's data is being restored from a backup")
 
     def end_restore(self, *, whole: bool) -> None:
