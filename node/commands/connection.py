@@ -15,7 +15,7 @@ from node.commands.monitor import MODULE_LIST
 from node.commands.secret_arguments import after_keywords, all_from
 from node.commands.table import command
 from node.context import process_of
-from node.engine.requests.reply import OK, CommandError, Reply, Status
+from node.engine.requests.reply import OK, ROUTER_NAME, CommandError, Reply, Status
 from node.version import REDIS_VERSION
 
 if TYPE_CHECKING:
@@ -82,6 +82,8 @@ def greet(session: Session, args: list[bytes], *, unauthenticated: bool) -> dict
     }
     if zone := node.config.text("zone"):
         greeting[b"availability_zone"] = zone.encode()
+    if name == ROUTER_NAME and node.engine.keyspace.tier is not None:  # see router/proxy/lanes.py
+        greeting[b"tiering"] = 1
     return greeting
 
 

@@ -9,6 +9,7 @@ fan_out                Merges the replies to commands that go to every primary.
 hyperloglog            PFCOUNT of keys on several nodes.
 info                   INFO with the primaries' data added up.
 key_events             Collects keyspace notifications from all primaries.
+lanes                  Several connections to a node with data tiering, each for one client at a time.
 memcached              The proxy's memcached port and its cluster-wide commands.
 node_connections       Connections to the nodes, shared by clients with the same login and protocol.
 proxy                  The proxy: serves clients without cluster support inside a router.

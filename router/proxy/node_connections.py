@@ -1,7 +1,8 @@
 """Connections to the nodes, shared by clients with the same login and protocol.
 
 SlotOwners        the slot map, with the same owner indexes as the engine
-NodeConnections   one shared connection to each node in the slot map, reopened when it breaks
+NodeConnections   one shared connection to each node in the slot map, reopened when it breaks. A node
+                  with data tiering gets several (lanes.py)
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from node.engine.requests.reply import ROUTER_NAME
 from node.engine.sockets.tls import TlsStream
 from node.network.member_tls import present_context, shake_hands
 from router.proxy.databases import prefix_of
+from router.proxy.lanes import HELLO_FIELD, UNUSED, UNUSED_MS, Lanes
 from router.single_shard import nearest_first
 
 if TYPE_CHECKING:
@@ -222,6 +224,7 @@ class NodeConnections:
         self._routes = SlotOwners()
         self._shared: dict[tuple[Address, bool], Backend] = {}  # by (address, is a replica reader)
         self._dialing: dict[tuple[Address, bool], int] = {}  # since when each is being connected
+        self._lanes: dict[tuple[Address, bool], Lanes] = {}  # of the nodes with data tiering
         self._given_up: set[Address] = set()  # primaries that have been unreachable for too long
         self._retired: dict[Backend, int] = {}  # connections no longer in the routes, and since when
         self._others: set[Backend] = set()  # all connections outside `_shared` and `_retired`
@@ -242,6 +245,9 @@ class NodeConnections:
         wanted = self._wanted()
         for place in self._shared.keys() - wanted:
             self._retired[self._shared.pop(place)] = self.pool.engine.monotonic_now_ms
+        for place in self._lanes.keys() - wanted:
+            lanes = self._lanes.pop(place)
+            self._retired |= dict.fromkeys(lanes.backends, self.pool.engine.monotonic_now_ms)
         for place in wanted - self._shared.keys() - self._dialing.keys():
             self._dialing[place] = self.pool.engine.monotonic_now_ms
             self._start(self._keep, place)
@@ -335,14 +341,37 @@ class NodeConnections:
                     if place in self._wanted():
                         self._shared[place] = backend
                         self._given_up.discard(place[0])
+                        if backend.lanes is not None or place in self._lanes:
+                            self._lanes.setdefault(place, Lanes(self._pump)).lead_with(backend)
                         self._connect()
                     else:
-                        self._pump.close(backend, "the connection is unused")
+                        self._pump.close(backend, UNUSED)
                     return
                 await trio.sleep(pause_s)
                 pause_s = min(pause_s * 2, RECONNECT_INTERVAL_MAX_S)
         finally:
             del self._dialing[place]
+
+    def on_lanes_busy(self, first: Backend) -> None:
+        """Opens another lane to the node of `first`, if it may have one more."""
+        for place, lanes in self._lanes.items():
+            if lanes.backends is first.lanes and lanes.may_grow():
+                self._start(self._add_lane, place, lanes)
+
+    async def _add_lane(self, place: tuple[Address, bool], lanes: Lanes) -> None:
+        async def connect() -> Backend | None:
+            try:
+                backend = await self.open(place[0], reading=place[1], shared=True)
+            except LoginRefused as error:  # the open lanes stay logged in after a change of password
+                log.debug("no further connection to %s: %s", place[0], error)
+                return None
+            if backend is not None and (self._ended or self._lanes.get(place) is not lanes):
+                self._pump.close(backend, UNUSED)
+                return None
+            return backend
+
+        await lanes.grow(connect)
+        self._connect()
 
     # --- one connection -------------------------------------------------------------------------------
 
@@ -415,6 +444,8 @@ class NodeConnections:
             return None
         if shared:
             self._others.discard(backend)
+            if HELLO_FIELD in replies[-2] and not self.identity.owner:
+                backend.lanes = []
         return backend
 
     def known(self, address: Address) -> Backend | None:
@@ -465,13 +496,15 @@ class NodeConnections:
         if len(spare) < SPARE_MAX and not backend.closing:
             spare.append(backend)
         else:
-            self._pump.close(backend, "the connection is unused")
+            self._pump.close(backend, UNUSED)
 
     def _lost(self, session: Session) -> None:
         """Called by the pump when a connection has ended."""
         assert isinstance(session, Backend)
         self._others.discard(session)
         self._retired.pop(session, None)
+        for lanes in list(self._lanes.values()):
+            lanes.lost(session)
         other = self._tied.pop(session, None)
         if other is not None:
             del self._tied[other]
@@ -492,17 +525,23 @@ class NodeConnections:
             if not reading and now_ms - since_ms > timeout_ms
         }
         self._unavailable_reason()
-        for backend in [*self._shared.values(), *self._passing.values(), *self._retired]:
+        for lanes in list(self._lanes.values()):
+            lanes.close_idle(until_ms=now_ms - UNUSED_MS)
+        for backend in [*self._in_routes(), *self._passing.values(), *self._retired]:
             if backend.owed and now_ms - backend.heard_ms > timeout_ms:
                 self._pump.close(backend, TOO_LONG)
         for backend, since_ms in list(self._retired.items()):
             if not backend.owed or now_ms - max(since_ms, backend.heard_ms) > RETIRED_MS:
                 self._pump.close(backend, "its node has no slots any more")
 
+    def _in_routes(self) -> list[Backend]:
+        further = [each for lanes in self._lanes.values() for each in lanes.backends if each.lanes is None]
+        return [*self._shared.values(), *further]
+
     def end(self) -> None:
         """Closes all connections."""
         self._ended = True
-        for backend in [*self._shared.values(), *self._retired, *self._others]:
+        for backend in [*self._in_routes(), *self._retired, *self._others]:
             self._pump.close(backend, "its clients have gone")
 
 

@@ -173,6 +173,7 @@ class Proxy:
             pool.scripts = self._scripts
             pool.tracked = bool(identity.tracking)
             links = NodeConnections(identity, pool, self._pump, self._begin_task, on_push)
+            pool.on_lanes_busy = links.on_lanes_busy
             self._links[identity] = self._of[pool] = links
             links.apply_routes(self._routes)
             self._needed.set()

@@ -186,7 +186,7 @@ class Retries:
         sent = []
         for number, slot, reads, request, why in requests:
             if not why.startswith(b"-ASK "):
-                links.pool.scripts.ensure_scripts(links.pool.backend(slot, reads), request)
+                links.pool.scripts.ensure_scripts(links.pool.backend(slot, reads, client), request)
                 sent.append(client.resend(number))
                 if sent[-1] and why == UNKNOWN:
                     lost_before.add(number)

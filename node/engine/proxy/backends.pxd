@@ -41,6 +41,8 @@ cdef class Backend(Session):
     cdef public object on_push  # callable(message) for unsolicited messages; if None, an unexpected reply closes the connection
     cdef readonly set scripts  # the scripts that were loaded on its node
     cdef Pool pool  # the pool whose clients wait when this connection is full; None: not shared
+    cdef public list lanes  # all connections to its node, itself first, if each serves one client at a time; None: it has no others
+    cdef void *holder  # borrowed, and only compared: the client whose requests this lane carries
 
     cdef bint is_full(self) noexcept
     cdef int put(self, object who, uint64_t number, bint calls, Span request) except -1
@@ -63,7 +65,10 @@ cdef class Pool:
     cdef public bint tracked  # the nodes track the keys read here, so the hot-key cache and replicas must not answer
     cdef public object on_retry  # callable(client): all requests that the client must resend are known
     cdef public object handle_in_python  # callable(client, name, words): answers with Client.finish
+    cdef public object on_lanes_busy  # callable(backend): a client waits for one of its lanes
 
-    cdef Backend find(self, int slot, bint reads)
-    cdef Backend helper(self, int slot, uint32_t turn)  # the replica for this turn of the round robin; None: use the primary
+    cdef Backend find(self, int slot, bint reads, Requester client)
+    # The replica for this turn of the round robin; None: use the primary.
+    cdef Backend helper(self, int slot, uint32_t turn, Requester client)
+    cdef Backend _lane(self, Backend first, Requester client)
     cdef int wake(self) except -1

@@ -2,6 +2,9 @@
 
 A node replies in request order, so a Backend matches replies to clients with a ring. Clients wait while a Backend has more than
 QUEUE_BYTES_MAX to send. This path creates no Python objects.
+
+On a node with data tiering, a request may wait for the disk, and so would all requests behind it. Such a node gets several
+connections, its *lanes*. A client takes an idle lane, and holds it until its requests there are answered.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
@@ -133,6 +136,8 @@ cdef class Backend(Session):
             self.engine.counters.unexpected_errors += 1
             if self.engine.on_python_error is not None:
                 self.engine.on_python_error(error)
+        if self.first == self.next:
+            self.holder = NULL
         if self.was_full and self.pool is not None and not self.is_full():
             self.was_full = False
             self.pool.wake()
@@ -218,7 +223,7 @@ cdef class Pool:
             self.version += 1
         self.wake()
 
-    cdef Backend find(self, int slot, bint reads):
+    cdef Backend find(self, int slot, bint reads, Requester client):
         cdef int owner = self.engine.slot_owner[slot]
         cdef Backend found = None
         if owner < 0 or owner >= len(self.backends):
@@ -227,11 +232,27 @@ cdef class Pool:
             found = <Backend> self.readers[owner]
         if found is None:
             found = <Backend> self.backends[owner]
-        if found is not None and found.closing:
+        if found is None or found.closing:
             return None
-        return found
+        return found if found.lanes is None else self._lane(found, client)
 
-    cdef Backend helper(self, int slot, uint32_t turn):
+    # The lane that the client holds, or else an idle one. None: it must wait.
+    cdef Backend _lane(self, Backend first, Requester client):
+        cdef Backend lane, idle = None
+        for lane in first.lanes:
+            if lane.first != lane.next and lane.holder == <void *> client and client is not None:
+                return None if lane.closing else lane  # a request on another lane could overtake those that must be resent
+            if idle is None and lane.first == lane.next and not lane.closing:
+                idle = lane
+        if idle is not None:
+            idle.holder = <void *> client
+            return idle
+        for lane in first.lanes:
+            lane.was_full = True
+        self.on_lanes_busy(first)
+        return None
+
+    cdef Backend helper(self, int slot, uint32_t turn, Requester client):
         cdef int owner = self.engine.slot_owner[slot]
         cdef list helpers = self.helpers[owner] if 0 <= owner < len(self.helpers) else None
         cdef Backend found
@@ -242,6 +263,8 @@ cdef class Pool:
         if place == 0:
             return None
         found = <Backend> helpers[place - 1]
+        if found is not None and found.lanes is not None:
+            found = self._lane(found, client)
         return None if found is None or found.closing or found.is_full() else found
 
     def unavailable_reason(self, int slot):
@@ -249,9 +272,9 @@ cdef class Pool:
         cdef int owner = self.engine.slot_owner[slot]
         return self.unavailable_reasons[owner] if 0 <= owner < len(self.unavailable_reasons) else None
 
-    def backend(self, int slot, bint reads=False):
-        """The connection to the node that has this slot; None while there is none."""
-        return self.find(slot, reads)
+    def backend(self, int slot, bint reads=False, Requester client=None):
+        """The connection for the client's next request to this slot, to be used at once; None while there is none."""
+        return self.find(slot, reads, client)
 
     cdef int wake(self) except -1:
         """Wakes the clients that wait for a connection, or for room in one."""

@@ -305,7 +305,7 @@ cdef class Client(Requester):
             slot = <int> (self.id & 16383)  # any node can answer it
         reads = command.flags & (FLAG_READONLY | FLAG_WRITE) == FLAG_READONLY
         if routing == ROUTING_SCRIPT and self.pool.scripts is not None:
-            self.pool.scripts.asked_for(self.pool.find(slot, reads), command.name, span_bytes(self.argv[1]))
+            self.pool.scripts.asked_for(self.pool.find(slot, reads, self), command.name, span_bytes(self.argv[1]))
         if self.pool.hot is None or self.pool.tracked or not reads:
             outcome = self._send_one(slot, reads, raw)
         elif self.pool.hot.keep_ms > 0 and self.argc == 2 and command.name == "get":
@@ -358,7 +358,7 @@ cdef class Client(Requester):
         cdef Hot hot = self.pool.hot
         cdef uint64_t hash = 0
         cdef uint32_t turn = hot.turn(<void *> self.pool, key, slot, self.engine.monotonic_ms, &hash)
-        cdef Backend helper = None if turn == 0 else self.pool.helper(slot, turn)
+        cdef Backend helper = None if turn == 0 else self.pool.helper(slot, turn, self)
         cdef Request *request
         if helper is None:
             return self._send_one(slot, True, raw)
@@ -450,7 +450,7 @@ cdef class Client(Requester):
         return request
 
     cdef int _send_one(self, int slot, bint reads, Span raw) except -1:
-        cdef Backend backend = self.pool.find(slot, reads)
+        cdef Backend backend = self.pool.find(slot, reads, self)
         if backend is None or backend.is_full():
             return self._wait_for_room(slot)
         if not reads and self.pool.hot is not None:
@@ -523,7 +523,7 @@ cdef class Client(Requester):
         cdef uint64_t head = self.next
         for index in range(count):  # send all parts or none, because a waiting part would hold up the requests behind it
             slot = <int> slot_of_span(self.argv[first_key + index * words])
-            backend = self.pool.find(slot, reads)
+            backend = self.pool.find(slot, reads, self)
             if backend is None or backend.is_full():
                 return self._wait_for_room(slot)
         for index in range(count):
@@ -542,7 +542,7 @@ cdef class Client(Requester):
         request.missing = <uint32_t> count
         for index in range(count):
             request = &self.requests[(head + <uint64_t> index) & (self.room - 1)]
-            self._hand_over(head + <uint64_t> index, self.pool.find(request.slot, reads))
+            self._hand_over(head + <uint64_t> index, self.pool.find(request.slot, reads, self))
         self.lead = None
         if self.reply_mode == REPLIES_SKIP:
             self.reply_mode = REPLIES_ON
@@ -701,6 +701,8 @@ cdef class Client(Requester):
         else:
             if request.hot != 0 and not request.helped:
                 self.pool.hot.fill(request.hot, request.writes, reply, self.engine.monotonic_ms)
+            elif not request.reads and self.pool.hot is not None:
+                self.pool.hot.wrote(request.slot)  # a later read on another connection may have overtaken the write
             if reply.at[0] == 45 and _is_script_crossslot(reply):
                 _report_crossslot(self, "eval")
             self._settle(number, reply)
@@ -895,7 +897,7 @@ cdef class Client(Requester):
     def resend(self, uint64_t number):
         """Resends a request to its slot's current node. Returns False if there is no connection to that node."""
         cdef Request *request = self._lost_request(number)
-        cdef Backend backend = self.pool.find(request.slot, request.reads)
+        cdef Backend backend = self.pool.find(request.slot, request.reads, self)
         if backend is None:
             return False
         self._forget_reply(request)

@@ -37,7 +37,7 @@ from node.engine.data.hashes cimport hash_count, hash_get, hash_members
 from node.engine.memory.hashing cimport SLOT_COUNT
 from node.engine.memory.scores cimport span_to_double
 from node.engine.memory.span cimport span_bytes, span_equal, span_of
-from node.engine.memory.table cimport GATHER_MAX, __builtin_prefetch, table_find, table_gather, word_entry
+from node.engine.memory.table cimport GATHER_MAX, __builtin_prefetch, table_find, table_gather, word_entry, word_is_cold
 from node.engine.memory.moves cimport Mover, Progress
 from node.engine.search.graphs cimport GraphLoader, save_graph
 from node.engine.search.moves cimport borrows_vectors, documents_compact, repoint_vectors
@@ -210,26 +210,25 @@ cdef Entry *_stored(Index index, int database, Span name) noexcept:
     return word_entry(word[0]) if word != NULL and entry_type(word_entry(word[0])) == index.key_type else NULL
 
 
-# Brings back a value that went to disk before the index existed. NULL: it cannot be read, which the tier has logged.
+# Reads a value that a prefetch has left cold. If that fails again, the tier logs the reason.
 # Raises CommandError if the disk does not answer, so that the backfill comes back for the key.
-cdef Entry *_fetch(Index index, int database, Span name, int64_t *budget_ns) except? NULL:
+cdef int _fetch(Index index, int database, Span name) except -1:
     cdef Key key = index.keyspace.locate(name)
     cdef bint applying = index.keyspace.applying
     cdef void *session = progress.session
     cdef int64_t work_left = progress.work_left
-    budget_ns[0] -= FETCH_NS
-    progress.session, progress.work_left = NULL, INT64_MAX  # no halt: other clients' writes read documents too
+    progress.session, progress.work_left = NULL, INT64_MAX  # no halt: other clients' writes change the index too
     index.keyspace.applying = True  # no key may be deleted while its document is being read
     try:
-        return index.keyspace.find(database, &key)
+        index.keyspace.find(database, &key)
     except SilentDisk as error:
         raise CommandError(error.args[0]) from None
     except UnreadableValue:
         index.failures += 1
-        return NULL
     finally:
         progress.session, progress.work_left = session, work_left
         index.keyspace.applying = applying
+    return 0
 
 
 # Returns the entry of the document's key, and sets its stage. NULL: the key does not exist.
@@ -274,9 +273,10 @@ cdef bint _read_changed(Index index, int64_t *budget_ns) except -1:
         budget_ns[0] -= DOCUMENT_NS
         document = documents.take_changed()
         entry = _key_of(index, document, &stage)
+        if entry != NULL and is_cold(entry):  # only the backfill waits for the disk
+            _backfill_from(index, document.slot)
+            entry = NULL
         try:
-            if entry != NULL and is_cold(entry):
-                entry = _fetch(index, _stage_number(index, stage), entry_key(document.name), budget_ns)
             is_read = entry != NULL and _read_key(index, document, _stage_number(index, stage), entry, budget_ns)
         except BaseException:
             _backfill_from(index, document.slot)
@@ -335,11 +335,36 @@ cdef int _mark_bucket(Index index, int number, uint32_t slot, uint32_t *position
         __builtin_prefetch(word_entry(words[at]))
     for at in range(count):
         entry = word_entry(words[at])
-        if _covers(index, entry) and not (only_new and index.documents.find(entry_key(entry)) != NULL):
+        if _covers(index, entry) and not (only_new and (is_cold(entry) or index.documents.find(entry_key(entry)) != NULL)):
             marked &= index.documents.mark_changed(entry_key(entry), slot)
     if not marked:
         _backfill_from(index, slot)
     return <int> count if marked else -1
+
+
+# Brings back the values of the backfill's next bucket that went to disk before the index existed. 0: they are still being read.
+cdef bint _warm_bucket(Index index, int number, int64_t *budget_ns) except -1:
+    cdef uint64_t words[GATHER_MAX]
+    cdef uint32_t slot = index.backfill_slot, count = 0, at, after
+    cdef list names = []
+    cdef Entry *entry
+    cdef bytes name
+    if index.keyspace.count_in_slot(number, slot) > 0:
+        count = table_gather(&index.keyspace.databases[number].table[slot], index.backfill_position, words, GATHER_MAX, &after)
+    for at in range(min(count, <uint32_t> GATHER_MAX)):
+        entry = word_entry(words[at])
+        if word_is_cold(words[at]) and _covers(index, entry):
+            names.append(span_bytes(entry_key(entry)))
+    if names:
+        if index.prefetch is None or not index.prefetch.includes(number, names):
+            index.prefetch = (<object> index.keyspace.tier).prefetch(number, names)
+        budget_ns[0] -= FETCH_NS
+        if not index.prefetch.advance():
+            return False
+    index.prefetch = None
+    for name in names:
+        _fetch(index, number, span_of(<const char *> name, len(name)))
+    return True
 
 
 cdef bint _is_group_empty(Index index, uint32_t group) noexcept:
@@ -360,7 +385,7 @@ cdef int _open(Index index) except -1:
 
 # 1: the backfill is complete, and all keys have been read.
 cdef bint _backfill(Index index, int64_t *budget_ns) except -1:
-    cdef int seen
+    cdef int number, seen
     while _read_changed(index, budget_ns):
         if index.backfill_slot == SLOT_COUNT:
             return True
@@ -369,7 +394,10 @@ cdef bint _backfill(Index index, int64_t *budget_ns) except -1:
         if index.backfill_slot % GROUP_SLOTS == 0 and _is_group_empty(index, index.backfill_slot // GROUP_SLOTS):
             index.backfill_slot, index.backfill_stage, index.backfill_position = index.backfill_slot + GROUP_SLOTS, 0, 0
             continue
-        seen = _mark_bucket(index, _stage_number(index, index.backfill_stage), index.backfill_slot, &index.backfill_position, True)
+        number = _stage_number(index, index.backfill_stage)
+        if index.keyspace.tier is not None and not _warm_bucket(index, number, budget_ns):
+            continue
+        seen = _mark_bucket(index, number, index.backfill_slot, &index.backfill_position, True)
         if seen < 0:
             raise MemoryError("no memory for a document of a search index")
         budget_ns[0] -= 15 + KEY_NS * seen
@@ -498,6 +526,7 @@ cdef class _Indexer(KeyIndexer):
             index.documents.next_condemned = self.condemned
             self.condemned = index.documents
             index.documents = None
+        index.prefetch = None
         _backfill_from(index, 0)
 
     cdef bint catch_up(self, bint may_throttle) except -1:

@@ -6,9 +6,9 @@ Before a client's command runs, `parks` looks up its keys. If some are cold, the
 input, as during CLIENT PAUSE. Other clients are served meanwhile. When the values are in RAM, the client is resumed, and the command
 runs as usual. So no command knows about the disk.
 
-A command may still meet a cold value: a script's undeclared key, a pattern of SORT, a value that has moved out again. `Entries.find`
-then calls `fetch`, which waits for the read. It halts at a checkpoint like any long command, so the lease is renewed. Where nothing can
-halt, as in a slot import, it gives up after half of the lease that is left.
+A command may still meet a cold value: a script's undeclared key, the later keys of a long SORT, a value that has moved out again.
+`Entries.find` then calls `fetch`, which waits for the read. It halts at a checkpoint like any long command, so the lease is renewed.
+Where nothing can halt, as in a slot import, it gives up after half of the lease that is left.
 
 A failed read ahead of a command is ignored. The command's own lookup repeats it, and so has the only code for errors.
 
@@ -74,6 +74,7 @@ cdef enum:
     SERVE_US = 500  # for bringing values in before their clients run
     READ_WORK = 100000  # in the units of checkpoints
     WAIT_US = 1000
+    PREFETCH_WAIT_US = 100  # about one read, and less than a step of background work
     WAIT_MS_MIN = 20
     REST_MS = 10  # before another attempt after no value could move
     FAILED_MS = 10000  # a read error shows in the state for this long
@@ -206,8 +207,9 @@ cdef class Tier(BaseTier):
         cdef Read read
         cdef Key key
         cdef size_t index
+        cdef list kept = []
         self.names.used_bytes = 0
-        add_keys(&self.names, session, command)
+        add_keys(&self.names, kept, session, command)
         for index in range(<size_t> self.names.used_bytes // sizeof(Span)):
             key = self.keyspace.locate((<Span *> self.names.data)[index])
             cold = self._cold(session.database, &key)
@@ -406,6 +408,9 @@ cdef class Tier(BaseTier):
         if verdict != RECORD_GOOD:
             raise UnreadableValue(b"IOERR %b" % _problem(read, verdict).encode(), entries.changes)
         return warm_twin(<Keyspace> entries, cold, body)
+
+    def prefetch(self, int database, list names not None):
+        return Prefetch(self, database, names)
 
     cdef object cold_values(self, Entries entries, bint all_slots):
         return ColdReader(entries, self.log, all_slots and entries is self.keyspace, self._on_unreadable)
@@ -685,6 +690,61 @@ cdef class Tier(BaseTier):
         self.spiller.spilled_count = self.spiller.spilled_bytes = self.spiller.reused_count = 0
         self.compactor.segment_count = self.compactor.moved_bytes = 0
         self.fetched_count = self.blocking_count = self.parked_count = self.slowed_count = self.damaged_count = 0
+
+
+@cython.final
+cdef class Prefetch:
+    """Brings values into RAM for work that has no client to park. A value that cannot be read stays cold."""
+
+    cdef Tier tier
+    cdef int database
+    cdef list names, unread, reads
+
+    def __cinit__(self, Tier tier not None, int database, list names not None):
+        self.tier, self.database, self.names, self.unread, self.reads = tier, database, names, list(names), []
+
+    def includes(self, int database, list names not None):
+        return database == self.database and all([name in self.names for name in names])
+
+    def advance(self):
+        """Returns True when every value has been tried, or the disk hangs. It waits PREFETCH_WAIT_US at most."""
+        cdef ValueLog value_log = self.tier.log
+        cdef Read read
+        value_log.disk.collect()
+        if value_log.disk.silent_ms(False) > STUCK_MS:
+            return True
+        if not self.reads:
+            self._begin_reads()
+        if not all([read.done for read in self.reads]):
+            value_log.disk.wait(PREFETCH_WAIT_US)
+        reads, self.reads = self.reads, []
+        for read in reads:
+            if read.done:
+                self.tier._take_fetched(read)
+            else:
+                self.reads.append(read)
+        return not self.reads and not self.unread
+
+    cdef int _begin_reads(self) except -1:
+        cdef Keyspace keyspace = self.tier.keyspace
+        cdef Database *opened = keyspace.databases[self.database]
+        cdef int64_t reading_bytes = 0
+        cdef ColdWord *cold
+        cdef uint64_t *word
+        cdef bytes name
+        cdef Read read
+        cdef Key key
+        while self.unread and reading_bytes < BLOCK_BYTES:
+            name = self.unread.pop()
+            key = keyspace.locate(span_of(<const char *> name, len(name)))
+            word = NULL if opened == NULL else table_find(&opened.table[key.slot], key.hash, key.name)
+            if word != NULL and word_is_cold(word[0]):
+                cold = entry_cold(word_entry(word[0]))
+                read = self.tier.log.read(cold.position, cold.record_bytes, False, None)
+                read.database = self.database
+                reading_bytes += cold.record_bytes
+                self.reads.append(read)
+        return 0
 
 
 cdef str _problem(Read read, Verdict verdict):

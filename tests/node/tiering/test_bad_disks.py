@@ -106,7 +106,9 @@ def test_a_cache_on_a_full_file_system_evicts_and_uses_new_room(tmp_path):
         (node.disk / "filler").write_bytes(bytes(28 * MB))
         fill(node.client, range(30_000))
         assert 5000 < node.client.dbsize() < 22_000
-        assert len(wrong_values(node.client, range(30_000))) == 30_000 - node.client.dbsize()
+        wrong = wrong_values(node.client, range(30_000))  # a value that comes in may evict another key
+        assert 5000 < node.client.dbsize() <= 30_000 - len(wrong)
+        assert node.client.exists(*(f"key:{number}" for number in wrong)) == 0
         (node.disk / "filler").unlink()
         node.until("tiering_state", "ok")
         node.client.config_resetstat()

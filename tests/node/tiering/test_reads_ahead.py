@@ -94,12 +94,12 @@ def test_a_command_that_needs_no_value_reads_none(wire, line):
     assert counts == [0, 0]
 
 
-def test_keys_that_nobody_declared_are_read_at_once(wire):
+def test_sort_reads_ahead_and_a_script_reads_an_undeclared_key_at_once(wire):
     sort, script = b"SORT list BY nosort GET *".split(), [b"EVAL", b"return redis.call('GET', 'c')", b"0"]
     before = [[b"RPUSH", b"list", b"a", b"b"], *cold_keys("string")]
     replies, _, blocking = counted(wire, before, [sort, script])
     value = building("string", b"", 3)[0][2]
-    assert ([parse_reply(reply)[0] for reply in replies], blocking) == ([[value, value], value], 3)
+    assert ([parse_reply(reply)[0] for reply in replies], blocking) == ([[value, value], value], 1)
 
 
 @pytest.mark.parametrize(
