@@ -619,6 +619,8 @@ class Detector:
         if vitals.incarnation > listed.incarnation and not listed.behind:
             listed.behind = True  # we missed its alive claim; a probe requests it (`_accusation`)
             self._probes.start(listed, self._now_ms)
+            if not self._small and source != listed.meta.bus_address:  # it has moved, and gets no probe
+                self._out.append(ExchangeWith(source))
         if vitals.registers_sum > self.registers_sum and self._now_ms >= self._fetch_due_ms:
             wait_ms = self._flood_pause_ms() if self._flooded else pause_ms(len(self.members))
             self._fetch_due_ms = self._now_ms + FETCH_PAUSE_MS + wait_ms

@@ -750,6 +750,7 @@ class MemberCore:
                 return False
             self._state_syncs.spend(len(self.detector.members), self._now_ms)
         self._stale = self._outdated = False
+        self.voting.registers.sparing = len(self.detector.members) > SMALL_CLUSTER
         self._vitals_revision = self.detector.vitals_revision
         self.topology = self._build(self.topology, self.topology.version + 1)
         moved = self.before_removal is not None and self.before_removal.cluster_id != self.cluster_id

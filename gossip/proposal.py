@@ -37,6 +37,8 @@ earlier attempt. It must recognise that case and return the value unchanged.
 
 BALLOTS_RESERVED: Final = 1024  # one disk write buys this many rounds; a restart wastes at most as many
 PROPOSALS_MAX: Final = 256
+QUICK_ASKS: Final = 4  # requests to a silent voter in one round timeout
+SPARING_READ_ROUNDS: Final = 2  # the first may only teach us a ballot that is high enough
 DECLINED_FLOOR_MS: Final = 5
 COPIES_AT_ONCE: Final = 16  # registers rewritten at a time while the voter set changes
 
@@ -253,6 +255,7 @@ class Proposal:
     replies: dict[str, Reply] = field(default_factory=dict)
     against: dict[str, None] = field(default_factory=dict)  # voters that reported a conflict this round
     declined: int = 0  # how many `Declined` replies this round got
+    asks: int = 0  # how often the current request was sent
     round_ends_ms: int = 0
     contention: Contention = field(default_factory=Contention)
     gate: str = ""  # the voter that this round asked first

@@ -53,6 +53,8 @@ from gossip.proposal import (
     EVENTS,
     INVENTORY,
     PROPOSALS_MAX,
+    QUICK_ASKS,
+    SPARING_READ_ROUNDS,
     TABLE,
     Action,
     Change,
@@ -141,6 +143,11 @@ class Registers:
         """How often a vote or a reservation of ballots was persisted, across all restarts."""
         self.accepted_by: dict[str, tuple[str, ...]] = {}
         """By register: the voters that accepted our last change, for reports."""
+        self.sparing = False
+        """Set in a large cluster, where repetitions and repairs could keep busy voters from ever catching up.
+
+        A silent voter is then soon asked less often. One `read` runs at a time, and it gives way to rivals.
+        """
         self._random = random
         self._counter = 0
         self._counter_reserved = 0
@@ -219,7 +226,8 @@ class Registers:
         No caller waits for the read (see repair.py); it ends with `Decided` or `ProposalFailed` under its own
         id. It does nothing if a local proposal for the register is running, and a later proposal replaces it.
         """
-        if register not in self._active:
+        waits = self.sparing and any(each.gives_way for each in self._active.values())
+        if register not in self._active and not waits:
             proposal = self._new_proposal(register, lambda data: data, self._deadline(now_ms, None))
             proposal.gives_way = True
             self._enqueue(proposal, now_ms)
@@ -452,6 +460,7 @@ class Registers:
     def _begin_phase(self, proposal: Proposal, request: VoteRequest, now_ms: int) -> None:
         proposal.request = request
         proposal.replies, proposal.against, proposal.declined = {}, {}, 0
+        proposal.asks = 0
         proposal.round_ends_ms = proposal.deadline_ms
         self._ask(proposal, now_ms)
 
@@ -461,7 +470,10 @@ class Registers:
         Our own voter always gets it, because the repetition keeps it from admitting a competing round.
         """
         assert proposal.request is not None
-        proposal.wake_ms = min(now_ms + max(1, self.timing.round_timeout_ms // 4), proposal.round_ends_ms)
+        proposal.asks += 1
+        asks_per_round = 1 if self.sparing and proposal.asks > QUICK_ASKS else QUICK_ASKS
+        pause_ms = max(1, self.timing.round_timeout_ms // asks_per_round)
+        proposal.wake_ms = min(now_ms + pause_ms, proposal.round_ends_ms)
         for member in proposal.voter_set.everyone():
             if member == self.member_id or member not in proposal.replies:
                 self._send(member, proposal.request)
@@ -611,6 +623,9 @@ class Registers:
             span_ms = min(span_ms, self.timing.round_timeout_ms // 3)
         if proposal.gate != self.member_id:
             self.acceptor.let_others_in(proposal.register, proposal.ballot)
+        if self.sparing and proposal.gives_way and proposal.attempts >= SPARING_READ_ROUNDS:
+            self._next_in_queue(proposal, now_ms)  # the rival's round repairs the register too
+            return
         proposal.state = "resting"
         proposal.wake_ms = min(now_ms + 1 + round(span_ms * self._random.random()), proposal.deadline_ms)
 

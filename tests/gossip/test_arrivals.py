@@ -73,6 +73,13 @@ def test_they_are_accused_when_nobody_starts_any_more() -> None:
     assert any(isinstance(each, ExchangeWith) for each in later)
 
 
+def test_a_member_whose_move_we_missed_is_asked_at_its_new_address() -> None:
+    core, moved = restarted(), ("10.0.1.1", 17000)
+    for _ in range(2):
+        core.receive(Envelope(OTHERS[0], Vitals(2, -1, 0, 0), News(), ()), moved, START_MS)
+    assert core.actions().count(ExchangeWith(moved)) == 1
+
+
 def test_a_small_cluster_awaits_nobody() -> None:
     assert accused(run(restarted(SMALL_CLUSTER), START_MS + 2 * CONFIG.probe_interval_ms))
 

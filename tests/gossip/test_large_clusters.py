@@ -1,5 +1,7 @@
 """Floods of news and contention for one register."""
 
+from random import Random
+
 import pytest
 
 from chaos.sim.formation import LIMIT_MS, Formation
@@ -9,6 +11,8 @@ from gossip.config import GossipConfig
 from gossip.contention import TURN_ROUNDS_MAX, Contention
 from gossip.members import MemberStatus
 from gossip.pacing import SMALL_CLUSTER, TokenBucket, pause_ms, without_repeats
+from gossip.register import Registers, SendVote
+from gossip.votes import Ballot, Conflict, VoterSet
 
 VOTERS = ("a", "b", "c")
 
@@ -81,3 +85,31 @@ def test_long_timings_still_find_a_frozen_member_and_spare_a_busy_one(frozen: in
     assert network.deaths() == []
     network.freeze(frozen, 100_000)
     assert network.run(60_000, lambda: network.everybody_sees(frozen, MemberStatus.DEAD))
+
+
+def proposer(*, sparing: bool) -> Registers:
+    registers = Registers("me", VoterSet(1, VOTERS), Random(1))
+    registers.sparing = sparing
+    return registers
+
+
+@pytest.mark.parametrize(("sparing", "asks"), [(False, 41), (True, 14)])
+def test_silent_voters_of_a_large_cluster_are_asked_less_often(sparing: bool, asks: int) -> None:
+    registers = proposer(sparing=sparing)
+    _, actions = registers.propose("shard/x", lambda _: 1, 0)
+    while (now_ms := registers.wake_ms()) is not None and now_ms <= 10 * registers.timing.round_timeout_ms:
+        actions += registers.tick(now_ms)
+    assert sum(isinstance(each, SendVote) and each.to == "a" for each in actions) == asks
+
+
+@pytest.mark.parametrize("sparing", [False, True])
+def test_repairs_of_a_large_cluster_take_turns_and_give_way(sparing: bool) -> None:
+    registers = proposer(sparing=sparing)
+    actions = registers.read("shard/x", 0)
+    assert bool(registers.read("shard/y", 0)) != sparing
+    for now_ms in (0, 50):
+        asked = next(each.message for each in actions if isinstance(each, SendVote))
+        for voter in VOTERS:
+            registers.receive(voter, Conflict("shard/x", asked.ballot, Ballot(now_ms + 9, "rival")), now_ms)
+        actions = registers.tick(now_ms + 50)
+    assert registers.proposal_count == (0 if sparing else 2)
