@@ -80,6 +80,7 @@ TEND_PAUSE_MS: Final = 500
 FIRST_LEASE_MS: Final = 250  # a new primary holds clients this long for its first lease, then refuses them
 LEARN_MS: Final = 250  # how long a new primary holds clients while it fetches missed tag invalidations
 RELEARN_INTERVAL_MS: Final = 500
+RELEARN_INTERVAL_MAX_MS: Final = 8_000
 # After this many lease periods without a lease, a primary lets a replica take over.
 LEASELESS_LEASES: Final = 1
 # A replica reads little, so its failed disk soon looks healthy. Without this memory, two members with failed
@@ -651,9 +652,12 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         await self.background_jobs.within(LEARN_MS, learn())
         self._holds_tags = False
         self.serve_or_not()
+        pause_ms = RELEARN_INTERVAL_MS
         while not learned and self.election.leads:
-            await self.background_jobs.pause(RELEARN_INTERVAL_MS)
+            await self.background_jobs.pause(pause_ms)
             await learn()
+            # Silent shards may be overloaded. Without tagged keys, nothing stale is served meanwhile.
+            pause_ms = RELEARN_INTERVAL_MS if self._must_learn else min(2 * pause_ms, RELEARN_INTERVAL_MAX_MS)
         self._learns = False
 
     async def found_shard(self) -> str:

@@ -159,12 +159,23 @@ class ClusterTags:
         self._peers.close()
 
 
+def shards_to_ask(shards: Sequence[str], ours: str, unanswered: int) -> list[str]:
+    """The next ASKED shards after ours, and after the `unanswered` ones that were asked in vain.
+
+    If all asked the same shards, those would be overloaded when a large cluster starts.
+    """
+    others = sorted(set(shards) - {ours}, key=lambda each: (each < ours, each))
+    skipped = unanswered % max(1, len(others))
+    return (others[skipped:] + others[:skipped])[:ASKED]
+
+
 class NodeTags(ClusterTags):
     """`ClusterTags` for a node. Its engine must have INVALIDATED in its command table."""
 
     def __init__(self, member: ClusterMember, role: ShardRole, peers: Peers) -> None:
         super().__init__(member, role.engine, peers)
         self._role = role
+        self._unanswered = 0  # how many shards `learn_missed` has asked in vain since the last answer
         role.learn_missed = self.learn_missed
 
     @property
@@ -174,10 +185,13 @@ class NodeTags(ClusterTags):
     async def learn_missed(self) -> bool:
         """Fetches the invalidations that we missed. Returns False if other shards exist and none answered."""
         ours = self._role.election.shard.id
-        others = [each for each in self._shards() if each != ours]
+        asked = shards_to_ask(self._shards(), ours, self._unanswered)
+        self._unanswered += len(asked)
         answered: list[str] = []
-        await self._jobs.together(self._learn_from(each, answered) for each in others[:ASKED])
-        return bool(answered) or not others
+        await self._jobs.together(self._learn_from(each, answered) for each in asked)
+        if answered:
+            self._unanswered = 0
+        return bool(answered) or not asked
 
     async def _learn_from(self, shard_id: str, answered: list[str]) -> None:
         answer = await self._ask(shard_id, (b"INVALIDATED",))
