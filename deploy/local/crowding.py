@@ -1,22 +1,31 @@
-"""Slower failure detection for a cluster with far more processes than this machine has cores.
+"""Slower timings for a cluster with far more processes than this machine has cores.
 
 The default timings assume that a process gets a core within tens of milliseconds. With a hundred processes on
 two cores it does not: members suspect each other, and the resulting gossip uses up the remaining processor
 time. Longer timings cost little on one machine, because its kernel reports a dead process at once. Only a
 frozen primary is replaced later.
+
+Work must be paced too. The voters get no more processor time than other processes, so they fall behind first.
+Their silence then causes retries and elections, which keep the cores busy for good.
 """
 
 import os
+from collections.abc import Sequence
 from math import ceil
 from typing import Final
 
+import trio
+
 from deploy.local.password import own_config
 from deploy.local.plan import MEMCACHED, ClusterPlan, last_settings
+from deploy.local.processes import is_runnable
 from gossip.config import GossipConfig
 from node.config.config_file import read_typed
 
 NODES_PER_CORE: Final = 22
 FACTOR_MAX: Final = 4  # a lease must expire within the timeout of one proposal
+CATCH_UP_S: Final = 6.0  # shorter than the time that members wait for the next start (gossip/arrivals.py)
+CATCH_UP_POLL_S: Final = 0.1
 
 
 def usable_cores() -> int:
@@ -41,3 +50,10 @@ def crowded_settings(plan: ClusterPlan, cores: int) -> list[str]:
     if not named.isdisjoint(timings_ms):
         return []
     return [f"{name}={factor * value_ms}" for name, value_ms in timings_ms.items()]
+
+
+async def until_caught_up(pids: Sequence[int], limit_s: float = CATCH_UP_S) -> None:
+    """Returns at a moment when none of these processes waits for a core, or after `limit_s`."""
+    with trio.move_on_after(limit_s):
+        while sum(map(is_runnable, pids)) >= usable_cores():  # noqa: ASYNC110 (the kernel has no such event)
+            await trio.sleep(CATCH_UP_POLL_S)

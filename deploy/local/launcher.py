@@ -43,7 +43,7 @@ from client.ports import LOCAL_HOST
 from client.resp import ErrorReply
 from client.topology import Address, parse_address
 from deploy.local.adoption import Adopted, Running, find_running, running_as
-from deploy.local.crowding import crowded_settings, usable_cores
+from deploy.local.crowding import CATCH_UP_S, crowded_settings, until_caught_up, usable_cores
 from deploy.local.encryption_key import encryption_key
 from deploy.local.fork_server import ForkServer, ForkServerDied
 from deploy.local.formation import Formation, planned_role
@@ -90,6 +90,7 @@ POLL_INTERVAL_MS: Final = 40  # between two polls of all processes during format
 POLL_PER_PROCESS_MS: Final = 5  # each poll loads every member, so large clusters are polled less often
 FORMATION_COMMAND_MS: Final = 10_000  # the machine may be busy starting the other processes
 COMMANDS_AT_ONCE: Final = 8  # each leads to a round of votes
+STARTS_AT_ONCE: Final = 16  # on a crowded machine. The first ones should include the voters
 SAMPLE: Final = 12
 START_TURN_S: Final = 1  # the longest time that one starting process delays the next
 GREET_MS: Final = 50
@@ -607,8 +608,9 @@ class Launcher:
         """Starts all processes.
 
         Forked processes of a new cluster start a few at a time, because a hundred at once would starve and
-        suspect each other. At a later start, all start at once, and shard by shard: a replica would replace
-        a primary that starts much later. The router and the first nodes begin, as they are the usual voters.
+        suspect each other. A later start goes shard by shard, because a replica would replace a primary that
+        starts much later. It pauses only on a crowded machine. The router and the first nodes begin, as they
+        are the usual voters.
         """
         if slower := crowded_settings(self.plan, usable_cores()):
             self.reporter.note(
@@ -623,7 +625,15 @@ class Launcher:
             turns.release()
 
         if self.record.formed and not self._taken_over:
+            starting: list[Child] = []
             for child in sorted(self._children, key=lambda each: (each.plan.shard, not each.plan.primary)):
+                if slower and len(starting) >= STARTS_AT_ONCE and child.plan.shard != starting[-1].plan.shard:
+                    with trio.move_on_after(CATCH_UP_S):
+                        for each in starting:
+                            await each.answered.wait()
+                        await self._let_members_catch_up()
+                    starting.clear()
+                starting.append(child)
                 child.events.send_nowait(ProcessEvent.START)
                 await trio.lowlevel.checkpoint()  # trio may run tasks that wake together in reverse order
             return
@@ -633,6 +643,9 @@ class Launcher:
                     await turns.acquire()
                     nursery.start_soon(wait_for, child)
                 child.events.send_nowait(ProcessEvent.START)
+
+    async def _let_members_catch_up(self) -> None:
+        await until_caught_up([each.process.pid for each in self._children if each.process is not None])
 
     async def _form(self) -> bool:
         """Forms the cluster. Returns False if that failed; `_failure` then has the reason."""
@@ -649,9 +662,7 @@ class Launcher:
             while True:
                 began_ms = _now_ms()
                 seen = await _poll(addresses, seen)
-                rest_ms = (
-                    2 * (_now_ms() - began_ms) + pause_ms(count) if slower else count * POLL_PER_PROCESS_MS
-                )
+                rest_ms = _now_ms() - began_ms + pause_ms(count) if slower else count * POLL_PER_PROCESS_MS
                 views = {ports[where]: view for where, view in seen.items() if isinstance(view, NodeView)}
                 step = formation.next(views, _now_ms())
                 if step.ready and self._fill is not None:
@@ -678,8 +689,11 @@ class Launcher:
                     async with trio.open_nursery() as nursery:
                         for command in step.commands[first : first + COMMANDS_AT_ONCE]:
                             nursery.start_soon(self._send, command.port, command.words, refusals)
-                    await trio.sleep(pause_ms(count) / 1000 if slower else 0)
+                    if slower:
+                        await self._let_members_catch_up()
                 await trio.sleep((POLL_INTERVAL_MS + rest_ms) / 1000)
+                if slower:
+                    await self._let_members_catch_up()
         if self._taken_over:
             self.reporter.note(f"the cluster is supervised again, but is still waiting for {waiting_for}")
             self._ready = True

@@ -61,6 +61,12 @@ def is_alive(key: ProcessKey) -> bool:
     return int(fields[19]) == key.start_ticks and boot_id() == key.boot_id
 
 
+def is_runnable(pid: int) -> bool:
+    """Whether the process's main thread is running, or waits for a core."""
+    fields = _stat_fields(pid)
+    return fields is not None and fields[0] == "R"
+
+
 def send_signal(key: ProcessKey, number: signal.Signals) -> bool:
     """Signals exactly this process. Returns False if it has exited.
 

@@ -1,9 +1,13 @@
-"""Timings of a cluster that has too few cores."""
+"""Timings and pace of a cluster that has too few cores."""
 
+import subprocess
+from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 
-from deploy.local.crowding import crowded_settings
+import trio
+
+from deploy.local.crowding import crowded_settings, until_caught_up, usable_cores
 from deploy.local.password import own_config
 from deploy.local.plan import SHARDS_MAX, ClusterPlan, last_settings
 from gossip.config import GossipConfig
@@ -25,3 +29,24 @@ def test_the_users_timings_win(tmp_path: Path) -> None:
     assert crowded_settings(replace(plan, settings=("lease-ms=1000",)), 2) == []
     own_config(tmp_path).write_text("\nprobe-interval-ms 400\n")
     assert crowded_settings(plan, 2) == []
+
+
+def test_the_launcher_waits_while_its_processes_keep_the_cores_busy() -> None:
+    async def returns_within(pids: list[int], limit_s: float, patience_s: float) -> bool:
+        with trio.move_on_after(patience_s) as patience:
+            await until_caught_up(pids, limit_s)
+        return not patience.cancelled_caught
+
+    with ExitStack() as stack:
+        busy = [
+            stack.enter_context(subprocess.Popen(["sh", "-c", "while :; do :; done"]))
+            for _ in range(usable_cores())
+        ]
+        pids = [each.pid for each in busy]
+        try:
+            assert not trio.run(returns_within, pids, 60, 0.3)
+            assert trio.run(returns_within, pids, 0.1, 30)
+        finally:
+            for each in busy:
+                each.kill()
+    assert trio.run(returns_within, pids, 60, 30)
