@@ -16,6 +16,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -34,8 +35,10 @@ VALUE_BYTES: Final = 1000
 DATA_PER_RAM: Final = 10
 HOT_PARTS: Final = 100  # one key in so many is hot
 THREADS: Final = 16  # as many as a node's readers
+PAIRS_PER_ROUND: Final = 7  # one pair of loads differs by up to a quarter
 RATE_PER_S: Final = 5000
 DROP_CACHE_S: Final = 0.02
+FIO_START_S: Final = 0.5
 EXTSTORE_FILL_KEYS: Final = 10_000
 EXTSTORE_FILL_S: Final = 0.1  # extstore evicts if writes come faster than it moves them out
 
@@ -88,7 +91,7 @@ def _counters(server: Server) -> dict[str, str]:
         return client.info("tiering")
 
 
-def disk_reads(setup: Setup, threads: int) -> tuple[float, float] | None:
+def disk_reads(setup: Setup, threads: int, *options: str) -> tuple[float, float] | None:
     """Random direct reads of 1,536 bytes by fio: their number per second and mean us. None without fio."""
     if shutil.which("fio") is None:
         return None
@@ -96,7 +99,7 @@ def disk_reads(setup: Setup, threads: int) -> tuple[float, float] | None:
         "fio", "--name=reads", f"--filename={setup.directory / 'fio'}", f"--size={setup.keys * VALUE_BYTES}",
         "--rw=randread", "--bs=1536", "--direct=1", "--ioengine=psync", "--thread", f"--numjobs={threads}",
         f"--runtime={round(setup.seconds * 1000)}ms", "--time_based", "--group_reporting", "--randrepeat=0",
-        "--norandommap", "--output-format=json",
+        "--norandommap", "--output-format=json", *options,
     ]  # fmt: skip
     done = subprocess.run(words, capture_output=True, text=True, check=False)
     if done.returncode:
@@ -172,31 +175,51 @@ def cold_reads(setup: Setup, ours: Server) -> Iterator[str]:
 
 
 def hot_reads(setup: Setup, ours: Server) -> Iterator[str]:
-    """GETs of keys in RAM: their cost beside a node without tiering, and their p99 beside disk work."""
+    """GETs of keys in RAM: their cost and latency beside a node without tiering."""
     hot = setup.keys // HOT_PARTS
     with running(grapevine_kind(), setup.directory / "plain") as plain:
         _fill(setup, plain, setup.keys)
         _fill(setup, ours, hot)
+        short = replace(setup, seconds=setup.seconds / PAIRS_PER_ROUND)
         for pipeline in (1, 16):
             ratios = [
-                setup.load(ours, keys=hot, pipeline=pipeline)[1]
-                / setup.load(plain, keys=hot, pipeline=pipeline)[1]
-                for _ in range(setup.rounds)
+                short.load(ours, keys=hot, pipeline=pipeline)[1]
+                / short.load(plain, keys=hot, pipeline=pipeline)[1]
+                for _ in range(setup.rounds * PAIRS_PER_ROUND)
             ]
             yield f"hot reads, pipeline {pipeline}: {median(ratios):.2f} times the CPU without tiering"
+        yield from hot_latency(setup, ours, plain)
 
-    def p99_us() -> float:
-        return setup.load(ours, keys=hot, rate=RATE_PER_S)[0].gets.percentiles_us["99"]
 
-    quiet, busy = [], []
-    for _ in range(setup.rounds):
-        quiet.append(p99_us())
+def hot_latency(setup: Setup, ours: Server, plain: Server) -> Iterator[str]:
+    """The p99 of hot GETs. Reads of a virtual disk can pause the whole machine, so fio makes as many beside
+    the node without tiering."""
+    hot = setup.keys // HOT_PARTS
+
+    def p99_us(server: Server) -> float:
+        return setup.load(server, keys=hot, rate=RATE_PER_S)[0].gets.percentiles_us["99"]
+
+    def busy_p99_us(server: Server) -> float:
         with setup.probe.start(
-            ours.port, keys=setup.keys - hot, first_key=hot, rate=RATE_PER_S, sets=50,
+            server.port, keys=setup.keys - hot, first_key=hot, rate=RATE_PER_S, sets=50,
             value_bytes=VALUE_BYTES, seed=time.monotonic_ns() % (1 << 31),
         ):  # fmt: skip
-            busy.append(p99_us())
+            return p99_us(server)
+
+    quiet, busy, control = [], [], []
+    for _ in range(setup.rounds):
+        quiet.append(p99_us(ours))
+        busy.append(busy_p99_us(ours))
+        with ThreadPoolExecutor(1) as pool:
+            longer = replace(setup, seconds=setup.seconds + 2 * FIO_START_S)
+            reads = pool.submit(disk_reads, longer, 1, f"--rate_iops={RATE_PER_S // 2}")
+            time.sleep(FIO_START_S)
+            found_us = busy_p99_us(plain)
+            if reads.result():
+                control.append(found_us)
     yield f"hot reads, p99: {median(quiet):.0f} us alone, {median(busy):.0f} us beside cold reads and writes"
+    if control:
+        yield f"hot reads, p99: {median(control):.0f} us without tiering, beside that load and fio's reads"
 
 
 def key_bytes(ours: Server) -> float:
