@@ -36,6 +36,7 @@ DATA_PER_RAM: Final = 10
 HOT_PARTS: Final = 100  # one key in so many is hot
 THREADS: Final = 16  # as many as a node's readers
 PAIRS_PER_ROUND: Final = 7  # one pair of loads differs by up to a quarter
+LOAD_S_MIN: Final = 0.2  # the load generator needs a moment to start
 RATE_PER_S: Final = 5000
 DROP_CACHE_S: Final = 0.02
 FIO_START_S: Final = 0.5
@@ -180,7 +181,7 @@ def hot_reads(setup: Setup, ours: Server) -> Iterator[str]:
     with running(grapevine_kind(), setup.directory / "plain") as plain:
         _fill(setup, plain, setup.keys)
         _fill(setup, ours, hot)
-        short = replace(setup, seconds=setup.seconds / PAIRS_PER_ROUND)
+        short = replace(setup, seconds=max(setup.seconds / PAIRS_PER_ROUND, LOAD_S_MIN))
         for pipeline in (1, 16):
             ratios = [
                 short.load(ours, keys=hot, pipeline=pipeline)[1]
