@@ -60,13 +60,15 @@ class Lanes:
         finally:
             self._is_growing = False
 
-    def lost(self, backend: Backend) -> None:
-        """Forgets a connection that has ended, if it is one of these."""
-        if backend in self.backends:
-            self.backends.remove(backend)
-            backend.lanes = None
-            if backend.close_reason != UNUSED:  # each idle lane to a dead machine would cost a timeout
-                self.close_idle(until_ms=backend.engine.monotonic_now_ms)
+    def lost(self, backend: Backend) -> bool:
+        """Forgets a connection that has ended. Returns whether it was one of these."""
+        if backend not in self.backends:
+            return False
+        self.backends.remove(backend)
+        backend.lanes = None
+        if backend.close_reason != UNUSED:  # each idle lane to a dead machine would cost a timeout
+            self.close_idle(until_ms=backend.engine.monotonic_now_ms)
+        return True
 
     def close_idle(self, until_ms: int) -> None:
         """Closes the additional lanes that have been idle since `until_ms` or earlier."""

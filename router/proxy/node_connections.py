@@ -503,8 +503,8 @@ class NodeConnections:
         assert isinstance(session, Backend)
         self._others.discard(session)
         self._retired.pop(session, None)
-        for lanes in list(self._lanes.values()):
-            lanes.lost(session)
+        if any(lanes.lost(session) for lanes in list(self._lanes.values())):
+            self._connect()  # its holder may be waiting for it
         other = self._tied.pop(session, None)
         if other is not None:
             del self._tied[other]

@@ -5,6 +5,7 @@ from contextlib import ExitStack, closing
 import pytest
 
 from client.resp import encode_command
+from router.proxy.lanes import LANES_MAX
 from tests.cluster.access import open_socket
 from tests.cluster.local import running_cluster
 from tests.support.tiering import is_cold, tiering
@@ -116,3 +117,17 @@ def test_the_proxy_goes_on_after_its_lanes_were_closed(cluster, node):
         node.config_set("debug-tiering-delay-ms", 0)
         for link in links:
             assert read_until_end(link) == b"$4\r\ncold\r\n$3\r\nend\r\n"
+
+
+@pytest.mark.long
+def test_more_waiting_clients_than_lanes_take_turns(cluster, node):
+    with ExitStack() as stack:
+        links = [stack.enter_context(open_socket(cluster.router_port)) for _ in range(LANES_MAX + 10)]
+        for link in links:
+            link.sendall(b"GETRANGE {a}text 0 3\r\n")
+        wait_until(lambda: tiering(node)["commands_waited_for_reads"] == LANES_MAX, "all lanes are held")
+        for link in links:
+            send(link, [["STRLEN", "{a}text"]])
+        node.config_set("debug-tiering-delay-ms", 0)
+        for link in links:
+            assert read_until_end(link) == b"$4\r\ncold\r\n:400\r\n$3\r\nend\r\n"

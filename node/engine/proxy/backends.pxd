@@ -43,6 +43,7 @@ cdef class Backend(Session):
     cdef Pool pool  # the pool whose clients wait when this connection is full; None: not shared
     cdef public list lanes  # all connections to its node, itself first, if each serves one client at a time; None: it has no others
     cdef void *holder  # borrowed, and only compared: the client whose requests this lane carries
+    cdef bint is_wanted  # another client waits for a lane, so the holder must let this one become idle
 
     cdef bint is_full(self) noexcept
     cdef int put(self, object who, uint64_t number, bint calls, Span request) except -1

@@ -137,7 +137,8 @@ cdef class Backend(Session):
             if self.engine.on_python_error is not None:
                 self.engine.on_python_error(error)
         if self.first == self.next:
-            self.holder = NULL
+            self.was_full |= self.is_wanted
+            self.holder, self.is_wanted = NULL, False
         if self.was_full and self.pool is not None and not self.is_full():
             self.was_full = False
             self.pool.wake()
@@ -241,14 +242,14 @@ cdef class Pool:
         cdef Backend lane, idle = None
         for lane in first.lanes:
             if lane.first != lane.next and lane.holder == <void *> client and client is not None:
-                return None if lane.closing else lane  # a request on another lane could overtake those that must be resent
+                return None if lane.closing or lane.is_wanted else lane  # a request on another lane could overtake the earlier ones
             if idle is None and lane.first == lane.next and not lane.closing:
                 idle = lane
         if idle is not None:
             idle.holder = <void *> client
             return idle
         for lane in first.lanes:
-            lane.was_full = True
+            lane.is_wanted = lane.first != lane.next
         self.on_lanes_busy(first)
         return None
 
