@@ -18,6 +18,7 @@ from redis.cluster import RedisCluster
 from client.ports import free_ports
 from tests.cluster.local import HERE, LocalCluster, running_cluster
 from tests.manage.local import KEY, SECRET, LocalManager, running_manager
+from tests.support.tiering import fill, is_cold
 from tests.support.waiting import wait_until
 
 webdriver = pytest.importorskip("selenium.webdriver", reason="make console installs it")
@@ -493,3 +494,18 @@ def test_a_manager_creates_and_deletes_a_cluster(manager: LocalManager, browser:
 
 def test_pictures_are_small() -> None:
     assert sum(path.stat().st_size for path in Path(SCREENSHOTS).glob("*.png")) < 800_000
+
+
+def test_an_operator_sees_what_is_on_disk(tmp_path: Path, browser: webdriver.Chrome) -> None:
+    port = free_ports(2)[0]
+    settings = f"http-port={port}", "tiering-dir=tier", "tiering-max-bytes=64mb", "maxmemory=2mb"
+    with running_cluster(tmp_path, shards=1, replicas=0, settings=settings, secured=False) as tiered:
+        node = tiered.node(tiered.port)
+        fill(node, range(8000))
+        cold = next(key for number in range(8000) if is_cold(node, key := f"key:{number}"))
+        page = BrowserPage(browser, f"http://127.0.0.1:{port + 1}/console")
+        page.wait("#map", "disk ok, ")
+        page.go(f"keys?pattern={cold}")
+        page.wait("[data-view=keys] table", "on disk")
+        assert is_cold(node, cold)
+        browser.get("about:blank")  # the page would report the end of the cluster as an error
