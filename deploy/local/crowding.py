@@ -24,7 +24,7 @@ from node.config.config_file import read_typed
 
 NODES_PER_CORE: Final = 22
 FACTOR_MAX: Final = 4  # a lease must expire within the timeout of one proposal
-CATCH_UP_S: Final = 6.0  # shorter than the time that members wait for the next start (gossip/arrivals.py)
+CATCH_UP_S: Final = 6.0  # 180 members wait 10 s for the next start before they accuse (gossip/arrivals.py)
 CATCH_UP_POLL_S: Final = 0.1
 
 

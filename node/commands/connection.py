@@ -82,8 +82,8 @@ def greet(session: Session, args: list[bytes], *, unauthenticated: bool) -> dict
     }
     if zone := node.config.text("zone"):
         greeting[b"availability_zone"] = zone.encode()
-    if name == ROUTER_NAME and node.engine.keyspace.tier is not None:  # see router/proxy/lanes.py
-        greeting[b"tiering"] = 1
+    if name == ROUTER_NAME and node.engine.keyspace.tier is not None:
+        greeting[b"tiering"] = 1  # see router/proxy/tiering_connections.py
     return greeting
 
 

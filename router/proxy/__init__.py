@@ -9,7 +9,6 @@ fan_out                Merges the replies to commands that go to every primary.
 hyperloglog            PFCOUNT of keys on several nodes.
 info                   INFO with the primaries' data added up.
 key_events             Collects keyspace notifications from all primaries.
-lanes                  Several connections to a node with data tiering, each for one client at a time.
 memcached              The proxy's memcached port and its cluster-wide commands.
 node_connections       Connections to the nodes, shared by clients with the same login and protocol.
 proxy                  The proxy: serves clients without cluster support inside a router.
@@ -19,6 +18,7 @@ scripts                Caches Lua scripts and loads them on nodes that lack them
 search                 Forwards FT commands to one primary, which answers for all shards.
 split                  Splits MSETEX and JSON.MSET by slot.
 suspect_requests       Identifies the requests that may have crashed or stalled a node.
+tiering_connections    Several connections to a node with data tiering, each for one client at a time.
 
 Ordinary requests take the compiled path: node/engine/proxy/forwarding.pyx.
 """

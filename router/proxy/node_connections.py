@@ -2,7 +2,7 @@
 
 SlotOwners        the slot map, with the same owner indexes as the engine
 NodeConnections   one shared connection to each node in the slot map, reopened when it breaks. A node
-                  with data tiering gets several (lanes.py)
+                  with data tiering gets several (tiering_connections.py)
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from node.engine.requests.reply import ROUTER_NAME
 from node.engine.sockets.tls import TlsStream
 from node.network.member_tls import present_context, shake_hands
 from router.proxy.databases import prefix_of
-from router.proxy.lanes import HELLO_FIELD, UNUSED, UNUSED_MS, Lanes
+from router.proxy.tiering_connections import HELLO_FIELD, UNUSED, UNUSED_MS, Lanes
 from router.single_shard import nearest_first
 
 if TYPE_CHECKING:

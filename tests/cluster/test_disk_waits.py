@@ -5,7 +5,7 @@ from contextlib import ExitStack, closing
 import pytest
 
 from client.resp import encode_command
-from router.proxy.lanes import LANES_MAX
+from router.proxy.tiering_connections import LANES_MAX
 from tests.cluster.access import open_socket
 from tests.cluster.local import running_cluster
 from tests.support.tiering import is_cold, tiering
