@@ -5,7 +5,7 @@ from contextlib import ExitStack, closing
 import pytest
 
 from client.resp import encode_command
-from router.proxy.tiering_connections import LANES_MAX
+from router.proxy.tiering_connections import LANES_MAX, UNUSED_MS
 from tests.cluster.access import open_socket
 from tests.cluster.local import running_cluster
 from tests.support.tiering import is_cold, tiering
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.slow
 FOR_EVER_MS = 3_600_000
 SETTINGS = (
     "tiering-dir=tier", "tiering-max-bytes=64mb", "maxmemory=16mb", "router-mode=proxy", "appendonly=no",
-    "router-timeout-ms=60000",
+    "router-timeout-ms=60000", "router-hot-key-ms=1000",
 )  # fmt: skip
 TEXT = "cold" * 100
 
@@ -119,6 +119,25 @@ def test_the_proxy_goes_on_after_its_lanes_were_closed(cluster, node):
             assert read_until_end(link) == b"$4\r\ncold\r\n$3\r\nend\r\n"
 
 
+def test_a_write_that_was_overtaken_leaves_no_old_reply_in_the_proxy(cluster, node):
+    node.set("{a}hot", "old")
+    reader = cluster.node(cluster.router_port, socket_timeout=30, protocol=2)
+
+    def cached_replies():
+        assert reader.get("{a}hot") == b"old"
+        return reader.info("cluster", "local")["grapevine_hot_key_answers"]
+
+    with closing(open_socket(cluster.router_port)) as link:
+        send(link, [["GETRANGE", "{a}text", "0", "3"], ["SET", "{a}hot", "new"]])
+        wait_until(lambda: tiering(node)["reads"] > 0, "the read has begun")
+        before = cached_replies()
+        wait_until(lambda: max(cached_replies() for _ in range(20)) > before, "the old value is cached")
+        node.config_set("debug-tiering-delay-ms", 0)
+        read_until_end(link)
+        send(link, [["GET", "{a}hot"]])
+        assert read_until_end(link).startswith(b"$3\r\nnew")
+
+
 @pytest.mark.long
 def test_more_waiting_clients_than_lanes_take_turns(cluster, node):
     with ExitStack() as stack:
@@ -131,3 +150,4 @@ def test_more_waiting_clients_than_lanes_take_turns(cluster, node):
         node.config_set("debug-tiering-delay-ms", 0)
         for link in links:
             assert read_until_end(link) == b"$4\r\ncold\r\n:400\r\n$3\r\nend\r\n"
+    wait_until(lambda: len(node.client_list()) < 10, "unused lanes close", within_s=UNUSED_MS / 1000 + 30)
