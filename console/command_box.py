@@ -13,7 +13,7 @@ from node.commands import all_commands, find_command
 from node.commands.help import written
 from node.commands.syntax import parse
 from node.commands.table import CommandSpec
-from node.config.config_file import split_words
+from node.config.config_file import split_bytes
 
 ANSWER_MS: Final = 5_000
 
@@ -29,10 +29,7 @@ def read_line(line: bytes) -> tuple[list[bytes], CommandSpec | None]:
         CannotRun: no words, or a quote is open.
     """
     try:
-        text = line.decode(
-            "ascii", "surrogateescape"
-        )  # so that \xff stays one byte, and no letter is a blank
-        words = [word.encode("latin-1", "surrogateescape") for word in split_words(text)]
+        words = split_bytes(line)
     except ValueError as error:
         raise CannotRun(f"{error}") from None
     if not words:

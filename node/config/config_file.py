@@ -9,7 +9,9 @@ from __future__ import annotations
 import codecs
 import errno
 import os
+import re
 import shutil
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -156,11 +158,25 @@ def split_words(line: str) -> list[str]:
     """Splits a line of a configuration file into words. Comments and blank lines have none.
 
     Double quotes support the escapes `\\n \\r \\t \\b \\a \\xHH`; any other escaped character is kept as is.
-    Single quotes support only `\\'`. A closing quote must end the word.
+    Single quotes support only `\\'`. A closing quote must end the word. `\\xHH` is one byte of UTF-8, as
+    Redis writes it. Invalid bytes become surrogates (`surrogateescape`).
 
     Raises:
         ValueError: a quote is not closed, or text follows a closing quote.
     """
+    return _split(line, lambda data: data.decode("utf-8", "surrogateescape").translate(_LONE_BYTES))
+
+
+def split_bytes(line: bytes) -> list[bytes]:
+    """As `split_words`, for words that may hold any bytes."""
+
+    def as_text(data: bytes) -> str:
+        return data.decode("ascii", "surrogateescape")
+
+    return [word.encode("ascii", "surrogateescape") for word in _split(as_text(line), as_text)]
+
+
+def _split(line: str, decode: Callable[[bytes], str]) -> list[str]:
     words: list[str] = []
     at = 0
     while True:
@@ -168,7 +184,7 @@ def split_words(line: str) -> list[str]:
             at += 1
         if at >= len(line) or (line[at] == "#" and not words):
             return words
-        word, at = _word(line, at)
+        word, at = _word(line, at, decode)
         words.append(word)
 
 
@@ -181,7 +197,7 @@ def quote(text: str) -> str:
         elif char in _ESCAPE_OF:
             out.append("\\" + _ESCAPE_OF[char])
         elif not char.isprintable() and ord(char) < 256:
-            out.append(f"\\x{ord(char):02x}")
+            out += (f"\\x{byte:02x}" for byte in char.encode())
         else:
             out.append(char)
     out.append('"')
@@ -195,9 +211,13 @@ def needs_quotes(text: str) -> bool:
 
 _ESCAPES: Final = {"n": "\n", "r": "\r", "t": "\t", "b": "\b", "a": "\a"}
 _ESCAPE_OF: Final = {char: letter for letter, char in _ESCAPES.items()}
+_ESCAPED_BYTES: Final = re.compile(r"(?:\\x[0-9a-fA-F]{2})+")
+# Up to 0.6.0, a rewrite wrote the unprintable characters of Latin-1 as one `\xHH` each. None of those bytes
+# can begin a character of UTF-8, so both spellings can be read.
+_LONE_BYTES: Final = {0xDC00 + byte: byte for byte in range(0x80, 0x100) if not chr(byte).isprintable()}
 
 
-def _word(line: str, at: int) -> tuple[str, int]:
+def _word(line: str, at: int, decode: Callable[[bytes], str]) -> tuple[str, int]:
     out: list[str] = []
     while at < len(line) and not line[at].isspace():
         char = line[at]
@@ -205,13 +225,13 @@ def _word(line: str, at: int) -> tuple[str, int]:
             out.append(char)
             at += 1
             continue
-        at = _quoted(line, at, out)
+        at = _quoted(line, at, out, decode)
         if at < len(line) and not line[at].isspace():
             raise ValueError("text follows a closing quote")
     return "".join(out), at
 
 
-def _quoted(line: str, at: int, out: list[str]) -> int:
+def _quoted(line: str, at: int, out: list[str], decode: Callable[[bytes], str]) -> int:
     mark = line[at]
     at += 1
     while at < len(line):
@@ -220,10 +240,9 @@ def _quoted(line: str, at: int, out: list[str]) -> int:
             return at + 1
         if char == "\\" and at + 1 < len(line) and (mark == '"' or line[at + 1] == "'"):
             follow = line[at + 1]
-            hexits = line[at + 2 : at + 4]
-            if follow == "x" and len(hexits) == 2 and all(c in "0123456789abcdefABCDEF" for c in hexits):
-                out.append(chr(int(hexits, 16)))
-                at += 4
+            if escaped := _ESCAPED_BYTES.match(line, at):
+                out.append(decode(bytes.fromhex(escaped[0].replace("\\x", ""))))
+                at = escaped.end()
             else:
                 out.append(_ESCAPES.get(follow, follow))
                 at += 2

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.config.config import Config, ConfigError, SetError
-from node.config.config_file import quote, split_words
+from node.config.config_file import quote, split_bytes, split_words
 from node.config.parameter_kinds import BadValue, Integer, OutputLimit, parse_memory
 from node.config.parameters_doc import manual
 from node.config.redis_conf import BY_ANY_NAME, EFFECTIVE_PARAMETERS
@@ -213,6 +213,27 @@ def test_any_line_is_words_or_an_error(line: str) -> None:
 def test_config_lines_honour_quotes_and_escapes() -> None:
     assert split_words(r"""a "b \"c\" \x41\n" 'd "e" \'f' #g""") == ["a", 'b "c" A\n', 'd "e" \'f', "#g"]
     assert split_words("  # only a comment") == []
+
+
+def _as_redis_quotes(data: bytes) -> str:
+    return '"' + "".join(f"\\x{byte:02x}" for byte in data) + '"'
+
+
+@given(st.text(st.characters(codec="utf-8")), st.binary())
+def test_hex_escapes_are_bytes(text: str, data: bytes) -> None:
+    assert split_words(_as_redis_quotes(text.encode())) == [text]
+    assert split_bytes(_as_redis_quotes(data).encode()) == [data]
+
+
+def test_unprintable_characters_that_an_older_rewrite_escaped_read_back() -> None:
+    assert split_words(r'"\x85\xa0ä\xad"') == ["\x85\xa0ä\xad"]
+
+
+def test_escaped_bytes_that_are_no_text_are_refused(tmp_path: Path) -> None:
+    path = tmp_path / "redis.conf"
+    path.write_text(r'dbfilename "b\xfcro.rdb"')
+    with pytest.raises(ConfigError, match="not UTF-8 text"):
+        Config.load(path, [])
 
 
 def test_every_alias_leads_to_its_parameter() -> None:
