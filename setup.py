@@ -1,37 +1,30 @@
-"""Compiles node/engine and lays out the wheel. Everything else about the project is in pyproject.toml.
+"""Has node/engine compiled, and lays out the wheel. Everything else is in pyproject.toml.
 
 GRAPEVINE_BUILD selects a variant. docs/start/install.md describes the variants and the wheel.
 """
 
-import itertools
 import os
-import time
+import sys
 from pathlib import Path
 
-from Cython.Build import cythonize
 from setuptools import Extension, setup
 from setuptools.command.build_ext import build_ext
 from setuptools.command.install_egg_info import install_egg_info
 from setuptools.command.install_lib import install_lib
 
+sys.path.insert(0, str(Path(__file__).resolve().parent))  # pip's builds leave this folder off the path
+
+from engine_build.builder import Builder, replace_file
+from engine_build.cache import Cache, choose_directory
+from engine_build.sources import module_name
+from engine_build.translator import BuildError
+from engine_build.variants import VARIANTS
+
 ENGINE = Path("node/engine")
 VARIANT = os.environ.get("GRAPEVINE_BUILD", "release")
-FLAGS: dict[str, tuple[list[str], list[str]]] = {
-    "none": ([], []),
-    "built": ([], []),
-    "release": (["-O2", "-g0", "-Wno-all", "-fno-strict-aliasing", "-fno-plt"], []),
-    "debug": (["-O0", "-g", "-fno-strict-aliasing"], []),
-    "sanitize": (
-        [
-            *("-Og", "-g0", "-g1", "-Wno-all", "-fno-omit-frame-pointer", "-fno-strict-aliasing"),
-            *("-fsanitize=address,undefined", "-fsanitize-coverage=trace-pc"),
-        ],
-        ["-fsanitize=address,undefined"],
-    ),
-}
-if VARIANT not in FLAGS:
-    raise SystemExit(f"GRAPEVINE_BUILD={VARIANT!r}: choose one of {', '.join(FLAGS)}")
-compile_args, link_args = FLAGS[VARIANT]
+CHOICES = ("none", "built", *VARIANTS)
+if VARIANT not in CHOICES:
+    raise SystemExit(f"GRAPEVINE_BUILD={VARIANT!r}: choose one of {', '.join(CHOICES)}")
 
 FOR_TESTS = VARIANT == "sanitize" or os.environ.get("GRAPEVINE_TEST_MODULES") == "1"
 sources = sorted(ENGINE.rglob("*.pyx")) if VARIANT != "none" else []
@@ -39,87 +32,39 @@ sources = [path for path in sources if FOR_TESTS or not path.is_relative_to(ENGI
 if VARIANT != "none" and not sources:
     raise SystemExit(f"{ENGINE} holds no sources (*.pyx): this copy of Grapevine is not whole")
 
-DIRECTIVES = {
-    "language_level": 3,
-    "boundscheck": VARIANT != "release",
-    "wraparound": False,
-    "cdivision": True,
-    "initializedcheck": VARIANT != "release",
-    "embedsignature": False,
-    # What functions carry for inspection is half of a small module, and of its compile time.
-    "binding": False,
-    "auto_pickle": False,
-    "emit_code_comments": VARIANT != "release",
-}
-JOBS = len(os.sched_getaffinity(0))
-BATCH = 10 * JOBS  # modules for one call of cythonize, which reports no progress
-
-
-def module_name(path: Path) -> str:
-    return ".".join(path.with_suffix("").parts)
-
-
-class Progress:
-    """How far the build is: one line that moves on a terminal, a line every ten seconds elsewhere.
-
-    deploy/prepare.sh names in GRAPEVINE_PROGRESS the file descriptor to say it to; without it nothing is
-    said.
-    """
-
-    def __init__(self) -> None:
-        number = os.environ.get("GRAPEVINE_PROGRESS")
-        self._out = None if number is None else os.fdopen(int(number), "w", closefd=False)
-        self._moves = self._out is not None and self._out.isatty()
-        self._due_s = time.monotonic() + 10
-
-    def report(self, doing: str, done: int, total: int, name: str) -> None:
-        line = f"grapevine: {doing} {done} of {total}: {name.removeprefix('node.engine.')}"
-        if self._moves:
-            print(f"\r{line}\033[K", end="", file=self._out, flush=True)
-        elif self._out is not None and time.monotonic() >= self._due_s:
-            self._due_s = time.monotonic() + 10
-            print(line, file=self._out, flush=True)
-
-    def end(self) -> None:
-        if self._moves:
-            print("\r\033[K", end="", file=self._out, flush=True)
-
 
 class BuildEngine(build_ext):
-    """Has Cython translate when something is built, not whenever somebody asks for a list of files."""
+    """Leaves the work to engine_build/, with the compiler that setuptools has chosen."""
 
     def run(self) -> None:
-        if VARIANT == "built":
-            super().run()
-            return
-        self._progress = Progress()
-        self._done = itertools.count(1)
-        try:
-            for first in range(0, len(self.extensions), BATCH):
-                batch = self.extensions[first : first + BATCH]
-                self._progress.report("translating", first + 1, len(self.extensions), batch[0].name)
-                cythonize(batch, nthreads=JOBS, compiler_directives=DIRECTIVES)
-            for extension in self.extensions:
-                extension.sources = [str(Path(source).with_suffix(".c")) for source in extension.sources]
-            # The largest first: none of them is left to one processor at the end.
-            self.extensions.sort(key=lambda extension: -os.path.getsize(extension.sources[0]))
-            super().run()
-        finally:
-            self._progress.end()
+        # While it builds, setuptools pretends that --inplace was not given.
+        self._targets = {
+            Path(each.sources[0]): Path(self.get_ext_fullpath(each.name)) for each in self.extensions
+        }
+        super().run()
 
-    def build_extension(self, ext: Extension) -> None:
+    def copy_extensions_to_source(self) -> None:
+        """They were built there."""
+
+    def build_extensions(self) -> None:
         if VARIANT == "built":
-            built = Path(self.get_ext_filename(ext.name))
-            if not built.exists():
-                raise SystemExit(
-                    f"{built} is missing: GRAPEVINE_BUILD=built takes what `make build` has made"
-                )
-            to = Path(self.get_ext_fullpath(ext.name))
-            to.parent.mkdir(parents=True, exist_ok=True)
-            self.copy_file(str(built), str(to))
+            for source, target in self._targets.items():
+                built = Path(self.get_ext_filename(module_name(source)))
+                if not built.exists():
+                    raise SystemExit(
+                        f"{built} is missing: GRAPEVINE_BUILD=built takes what `make build` has made"
+                    )
+                replace_file(target, built.read_bytes())
             return
-        super().build_extension(ext)
-        self._progress.report("compiling", next(self._done), len(self.extensions), ext.name)
+        cache = Cache(choose_directory(os.environ))
+        try:
+            builder = Builder(VARIANTS[VARIANT], self.compiler.compiler_so, self.compiler.linker_so, cache)
+            compiled = builder.build(self._targets, jobs=len(os.sched_getaffinity(0)))
+        except BuildError as error:
+            raise SystemExit(f"error: {error}") from None
+        print(
+            f"grapevine: compiled {len(compiled)} of {len(self._targets)} modules; the cache had the others"
+        )
 
 
 MAIN = """\
@@ -165,27 +110,11 @@ class InstallMetadata(install_egg_info):
         Path(self.target, "top_level.txt").write_text("grapevine\n")
 
 
-if __name__ == "__main__":  # the workers of cythonize may import this file
-    setup(
-        cmdclass={
-            "build_ext": BuildEngine,
-            "install_lib": InstallInOneFolder,
-            "install_egg_info": InstallMetadata,
-        },
-        options={"build_ext": {"parallel": JOBS}},
-        ext_modules=[
-            Extension(
-                module_name(path),
-                [str(path)],
-                extra_compile_args=[
-                    *compile_args,
-                    "-fsigned-char",  # as on amd64, where the tests run; arm64 defaults to unsigned
-                    *("-Wno-unused-function", "-Wno-unreachable-code"),
-                ],
-                extra_link_args=link_args,
-                # The sanitizers watch malloc's blocks, not those that our own arenas hand out.
-                define_macros=[("GRAPEVINE_PLAIN_MALLOC", "1" if VARIANT == "sanitize" else "0")],
-            )
-            for path in sources
-        ],
-    )
+setup(
+    cmdclass={
+        "build_ext": BuildEngine,
+        "install_lib": InstallInOneFolder,
+        "install_egg_info": InstallMetadata,
+    },
+    ext_modules=[Extension(module_name(path), [str(path)]) for path in sources],
+)

@@ -75,7 +75,7 @@ check_compiler() {
 }
 
 explain_build() {
-    reason=$(grep -E 'error:|Error:' "$log" | head -1 | cut -c1-160)
+    reason=$(grep -E 'error:|Error:|\.p[yx][xd]:[0-9]+:[0-9]+: ' "$log" | grep -vE '^(warning|performance hint)' | head -1 | cut -c1-160)
     fail "could not build node/engine: ${reason:-the compiler failed} (details: .venv/prepare.log)"
 }
 
@@ -103,10 +103,10 @@ fresh() {
 }
 
 # Compiled modules lie beside their sources. One whose source was deleted, renamed or moved has to go: Python would
-# still load it, and a wheel carry its copy in build/.
+# still load it.
 drop_orphans() {
     find node/engine -name '*.so' | while read -r module; do
-        [ -e "${module%.*.so}.pyx" ] || rm -f "$module" build/lib*/"$module"
+        [ -e "${module%.*.so}.pyx" ] || rm -f "$module"
     done
 }
 
@@ -184,19 +184,13 @@ fi
 [ -e .venv/.installed-test ] && GRAPEVINE_TEST_MODULES=1 || GRAPEVINE_TEST_MODULES=0
 export GRAPEVINE_TEST_MODULES
 drop_orphans
-if ! fresh .venv/.built setup.py node/engine '(' -name '*.p[yx][xd]' -o -name '*.h' ')' || ! all_compiled || [ -e .venv/.building ]; then
+if ! fresh .venv/.built setup.py engine_build node/engine '(' -name '*.p[yx][xd]' -o -name '*.h' -o -path 'engine_build/*.py' -o -name setup.py ')' ||
+    ! all_compiled; then
     : >"$log"
     check_compiler "$python"
-    # Objects of another variant or of other options are worth nothing, and file times do not show them.
-    # Those of a build that was interrupted count, unless their files were still empty.
-    [ -e .venv/.building ] && last=.venv/.building || last=.venv/.built
-    find build node/engine -size 0 '(' -name '*.so' -o -name '*.c' ')' -delete 2>/dev/null
-    if ! fresh "$last" setup.py; then
-        rm -rf build
-        find node/engine '(' -name '*.so' -o -name '*.c' ')' -delete
-    fi
+    rm -f .venv/.built
     printf '%s\n' "$identity" >.venv/.building # its time is the beginning: what changes meanwhile is built next time
-    say "compiling node/engine (a few minutes the first time)"
+    say "compiling node/engine (a few minutes the first time on a machine)"
     GRAPEVINE_PROGRESS=3 "$python" setup.py --quiet build_ext --inplace 3>&1 >>"$log" 2>&1 || explain_build
     mv .venv/.building .venv/.built
 fi

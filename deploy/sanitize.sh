@@ -4,7 +4,7 @@
 #   deploy/sanitize.sh python -m pytest tests/node/engine
 #
 # `python` means the one of .venv, or $PYTHON. The command runs in build/sanitize, a copy of the checkout as it is now:
-# the release objects stay what they are, and neither build ever loads the other's. Compiled is what changed since.
+# the release objects stay what they are, and neither build ever loads the other's. Only what the build cache lacks is compiled.
 #
 # A shell script, because the sanitizer's run-time library has to be in the process before Python is.
 set -eu
@@ -18,7 +18,7 @@ compiler=${CC:-gcc}
 mkdir -p "$copy"
 exec 9>"$copy.lock"
 if command -v flock >/dev/null 2>&1; then flock 9; fi
-# What was deleted or renamed must not linger; objects stay, for file times to judge.
+# What was deleted or renamed must not linger; compiled modules stay.
 (cd "$copy" && find . -type f ! -path './build/*' ! -name '*.so' ! -path './node/engine/*/*.c') | while read -r file; do
     [ -e "$file" ] || rm -f "$copy/$file"
 done
@@ -30,20 +30,13 @@ find node/engine -name '*.so' | while read -r module; do
     [ -e "${module%.*.so}.pyx" ] || rm -f "$module"
 done
 
-# Other flags make other objects, and file times do not show it.
-if ! cmp -s setup.py build/setup.py; then
-    rm -rf build
-    find node/engine '(' -name '*.so' -o -name '*.c' ')' -delete
-fi
 mkdir -p build
-find build -name '*.o' -size 0 -delete # of a build that was cut short
 log=$copy/build/sanitize.log
 GRAPEVINE_BUILD=sanitize CC="$compiler" "$python" setup.py --quiet build_ext --inplace >"$log" 2>&1 || {
     grep -E 'error:|Error:' "$log" | head -3 >&2
     echo "grapevine: could not build node/engine with sanitizers (details: $log)" >&2
     exit 1
 }
-cp setup.py build/setup.py
 $compiler -O2 -shared -fPIC -o build/coverage.so tests/fuzz/coverage.c
 
 runtime=$($compiler -print-file-name=libasan.so)

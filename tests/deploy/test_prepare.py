@@ -180,10 +180,12 @@ def test_a_compiled_module_that_is_gone_is_made_again_and_one_without_a_source_g
     (checkout / ".venv" / ".installed-test").touch()
     assert "compiling node/engine" in prepare(checkout, tools, CC=shutil.which("true") or "/bin/true").stdout
 
-    # An interrupted first build goes on from where it was; one of another variant does not.
-    for variant, kept in (("release", True), ("debug", False)):
+    # An interrupted build, and one of another variant, are not taken for done.
+    (room.parent / "testing" / "wrapper.cpython-311.so").touch()
+    assert prepare(checkout, tools).stdout == ""
+    for stamp, variant in ((".building", "release"), (".built", "debug")):
         (checkout / ".venv" / ".built").unlink()
-        (checkout / ".venv" / ".building").write_text(f"{checkout} {variant}\n")
-        (room / "table.c").write_text("translated")
-        assert prepare(checkout, tools, CC=shutil.which("true") or "/bin/true").returncode == 0
-        assert (room / "table.c").exists() == kept
+        (checkout / ".venv" / stamp).write_text(f"{checkout} {variant}\n")
+        assert (
+            "compiling node/engine" in prepare(checkout, tools, CC=shutil.which("true") or "/bin/true").stdout
+        )

@@ -1,0 +1,1 @@
+"""Compiles node/engine for setup.py. An installed Grapevine does not contain this folder."""
