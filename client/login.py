@@ -47,6 +47,11 @@ def acting_as(login: Login) -> Iterator[None]:
         _for_another.reset(before)
 
 
+def log_in_task_as(login: Login) -> None:
+    """Like `acting_as`, for the rest of this task."""
+    _for_another.set(login)
+
+
 def log_in_as(login: Login) -> None:
     """Sets the default for all new connections of this process."""
     global _present  # noqa: PLW0603  a process is one user everywhere

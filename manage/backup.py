@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from manage.following import UNKNOWN
+from manage.group_secrets import FOLDER, SHARED_FILE
 from manage.groups import members_of, plan_of
 from manage.settings import ManagerSettings
 from manage.snapshots import UNFINISHED
@@ -18,7 +19,7 @@ from manage.state import Group, ManagerState, ManagerStateError, Snapshot, encod
 from node.persistence.disk import Files
 
 SAMPLES_FILE: Final = "samples.db"
-_KEPT: Final = ("secret", "encryption.key", "prices.json", "tls", "topics", "buckets")
+_KEPT: Final = (SHARED_FILE, FOLDER, "encryption.key", "prices.json", "tls", "topics", "buckets")
 
 
 def back_up(directory: Path, target: Path) -> ManagerState:

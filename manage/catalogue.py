@@ -32,13 +32,11 @@ class Catalogue:
     Attributes:
         node_types: their memory in GiB.
         disks: the SSD in GiB of the types with data tiering.
-        refused_commands: denied to clients.
     """
 
     node_types: dict[str, float]
     disks: dict[str, float]
     engines: tuple[EngineVersion, ...]
-    refused_commands: tuple[str, ...]
 
     def memory_bytes(self, node_type: str) -> int:
         """The memory limit of a node type."""

@@ -7,7 +7,6 @@ import configparser
 import logging
 import os
 import re
-import secrets
 import signal
 import socket
 import sys
@@ -20,11 +19,10 @@ from typing import Final
 import trio
 
 from client.call import Refused
-from client.login import Login, log_in_as
 from deploy.local.record import DirectoryLock, RecordError
 from manage.backup import SAMPLES_FILE, back_up, restore
 from manage.console import ManagedConsole
-from manage.groups import PROCESS_USER
+from manage.group_secrets import read_shared_secret
 from manage.local_platform import LocalPlatform
 from manage.manager import Manager
 from manage.message_signatures import CERTIFICATE_PATH
@@ -247,15 +245,6 @@ def read_keys(file: Path | None) -> Path | None:
     return file.absolute()
 
 
-def read_secret(directory: Path) -> str:
-    """Reads the password that the manager and its processes share, and generates it on first use."""
-    path = directory / "secret"
-    if not path.exists():
-        with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as stream:
-            stream.write(secrets.token_hex(32))
-    return path.read_text()
-
-
 async def find_platform(
     options: argparse.Namespace, settings: ManagerSettings
 ) -> tuple[ManagerSettings, Platform]:
@@ -378,14 +367,14 @@ def main(argv: Sequence[str]) -> int:
             raise StartupError(
                 f"another grapevine manage is using --dir {directory}: stop it, or choose another"
             )
+        secret = read_shared_secret(directory, in_use=not options.restore and bool(load(directory).groups))
         settings = ManagerSettings(
-            directory, read_secret(directory), options.region, options.network, options.cache_port,
+            directory, secret, options.region, options.network, options.cache_port,
             options.strict_capacity, read_keys(options.encryption_key_file), secrets_of, s3=options.s3,
         )  # fmt: skip
         if options.restore:
             print(*restore(options.restore, settings), f"start grapevine manage --dir {directory}", sep="\n")
         else:
-            log_in_as(Login(PROCESS_USER, settings.secret))
             trio.run(run, options, load(directory), settings)
     except (StartupError, ManagerStateError, RecordError) as error:
         sys.stderr.write(f"grapevine manage: {error}\n")

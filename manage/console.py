@@ -116,8 +116,8 @@ class ManagedConsole:
         return group
 
     def _pages_of(self, group: Group) -> ClusterPages:
-        """A cluster's handlers. Sets this task's TLS context for them."""
-        self._executor.use_tls_of(plan_of(group, self._manager.reconciler.settings))
+        """A cluster's handlers. Sets this task's login and TLS context for them."""
+        self._executor.use_access_of(plan_of(group, self._manager.reconciler.settings))
         if group.id not in self._clusters:
             cluster = ManagedCluster(group.id, self._manager, self._executor.platform, self._api)
             self._clusters[group.id] = ClusterPages(cluster, self._jobs)

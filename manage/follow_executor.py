@@ -9,7 +9,6 @@ from typing import Final
 import trio
 
 from client.errors import Failed
-from client.login import present_login
 from client.slot_moves import Progress, move_slots
 from client.tls import trusting
 from client.topology import BadView
@@ -25,42 +24,44 @@ from deploy.local.plan import ClusterPlan
 from deploy.local.reshaping import nodes_of
 from deploy.local.tls_files import ca_file
 from manage.following import ACCEPT_TAG
+from manage.groups import login_of
 from manage.observed_group import ObservedGroup
+from manage.settings import ManagerSettings
 from manage.steps import CheckSource, Follow, FollowStep, Rebalance, Source, StepOutcome, Switch, TakeWrites
 from node.slots.slot_balance import plan_moves
 
 LEFT_BEHIND_EVENTS_MAX: Final = 50  # the last lines, which end with the count
 
 
-def _side(source: Source) -> Side:
+def _side(source: Source, settings: ManagerSettings) -> Side:
     if isinstance(source, tuple):
         return Side(source)  # an outside server must never get the manager's password
     endpoint = source.router_address(source.endpoints.primary if source.endpoints else source.router_port)
-    side = Side((endpoint, *map(source.address_of, source.node_ports)), present_login())
+    side = Side((endpoint, *map(source.address_of, source.node_ports)), login_of(source, settings))
     ca = ca_file(source.directory)
     return replace(side, tls=trusting(str(ca)), ca_file=str(ca)) if ca.exists() else side
 
 
-async def with_link(plan: ClusterPlan, observed: ObservedGroup) -> ObservedGroup:
+async def with_link(plan: ClusterPlan, observed: ObservedGroup, settings: ManagerSettings) -> ObservedGroup:
     """Adds the state of a following group's link."""
     try:
-        progress = await read_progress(await survey(_side(plan)))
+        progress = await read_progress(await survey(_side(plan, settings)))
     except Failed as error:
         return replace(observed, link_error=str(error))
     return replace(observed, in_sync=progress.in_sync, link_error="; ".join(progress.errors))
 
 
-async def perform_follow_step(step: FollowStep, reporter: Progress) -> StepOutcome:
+async def perform_follow_step(step: FollowStep, settings: ManagerSettings, reporter: Progress) -> StepOutcome:
     """Raises Failed if the step should be repeated."""
-    group = await survey(_side(step.plan))
+    group = await survey(_side(step.plan, settings))
     match step:
         case CheckSource():
-            return await _check(group, step)
+            return await _check(group, step, settings)
         case Follow():
             try:
                 await start(
                     group,
-                    await survey(_side(step.source)),
+                    await survey(_side(step.source, settings)),
                     replace=step.replace,
                     accepted=step.accept,
                     skip_types=step.skip_types,
@@ -68,7 +69,7 @@ async def perform_follow_step(step: FollowStep, reporter: Progress) -> StepOutco
             except Failed as error:  # a primary group will return, and an outside server may not
                 return StepOutcome(str(error), final=isinstance(step.source, tuple))
         case Switch():
-            return await _switch(group, step)
+            return await _switch(group, step, settings)
         case TakeWrites():
             return StepOutcome(notes=tuple(await promote(group)))
         case Rebalance():
@@ -80,9 +81,9 @@ async def perform_follow_step(step: FollowStep, reporter: Progress) -> StepOutco
     return StepOutcome()
 
 
-async def _check(group: Layout, step: CheckSource) -> StepOutcome:
+async def _check(group: Layout, step: CheckSource, settings: ManagerSettings) -> StepOutcome:
     try:
-        source = await survey(_side(step.source))
+        source = await survey(_side(step.source, settings))
         findings = await check(
             group, source, replace=step.replace, way_back=False, users=False, skip_types=step.skip_types
         )
@@ -96,11 +97,11 @@ async def _check(group: Layout, step: CheckSource) -> StepOutcome:
     return StepOutcome(problems and problems + hint, final=True, notes=notes)
 
 
-async def _switch(group: Layout, step: Switch) -> StepOutcome:
+async def _switch(group: Layout, step: Switch, settings: ManagerSettings) -> StepOutcome:
     if (await read_progress(group)).newest.mode == "none":  # an earlier attempt got through
         return StepOutcome()
     try:
-        done = await switch(_side(step.source), group.side, accept=step.accept)
+        done = await switch(_side(step.source, settings), group.side, accept=step.accept)
     except Failed as error:
         return StepOutcome(str(error), final=not isinstance(error, Undecided))
     paused = f"Writers were paused for {done.pause_ms:.0f} ms"

@@ -11,6 +11,7 @@ so after a crash the manager repeats it or finds it complete.
 from __future__ import annotations
 
 import logging
+from dataclasses import replace
 from typing import Final
 
 from client.topology import Address
@@ -78,6 +79,7 @@ class GroupReconciler:
         self.observed: dict[str, ObservedGroup] = {}  # by group
         self.renewed: set[tuple[str, str]] = set()  # address and version of each upgrade restart
         self._primaries: dict[tuple[str, int], str] = {}  # the last that a node group had
+        self._apply_failed: set[str] = set()  # groups whose last ApplyConfig has failed
 
     # --- what to do ----------------------------------------------------------------------------------
 
@@ -95,7 +97,15 @@ class GroupReconciler:
         if not observed.launched:
             restore = () if group.formed else tuple(group.restore)
             known = group.told if observed.running and group.told is not None else wanted
-            return Start(plan, known, restore, group.tls)  # running processes are reconfigured later
+            is_first = not observed.there and not observed.running
+            return Start(plan, known, restore, group.tls, is_first)  # ApplyConfig brings the rest later
+        # A revocation needs only a majority, so it does not wait until the group is healthy. After a failure
+        # the other steps get a turn, because the majority may depend on them.
+        if group.formed and group.told is not None and observed.nodes and not observed.healthy:
+            users = _user_changes(group, wanted)
+            if users and group.id not in self._apply_failed:
+                return ApplyConfig(plan, replace(group.told, users=wanted.users), {}, users, only_users=True)
+            self._apply_failed.discard(group.id)
         if any(
             node.role == "primary" and node.slots
             for host, node in observed.nodes.items()
@@ -123,14 +133,14 @@ class GroupReconciler:
         for host in group.promotions:
             if host in observed.nodes and observed.nodes[host].role == "replica":
                 return Promote(Address(host, group.port))
-        if group.told != wanted:
+        if group.told != wanted or group.unsure_users:
             before = group.told or AppliedConfig()
             parameters = {
                 name: _default(name) if value is None else value
                 for name, value in changes(before.parameters, wanted.parameters).items()
                 if BY_ANY_NAME[name].runtime
             }
-            return ApplyConfig(plan, wanted, parameters, changes(before.users, wanted.users))
+            return ApplyConfig(plan, wanted, parameters, _user_changes(group, wanted))
         snapshot = self.unsaved(group)
         return Save(plan, snapshot.name, snapshot.folder, group.encrypts) if snapshot is not None else None
 
@@ -169,8 +179,11 @@ class GroupReconciler:
                 text = f"{self._kind(group)} {group.id} could not be created: {outcome.error}"
                 self.note(group, now_s, text, "CacheClusterProvisioningFailed")
             case Start() if not outcome.error:
-                self._warn_if_open(group, step.config, now_s)
-                group.told = step.config
+                if not group.formed:
+                    self._warn_if_open(group, step.config, now_s)
+                # What a cluster has decided about its users overrides the configuration file.
+                users = group.told.users if group.formed and group.told is not None else step.config.users
+                group.told = replace(step.config, users=users)
                 group.launcher_version = GRAPEVINE_VERSION
             case ApplyConfig() if not outcome.error:
                 self._warn_if_open(group, step.config, now_s)
@@ -178,7 +191,10 @@ class GroupReconciler:
                 if step.parameters:
                     text = f"Updated parameters {', '.join(step.parameters)}"
                     self.note(group, now_s, text, "CacheClusterParametersChanged")
-                group.told = step.config
+                group.told, group.unsure_users = step.config, []
+            case ApplyConfig():
+                group.unsure_users = sorted({*group.unsure_users, *step.users})
+                self._apply_failed.add(group.id)
             case Encrypt() if not outcome.error:
                 group.tls, group.offers_tls = step.mode == "required", step.mode == "preferred"
                 group.tls_target = None
@@ -390,6 +406,7 @@ class GroupReconciler:
             and not group.restarts
             and not group.promotions
             and group.told == wanted_of(self.state, group)
+            and not group.unsure_users
         )
         return "available" if settled else "modifying"
 
@@ -413,6 +430,12 @@ class GroupReconciler:
         if group.serverless:
             return "Serverless cache"
         return "Cache cluster" if group.alone else "Replication group"
+
+
+def _user_changes(group: Group, wanted: AppliedConfig) -> dict[str, str | None]:
+    """The users to set, and with None those to delete."""
+    told = group.told.users if group.told is not None else {}
+    return changes(told, wanted.users) | {name: wanted.users.get(name) for name in group.unsure_users}
 
 
 def _default(name: str) -> str:

@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
+from client.login import Login
 from client.topology import Address, EndpointPorts
 from deploy.local.plan import MEMCACHED, ClusterPlan
 from manage.aws_parameters import OVERHEAD, for_nodes
@@ -17,6 +18,7 @@ from manage.catalogue import CATALOGUE
 from manage.kubernetes.plan import PodPlan, name_of
 from manage.observed_group import ObservedGroup
 from manage.parameters import AWS_DEFAULTS, CLUSTER, RESERVED, checked
+from manage.reserved_commands import without_reserved
 from manage.settings import ManagerSettings
 from manage.state import AppliedConfig, Group, ManagerState, User
 from node.config.config_file import quote
@@ -32,7 +34,6 @@ DURABILITY: Final = {
     "async": {"appendonly": "yes"},
     "sync": {"appendonly": "yes", "write-durability": "fsync"},
 }
-_REFUSED: Final = " ".join(f"-{name}" for name in CATALOGUE.refused_commands)
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,6 +93,11 @@ def plan_of(group: Group, settings: ManagerSettings) -> ClusterPlan:
         first_shards=group.first_shards,
         host=host,
     )
+
+
+def login_of(plan: ClusterPlan, settings: ManagerSettings) -> Login:
+    """How the manager logs in to a group's processes."""
+    return Login(PROCESS_USER, settings.secret_of(plan.directory.name))
 
 
 def members_of(group: Group, plan: ClusterPlan) -> list[CacheNode]:
@@ -223,12 +229,12 @@ def _rules(group: Group, users: Sequence[User]) -> dict[str, str]:
     """By name. Without user groups there is `default`, with the passwords that were asked for."""
     if group.user_groups:
         found = {
-            user.name: f"{_passwords(user.passwords, nopass=user.nopass)} {user.rules} {_REFUSED}"
+            user.name: f"{_passwords(user.passwords, nopass=user.nopass)} {without_reserved(user.rules)}"
             for user in users
         }
         return {DEFAULT: "off", **found}
     passwords = _passwords(group.tokens, nopass=not group.tokens or group.token_optional)
-    return {DEFAULT: f"on {passwords} ~* &* +@all {_REFUSED}"}
+    return {DEFAULT: f"on {passwords} {without_reserved('~* &* +@all')}"}
 
 
 def _passwords(hashes: list[str], *, nopass: bool) -> str:

@@ -133,7 +133,8 @@ class LocalPlatform:
         beside = offered_settings(plan.directory, plan.port)
         if config.encrypts:
             beside[KEYS_PARAMETER] = str(self._settings.encryption_keys())
-        text = configuration(config, self._settings.secret, self.token_file(plan), beside)
+        secret = self._settings.secret_of(plan.directory.name)
+        text = configuration(config, secret, self.token_file(plan), beside)
         replace_file(path, text.encode())
         await self.renew_token_keys(plan, config)
 

@@ -23,6 +23,7 @@ from manage.manager import Manager
 from manage.operations.responses import UNOBSERVED
 from manage.parameters import CLUSTER
 from manage.platform import Platform
+from manage.reserved_commands import is_reserved
 from manage.state import Group
 from manage.wire.faults import Fault
 from manage.wire.model import AwsService, Values
@@ -257,10 +258,7 @@ class ManagedCluster:
 
     def why_not(self, spec: CommandSpec | None) -> str:
         """Refuses commands that would conflict with the manager's desired state."""
-        names = {spec.name, spec.name.partition("|")[0]} if spec is not None else set()
-        # Older nodes would reject these two names in the ACL rules that the catalogue's list becomes.
-        refused = {*CATALOGUE.refused_commands, "follow", "cluster|migration"}
-        if spec is None or spec.console == "run" or not names & refused:
+        if spec is None or spec.console == "run" or not is_reserved(spec):
             return ""
         return (
             f"{spec.name.replace('|', ' ').upper()} is reserved for the manager: use the buttons or aws"

@@ -179,7 +179,7 @@ class Manager:
         plan = plan_of(group, self._settings)
         observed = await self._executor.observe(plan)
         if group.follows and observed.nodes:
-            observed = await with_link(plan, observed)
+            observed = await with_link(plan, observed, self._settings)
         await self._take_down(group_id, partial(self.reconciler.on_observed, observed=observed))
 
     async def _take_down(self, group_id: str, act: Callable[..., None]) -> None:

@@ -59,7 +59,7 @@ class MetricsCollector:
         reach = platform.reach
 
         async def ask(group: Group, member: CacheNode) -> None:
-            self._executor.use_tls_of(plan_of(group, self._settings))
+            self._executor.use_access_of(plan_of(group, self._settings))
             async with limit:
                 if group.engine == MEMCACHED:
                     info = await _stats(reach(member.address), plan_of(group, self._settings))

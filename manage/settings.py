@@ -10,6 +10,7 @@ from typing import Final, Protocol
 
 from deploy.local.encryption_key import encryption_key
 from deploy.local.tls_files import ca_file
+from manage.group_secrets import read_secret
 
 USER_ID_FIELDS: Final = ("runAsUser", "runAsGroup", "fsGroup")
 ACCOUNT: Final = "000000000000"
@@ -48,7 +49,7 @@ class ManagerSettings:
 
     Attributes:
         directory: absolute path of the manager's state and clusters.
-        secret: the password that the manager and all cluster processes use with each other.
+        secret: the password of the groups that have none of their own; see `secret_of`.
         region: the region in ARNs, and the prefix of zone names.
         network, cache_port: the address range and default port of cache nodes.
         strict_capacity: refuse nodes whose memory limits would exceed the machine's memory.
@@ -82,6 +83,10 @@ class ManagerSettings:
 
     def group_directory(self, group_id: str) -> Path:
         return self.directory / "groups" / group_id
+
+    def secret_of(self, group_id: str) -> str:
+        """The password that the manager and a group's processes use with each other. Raises OSError."""
+        return read_secret(self.directory, group_id) or self.secret
 
     def token_file(self, group_id: str) -> Path:
         """The path of a group's IAM key file."""

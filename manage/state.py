@@ -84,6 +84,7 @@ class Group:
         tls: TLS is required of clients and nodes. offers_tls: clients may use TLS.
         tls_target: the TLS mode that it is changing to.
         told: the configuration last applied to its processes.
+        unsure_users: names of users that a failed step may have changed, so that `told` may be wrong.
         encrypts: its files and snapshots are encrypted.
         tokens: SHA-256 of the passwords that the user `default` has.
         formed: it has been healthy at least once.
@@ -168,6 +169,7 @@ class Group:
     follows: str = ""
     synced: bool = False
     rebalancing: bool = False
+    unsure_users: list[str] = field(default_factory=list)
 
     @property
     def shown_parameter_group(self) -> str:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 import ssl
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 
 from client.call import Refused, call_ok, promote
@@ -15,6 +15,7 @@ from client.cluster_view import Row, build_rows
 from client.discovery import first_answering
 from client.errors import Failed
 from client.health import STATUS, judge, summarize
+from client.login import log_in_task_as
 from client.node_view import NodeView, Views, observe_all
 from client.problems import ProblemKind
 from client.tls import present_tls, speak_tls_in_task, trusting
@@ -25,7 +26,8 @@ from deploy.local.plan import MEMCACHED, ClusterPlan
 from deploy.local.tls_files import ca_file
 from manage.encryption import offered
 from manage.follow_executor import perform_follow_step
-from manage.groups import TOKEN_PARAMETER
+from manage.group_secrets import make_secret, remove_secret
+from manage.groups import TOKEN_PARAMETER, login_of
 from manage.observed_group import ObservedGroup, ObservedNode
 from manage.platform import Platform
 from manage.settings import ManagerSettings
@@ -61,7 +63,7 @@ class StepExecutor:
 
     async def observe(self, plan: ClusterPlan) -> ObservedGroup:
         """Returns the current state of a group."""
-        self.use_tls_of(plan)
+        self.use_access_of(plan)
         found = await self.platform.find(plan)
         if not found.processes:
             return ObservedGroup(found.there, found.launched, found.running, troubles=found.troubles)
@@ -91,11 +93,12 @@ class StepExecutor:
             return {}
         speak_tls_in_task(None)
         found = await observe_all(silent)
-        self.use_tls_of(plan)
+        self.use_access_of(plan)
         return {at: view for at, view in found.items() if isinstance(view, NodeView)}
 
-    def use_tls_of(self, plan: ClusterPlan) -> None:
-        """Sets this task's TLS context to the group's."""
+    def use_access_of(self, plan: ClusterPlan) -> None:
+        """Sets this task's login and TLS context to the group's."""
+        log_in_task_as(login_of(plan, self._settings))
         if not ca_file(plan.directory).exists():
             speak_tls_in_task(None)
             return
@@ -108,9 +111,11 @@ class StepExecutor:
     async def perform(self, step: Step) -> StepOutcome:
         """Executes a step. Errors are returned in the outcome."""
         platform = self.platform
-        if not isinstance(step, End | Promote):
-            self.use_tls_of(step.plan)
         try:
+            if isinstance(step, Start) and step.is_first:
+                make_secret(self._settings.directory, step.plan.directory.name)
+            if not isinstance(step, End | Promote):
+                self.use_access_of(step.plan)
             match step:
                 case Start():
                     return await platform.start(step, partial(self.observe, step.plan))
@@ -132,8 +137,9 @@ class StepExecutor:
                     return await platform.stop(step.plan)
                 case Erase():
                     await platform.erase(step.plan)
+                    remove_secret(self._settings.directory, step.plan.directory.name)
                 case _:
-                    return await perform_follow_step(step, LogReporter())
+                    return await perform_follow_step(step, self._settings, LogReporter())
         except Failed as error:
             return StepOutcome(str(error), final=isinstance(step, Save))
         except OSError as error:
@@ -151,17 +157,13 @@ class StepExecutor:
             words = [word for pair in step.parameters.items() for word in pair]
             for address in everybody:
                 await call_ok(address, "CONFIG", "SET", *words)
-        if step.config.token_users:
+        if step.users:
+            # The members of a cluster decide on users together. Memcached nodes do not know each other.
+            for address in everybody if plan.engine == MEMCACHED else [await self._any_node(plan)]:
+                await _set_users(address, step.users)
+        if step.config.token_users and not step.only_users:
             for address in everybody:
                 await call_ok(address, "CONFIG", "SET", TOKEN_PARAMETER, platform.token_file(plan))
-        if not step.users:
-            return
-        first = await self._any_node(plan)
-        for name, rules in step.users.items():
-            if rules is None:
-                await call_ok(first, "ACL", "DELUSER", name)
-            else:
-                await call_ok(first, "ACL", "SETUSER", name, "reset", *rules.split())
 
     async def _any_node(self, plan: ClusterPlan) -> Address:
         return await first_answering([self.platform.reach(plan.address_of(port)) for port in plan.node_ports])
@@ -175,6 +177,14 @@ class StepExecutor:
             directory.parent.mkdir(parents=True, exist_ok=True)
             manifest = await save(await self._any_node(step.plan), directory, LogReporter(), keys)
         return StepOutcome(saved=_saved(manifest))
+
+
+async def _set_users(address: Address, users: Mapping[str, str | None]) -> None:
+    for name, rules in users.items():
+        if rules is None:
+            await call_ok(address, "ACL", "DELUSER", name)
+        else:
+            await call_ok(address, "ACL", "SETUSER", name, "reset", *rules.split())
 
 
 def _saved(manifest: Manifest) -> Saved:

@@ -13,22 +13,30 @@ from manage.state import AppliedConfig, EncryptionMode, Restart
 
 @dataclass(frozen=True, slots=True)
 class Start:
-    """Start a group's processes, and adopt those that already run. `restore`: a new group's data."""
+    """Start a group's processes, and adopt those that already run.
+
+    `restore`: a new group's data. `is_first`: nothing of the group exists yet.
+    """
 
     plan: ClusterPlan
     config: AppliedConfig
     restore: tuple[str, ...] = ()
     tls: bool = False
+    is_first: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class ApplyConfig:
-    """Apply parameters and users to running processes. A user with rules of None is deleted."""
+    """Apply parameters and users to running processes. A user with rules of None is deleted.
+
+    `only_users`: some processes may be down, so do nothing that needs all of them.
+    """
 
     plan: ClusterPlan
     config: AppliedConfig
     parameters: Mapping[str, str]
     users: Mapping[str, str | None]
+    only_users: bool = False
 
 
 @dataclass(frozen=True, slots=True)

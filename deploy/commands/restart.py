@@ -26,7 +26,7 @@ from deploy.local.password import own_config
 from deploy.local.plan import MEMCACHED, OWN_TO_EACH, ProcessPlan
 from deploy.local.processes import ProcessKey, command_line, is_alive, send_signal
 from deploy.local.record import ClusterRecord, RecordError, WantedNodes, read_record, write_wanted
-from deploy.local.shared_settings import settings_of
+from deploy.local.shared_settings import settings_of, with_changes
 from deploy.local.spawn import last_line
 from deploy.rolling import (
     END_S,
@@ -77,8 +77,7 @@ def _merged(before: Sequence[str], file: Path | None, settings: Sequence[str]) -
     for setting in changes:
         if setting.partition("=")[0].strip().lower() in OWN_TO_EACH:
             raise ConfigError(f"{setting}: each process has its own, so it cannot be set for all")
-    # The last value wins. Earlier ones stay, because client-output-buffer-limit may be set in parts.
-    return (*(each for each in before if each not in changes), *dict.fromkeys(changes))
+    return with_changes(before, changes)
 
 
 class RollingRestart:

@@ -32,7 +32,7 @@ from deploy.local.fork_server import ForkServer
 from deploy.local.launcher import Launcher, StartFailed
 from deploy.local.logs import LOG_BYTES_MAX
 from deploy.local.password import make_password, own_config
-from deploy.local.plan import MEMCACHED, OWN_TO_EACH, PlanError
+from deploy.local.plan import MEMCACHED, OWN_TO_EACH, PlanError, last_settings
 from deploy.local.ports import ROUTER_PORT, PortTaken, check_ports, choose_router_port
 from deploy.local.processes import ProcessKey, identify
 from deploy.local.record import (
@@ -45,7 +45,7 @@ from deploy.local.record import (
 )
 from deploy.local.report import PipeReporter, Reporter, relay
 from deploy.local.secret_settings import hide_typed_secrets
-from deploy.local.shared_settings import with_member_login
+from deploy.local.shared_settings import with_changes, with_member_login, without_member_login
 from deploy.local.tls_files import ca_file
 from gossip.state import STATE_FILE
 from node.cluster.announcement import announced
@@ -75,7 +75,7 @@ class UpOptions:
     replicas: int | None = None
     port: int | None = None
     router_port: int | None = None  # NO_ROUTER: none wanted
-    settings: tuple[str, ...] = ()  # empty: keep the record's
+    settings: tuple[str, ...] = ()  # changes to the record's
     restart: bool = True
     log_bytes_max: int | None = None  # per process; 0: no limit
     zones: tuple[str, ...] = ()  # empty: keep the record's
@@ -170,12 +170,13 @@ def resolve(options: UpOptions, record: ClusterRecord | None, free_router_port: 
         wanted = replace(
             record,
             router_port=router_port,
-            settings=options.settings or record.settings,
+            settings=_kept_settings(record.settings, options.settings),
             zones=options.zones or record.zones,
             memcached_port=record.memcached_port
             if options.memcached_port is None
             else options.memcached_port,
         )
+    wanted = replace(wanted, settings=with_member_login(wanted.settings))
     if record is not None and options.cluster_mode not in (None, not record.plain):
         raise PlanError(
             f"--cluster-mode: in {options.directory} it is {'disabled' if record.plain else 'enabled'}; leave"
@@ -189,6 +190,12 @@ def resolve(options: UpOptions, record: ClusterRecord | None, free_router_port: 
         wanted = replace(wanted, memcached_tls=options.tls or ca_file(options.directory).exists())
     wanted.plan(options.directory)
     return wanted
+
+
+def _kept_settings(before: Sequence[str], changes: Sequence[str]) -> tuple[str, ...]:
+    if "requirepass" in last_settings(changes):
+        before = without_member_login(before)
+    return with_changes(before, changes)
 
 
 def one_address(cache: ClusterRecord, threads: int) -> ClusterRecord:
@@ -231,7 +238,6 @@ def _run(options: UpOptions, reporter: Reporter, stack: contextlib.ExitStack) ->
         lock = DirectoryLock.take(options.directory)
         if lock is None:
             raise UpError(_already_running(options.directory))
-        options = replace(options, settings=with_member_login(options.settings))
         before = read_record(options.directory)
         running = {} if before is None else find_running(before.plan(options.directory), before)
         known = before if before is not None and (before.formed or running) else None

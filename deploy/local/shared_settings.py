@@ -26,6 +26,20 @@ def settings_of(config: Config) -> tuple[str, ...]:
     return config.shared()
 
 
+def with_changes(before: Sequence[str], changes: Sequence[str]) -> tuple[str, ...]:
+    """A cluster's settings after `changes`. Those that the changes do not name stay."""
+    # The last value wins. Earlier ones stay, because client-output-buffer-limit may be set in parts.
+    return (*(each for each in before if each not in changes), *reversed(dict.fromkeys(reversed(changes))))
+
+
+def without_member_login(settings: Sequence[str]) -> tuple[str, ...]:
+    """Removes a `masterauth` that only repeats `requirepass`, so that it follows a change of that."""
+    last = last_settings(settings)
+    if last.get("masteruser") or last.get("masterauth") != last.get("requirepass"):
+        return tuple(settings)
+    return tuple(each for each in settings if "masterauth" not in last_settings([each]))
+
+
 def with_member_login(settings: Sequence[str]) -> tuple[str, ...]:
     """Adds `masterauth` to a lone `requirepass`, because the launcher and the members must log in too."""
     last = last_settings(settings)

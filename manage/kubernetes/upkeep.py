@@ -94,7 +94,7 @@ class Upkeep:
         """By their names."""
         group_id = plan.directory.name
         plan.directory.mkdir(parents=True, exist_ok=True)
-        access = access_lines(config, self._settings.secret, self.token_file(plan))
+        access = access_lines(config, self._settings.secret_of(group_id), self.token_file(plan))
         found = {USERS: "\n".join([*access, ""]).encode()}
         bus, files = plan.directory / "gossip.keys", tls_directory(plan.directory)
         if tls and not (files / "node.crt").exists():

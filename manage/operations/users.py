@@ -7,6 +7,7 @@ from typing import Final
 
 from manage.groups import DEFAULT, DEFAULT_USER, PROCESS_USER, password_hash
 from manage.operations.request import Handlers, Request, new_id
+from manage.reserved_commands import without_reserved
 from manage.state import User, UserGroup
 from manage.wire.faults import Fault, bad_combination, bad_value
 from manage.wire.model import Values
@@ -15,6 +16,7 @@ from node.commands import all_commands
 
 LONGEST: Final = 40
 PASSWORDS_MAX: Final = 2
+ENGINES: Final = ("redis", "valkey")
 _catalogue: Final = CommandCatalogue(list(all_commands()), lambda _name: 0)
 
 
@@ -58,9 +60,20 @@ def _check_rules(rules: str) -> str:
             raise bad_value("AccessString cannot contain passwords: use Passwords or NoPasswordRequired")
     try:
         Account("user").changed(joined_selectors(words), _catalogue)
+        # Nodes store the rules as a line of words, in which a parenthesis could end a selector too early.
+        stored = Account("user").changed(joined_selectors(without_reserved(rules).split()), _catalogue)
+        Account("user").changed(joined_selectors(stored.describe().split()), _catalogue)
     except RuleError as reason:
         raise bad_value(f"AccessString: {reason}") from None
     return " ".join(words)
+
+
+def _engine(request: Request, present: str = "") -> str:
+    """The request's Engine, or `present`. Raises a Fault for one that has no users."""
+    engine = request.name("Engine")
+    if engine not in ENGINES and (engine or not present):
+        raise bad_value(f"Engine is {engine!r}: choose from {', '.join(ENGINES)}")
+    return engine or present
 
 
 def _authenticate(request: Request, user: User) -> bool:
@@ -74,6 +87,12 @@ def _authenticate(request: Request, user: User) -> bool:
         user.passwords, user.nopass, user.iam = [], False, True
         return True
     nopass = request.flag("NoPasswordRequired") or mode.get("Type") == "no-password-required"
+    if mode.get("Type") == "password" and (nopass or not passwords):
+        raise bad_combination("AuthenticationMode password: specify Passwords, and not NoPasswordRequired")
+    if request.list("Passwords") and list(request.list("Passwords")) != list(passwords):
+        raise bad_combination("Passwords and AuthenticationMode.Passwords contradict each other")
+    if nopass and request.arguments.get("NoPasswordRequired") is False:
+        raise bad_combination("AuthenticationMode no-password-required contradicts NoPasswordRequired false")
     if not passwords and not nopass:
         return False
     if passwords and nopass:
@@ -103,7 +122,7 @@ def create_user(request: Request) -> Values:
     if not name or any(char.isspace() or char == "\0" for char in name) or name == PROCESS_USER:
         raise bad_value(f"UserName is {name!r}: choose another one, without spaces")
     rules = _check_rules(request.text("AccessString"))
-    user = User(user_id, name, request.text("Engine").lower(), rules)
+    user = User(user_id, name, _engine(request), rules)
     if not _authenticate(request, user):
         raise bad_combination("specify Passwords, AuthenticationMode or NoPasswordRequired")
     request.state.users[user_id] = user
@@ -140,7 +159,7 @@ def modify_user(request: Request) -> Values:
     rules = request.text("AccessString", user.rules)
     if request.text("AppendAccessString"):
         rules = f"{rules} {request.text('AppendAccessString')}"
-    user.engine = request.name("Engine", user.engine)
+    user.engine = _engine(request, user.engine)
     user.rules = _check_rules(rules)
     _authenticate(request, user)
     _settle(request)
@@ -207,7 +226,7 @@ def create_group(request: Request) -> Values:
     name = new_id(request.text("UserGroupId"), "UserGroupId", LONGEST)
     if name in request.state.user_groups:
         raise Fault("UserGroupAlreadyExistsFault", f"User group {name} already exists.")
-    engine = request.text("Engine").lower()
+    engine = _engine(request)
     group = UserGroup(name, engine, _check_users(request, request.list("UserIds"), engine))
     request.state.user_groups[name] = group
     request.tag("usergroup", name)
@@ -222,7 +241,7 @@ def describe_groups(request: Request) -> Values:
 
 def modify_group(request: Request) -> Values:
     group = _find_group(request)
-    group.engine = request.name("Engine", group.engine)
+    group.engine = _engine(request, group.engine)
     removed = [each.lower() for each in request.list("UserIdsToRemove")]
     wanted = [each for each in group.users if each not in removed]
     wanted += [each.lower() for each in request.list("UserIdsToAdd")]

@@ -43,7 +43,7 @@ def executor_at(plan, *addresses):
     )
     platform.reach.side_effect = lambda _: addresses[0]
     platform.token_file.return_value = str(plan.directory / "keys")
-    return StepExecutor(ManagerSettings(plan.directory.parent, "secret"), platform)
+    return StepExecutor(ManagerSettings(plan.directory.parent, ""), platform)
 
 
 async def test_new_rules_replace_the_old_ones(nursery, tmp_path, plan):

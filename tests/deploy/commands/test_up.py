@@ -8,11 +8,28 @@ import pytest
 
 from client.ports import free_ports
 from deploy.commands.up import NO_ROUTER, UpOptions, resolve
-from deploy.local.plan import ClusterPlan, PlanError
+from deploy.local.plan import ClusterPlan, PlanError, last_settings
 from deploy.local.ports import PortTaken, check_ports, choose_router_port
 from deploy.local.record import ClusterRecord
 
 HERE = Path("/somewhere")
+
+
+@pytest.mark.parametrize(
+    ("changes", "differences"),
+    [
+        ((), {}),
+        (("maxmemory=1mb",), {"maxmemory": "1mb"}),
+        (("appendonly=no", "appendonly=yes", "appendonly=no"), {"appendonly": "no"}),
+        (("requirepass=new",), {"requirepass": "new", "masterauth": "new"}),
+        (("requirepass=",), {"requirepass": "", "masterauth": None}),
+    ],
+)
+def test_a_later_start_changes_only_the_settings_that_it_names(changes, differences) -> None:
+    first = resolve(UpOptions(HERE, settings=("appendonly=yes", "requirepass=old")), None, 6379)
+    kept = {"appendonly": "yes", "requirepass": "old", "masterauth": "old"} | differences
+    later = resolve(UpOptions(HERE, settings=changes), first, 6379)
+    assert last_settings(later.settings) == {name: value for name, value in kept.items() if value is not None}
 
 
 def test_a_record_with_parameters_that_are_refused_now_can_be_read() -> None:

@@ -1,0 +1,53 @@
+"""The commands that clients of a managed group cannot run, whatever their access string allows.
+
+Every administrative command of the command table is reserved unless it is listed here, so a new one starts
+out reserved.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from node.acl.rules import joined_selectors
+from node.commands import all_commands
+from node.commands.table import CommandSpec
+
+# Administrative commands that show no secret, and change nothing that the manager keeps track of.
+_FOR_CLIENTS: Final = frozenset(
+    {
+        "acl|dryrun", "acl|getuser", "acl|list", "acl|log", "acl|users", "client", "commandlog",
+        "cluster|count-failure-reports", "cluster|failover-log", "cluster|flushslot",
+        "cluster|getslotmigrations", "cluster|replicas", "cluster|slaves", "hotkeys",
+        "lastsave", "latency", "module", "monitor", "pfdebug", "pfselftest", "replconf", "role", "slowlog",
+    }
+)  # fmt: skip
+# MIGRATE is not `admin`. The others are reserved as a whole, because a router does not know all subcommands.
+_ALSO_RESERVED: Final = frozenset({"backup", "config", "follow", "migrate"})
+
+
+def is_reserved(spec: CommandSpec) -> bool:
+    """Whether only the manager and the group's own processes may run this command or subcommand."""
+    names = {spec.name, spec.name.partition("|")[0]}
+    return bool(names & _ALSO_RESERVED) or ("admin" in spec.flags and not names & _FOR_CLIENTS)
+
+
+def _reserved_names() -> Iterator[str]:
+    for spec in all_commands():
+        if is_reserved(spec):
+            yield spec.name
+        else:
+            yield from (each.name for each in spec.subcommands if is_reserved(each))
+
+
+_DENIALS: Final = " ".join(f"-{name}" for name in sorted(_reserved_names()))
+
+
+def without_reserved(rules: str) -> str:
+    """ACL rules with the reserved commands denied: to the user, and in each of its selectors.
+
+    Raises:
+        RuleError: a parenthesis is not closed.
+    """
+    words = joined_selectors(rules.split())
+    return " ".join([*(f"{each[:-1]} {_DENIALS})" if each[0] == "(" else each for each in words), _DENIALS])
