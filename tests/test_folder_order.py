@@ -8,7 +8,7 @@ from tests.support.import_graph import imports
 
 # From the ground up. A file belongs to the longest entry that contains it.
 ORDER = (
-    *("gossip", "node/engine", "client", "node/config", "node", "router"),
+    *("engine_build", "gossip", "node/engine", "client", "node/config", "node", "router"),
     *("deploy", "deploy/commands", "console", "manage", "chaos", "bench"),
 )
 # These name every subcommand, and import one only when it is used.
