@@ -67,6 +67,8 @@ class BuildEngine(build_ext):
         )
 
 
+# It stays outside grapevine/, whose import would take names such as `client` from the tested project.
+PYTEST_PLUGIN = "pytest_grapevine"
 MAIN = """\
 from grapevine import main
 
@@ -94,7 +96,8 @@ class InstallInOneFolder(install_lib):
         if self.distribution.has_ext_modules():
             built += self.get_finalized_command("build_ext").get_outputs()
         for source in built:
-            to = folder / Path(source).relative_to(self.build_dir)
+            path = Path(source).relative_to(self.build_dir)
+            to = Path(self.install_dir, path) if path.stem == PYTEST_PLUGIN else folder / path
             to.parent.mkdir(parents=True, exist_ok=True)
             self.copy_file(source, str(to))
         for name, text in ENTRY_FILES.items():
@@ -103,11 +106,11 @@ class InstallInOneFolder(install_lib):
 
 
 class InstallMetadata(install_egg_info):
-    """Lists that folder as the only top-level name."""
+    """Lists that folder and the plugin as the only top-level names."""
 
     def run(self) -> None:
         super().run()
-        Path(self.target, "top_level.txt").write_text("grapevine\n")
+        Path(self.target, "top_level.txt").write_text(f"grapevine\n{PYTEST_PLUGIN}\n")
 
 
 setup(

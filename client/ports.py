@@ -5,7 +5,9 @@ take that port before the server binds it, or while the server restarts. So this
 ephemeral range.
 """
 
+import errno
 import socket
+from contextlib import ExitStack
 from random import SystemRandom
 from typing import Final
 
@@ -95,3 +97,26 @@ def free_ports(count: int) -> range:
 def free_port() -> int:
     """One of `free_ports`."""
     return free_ports(1).start
+
+
+def reserve_ports(count: int) -> range:
+    """As `free_ports`, and no other caller of this function gets them until this process exits.
+
+    Servers that start at the same time therefore get different ports, and a restarting node keeps its own.
+    """
+    for _ in range(COUNT // count):
+        ports = free_ports(count)
+        with ExitStack() as held:
+            claims = [held.enter_context(socket.socket(socket.AF_UNIX)) for _ in ports]
+            try:
+                for claim, port in zip(claims, ports, strict=True):
+                    # An abstract address leaves no file, and belongs to the network namespace as a port does.
+                    claim.bind(f"\0grapevine-port-{port}")
+            except OSError as error:
+                if error.errno != errno.EADDRINUSE:
+                    raise
+                continue
+            for claim in claims:
+                claim.detach()  # the descriptor stays open
+            return ports
+    raise OSError(f"other Grapevine processes have reserved all free ports from {FIRST} on: stop some")

@@ -84,7 +84,8 @@ def build_parser() -> Parser:
         "--port",
         type=int,
         metavar="P",
-        help="port of the first node; the others follow (default: 7000, for memcached 11211)",
+        help="port of the first node; the others follow. 0: free ports for all processes, listed in"
+        " DIR/cluster.json (default: 7000, for memcached 11211)",
     )
     up.add_argument(
         "--host", metavar="H",

@@ -105,7 +105,7 @@ def test_sources_are_packed_whole_and_the_wheel_has_what_runs(tmp_path: Path) ->
     rooms = {path for path in files if path.parts[0] in {*grapevine.PACKAGES, "grapevine.py"}}
     rooms = {path for path in rooms if not path.is_relative_to("node/engine/testing")}
     wanted = {path for path in rooms if path.suffix in {".py", ".pyi", ".toml"} or path.name == "py.typed"}
-    wanted |= {Path("__init__.py"), Path("__main__.py")}
+    wanted |= {Path("__init__.py"), Path("__main__.py"), Path("pytest_grapevine.py")}
     extra = {("bench", ".c"), ("manage", ".json"), ("deploy", ".yaml"), ("deploy", ".conf")}
     extra |= {("deploy", ".service")}
     wanted |= {Path("deploy/monitoring/dashboard.json"), Path("deploy/machines/provision.sh")}
@@ -152,10 +152,11 @@ def test_the_wheel_takes_no_name_from_other_projects(installed: Path) -> None:
     assert set(os.listdir(metadata.parent)) == {
         "grapevine",
         "grapevine.py",
+        "pytest_grapevine.py",
         metadata.name,
         "dependencies.pth",
     }
-    assert (metadata / "top_level.txt").read_text() == "grapevine\n"
+    assert (metadata / "top_level.txt").read_text() == "grapevine\npytest_grapevine\n"
     for_users = [path for path in ROOT.glob("node/**/*.pyx") if path.parent.name != "testing"]
     assert len([*metadata.parent.rglob("*.so")]) == len(for_users)
     assert not (metadata.parent / "grapevine/node/engine/testing").exists()
@@ -190,6 +191,17 @@ def test_commands_start_without_a_checkout(installed: Path, command: str) -> Non
 def test_workers_of_a_simulation_campaign_start_without_a_checkout(installed: Path, command: str) -> None:
     campaign = "chaos sim campaign --scenario group --seeds 1 --safety-ms 1 --code installed"
     assert "| `group` | 1 | 0 |" in run(installed, *command.split(), *campaign.split())
+
+
+@pytest.mark.slow
+def test_the_installed_plugin_runs_a_node(installed: Path, tmp_path: Path) -> None:
+    (tmp_path / "test_app.py").write_text(
+        "import pytest_grapevine, redis\n"
+        "def test_node(grapevine_node):\n"
+        f"    assert pytest_grapevine.__file__.startswith({str(installed)!r})\n"
+        "    assert redis.Redis.from_url(grapevine_node.url).ping()\n"
+    )
+    assert "1 passed" in run(installed, "python", "-m", "pytest", "-p", "no:cacheprovider", str(tmp_path))
 
 
 @pytest.mark.slow

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from client.errors import Failed
-from client.ports import BUS_OFFSET, LOCAL_HOST, is_free
+from client.ports import BUS_OFFSET, LOCAL_HOST, is_free, reserve_ports
 from client.topology import EndpointPorts
 from deploy.access import enter_own
 from deploy.backups.backup_files import BackupSource
@@ -32,7 +32,13 @@ from deploy.local.fork_server import ForkServer
 from deploy.local.launcher import Launcher, StartFailed
 from deploy.local.logs import LOG_BYTES_MAX
 from deploy.local.password import make_password, own_config
-from deploy.local.plan import MEMCACHED, OWN_TO_EACH, PlanError, last_settings
+from deploy.local.plan import (
+    ENDPOINT_PARAMETERS,
+    MEMCACHED,
+    OWN_TO_EACH,
+    PlanError,
+    last_settings,
+)
 from deploy.local.ports import ROUTER_PORT, PortTaken, check_ports, choose_router_port
 from deploy.local.processes import ProcessKey, identify
 from deploy.local.record import (
@@ -62,6 +68,7 @@ PORT: Final = 7000
 MEMCACHED_NODES: Final = 1
 MEMCACHED_PORT: Final = 11211
 NO_ROUTER: Final = 0
+ANY_PORT: Final = 0
 FORK_ABOVE_NODES: Final = 12  # loading the program takes each process most of a second of processor time
 HOSTS_NAMED: Final = 64  # addresses in a certificate, with spares for later nodes
 
@@ -73,7 +80,7 @@ class UpOptions:
     directory: Path
     shards: int | None = None
     replicas: int | None = None
-    port: int | None = None
+    port: int | None = None  # ANY_PORT: free ports for all processes
     router_port: int | None = None  # NO_ROUTER: none wanted
     settings: tuple[str, ...] = ()  # changes to the record's
     restart: bool = True
@@ -260,6 +267,8 @@ def _run(options: UpOptions, reporter: Reporter, stack: contextlib.ExitStack) ->
             await fill(plan.address_of(plan.node_ports[0]), source, reporter)
             stack.close()
 
+        if options.port == ANY_PORT:
+            options = with_free_ports(options) if known is None else replace(options, port=None)
         if known is not None and running:
             _check_router(options, known, running)
         router_port = _router_port(options, known, running)
@@ -422,6 +431,38 @@ def _forget_failed_start(before: ClusterRecord, directory: Path) -> None:
     plan = before.plan(directory)
     for process in plan.processes():
         (plan.process_directory(process) / STATE_FILE).unlink(missing_ok=True)
+
+
+def with_free_ports(options: UpOptions) -> UpOptions:
+    """Chooses every port of a new cluster that no option or setting names.
+
+    Raises:
+        PlanError: the options describe an impossible cluster.
+        PortTaken: the machine has too few free ports.
+    """
+    shape = resolve(
+        replace(options, port=None), None, NO_ROUTER if options.engine == MEMCACHED else ROUTER_PORT
+    )
+    plan = shape.plan(options.directory)
+    node_count = (
+        1 + plan.node_count
+    )  # the first port is for clients with --threads, and for the router with --host
+    try:
+        ports = reserve_ports(node_count + plan.routers + len(ENDPOINT_PARAMETERS))
+    except (OSError, ValueError) as error:
+        raise PortTaken(
+            f"--port 0 cannot find ports for {plan.node_count} nodes ({error}): name a port"
+        ) from None
+    options = replace(options, port=ports.start)
+    if options.engine == MEMCACHED or options.host or options.router_port == NO_ROUTER:
+        return options
+    options = replace(options, router_port=options.router_port or ports[node_count])
+    if not plan.plain:
+        return options
+    named = last_settings(options.settings)
+    wishes = zip(ENDPOINT_PARAMETERS, options.endpoints.ports(), ports[node_count + 1 :], strict=True)
+    chosen = (asked or (0 if name in named else free) for name, asked, free in wishes)
+    return replace(options, endpoints=EndpointPorts(*chosen))
 
 
 def _router_port(options: UpOptions, record: ClusterRecord | None, running: Container[str]) -> int:

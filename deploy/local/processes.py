@@ -67,6 +67,12 @@ def is_runnable(pid: int) -> bool:
     return fields is not None and fields[0] == "R"
 
 
+def is_halted(pid: int) -> bool:
+    """Whether the process is stopped by a signal, or has exited."""
+    fields = _stat_fields(pid)
+    return fields is None or fields[0] in "TZX"
+
+
 def send_signal(key: ProcessKey, number: signal.Signals) -> bool:
     """Signals exactly this process. Returns False if it has exited.
 

@@ -7,7 +7,17 @@ from pathlib import Path
 
 import pytest
 
-from client.ports import BUS_OFFSET, COUNT, FIRST, _Draw, free_port, free_ports, is_free, use_port_share
+from client.ports import (
+    BUS_OFFSET,
+    COUNT,
+    FIRST,
+    _Draw,
+    free_port,
+    free_ports,
+    is_free,
+    reserve_ports,
+    use_port_share,
+)
 
 
 def test_free_ports_lie_below_the_ephemeral_range() -> None:
@@ -64,3 +74,11 @@ def test_processes_with_different_shares_never_get_the_same_port(monkeypatch: py
     for index in (0, 1, 99):
         use_port_share(index, 100)
         assert {(port - FIRST) // 100 for _ in range(50) for port in free_ports(3)} == {index}
+
+
+def test_reserved_ports_are_not_reserved_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Two processes that draw at the same moment see the same ports as free."""
+    taken, spare = reserve_ports(3), free_ports(3)
+    drawn = iter([taken, range(taken.stop - 1, taken.stop + 2), spare])
+    monkeypatch.setattr("client.ports.free_ports", lambda _: next(drawn))
+    assert reserve_ports(3) == spare

@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from client.ports import free_ports
-from deploy.commands.up import NO_ROUTER, UpOptions, resolve
+from client.ports import COUNT, FIRST, free_ports
+from client.topology import EndpointPorts
+from deploy.commands.up import NO_ROUTER, UpOptions, resolve, with_free_ports
 from deploy.local.plan import ClusterPlan, PlanError, last_settings
 from deploy.local.ports import PortTaken, check_ports, choose_router_port
 from deploy.local.record import ClusterRecord
@@ -94,3 +95,28 @@ async def test_a_taken_port_is_named(kind: socket.SocketKind, offset: int, who: 
 def test_the_router_gets_no_port_whose_bus_is_a_nodes_port() -> None:
     # Whatever is taken on this machine: with the bus on port + 10000 none of these is possible.
     assert choose_router_port(range(16_379, 16_385)) not in range(6_379, 6_385)
+
+
+@pytest.mark.parametrize(
+    "given",
+    [
+        {},
+        {"shards": 5, "replicas": 2, "memcached_port": 9000},
+        {"router_port": 9000},
+        {"router_port": NO_ROUTER},
+        {"cluster_mode": False},
+        {"cluster_mode": False, "endpoints": EndpointPorts(reader=9000)},
+        {"cluster_mode": False, "settings": ("sentinel-port=9000",)},
+        {"engine": "memcached", "shards": 2},
+        {"engine": "memcached", "threads": 4},
+    ],
+    ids=str,
+)
+def test_port_0_chooses_every_port_that_is_not_named(given: dict) -> None:
+    record = resolve(with_free_ports(UpOptions(HERE, port=0, **given)), None, NO_ROUTER)
+    plan = record.plan(HERE)
+    endpoints = record.endpoints.ports() if record.endpoints else ()
+    ports = [port for port in (*plan.node_ports, *plan.router_ports, plan.memcached_port, *endpoints) if port]
+    assert len(set(ports)) == len(ports)
+    assert [port for port in ports if not FIRST <= port < FIRST + COUNT] == [9000] * ("9000" in str(given))
+    assert bool(plan.router_port) == (given.get("router_port") != NO_ROUTER and given.get("shards") != 2)
