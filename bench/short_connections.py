@@ -64,8 +64,9 @@ def measure(server: Server, visit: Visit, count: int) -> float:
         if visit.tls:
             link = context.wrap_socket(link, session=session)
         with Client(link) as client:
-            for request in requests:
-                client.ask([request])
+            for command, request in zip(visit.commands, requests, strict=True):
+                # Clients ignore the error with which a Redis before 7.2 answers SETINFO.
+                (client.lines if command in SETINFO else client.ask)([request])
             if visit.resumes and isinstance(link, ssl.SSLSocket):
                 if session is not None and not link.session_reused:
                     raise CommandRefused(f"{server.name} did not resume the TLS session")

@@ -10,6 +10,8 @@ from hypothesis.internal.conjecture import providers
 
 from client.ports import use_port_share
 
+pytest_plugins = ["tests.plugins.alone", "tests.plugins.long_share", "tests.plugins.skips"]
+
 # A failed assert in a shared helper shows its values, as one in a test does.
 pytest.register_assert_rewrite("tests.support")
 

@@ -31,6 +31,7 @@ def text_of(result: object) -> str:
     return console.export_text()
 
 
+@pytest.mark.alone
 async def test_two_rounds(tmp_path: Path) -> None:
     options = PeerOptions(node_timeout_ms=500, restart_after_ms=2_500)
     reported: list[str] = []
@@ -56,6 +57,7 @@ async def test_two_rounds(tmp_path: Path) -> None:
     assert "writes acknowledged" in text_of(result)
 
 
+@pytest.mark.alone
 async def test_a_frozen_primary_goes_on_and_follows(tmp_path: Path) -> None:
     async with redis_cluster(tmp_path, PeerOptions(node_timeout_ms=500)) as addresses:
         plan = Plan(addresses[0], Fault.FREEZE, rounds=1, freeze_ms=2_500, seed=8, load=LOAD, warm_up_ms=300)

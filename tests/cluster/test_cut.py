@@ -43,6 +43,7 @@ def cut(one: int, other: int, *, heal: bool = False) -> None:
 
 @pytest.mark.slow
 @pytest.mark.long
+@pytest.mark.alone
 def test_a_primary_that_reaches_its_replica_but_no_voters_is_replaced(tmp_path: Path, network: None) -> None:
     with ExitStack() as stack:
         join = ("--join", f"{host(PRIMARY)}:{PORT}")

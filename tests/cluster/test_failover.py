@@ -21,6 +21,7 @@ def scenario(cluster: LocalCluster, rounds: int, seed: int) -> Result:
         return trio.run(run, plan, print)
 
 
+@pytest.mark.alone
 def test_killed_primaries(cluster: LocalCluster) -> None:
     cluster.whole()
     result = scenario(cluster, rounds=3, seed=2)

@@ -192,6 +192,7 @@ def test_a_proxy_that_ends_makes_no_second_primary(tmp_path: Path, network: None
     ids=["one-machine", "three-machines"],
 )
 @pytest.mark.long
+@pytest.mark.alone
 def test_a_killed_primary_is_replaced_in_time(
     tmp_path: Path, network: None, places: tuple[Place, ...], limit_s: float
 ) -> None:

@@ -16,6 +16,7 @@ from tests.support.waiting import wait_until
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.alone
 def test_without_replicas_and_then_without_a_majority(tmp_path: Path) -> None:
     with running_group(tmp_path, "--no-restart", replicas=1) as group:
         replica = identify(int(group.info(group.reader)["process_id"]))

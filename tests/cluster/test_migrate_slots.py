@@ -22,6 +22,7 @@ def ids(cluster: LocalCluster) -> dict[int, str]:
     }
 
 
+@pytest.mark.alone
 def test_slots_move_as_one_while_a_client_writes(cluster: LocalCluster) -> None:
     first, second, _ = ids(cluster).items()
     source, target = cluster.node(first[0]), cluster.node(second[0])

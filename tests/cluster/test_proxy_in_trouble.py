@@ -103,6 +103,7 @@ def hearing(cluster: LocalCluster) -> Iterator[Wire]:
         yield wire
 
 
+@pytest.mark.alone
 def test_dead_and_frozen_primaries_are_not_noticed(tmp_path: Path) -> None:
     with (
         running_cluster(tmp_path, settings=CARRIES, memcached=True, secured=False) as cluster,
@@ -143,6 +144,7 @@ def test_slots_move_under_clients(tmp_path: Path) -> None:
                 move(cluster, slot, there, here, ids)
 
 
+@pytest.mark.alone
 def test_a_node_that_hangs_costs_others_nothing(tmp_path: Path) -> None:
     settings = ("router-mode=proxy", "router-timeout-ms=1500", "cluster-require-full-coverage=no")
     with running_cluster(tmp_path, shards=2, replicas=0, settings=settings) as cluster:

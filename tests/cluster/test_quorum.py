@@ -39,6 +39,7 @@ def scenario(cluster: LocalCluster, **more: object) -> Result:
 
 @pytest.mark.parametrize("fault", [Fault.KILL, Fault.FREEZE])
 @pytest.mark.long
+@pytest.mark.alone
 def test_nothing_acknowledged_is_lost(quorum_cluster: LocalCluster, fault: Fault) -> None:
     quorum_cluster.whole()
     result = scenario(quorum_cluster, rounds=2, fault=fault, freeze_ms=2_500.0)
@@ -73,6 +74,7 @@ def test_every_failover_is_told_of(quorum_cluster: LocalCluster) -> None:
     assert '"outcome": "won"' in logged
 
 
+@pytest.mark.alone
 def test_a_frozen_replica_is_voted_out_and_comes_back(quorum_cluster: LocalCluster) -> None:
     view = quorum_cluster.whole()
     primary = view.primaries()[0]

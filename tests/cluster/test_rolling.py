@@ -59,6 +59,7 @@ def end(cluster: LocalCluster, port: int, how: str) -> tuple[float, float]:
 
 @pytest.mark.parametrize("how", ["SIGTERM", "SHUTDOWN"])
 @pytest.mark.long
+@pytest.mark.alone
 def test_clients_write_on_while_every_process_is_restarted(cluster: LocalCluster, how: str) -> None:
     slots = [each.first_slot for each in cluster.whole().primaries()]
     keys = [next(f"w{n}" for n in range(1_000_000) if slot_of(b"w%d" % n) == slot) for slot in slots]
@@ -85,6 +86,7 @@ def test_clients_write_on_while_every_process_is_restarted(cluster: LocalCluster
     assert statistics.median(pauses_ms) < PAUSE_LIMIT_MS + NOISE_MAX * noise_ms, (pauses_ms, others_ms)
 
 
+@pytest.mark.alone
 def test_all_at_once_end_at_once(own_cluster: LocalCluster) -> None:
     """Who is about to end is no heir: otherwise each would wait for the next."""
     keys = [identify(own_cluster.pid(port)) for port in own_cluster.ports]

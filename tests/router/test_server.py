@@ -156,10 +156,8 @@ def test_as_a_process(tmp_path: Path) -> None:
 
 
 def test_a_taken_port_is_one_clear_line(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as taken:
-        port = taken.getsockname()[1]
-        if port > 55_535:
-            pytest.skip("the free port is too high to have a bus port")
+    port = free_port()
+    with socket.create_server(("127.0.0.1", port)):
         assert main(["--port", str(port), "--dir", str(tmp_path)]) == 1
     assert f"cannot listen on 127.0.0.1:{port}: Address already in use" in capsys.readouterr().err
 

@@ -71,6 +71,7 @@ async def test_with_fsync_it_is_on_every_disk(tmp_path: Path) -> None:
         assert "write-durability fsync needs appendonly yes" in refused
 
 
+@pytest.mark.alone
 async def test_a_slow_replica_is_left_out_and_its_return_is_noticed(tmp_path: Path) -> None:
     async with members(tmp_path, *QUORUM) as cluster:
         primary, slow, other = await cluster.shard(2)

@@ -116,6 +116,7 @@ async def test_primary_that_restarts_at_once_does_not_wipe_its_replicas(tmp_path
         assert primary.node.engine.keyspace.size(0) == 50
 
 
+@pytest.mark.alone
 async def test_planned_failover_loses_nothing_and_shows_no_error(tmp_path: Path) -> None:
     async with members(tmp_path) as cluster:
         old, successor, _ = await cluster.shard(2)

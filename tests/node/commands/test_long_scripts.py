@@ -105,6 +105,7 @@ async def served() -> AsyncIterator[Served]:
 
 
 @pytest.mark.slow
+@pytest.mark.alone
 async def test_tasks_live_and_clients_wait_while_a_script_runs(served: Served) -> None:
     served.scripts.busy_after_ms = 600_000  # however slow the machine is
     longest_s = 0.0

@@ -32,6 +32,7 @@ def counting(server: Lasting, key: bytes) -> Iterator[Writer]:
 
 @pytest.mark.parametrize(("policy", "lost_s"), [("always", 0.0), ("everysec", 2.0)])
 @pytest.mark.long
+@pytest.mark.alone
 def test_a_loss_of_power_takes_no_more_than_was_promised(tmp_path: Path, policy: str, lost_s: float) -> None:
     with PowerSwitch(tmp_path) as power:
         server = Lasting(tmp_path / "data", "appendonly=yes", f"appendfsync={policy}")

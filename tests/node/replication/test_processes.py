@@ -190,6 +190,7 @@ def test_a_stop_waits_until_a_replica_that_stood_still_has_the_last_writes(tmp_p
         wait_until(lambda: replica.digest() == digest)
 
 
+@pytest.mark.alone
 def test_told_twice_a_primary_waits_for_nobody(tmp_path: Path) -> None:
     with processes(tmp_path, "primary", "replica") as (primary, replica):
         replicate(replica, primary)

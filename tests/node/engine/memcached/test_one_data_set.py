@@ -73,12 +73,17 @@ WRITES = (
 )
 
 
-@pytest.mark.parametrize("write", WRITES, ids=lambda write: write[0].decode().lower())
-@pytest.mark.parametrize("value", [b"17", b"1" * 20_000], ids=["small", "large"])
+@pytest.mark.parametrize(
+    ("write", "value"),
+    [
+        pytest.param(write, value, id=f"{write[0].decode().lower()}-{len(value)}")
+        for write in WRITES
+        for value in (b"17", b"1" * 20_000)
+        if len(value) < 20 or not write[0].startswith(b"INCR")  # the large value is no number
+    ],
+)
 def test_cas_changes_with_every_write(ours: Ours, write: tuple[bytes, ...], value: bytes) -> None:
     client = ours.connect()
-    if len(value) > 20 and write[0].startswith(b"INCR"):
-        pytest.skip("no number")
     for begin in (lambda: client.feed(stored(value)), lambda: redis(ours, b"SET", b"k", value)):
         begin()
         first = cas_in(client.feed(b"gets k\r\n"))

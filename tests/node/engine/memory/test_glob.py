@@ -83,7 +83,7 @@ def test_any_bytes_are_a_pattern(pattern: bytes, text: bytes, ignore_case: bool)
 
 
 def test_many_stars_are_not_slow() -> None:
-    began = time.perf_counter()
+    began = time.process_time()
     assert not matches(b"*a" * 1_000 + b"b", b"a" * 20_000)
     # 40 million steps at the very most; recursion would take longer than the universe has.
-    assert time.perf_counter() - began < 2
+    assert time.process_time() - began < 2

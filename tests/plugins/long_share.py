@@ -1,0 +1,58 @@
+"""`--long-share REV` runs a part of the `long` tests, small enough for every CI run.
+
+One part is drawn by the commit, so that a row of commits runs them all. The other belongs to the folders
+that differ from REV.
+"""
+
+import hashlib
+import math
+import subprocess
+from collections.abc import Iterable, Sequence
+from pathlib import PurePosixPath
+
+import pytest
+
+DRAWN_ONE_IN = 12
+CHANGED_MAX = 24  # tests; a change across many folders would otherwise exceed CI's time
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--long-share", metavar="REV", help="run only a share of the long tests: see its module")
+
+
+def choose(tests: Sequence[str], commit: str, changed: Iterable[str]) -> set[str]:
+    """Chooses among `tests`, given as pytest's node ids. `changed`: the paths of changed files."""
+    drawn = sorted(tests, key=lambda test: hashlib.sha256(f"{commit} {test}".encode()).digest())
+    files = {test: PurePosixPath(test.partition("::")[0]) for test in tests}
+    paths = set(map(PurePosixPath, changed))
+    folders = {_test_folder(path, {file.parent for file in files.values()}) for path in paths}
+    count = math.ceil(len(drawn) / DRAWN_ONE_IN)
+    share, others = drawn[:count], drawn[count:]
+    near = [test for test in others if files[test].parent in folders]
+    near.sort(key=lambda test: files[test] not in paths)  # the tests of a changed file first
+    return {*share, *near[:CHANGED_MAX]}
+
+
+def _test_folder(changed: PurePosixPath, folders: set[PurePosixPath]) -> PurePosixPath | None:
+    """The nearest of `folders`, which mirror the source's. tests/ itself is only for the files at the top."""
+    mirrored = changed if changed.parts[0] == "tests" else "tests" / changed
+    nearest = [folder for folder in mirrored.parents if len(folder.parts) > 1] or [mirrored.parent]
+    return next((folder for folder in nearest if folder in folders), None)
+
+
+def _git(config: pytest.Config, *words: str) -> list[str]:
+    done = subprocess.run(["git", *words], cwd=config.rootpath, capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise pytest.UsageError(f"--long-share: git {' '.join(words)}: {done.stderr.strip()}")
+    return done.stdout.splitlines()
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if (since := config.getoption("long_share")) is None:
+        return
+    long = {item.nodeid for item in items if item.get_closest_marker("long")}
+    (commit,) = _git(config, "rev-parse", "HEAD")
+    left_out = long - choose(list(long), commit, _git(config, "diff", "--name-only", since, "--"))
+    config.hook.pytest_deselected(items=[item for item in items if item.nodeid in left_out])
+    items[:] = [item for item in items if item.nodeid not in left_out]

@@ -1,0 +1,61 @@
+"""Ends a run with one line on what it skipped. With `--strict-skips`, a skipped test fails."""
+
+import re
+from collections import Counter
+
+import pytest
+
+# The reasons that `--strict-skips` accepts, because .ci/run cannot remove them.
+UNAVOIDABLE = re.compile(
+    "|".join(
+        [
+            r"(valkey-server-8|redis-server-5\.0|redis-server-6\.0) is not on PATH",  # no registry has them
+            r"make console installs it",  # browsers have a target of their own
+            r"the sanitizers?\b",
+            r"pages are really larger",
+            r"needs the interrupted address",
+            r"this kernel cannot forbid writable code",
+        ]
+    )
+)
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption(
+        "--strict-skips", action="store_true", help="fail a test that lacks a peer, a tool or a namespace"
+    )
+
+
+def reason_of(report: pytest.TestReport | pytest.CollectReport) -> str:
+    return report.longrepr[2].removeprefix("Skipped: ").splitlines()[0]
+
+
+def _judge(report, config: pytest.Config):
+    skipped = report.skipped and not hasattr(report, "wasxfail")
+    if skipped and config.getoption("strict_skips") and not UNAVOIDABLE.search(reason := reason_of(report)):
+        report.outcome, report.longrepr = "failed", f"--strict-skips: this would be skipped: {reason}"
+    return report
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_makereport(item: pytest.Item):
+    return _judge((yield), item.config)
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_make_collect_report(collector: pytest.Collector):
+    return _judge((yield), collector.config)
+
+
+def pytest_unconfigure(config: pytest.Config) -> None:
+    """It follows pytest's own last line."""
+    terminal = config.pluginmanager.get_plugin("terminalreporter")
+    if (
+        terminal is not None
+        and (skipped := terminal.stats.get("skipped"))
+        and not hasattr(config, "workerinput")
+    ):
+        counts = Counter(map(reason_of, skipped))
+        terminal.write_line(
+            "Skipped: " + "; ".join(f"{why} ({count})" for why, count in counts.most_common())
+        )
