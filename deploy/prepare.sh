@@ -155,17 +155,20 @@ if ! "$python" -m pip --version >/dev/null 2>&1 || ! grep -qs "^command = .* $ro
     }
 fi
 
+stale=
 for part in run $extras; do
-    fresh ".venv/.installed-$part" pyproject.toml && continue
+    fresh ".venv/.installed-$part" pyproject.toml || stale="$stale $part"
+done
+if [ -n "$stale" ]; then
     : >"$log"
-    [ "$part" = run ] && wanted=examples || wanted=$part
-    requirements "$wanted" >.venv/requirements.txt || fail "cannot read pyproject.toml"
-    if [ "$part" = run ]; then say "installing what Grapevine needs"; else say "installing what 'make $part' needs"; fi
+    # shellcheck disable=SC2046  # a list of words
+    requirements $(echo "$stale" | sed 's/ run/ examples/') >.venv/requirements.txt || fail "cannot read pyproject.toml"
+    say "installing Python packages"
     pip_install --quiet --no-compile -r .venv/requirements.txt
     # pip would use one processor for this. As with pip, a file that does not compile is no failure.
     "$python" -m compileall -q -j 0 -x 'site-packages/.*/(_?[Tt]ests|lexers)/' .venv/lib >>"$log" 2>&1
-    printf '%s\n' "$identity" >".venv/.installed-$part"
-done
+    for part in $stale; do printf '%s\n' "$identity" >".venv/.installed-$part"; done
+fi
 
 # The `grapevine` command. Editable: the packages stay where they are; what is compiled is built beside its sources below.
 if ! fresh .venv/.registered pyproject.toml; then

@@ -47,6 +47,7 @@ class Translator:
         gc.disable()
         (scratch / "warm.pyx").write_text(_WARM_UP)
         Main.compile_single(str(scratch / "warm.pyx"), self._options(), "warm")
+        Errors.open_listing_file(None, echo_to_stderr=True)
         for common in set(map(self._common_of, modules)):
             if common is not None:
                 context = self._contexts[common] = Main.Context.from_options(self._options())
