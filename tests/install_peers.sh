@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs newer Redis and Valkey servers, Helm and SeaweedFS from conda-forge below .venv, where the Makefile finds them.
+# Installs newer Redis and Valkey servers, Helm, kubectl, actionlint and SeaweedFS from conda-forge below .venv, where the Makefile finds them.
 set -eu
 cd "$(dirname "$0")/.."
 peers=$PWD/.venv/peers
@@ -19,4 +19,6 @@ install redis-server-8 redis-server=8.6 redis-server
 install redis-server-8.8 redis-server=8.8 redis-server
 install valkey-server valkey-server=9.1 valkey-server
 install helm kubernetes-helm helm
+install kubectl kubernetes-client kubectl
+install actionlint actionlint actionlint
 install weed seaweedfs weed

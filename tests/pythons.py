@@ -1,7 +1,7 @@
 """`make pythons`: builds the wheel for each Python version, installs it, and runs a cluster with it.
 
 Arguments name the interpreters. Without any, it takes conda-forge's 3.11 to 3.14 (with micromamba), and those
-of these versions that are on PATH. Everything goes into build/pythons; a second run compiles only changes.
+of these versions that are on PATH. It works in build/pythons, and copies each wheel that passed to dist/.
 """
 
 import json
@@ -24,7 +24,9 @@ from tests.support.waiting import wait_until
 ROOT = Path(__file__).resolve().parents[1]
 PLACE = ROOT / "build" / "pythons"
 VERSIONS = ("3.11", "3.12", "3.13", "3.14")
-NOT_SOURCES = shutil.ignore_patterns(".*", "__pycache__", "build", "dist", "tests", "docs", "*.egg-info")
+NOT_SOURCES = shutil.ignore_patterns(
+    ".*", "__pycache__", "build", "dist", "tests", "docs", "*.egg-info", "*.so"
+)
 KEYS = {f"key:{number}": b"%d" % number for number in range(200)}
 
 
@@ -51,19 +53,16 @@ def interpreters():
 
 
 def build(python, place, sources):
-    """The wheel, made as `make wheel` makes it. Compiled modules of the checkout are used where they fit."""
+    """The wheel, made as `make wheel` makes it."""
     settings = tomllib.loads((sources / "pyproject.toml").read_text())
     tools = [*settings["build-system"]["requires"], *settings["project"]["optional-dependencies"]["wheel"]]
     checkout, builder = place / "checkout", place / "tools/bin/python"
-    shutil.copytree(sources, checkout, dirs_exist_ok=True)
+    shutil.rmtree(checkout, ignore_errors=True)
+    shutil.copytree(sources, checkout)
     if not builder.exists():
         run(python, "-m", "venv", place / "tools")
     run(builder, "-m", "pip", "install", *tools)
-    if place.name != "{}.{}".format(*sys.version_info):
-        # The checkout's C files suit every Python. Cython would redo them if its own files were newer.
-        for declarations in place.glob("tools/lib/*/site-packages/Cython/Includes/**/*.pxd"):
-            os.utime(declarations, (0, 0))
-        run(builder, "setup.py", "--quiet", "build_ext", "--inplace", cwd=checkout)
+    run(builder, "setup.py", "--quiet", "build_ext", "--inplace", cwd=checkout)
     wheel = checkout / run(builder, "-m", "deploy.wheel", cwd=checkout).strip()
     assert "manylinux" in wheel.name
     return wheel
@@ -132,6 +131,8 @@ def main(pythons):
                 failed += 1
                 print(f"{name} ({python}): FAILED", flush=True)
             else:
+                (ROOT / "dist").mkdir(exist_ok=True)
+                shutil.copy(wheels[version], ROOT / "dist")
                 print(
                     f"{name}: {wheels[version].name} works ({time.monotonic() - began_s:.0f} s)", flush=True
                 )

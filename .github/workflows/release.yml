@@ -1,0 +1,123 @@
+# Builds the wheels, the image and the chart from a tag such as v0.7.0, tests each, and then publishes them all.
+# CONTRIBUTING.md lists the settings that the repository needs. A run by hand publishes nothing.
+name: release
+
+on:
+  push:
+    tags: ["v*"]
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+env:
+  REPOSITORY: ${{ vars.IMAGE_REPOSITORY }}
+
+jobs:
+  version:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v4
+      - if: github.event_name == 'push'
+        run: sh deploy/release.sh check "$GITHUB_REF_NAME"
+
+  wheel:
+    needs: version
+    strategy:
+      matrix:
+        python: ["3.11", "3.12", "3.13", "3.14"]
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 40
+    container:
+      image: python:${{ matrix.python }}-bookworm # Debian 12 gives the wheels glibc 2.34
+      options: --init
+    steps:
+      - uses: actions/checkout@v4
+      - name: Build the wheel, install it without a compiler, and take a cluster through a failover
+        run: make pythons ARGS=python3
+      - uses: actions/upload-artifact@v4
+        with:
+          name: wheel-${{ matrix.python }}-${{ runner.arch }}
+          path: dist/*.whl
+          if-no-files-found: error
+
+  image:
+    needs: version
+    strategy:
+      matrix:
+        include:
+          - {runner: ubuntu-24.04, arch: amd64}
+          - {runner: ubuntu-24.04-arm, arch: arm64}
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 40
+    steps:
+      - uses: actions/checkout@v4
+      - run: make image
+      - run: sh deploy/release.sh test-image
+      - run: docker save --output "image-${{ matrix.arch }}.tar" "grapevine:$(sh deploy/release.sh version)"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: image-${{ matrix.arch }}
+          path: image-${{ matrix.arch }}.tar
+          if-no-files-found: error
+
+  chart:
+    needs: image
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+      - uses: azure/setup-helm@v4
+      - run: sh deploy/release.sh chart
+      - uses: actions/download-artifact@v4
+        with:
+          name: image-amd64
+      - uses: helm/kind-action@v1
+        with:
+          cluster_name: release
+      - name: Install the packed chart with the image of this run, under the name that it will have
+        run: |
+          version=$(sh deploy/release.sh version)
+          docker load --input image-amd64.tar
+          docker tag "grapevine:$version" "${REPOSITORY:+$REPOSITORY/}grapevine:$version"
+          kind load docker-image --name release "${REPOSITORY:+$REPOSITORY/}grapevine:$version"
+          helm install cache "dist/grapevine-$version.tgz" --wait --timeout 10m --values tests/kubernetes/release_values.yaml
+          helm test cache
+      - uses: actions/upload-artifact@v4
+        with:
+          name: chart
+          path: dist/*.tgz
+          if-no-files-found: error
+
+  publish:
+    if: github.event_name == 'push'
+    needs: [wheel, image, chart]
+    runs-on: ubuntu-24.04
+    environment: release
+    permissions:
+      contents: read
+      id-token: write # the package index trusts this workflow, so there is no token to keep
+    steps:
+      - uses: actions/checkout@v4
+      - uses: azure/setup-helm@v4
+      - uses: actions/download-artifact@v4
+        with:
+          pattern: wheel-*
+          merge-multiple: true
+          path: wheels
+      - uses: actions/download-artifact@v4
+        with:
+          pattern: "{image-*,chart}"
+          merge-multiple: true
+          path: dist
+      - name: Push the image and the chart
+        env:
+          REGISTRY_USER: ${{ secrets.REGISTRY_USER }}
+          REGISTRY_PASSWORD: ${{ secrets.REGISTRY_PASSWORD }}
+        run: sh deploy/release.sh push
+      # Last, because a published wheel cannot be replaced.
+      - uses: pypa/gh-action-pypi-publish@release/v1
+        with:
+          packages-dir: wheels
+          skip-existing: true

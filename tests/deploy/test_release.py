@@ -1,0 +1,75 @@
+"""The steps of the release workflow that need no container engine."""
+
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+import yaml
+
+from node.version import GRAPEVINE_VERSION
+
+ROOT = Path(__file__).resolve().parents[2]
+WORKFLOW = ROOT / ".github/workflows/release.yml"
+REPOSITORY = "registry.example.com/team"
+
+
+def needs(tool: str) -> pytest.MarkDecorator:
+    return pytest.mark.skipif(shutil.which(tool) is None, reason=f"{tool} is not on PATH (make peers)")
+
+
+@pytest.fixture
+def checkout(tmp_path: Path) -> Path:
+    """What the script reads, with a changelog that is ready."""
+    shutil.copytree(ROOT / "deploy/helm/grapevine", tmp_path / "deploy/helm/grapevine")
+    shutil.copy(ROOT / "deploy/release.sh", tmp_path / "deploy")
+    shutil.copy(ROOT / "pyproject.toml", tmp_path)
+    (tmp_path / "CHANGELOG.md").write_text(f"## {GRAPEVINE_VERSION} (2027-01-31)\n")
+    return tmp_path
+
+
+def release(checkout: Path, *words: str, repository: str = REPOSITORY) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(
+        ["sh", checkout / "deploy/release.sh", *words],
+        env={**os.environ, "REPOSITORY": repository}, capture_output=True, text=True, check=False,
+    )  # fmt: skip
+
+
+@needs("actionlint")
+def test_the_workflow_is_valid() -> None:
+    done = subprocess.run(["actionlint", WORKFLOW], capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stdout) == (0, ""), done.stderr
+
+
+def test_nothing_is_published_before_everything_is_tested() -> None:
+    jobs = yaml.safe_load(WORKFLOW.read_text())["jobs"]
+    assert set(jobs["publish"]["needs"]) == jobs.keys() - {"publish", "version"}
+    assert [name for name, job in jobs.items() if "secrets." in str(job) or "id-token" in str(job)] == [
+        "publish"
+    ]
+
+
+def test_a_tag_must_name_the_version_of_everything(checkout: Path) -> None:
+    tag = f"v{GRAPEVINE_VERSION}"
+    assert release(checkout, "check", tag).returncode == 0
+    assert "but pyproject.toml has version" in release(checkout, "check", "v0.0.1").stderr
+    assert "IMAGE_REPOSITORY" in release(checkout, "check", tag, repository="").stderr
+    (checkout / "CHANGELOG.md").write_text(f"## {GRAPEVINE_VERSION} (not released)\n")
+    assert "CHANGELOG.md has no date" in release(checkout, "check", tag).stderr
+    (checkout / "deploy/helm/grapevine/Chart.yaml").write_text("version: 0.0.1\n")
+    assert "version in Chart.yaml" in release(checkout, "check", tag).stderr
+
+
+@needs("helm")
+@pytest.mark.slow
+def test_the_packed_chart_names_the_published_image(checkout: Path) -> None:
+    done = release(checkout, "chart")
+    assert done.returncode == 0, done.stdout + done.stderr
+    chart, values = (
+        checkout / f"dist/grapevine-{GRAPEVINE_VERSION}.tgz",
+        "tests/kubernetes/release_values.yaml",
+    )
+    text = subprocess.check_output(["helm", "template", "cache", chart, "--values", ROOT / values], text=True)
+    images = {line.split()[-1].strip('"') for line in text.splitlines() if line.strip().startswith("image:")}
+    assert images == {f"{REPOSITORY}/grapevine:{GRAPEVINE_VERSION}"}
