@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -17,7 +17,7 @@ from client.node_view import NodeView
 from client.slot_moves import Interrupted, move_slots
 from client.topology import Address
 from deploy.local.interrupts import until_interrupted
-from deploy.local.reshaping import dead_nodes, missed_replicas, nodes_of
+from deploy.local.reshaping import dead_nodes, missed_replicas, nodes_of, shortages
 from gossip.slots import SLOT_COUNT, slot_ranges
 from node.slots.shape_planner import PlannedNode, some
 from node.slots.slot_balance import Move, plan_moves
@@ -63,7 +63,8 @@ class _Rebalance:
         nodes = nodes_of(dict(enumerate(views[at] for at in sorted(views))), {})
         wanted = [node for node in nodes if node.slots or (self._use_empty and not node.primary_id)]
         owned = {node.id: node.slots for node in nodes if node.slots}
-        weights = await self._weights([view.address for view in views.values() if view.owned])
+        primaries, measure = [view.address for view in views.values() if view.owned], MEASURES[self._by]
+        weights = await slot_weights(primaries, measure) if measure else None
         moves = plan_moves(owned, [node.id for node in wanted], weights)
         if not moves:
             self._screen.note(f"all {len(wanted)} shards are already balanced")
@@ -71,6 +72,8 @@ class _Rebalance:
         check_versions(moves, views)
         check_copies(missed_replicas(views.values(), moves))
         show_moves(self._screen, nodes, moves, views)
+        if warning := await room_warning(nodes, moves, views.values()):
+            self._screen.note(warning)
         if self._dry_run:
             return 0
         try:
@@ -83,37 +86,58 @@ class _Rebalance:
         self._screen.note(f"all {len(wanted)} shards are balanced")
         return 0
 
-    async def _weights(self, primaries: Sequence[Address]) -> list[float] | None:
-        """The weight of each slot, as its owner measures it; None when balancing by slot count."""
-        measure = MEASURES[self._by]
-        if not measure:
-            return None
-        weights = [0.0] * SLOT_COUNT
-        for address in primaries:
-            try:
-                reply = await call(
-                    address,
-                    "CLUSTER",
-                    "SLOT-STATS",
-                    "SLOTSRANGE",
-                    0,
-                    SLOT_COUNT - 1,
-                    timeout_ms=SLOT_STATS_TIMEOUT_MS,
-                )
-            except NoAnswer as error:
-                raise Failed(str(error)) from None
-            if not isinstance(reply, list):
-                raise Failed(f"{address} did not return slot statistics: {reply!r:.200}")
-            for row in reply:
-                match row:
-                    case [int(slot), [*facts]] if measure.encode() in facts:
-                        weights[slot] = float(str(facts[facts.index(measure.encode()) + 1]))
-                    case _:
-                        raise Failed(
-                            f"{address} does not measure CPU time per slot: run CONFIG SET"
-                            " cluster-slot-stats-enabled yes on each node, and retry after some traffic"
-                        )
-        return weights
+
+async def slot_weights(primaries: Sequence[Address], measure: str) -> list[float]:
+    """One of MEASURES' values for each slot, as its owner reports it; 0 for the slots of other primaries.
+
+    Raises:
+        Failed: a primary does not report it.
+    """
+    weights = [0.0] * SLOT_COUNT
+    for address in primaries:
+        try:
+            reply = await call(
+                address,
+                "CLUSTER",
+                "SLOT-STATS",
+                "SLOTSRANGE",
+                0,
+                SLOT_COUNT - 1,
+                timeout_ms=SLOT_STATS_TIMEOUT_MS,
+            )
+        except NoAnswer as error:
+            raise Failed(str(error)) from None
+        if not isinstance(reply, list):
+            raise Failed(f"{address} did not return slot statistics: {reply!r:.200}")
+        for row in reply:
+            match row:
+                case [int(slot), [*facts]] if measure.encode() in facts:
+                    weights[slot] = float(str(facts[facts.index(measure.encode()) + 1]))
+                case _:
+                    raise Failed(
+                        f"{address} does not measure CPU time per slot: run CONFIG SET"
+                        " cluster-slot-stats-enabled yes on each node, and retry after some traffic"
+                    )
+    return weights
+
+
+async def room_warning(
+    nodes: Sequence[PlannedNode], moves: Sequence[Move], views: Collection[NodeView]
+) -> str:
+    """Says which shards will evict or refuse keys after these moves; '' if all have room."""
+    if not any(view.data_bytes_max for view in views):
+        return ""
+    sources = {move.source for move in moves}
+    try:
+        slot_bytes = await slot_weights(
+            [view.address for view in views if view.id in sources], MEASURES["memory"]
+        )
+    except (
+        Failed
+    ):  # the user may lack the right to CLUSTER SLOT-STATS. Equal slots are the next best estimate
+        slot_bytes = [1.0] * SLOT_COUNT
+    found = shortages(nodes, moves, views, slot_bytes)
+    return f"warning: {some(found)}. To keep all keys, raise maxmemory first" if found else ""
 
 
 async def see(

@@ -29,7 +29,7 @@ from client.resp import ErrorReply
 from client.slot_moves import Interrupted, is_moving, move_slots
 from client.topology import Address
 from deploy.access import enter_own
-from deploy.commands.rebalance import check_copies, check_versions, see, show_moves
+from deploy.commands.rebalance import check_copies, check_versions, room_warning, see, show_moves
 from deploy.local.formation import Command
 from deploy.local.interrupts import until_interrupted
 from deploy.local.launcher import RESIZE, answering_port
@@ -117,7 +117,7 @@ class Forecast:
     """The changes that a new shape needs.
 
     Attributes:
-        text: a summary in one line.
+        text: a summary in one line. It ends with a warning if the data will not fit.
         nodes: all nodes after the change.
         moves: the slot migrations.
         views: the current state of the members.
@@ -171,6 +171,8 @@ async def forecast(plan: ClusterPlan, record: ClusterRecord, shape: Shape) -> Fo
         check_copies(missed_replicas(views.values(), foresee(nodes, current)[1]))
         shapes.insert(0, current)
         text += "; new nodes replace them first"
+    if warning := await room_warning(everybody, moves, views.values()):
+        text += f"; {warning}"
     return Forecast(text, everybody, moves, views, down, shapes)
 
 

@@ -20,7 +20,7 @@ from client.health import SPARES_ALLOWED, find_troubles
 from client.node_view import NodeView, observe, observe_all
 from client.resp import ErrorReply
 from client.topology import Address, BadView
-from deploy.commands.rebalance import check_copies, see
+from deploy.commands.rebalance import check_copies, room_warning, see
 from deploy.commands.scale_first import form, wait_for_nodes
 from deploy.local.interrupts import until_interrupted
 from deploy.local.reshaping import dead_nodes, foresee, missed_replicas, nodes_of
@@ -82,10 +82,12 @@ async def _want(
         shape = Shape(
             there.shards if shards is None else shards, there.replicas if replicas is None else replicas
         )
+        nodes, moves = foresee(nodes_of(dict(enumerate(sorted(views, key=_by_port))), {}), shape)
         if dead := dead_nodes(views):
-            _, moves = foresee(nodes_of(dict(enumerate(sorted(views, key=_by_port))), {}), shape)
             check_copies(missed_replicas(views, moves, shape.replicas))
         screen.note(f"from {there} to {shape}")
+        if warning := await room_warning(nodes, moves, views):
+            screen.note(warning)
         for line in dead:
             screen.note(f"{line.address} is down, so it does not count")
         if dry_run:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
@@ -85,6 +86,48 @@ def foresee(nodes: Sequence[PlannedNode], shape: Shape) -> tuple[list[PlannedNod
     coming = [PlannedNode("a new node", f"new-{number}", (1 << 16) + number) for number in range(missing)]
     everybody = [*nodes, *coming]
     return everybody, moves_to(everybody, primaries_of(everybody, shape))
+
+
+def shortages(
+    nodes: Sequence[PlannedNode],
+    moves: Sequence[Move],
+    views: Collection[NodeView],
+    slot_bytes: Sequence[float],
+) -> list[str]:
+    """Describes each shard that would receive more data than it has room for.
+
+    Args:
+        slot_bytes: the size of each slot. Only the proportions within a shard count.
+    """
+    by_id, names = {view.id: view for view in views}, {node.id: node.name for node in nodes}
+    owned = {node.id: node.slots for node in nodes}
+    change: Counter[str] = Counter()
+    models: dict[str, NodeView] = {}  # a node that is yet to start will be set up like the one that feeds it
+    for move in moves:
+        source = by_id[move.source]
+        whole = sum(slot_bytes[slot] for slot in owned[move.source])
+        part = sum(slot_bytes[slot] for slot in move.slots) / whole if whole else 0
+        change[move.source] -= round(source.data_bytes * part)
+        change[move.target] += round(source.data_bytes * part)
+        models[move.target] = by_id.get(move.target, source)
+    found = []
+    for target, model in models.items():
+        held_bytes = change[target] + (model.data_bytes if target in by_id else 0)
+        if change[target] > 0 and 0 < model.data_bytes_max < held_bytes:
+            outcome = (
+                "it will refuse slots, and writes"
+                if model.info.get("maxmemory_policy") == "noeviction"
+                else f"it will evict about {_megabytes(held_bytes - model.data_bytes_max)}"
+            )
+            found.append(
+                f"about {_megabytes(held_bytes)} do not fit into the {_megabytes(model.data_bytes_max)} of"
+                f" {names[target]}, so {outcome}"
+            )
+    return found
+
+
+def _megabytes(size_bytes: int) -> str:
+    return f"{max(size_bytes / (1 << 20), 0.1):,.1f} MB"
 
 
 def next_step(
