@@ -73,6 +73,7 @@ def build_parser() -> argparse.ArgumentParser:
         help="start with this grapevine and upgrade",
     )
     add("--program", type=_program, metavar="PROGRAM", help="test this grapevine (default: the running one)")
+    add("--full", action="store_true", help="keep every shard at maxmemory, with ballast that may be evicted")
     add("--set", type=_setting, action="append", default=[], metavar="NAME=VALUE", help="set a parameter")
     add(
         "--shrink-minutes",
@@ -145,7 +146,7 @@ def _report_failure(plan: Plan, begun: int, options: argparse.Namespace) -> None
 
     deadline_s = time.monotonic() + options.shrink_minutes * 60
     events = shrink(plan.events[: max(1, begun)], fails, lambda: time.monotonic() < deadline_s)
-    words = ["--seed", str(plan.seed), "--events", ",".join(events)]
+    words = ["--seed", str(plan.seed), "--events", ",".join(events), *["--full"] * plan.is_full]
     for option, values in (
         ("--program", options.program),
         ("--released", plan.released),
@@ -170,7 +171,7 @@ def main(argv: Sequence[str]) -> int:
         while True:
             _say(f"seed {seed}")
             events = options.events or shuffled(seed, 2 if options.minutes else 1)
-            plan = Plan(seed, events, program, options.released, options.set, until_s)
+            plan = Plan(seed, events, program, options.released, options.set, until_s, options.full)
             result = _run(plan)
             total.begun += result.begun
             total.acknowledged += result.acknowledged

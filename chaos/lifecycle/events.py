@@ -363,7 +363,7 @@ class Eviction(Event):
             else:
                 raise Failure("no primary evicts beyond maxmemory")
             await world.writers.progress(50)
-            await region.send_to(region.nodes, "CONFIG", "SET", "maxmemory", MAXMEMORY)
+            await world.reset_maxmemory()
         await world.check()
         await world.fill(rng, "key")
 

@@ -97,11 +97,13 @@ def appearances(state: State, sent_ms: int, answered_ms: int) -> set[State]:
 class Model:
     """Attributes:
     evicting: returns whether an item may be evicted at any moment.
+    is_full: the shards stand at maxmemory under a volatile-* policy, so any key with a TTL may be gone.
     uncertain: items after a write with an unknown outcome. They are not written until they have been read.
     outcomes: counts the acknowledged and the unknown writes. A refused one never reaches the model.
     """
 
-    def __init__(self, items: Iterable[Item]) -> None:
+    def __init__(self, items: Iterable[Item], *, is_full: bool = False) -> None:
+        self.is_full = is_full
         self.states: States = dict.fromkeys(items, frozenset({None}))
         self.evicting: Callable[[Item], bool] = lambda _item: False
         self.uncertain: set[Item] = set()
@@ -133,7 +135,7 @@ class Model:
             Failure: none does.
         """
         possible = self.states[item]
-        kept = frozenset(each for each in possible if seen in appearances(each, sent_ms, answered_ms))
+        kept = frozenset(each for each in possible if seen in self._appearances(each, sent_ms, answered_ms))
         if not kept:
             expected = {aged(each, answered_ms) for each in possible}
             raise Failure(f"{where}: {item}: {_difference(seen, expected)}")
@@ -161,8 +163,13 @@ class Model:
         yield self._recordings[-1]
         self._recordings.pop()
 
+    def _appearances(self, state: State, sent_ms: int, answered_ms: int) -> set[State]:
+        found = appearances(state, sent_ms, answered_ms)
+        return found | {None} if self.is_full and state is not None and state.expires_ms >= 0 else found
+
     def _found(self, item: Item, sent_ms: int, answered_ms: int) -> set[State]:
-        found = {each for state in self.states[item] for each in appearances(state, sent_ms, answered_ms)}
+        states = self.states[item]
+        found = {each for state in states for each in self._appearances(state, sent_ms, answered_ms)}
         return found | {None} if self.evicting(item) else found
 
     def _set(self, item: Item, states: Iterable[State]) -> None:

@@ -19,7 +19,7 @@ from chaos.lifecycle.events import EVENTS, Upgrade
 from chaos.lifecycle.kinds import items_of
 from chaos.lifecycle.model import Failure, Model
 from chaos.lifecycle.region import Region
-from chaos.lifecycle.world import TIERING, World
+from chaos.lifecycle.world import FULL, TIERING, World
 from client.connection import NoAnswer
 from client.tls import take_detour
 
@@ -32,6 +32,7 @@ class Plan:
     events: each as `name:number`; the number seeds the event's choices.
     released: the program that runs until the first upgrade, if the events have one.
     until_s: Unix time after which no event starts.
+    is_full: every event begins with all shards at maxmemory.
     """
 
     seed: int
@@ -40,6 +41,7 @@ class Plan:
     released: list[str]
     settings: list[str]
     until_s: float = float("inf")
+    is_full: bool = False
 
 
 @dataclass(slots=True)
@@ -57,10 +59,10 @@ class Result:
 
 def _world(plan: Plan, directory: Path) -> World:
     durability = [f"write-durability={'fsync' if plan.seed % 2 else 'quorum'}"]
-    settings = [*durability, *TIERING, *plan.settings]
+    settings = [*durability, *(FULL if plan.is_full else TIERING), *plan.settings]
     upgrades = plan.released and any(each.partition(":")[0] == Upgrade.name for each in plan.events)
     first = (plan.released, durability) if upgrades else (plan.program, settings)
-    disk, model = directory / "disk", Model(items_of("key", "shard", "cluster"))
+    disk, model = directory / "disk", Model(items_of("key", "shard", "cluster"), is_full=plan.is_full)
     writers = Writers(model, Region(disk / "east", 7000, *first), plan.seed)
     return World(directory, disk, model, writers, Region(disk / "west", 8000, *first), plan.program, settings)
 
@@ -78,6 +80,7 @@ async def _live(world: World, plan: Plan, result: Result) -> None:
             rng, began_s = Random(f"{plan.seed} {number}"), time.monotonic()
             result.begun += 1
             await world.fill(rng, "shard")
+            await world.fill_up(rng)
             await world.writers.progress(100)
             if Random(f"{plan.seed} {number} cold").random() < COLD_SHARE:
                 await world.move_to_disk()

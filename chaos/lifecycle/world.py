@@ -13,10 +13,14 @@ from chaos.lifecycle.kinds import HOURS_MS, KINDS, TAGS, Index, Tagged, items_of
 from chaos.lifecycle.model import Failure, Model, States
 from chaos.lifecycle.region import Region
 from client.resp import encode_command
+from client.topology import parse_info
 from gossip.slots import slot_of
 
 MAXMEMORY: Final = "1gb"  # only the events that lower it reach it
 TIERING: Final = ("tiering-dir=tier", "tiering-max-bytes=64mb", f"maxmemory={MAXMEMORY}")
+FULL_BYTES: Final = 8 << 20
+FULL_POLICY: Final = "volatile-s3fifo"  # the ballast has a TTL, and most keys of the model have none
+FULL: Final = (f"maxmemory={FULL_BYTES}", f"maxmemory-policy={FULL_POLICY}")
 
 
 @dataclass(slots=True)
@@ -60,8 +64,30 @@ class World:
 
     @property
     def has_tiering(self) -> bool:
-        """The released program runs without it."""
-        return self.region.settings == self.settings
+        """The released program and full shards run without it."""
+        return TIERING[0] in self.region.settings
+
+    async def reset_maxmemory(self) -> None:
+        """Ends an event's own limit."""
+        full = ("maxmemory-policy", FULL_POLICY, "maxmemory", FULL_BYTES)
+        words = full if self.model.is_full else ("maxmemory", MAXMEMORY)
+        await self.region.send_to(self.region.nodes, "CONFIG", "SET", *words)
+
+    async def fill_up(self, rng: Random) -> None:
+        """If the shards are to be full, brings each to maxmemory. Raises Failure if one does not evict."""
+        if not self.model.is_full or FULL[0] not in self.region.settings:
+            return
+
+        async def evicted() -> list[int]:
+            replies = [
+                (each, await self.region.call(each, "INFO", "stats")) for each in self.region.primaries
+            ]
+            return [int(parse_info(reply, each.address)["evicted_keys"]) for each, reply in replies]
+
+        before = await evicted()
+        await self.add_ballast(rng, len(before) * FULL_BYTES * 5 // 4)
+        if not all(old < new for old, new in zip(before, await evicted(), strict=True)):
+            raise Failure("a primary does not evict beyond maxmemory")
 
     async def move_to_disk(self) -> None:
         """Moves every value that can move to the tiering file, on all copies."""
@@ -75,7 +101,7 @@ class World:
         def write(name: bytes) -> bytes:
             if stays_in_ram:  # as a hash with an expiring field does
                 return encode_command("HSETEX", name, "PX", HOURS_MS, "FIELDS", 1, "f", rng.randbytes(8_192))
-            return encode_command("SET", name, rng.randbytes(8_192))
+            return encode_command("SET", name, rng.randbytes(8_192), *("PX", HOURS_MS) * self.model.is_full)
 
         names = [b"%b%b%d" % (BALLAST, b"ram:" * stays_in_ram, at) for at in range(total_bytes // 8_192)]
         for primary in self.region.primaries:
