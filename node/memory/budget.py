@@ -31,6 +31,7 @@ PARTS: Final = 16  # the reserve and each share are 1 / PARTS of the limit
 SHARE_BYTES_MIN: Final = 4 << 20
 SHARE_BYTES_MAX: Final = 256 << 20
 NEAR_BYTES: Final = 1 << 20  # with less free memory than this, returning pages and compacting pay off
+TOLERATED_WASTE_PARTS: Final = 128  # of the data; less new waste is not worth a compaction
 STEP_BYTES_MIN: Final = 256 << 10
 STEP_BYTES_MAX: Final = 64 << 20
 
@@ -170,14 +171,20 @@ class Budget:
         lack = -self.free_bytes(usage)
         untidy = self._is_untidy(usage) and lack > -NEAR_BYTES
         over_share = self._excess_bytes(usage.clients, lack)
-        wanted = {
-            Step.RETURN_PAGES: untidy and lack + NEAR_BYTES,
-            Step.COMPACT: untidy and lack + NEAR_BYTES,
+        harmful = {
             Step.CLOSE_CLIENTS: over_share,
             Step.ABANDON_SNAPSHOTS: self._excess_bytes(usage.snapshots, lack),
             Step.DROP_REPLICAS: min(lack, usage.replication - self.replication_share_bytes),
             Step.CLOSE_PROTECTED_CLIENTS: self.at_brink(usage) and over_share,
             Step.ABANDON_LOAD: self.at_brink(usage) and loading and usage.data > self.share_bytes and lack,
+        }
+        # A compaction walks all keys, and a full cache always makes a little waste. The reserve holds that.
+        tolerated = min(usage.data // TOLERATED_WASTE_PARTS, self.share_bytes // 4)
+        pays = max(usage.waste - self._tidy_waste_bytes, lack) > tolerated or max(harmful.values()) > 0
+        wanted = {
+            Step.RETURN_PAGES: untidy and lack + NEAR_BYTES,
+            Step.COMPACT: untidy and pays and lack + NEAR_BYTES,
+            **harmful,
         }
         return next(((step, size) for step, size in wanted.items() if size > 0 and step not in taken), None)
 

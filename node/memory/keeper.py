@@ -68,6 +68,9 @@ class MemoryKeeper:
         self._is_due = True  # a changed parameter has not been applied to the engine yet
         self._pause, self._planned_beat_ms = trio.CancelScope(), 0  # the sleep of `run`, and its length
         self._next_trim_s = 0.0
+        self._purge_count = (
+            0  # of the compactor's purges that the budget has been told about, or has no use for
+        )
         self._next_warning_ms: dict[str, int] = {}
         pump.on_growth = self.check
         for name in (
@@ -115,16 +118,21 @@ class MemoryKeeper:
         if self._scripts.halted:  # a halted command holds pointers into the keyspace
             taken = {Step.RETURN_PAGES, Step.COMPACT, Step.ABANDON_SNAPSHOTS, Step.ABANDON_LOAD}
         loading = self._replication is not None and self._replication.is_syncing
-        finished: set[Step] = set()
+        compactor, has_returned_pages = self._engine.compactor, False
         while chosen := budget.next_step(usage, taken, loading=loading):
             step, wanted_bytes = chosen
             taken.add(step)
             self._engine.event_counts[f"memory_limit_{step.value}"] += 1
-            if self._take(step, wanted_bytes, budget, usage):
-                finished.add(step)
+            has_returned_pages |= self._take(step, wanted_bytes, budget, usage) and step is Step.RETURN_PAGES
             usage = self._measure()
-            if step is Step.COMPACT and {Step.RETURN_PAGES, Step.COMPACT} <= finished:
+            # Most purges outlast a check, and end in the background.
+            if has_returned_pages and compactor.purge_count != self._purge_count:
+                self._purge_count = compactor.purge_count
                 budget.tidied(usage)
+        if (
+            Step.RETURN_PAGES not in taken
+        ):  # by the next shortage, a purge that has ended says nothing about the waste
+            self._purge_count = compactor.purge_count
         self._usage = usage
         limit_resident(self._statm, budget.resident_bytes_max(usage))
         self._apply(budget.limits(usage), usage)
@@ -216,7 +224,8 @@ class MemoryKeeper:
             keyspace.trim()  # frees only the 16 arenas that free_some leaves
             return self._trim_malloc(hurry)
         if step is Step.COMPACT:
-            while self._engine.compactor.purge_some():
+            compactor = self._engine.compactor
+            while compactor.purge_count == self._purge_count and compactor.purge_some():
                 if time.monotonic() >= until_s:
                     return False
             return True

@@ -172,6 +172,7 @@ cdef class Compactor(BaseCompactor):
     cdef int phase
     cdef bint purging  # the running pass is a purge
     cdef bint purge_wanted  # the next pass will be a purge
+    cdef readonly int64_t purge_count  # of the purges that have ended
     cdef uint64_t evacuated_before
     cdef uint64_t returns_left  # ends a purge even if clients free pages all the time
     cdef uint64_t retry_bytes  # after a futile pass, the next one waits for this much fragmentation
@@ -281,6 +282,7 @@ cdef class Compactor(BaseCompactor):
             self.retry_ms = self.keyspace.now_ms + RETRY_MS
         if self.purging:
             self.purging = False
+            self.purge_count += 1
             malloc_trim(0)  # client buffers come from malloc; keys do not
 
     # Does one slice of work, about 10 us by default. Returns False if there was nothing to do.
