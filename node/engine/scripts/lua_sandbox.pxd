@@ -32,7 +32,9 @@ cdef struct Machine:
     void *owner  # borrowed: the Job of the Scripts object that uses this interpreter
     size_t used_bytes
     size_t limit_bytes
-    int cycles_due  # collector cycles still needed to free the garbage of earlier scripts
+    size_t collect_bytes  # a script that grows beyond this collects its garbage
+    bint collects  # it has, and does so at its next instruction
+    int cycles_due  # collector cycles still needed to free all garbage
     bint cycle_watched  # a finalizer will count the end of the cycle
     bint unlimited  # suspends the memory limit for small allocations whose failure Lua could not recover from
     bint running  # between machine_begin and machine_end: the memory limit applies

@@ -8,9 +8,12 @@ see, because each library and the global table is behind a guard: a read-only us
         __index         all: functions, KEYS, ARGV, a guard for each library
         __index         raises an error: there is no such variable
 
-Memory is counted, and a script that exceeds the limit is killed. Its garbage is collected in steps between the clients' turns.
-Lua 5.1 cannot collect within an allocation, so until that is done, allocations may exceed the limit. Small scripts thus run at once.
-A script that exceeds the limit by more than a sixteenth collects at its next instruction.
+Memory is counted, and a script that keeps more than the limit is killed. Lua 5.1 cannot collect within an allocation, and its
+collector falls behind large strings. So a script collects all garbage whenever it has used up a part of the room that was left
+(`_plan_collection`), and may exceed the limit by a sixteenth until its next instruction.
+
+What a script leaves behind is collected in steps between the clients' turns. Until that is done, allocations may exceed the limit,
+so small scripts run at once. A script that then exceeds the limit by more than a sixteenth collects at its next instruction.
 
 A timer (lua_timer.pyx) measures the time. Counting instructions would not work, because one instruction may compare 100 MB. The timer
 sets `due`, and the script then yields to the rest of the process at the first of these places:
@@ -194,18 +197,32 @@ cdef void _end_over_limit(Machine *machine) noexcept:
     _interrupt(machine)
 
 
-cdef bint _may_exceed(Machine *machine, size_t more_bytes) noexcept:
+# The next collection comes when memory has doubled, or half of the room is used up, whichever is first.
+cdef inline void _plan_collection(Machine *machine) noexcept:
+    cdef size_t used_bytes = min(machine.used_bytes, machine.limit_bytes), limit_bytes = machine.limit_bytes
+    machine.collects = False
+    machine.collect_bytes = used_bytes + max(min(max(used_bytes, limit_bytes // 8), (limit_bytes - used_bytes) // 2), limit_bytes // 16)
+
+
+cdef bint _may_grow(Machine *machine, size_t more_bytes) noexcept:
     cdef size_t wanted_bytes = machine.used_bytes + more_bytes
     if machine.unlimited or not machine.running:  # outside a pcall, Lua would answer a refusal with exit()
         return True
     if machine.killed:
         return False
-    if machine.cycles_due > 0 and more_bytes < machine.limit_bytes and wanted_bytes // 2 <= _tolerated_bytes(machine):
-        if wanted_bytes > _tolerated_bytes(machine):
-            _interrupt(machine)  # the hook will collect garbage
-        return True
-    _end_over_limit(machine)
-    return False
+    if machine.cycles_due > 0 and not machine.collects:  # earlier scripts have left garbage
+        if more_bytes < machine.limit_bytes and wanted_bytes // 2 <= _tolerated_bytes(machine):
+            if wanted_bytes > _tolerated_bytes(machine):
+                _interrupt(machine)  # the hook will collect garbage
+            return True
+    if wanted_bytes > _tolerated_bytes(machine):
+        _end_over_limit(machine)
+        return False
+    if not machine.collects:
+        machine.collects = True
+        machine_note_garbage(machine)
+        _interrupt(machine)
+    return True
 
 
 cdef void *_allocate(void *owner, void *block, size_t old_bytes, size_t new_bytes) noexcept:
@@ -217,8 +234,10 @@ cdef void *_allocate(void *owner, void *block, size_t old_bytes, size_t new_byte
         free(block)
         machine.used_bytes -= old_bytes
         return NULL
-    if new_bytes > old_bytes and (machine.killed or machine.used_bytes + (new_bytes - old_bytes) > machine.limit_bytes):
-        if not _may_exceed(machine, new_bytes - old_bytes):
+    if new_bytes > old_bytes and (
+        machine.killed or machine.used_bytes + (new_bytes - old_bytes) > min(machine.collect_bytes, machine.limit_bytes)
+    ):
+        if not _may_grow(machine, new_bytes - old_bytes):
             return NULL
     moved = realloc(block, new_bytes)
     if moved == NULL:
@@ -262,6 +281,7 @@ cdef void _on_timer(void *owner, const void *instruction) noexcept:
 cdef int machine_begin(Machine *machine) except -1:
     if machine.ticks != NULL:
         timer_start(_on_timer, machine)
+    _plan_collection(machine)
     machine.running = True
     return 0
 
@@ -274,7 +294,7 @@ cdef void machine_end(Machine *machine) noexcept:
 
 cdef void machine_switch(Machine *machine, lua_State *L) noexcept:
     machine.current = L
-    if machine.due or machine.killed:
+    if machine.due or machine.killed or machine.collects:
         _interrupt(machine)
 
 
@@ -284,6 +304,8 @@ cdef void _hook(lua_State *L, lua_Debug *_where) noexcept:
         machine_checkpoint(machine, L)
         if not _collect(machine, L) and machine.used_bytes > machine.limit_bytes:
             _end_over_limit(machine)
+    if machine.collects:
+        _plan_collection(machine)
     lua.sethook(L, NULL, 0, 0)  # any hook slows every instruction down
     machine_checkpoint(machine, L)
 
@@ -604,7 +626,7 @@ cdef void machine_note_garbage(Machine *machine) noexcept:
 
 
 cdef bint machine_must_tidy(const Machine *machine) noexcept:
-    return machine.cycles_due > 0 and machine.used_bytes > _tolerated_bytes(machine)
+    return machine.cycles_due > 0 and (machine.collects or machine.used_bytes > _tolerated_bytes(machine))
 
 
 cdef int _cycle_ended(lua_State *L) noexcept:
