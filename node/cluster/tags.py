@@ -141,10 +141,19 @@ class ClusterTags:
             confirmed[shard_id] = int(words[2])  # older software, which has no tagged keys
 
     def _missing(self, confirmed: Mapping[str, int], version: int) -> list[str]:
-        """The shards with slots and a live member that have not confirmed `version` yet."""
-        return [each for each in self._shards() if confirmed.get(each, 0) < version]
+        """The shards that may serve keys, and have not confirmed `version` yet."""
+        return [each for each in (*self._shards(), *self._slotless()) if confirmed.get(each, 0) < version]
+
+    def _slotless(self) -> list[str]:
+        """The shards without slots whose primary is alive. They serve the keys of a slot that they import."""
+        topology = self._service.topology
+        primaries = {
+            each: topology.primary_of(each) for each in topology.shards if not topology.ranges_of(each)
+        }
+        return [each for each, primary in primaries.items() if primary is not None and primary.usable]
 
     def _shards(self) -> list[str]:
+        """The shards with slots and a live member."""
         topology = self._service.topology
         alive = {member.shard_id for member in topology.members.values() if member.usable}
         return [each for each in topology.shards if each in alive and topology.ranges_of(each)]
