@@ -31,7 +31,6 @@ from node.engine.structures.recency cimport HEAT_FREQUENCY, HEAT_QUEUE, heat_fre
 from node.engine.data.keyspace cimport EXPIRY_NONE, Key
 from node.engine.data.tag_metadata cimport attach_tag_meta, is_word, tag_meta_text
 from node.engine.data.lists cimport list_is_quicklist
-from node.engine.requests.leases cimport leases_of
 from node.engine.requests.key_prefix cimport prefix_database_of
 from node.engine.requests.registry cimport Registry
 from node.engine.commands.scan cimport SCANS_KEYS, Scan, scan_cursor, scan_done, scan_options, scan_reply
@@ -63,8 +62,6 @@ cdef int _del(Session s) except -1:
     for index in range(1, s.argc):
         key = s.key_at(index)
         removed += s.keyspace.remove(s.database, &key)
-        if s.engine.leases is not None:  # end the lease even if the key is missing: the value being computed is stale too
-            leases_of(s.engine).end(s.database, span_bytes(key.name))
     if removed > 0:
         s.changed(removed)
     return s.reply_int64(removed)
@@ -190,6 +187,8 @@ cdef int _expire_at(Session s, int64_t base_ms, bint seconds, bytes name) except
     when_ms += base_ms
     entry = s.keyspace.find_key(s.database, &key)
     if entry == NULL:
+        if when_ms <= s.keyspace.now_ms:
+            s.keyspace.remove(s.database, &key)  # ends a lease
         return s.reply_int64(0)
     present_ms = entry_expiry_ms(entry)
     if (
@@ -387,6 +386,9 @@ cdef int _swapdb(Session s) except -1:
         return s.reply_error("ERR DB index is out of range")
     if left != right:
         s.engine.touch_swapped(left, right)
+        if s.engine.leases is not None:
+            s.engine.leases.end_all(left)
+            s.engine.leases.end_all(right)
         s.keyspace.swap(left, right)
         if s.engine.search is not None:
             s.engine.search.on_swap(left, right)
@@ -398,6 +400,8 @@ cdef int _flush(Session s, int database, bint own) except -1:
     cdef int number
     if s.argc > 2 or (s.argc == 2 and not span_is(s.argv[1], "ASYNC") and not span_is(s.argv[1], "SYNC")):
         return s.reply_syntax_error()
+    if s.engine.leases is not None:
+        s.engine.leases.end_all(database, s.key_prefix.text if own else b"")
     if own:
         return _delete_own(s)
     # SYNC and ASYNC behave alike: the keys disappear at once and are freed in the background.
@@ -465,8 +469,6 @@ cdef int _delete_own(Session s) except -1:
                 key = s.keyspace.locate(span_of(<const char *> name, len(name)))
                 s.keyspace.remove(s.database, &key)
                 s.touched_elsewhere(s.database, key.name)
-                if s.engine.leases is not None:
-                    leases_of(s.engine).end(s.database, name)
             s.effect(1 + <int> len(part))
             s.effect_arg_word("DEL")
             for name in part:

@@ -133,10 +133,9 @@ cdef _Sorting _parse(Session s, bint may_store):
 
 # Substitutes the element into the pattern and returns the value of that key or field, or None.
 cdef bytes _look_up(Session s, bytes pattern, bytes element):
-    cdef uint8_t scratch[24]
     cdef Key key
     cdef Entry *entry
-    cdef Span value
+    cdef Entry *copy
     cdef bytes name, field = b""
     checkpoint(4 * LOOKUP_WORK + len(pattern) + len(element))
     if pattern == b"#":
@@ -150,9 +149,18 @@ cdef bytes _look_up(Session s, bytes pattern, bytes element):
         behind = rest
     name = before + element + behind
     key = s.keyspace.locate(_span(name))
-    entry = s.keyspace.peek(s.database, &key) if s.no_touch else s.keyspace.read(s.database, &key)
-    if entry == NULL:
-        return None
+    entry = s.keyspace.read_briefly(s.database, &key, not s.no_touch, &copy)
+    try:
+        return None if entry == NULL else _value_of(s, entry, field)
+    finally:
+        if copy != NULL:
+            s.keyspace.free_copy(copy)
+
+
+# Returns the hash's field, or without a field the string; None if there is none.
+cdef bytes _value_of(Session s, Entry *entry, bytes field):
+    cdef uint8_t scratch[24]
+    cdef Span value
     if field:
         if entry_type(entry) != TYPE_HASH or not hash_get(s.keyspace, entry, _span(field), &value, scratch):
             return None

@@ -50,7 +50,7 @@ cdef int _delete_if(Session s, Key *key, Entry *entry, int condition) except -1:
     cdef bint holds = True
     if condition and not check_condition(s, entry, condition, s.argv[s.argc - 1], &holds):
         return 0
-    if not holds or not s.keyspace.remove(s.database, key):
+    if (entry != NULL and not holds) or not s.keyspace.remove(s.database, key):
         return s.reply_int64(0)
     s.changed(1)
     s.effect(2)

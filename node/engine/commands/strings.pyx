@@ -14,6 +14,7 @@ from node.engine.memory.long_copy cimport copy_long
 from node.engine.memory.decimals cimport DECIMAL_BYTES_MAX, is_finite, parse_decimal, write_decimal
 from node.engine.memory.entry cimport (
     ENCODING_INT,
+    ENTRY_TAGGED,
     TYPE_STRING,
     Entry,
     entry_encoding,
@@ -37,7 +38,7 @@ from node.engine.requests.session cimport Session
 from node.engine.structures.recency cimport heat_touch
 from node.engine.memory.span cimport Span, int64_to_bytes, span_bytes, span_is, span_of, span_to_int64
 from node.engine.memory.value cimport VALUE_BYTES_MIN, Value
-from node.engine.structures.tags cimport TAG_META_FRESH, TagMetadata
+from node.engine.structures.tags cimport TAG_META_FRESH, TagMetadata, tag_meta_find
 
 cdef enum:
     ONLY_NEW = 16  # NX
@@ -239,14 +240,24 @@ cdef bint _read_tag_meta(Session s, const Beside *beside, int flags, int64_t *ex
 
 
 # Releases the client's lease, and returns whether it was still valid. The value gets the tag version from the lease's start.
-cdef bint _has_lease(Session s, const Beside *beside, TagMetadata *tag_meta) except -1:
+cdef bint _has_lease(Session s, const Beside *beside, bint inherits_from_nothing, TagMetadata *tag_meta) except -1:
     cdef Lease lease = leases_of(s.engine).give_back(
         s.database, span_bytes(s.argv[1]), span_bytes(s.argv[beside.lease_index])
     )
-    if lease is None:
+    # If the old value has gone, so have the TTL and the tags that KEEPTTL was to keep. One of those tags may be the reason.
+    if lease is None or (inherits_from_nothing and any(lease.watch.places.values())):
         return False
     tag_meta.version = lease.version
     return True
+
+
+# For SET ... KEEPTTL: the new value gets the old one's tags, and its time of freshness if that is not over.
+cdef void _inherit_tags(Session s, Key *key, TagMetadata *tag_meta) noexcept:
+    cdef uint64_t version = tag_meta.version
+    tag_meta_find(&s.keyspace.store, s.keyspace.databases[s.database], key.name, tag_meta)
+    tag_meta.version = version
+    if tag_meta.fresh_until_ms < s.keyspace.now_ms:
+        tag_meta.fresh_until_ms = -1
 
 
 cdef int _set(Session s) except -1:
@@ -269,7 +280,7 @@ cdef int _set(Session s) except -1:
         return s.reply_syntax_error()
     if time_index > 0 and not _moment(s, time_index, flags, "set", &expire_ms):
         return 0
-    if beside.stale_index > 0 or beside.tags_index > 0 or beside.lease_index > 0:
+    if beside.stale_index > 0 or beside.tags_index > 0 or beside.lease_index > 0 or flags & KEEP_EXPIRY:
         if not _read_tag_meta(s, &beside, flags, &expire_ms, &tag_meta):
             return 0
         tagged = beside.stale_index > 0 or beside.tags_index > 0
@@ -290,8 +301,12 @@ cdef int _set(Session s) except -1:
         return 0 if flags & WANT_OLD else s.reply_null()
     if flags & KEEP_EXPIRY:
         expire_ms = EXPIRY_KEEP
-    if beside.lease_index > 0 and not _has_lease(s, &beside, &tag_meta):
+    if beside.lease_index > 0 and not _has_lease(s, &beside, flags & KEEP_EXPIRY and entry == NULL, &tag_meta):
         return 0 if flags & WANT_OLD else s.reply_null()
+    # A primary sends the outcome after the SET.
+    if flags & KEEP_EXPIRY and not tagged and entry != NULL and entry.flags & ENTRY_TAGGED and not s.apply_stream:
+        _inherit_tags(s, &key, &tag_meta)
+        tagged = True
     _put(s, &key, 2, expire_ms)
     s.changed(1)
     begun = tagged and begin_effects(s)
@@ -348,6 +363,7 @@ cdef int _getdel(Session s) except -1:
     cdef Key key = s.key_at(1)
     cdef Entry *entry = _read(s, &key)
     if entry == NULL:
+        s.keyspace.remove(s.database, &key)  # ends a lease
         return s.reply_null()
     if not _is_string(s, entry):
         return 0
@@ -403,6 +419,9 @@ cdef int _getex(Session s) except -1:
         return 0
     entry = _read(s, &key)
     if entry == NULL:
+        if flags & ABSOLUTE and span_to_int64(s.argv[time_index], &expire_ms):
+            if 0 < expire_ms <= s.keyspace.now_ms // (1000 if flags & SECONDS else 1):
+                s.keyspace.remove(s.database, &key)  # ends a lease
         return s.reply_null()
     if not _is_string(s, entry):
         return 0
@@ -432,15 +451,20 @@ cdef int _getex(Session s) except -1:
 cdef int _mget(Session s) except -1:
     cdef Key key
     cdef Entry *entry
+    cdef Entry *copy
     cdef int index
     s.reply_array(s.argc - 1)
     for index in range(1, s.argc):
         key = s.key_at(index)
-        entry = _read(s, &key)
-        if entry == NULL or entry_type(entry) != TYPE_STRING:
-            s.reply_null()
-        else:
-            s.reply_entry_string(entry)
+        entry = s.keyspace.read_briefly(s.database, &key, not s.no_touch, &copy)
+        try:
+            if entry == NULL or entry_type(entry) != TYPE_STRING:
+                s.reply_null()
+            else:
+                s.reply_entry_string(entry)
+        finally:
+            if copy != NULL:
+                s.keyspace.free_copy(copy)
     return 0
 
 

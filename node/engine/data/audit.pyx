@@ -108,19 +108,24 @@ cdef class _Audit:
     cdef int check_database(self, Database *database) except -1:
         cdef int64_t count = 0
         cdef int64_t expiries = 0
-        cdef int64_t group_entries
+        cdef int64_t group_entries, group_expiries
         cdef uint32_t group
         self.database = database
         self.tagged = 0
         self.idempotent = 0
         for group in range(GROUP_COUNT):
-            group_entries = 0
+            group_entries = group_expiries = 0
             for self.slot in range(group * GROUP_SLOTS, (group + 1) * GROUP_SLOTS):
-                if database.table[self.slot].root.count == 0 and database.table[self.slot].used_bytes == 0:
-                    continue
-                self.check_table(&database.table[self.slot])
+                self.table_expiries = 0
+                if database.table[self.slot].root.count != 0 or database.table[self.slot].used_bytes != 0:
+                    self.check_table(&database.table[self.slot])
+                if self.table_expiries != database.slot_expiry_count[self.slot]:
+                    self.report(f"it counts {database.slot_expiry_count[self.slot]} expiries, there are {self.table_expiries}")
                 group_entries += database.table[self.slot].root.count
-                expiries += self.table_expiries
+                group_expiries += self.table_expiries
+            if group_expiries != database.group_expiry_count[group]:
+                self.report(f"its group counts {database.group_expiry_count[group]} expiries, there are {group_expiries}")
+            expiries += group_expiries
             if group_entries != database.group_count[group]:
                 self.report(f"its group counts {database.group_count[group]} entries, its tables {group_entries}")
             count += group_entries

@@ -65,7 +65,8 @@ cdef class Entries
 # Keeps cold values on disk. tiering/tier.pyx has the implementation, which is imported only if tiering is on.
 cdef class BaseTier:
     # Brings the key's value into RAM, and returns its entry. It waits for the disk, and may halt at a checkpoint meanwhile.
-    cdef Entry *fetch(self, Entries entries, int database, Key *key) except? NULL
+    # If `copy` is not NULL and RAM is full, the value stays on disk, and both the result and copy[0] are as from `read_copy`.
+    cdef Entry *fetch(self, Entries entries, int database, Key *key, Entry **copy) except? NULL
     # Reads a cold entry's value into an entry that is in no table, and waits for the disk. The caller reclaims it.
     cdef Entry *read_copy(self, Entries entries, Entry *cold) except NULL
     # Prepares the command in the session's argv. 1: the client must wait for the disk, and is resumed later.
@@ -100,6 +101,7 @@ cdef class Entries:
     cdef public object on_gone  # callable(database, key, GONE_*): a key or some of its fields expired or was evicted
     cdef public object on_new  # callable(database, key): a key was created
     cdef public object on_removed  # callable(database, key): a command deleted a key
+    cdef public object on_nothing_removed  # callable(database, key): a command would have deleted a key that does not exist
     cdef public object on_retyped  # callable(database, key): a value of another type has replaced it
     cdef public object on_missed  # callable(database, key): a read found no such key
     cdef readonly KeyIndexer indexer  # None while there is no search index
@@ -147,6 +149,10 @@ cdef class Entries:
     cdef Entry *read(self, int database, Key *key) except? NULL
     # As read, but leaves recency alone.
     cdef Entry *peek(self, int database, Key *key) except? NULL
+    # As read (`touches`) or peek, for a command that goes through any number of values and needs one at a time. A cold value
+    # that does not fit into RAM comes as a copy. copy[0] is then not NULL, and the caller passes it to `free_copy`.
+    cdef Entry *read_briefly(self, int database, Key *key, bint touches, Entry **copy) except? NULL
+    cdef void free_copy(self, Entry *copy) noexcept
     # Prefetches the cache lines of the key's table and entry, and never faults. For a batch, run step 0 for all keys, then steps
     # 1 and 2, then execute. Each step needs the lines of the one before.
     cdef void prefetch(self, int database, Key *key) noexcept
@@ -167,7 +173,8 @@ cdef class Entries:
     cdef Entry *put_value(self, int database, Key *key, Value *value, int64_t expire_ms) except NULL
     # when_ms EXPIRY_NONE removes the expiry. Returns the entry, which may have moved.
     cdef Entry *set_expiry(self, int database, Key *key, Entry *entry, int64_t when_ms) except NULL
-    cdef bint remove(self, int database, Key *key) except -1  # returns 1 if a live key was removed
+    # Returns 1 if a live key was removed. A command that deletes calls it for a missing key too, because that ends a lease.
+    cdef bint remove(self, int database, Key *key) except -1
 
     # --- counting ------------------------------------------------------------------------------------
     cdef int64_t count(self, int database) noexcept

@@ -14,14 +14,15 @@ This class stores strings. Subclasses add collections (collections.pyx) and whol
 they are one object, so the split costs nothing.
 """
 
+from libc.stdint cimport INT64_MAX
 from libc.stdlib cimport calloc, free
 from libc.string cimport memcpy, memset
 
 from cpython.bytes cimport PyBytes_AS_STRING
 
-from node.engine.memory.alloc cimport SMALL_BYTES_MAX, heap_block_bytes, heap_delete, heap_new, heap_resize, heap_take
+from node.engine.memory.alloc cimport SMALL_BYTES_MAX, heap_block_bytes, heap_delete, heap_give, heap_new, heap_resize, heap_take
 from node.engine.memory.checkpoints cimport is_held
-from node.engine.structures.database cimport GROUP_SLOTS, database_forget_fields, database_new
+from node.engine.structures.database cimport GROUP_SLOTS, database_count_expiries, database_forget_fields, database_new
 from node.engine.memory.entry cimport (
     ENCODING_INT,
     ENCODING_ITEM,
@@ -56,6 +57,7 @@ from node.engine.memory.entry cimport (
     is_cold,
 )
 from node.engine.memory.hashing cimport SLOT_COUNT, hash_key_of, hash_span, slot_of_span
+from node.engine.structures.large cimport object_free_some
 from node.engine.structures.recency cimport heat_begin, heat_end, heat_free, heat_set_clock, heat_touch, heat_write
 from node.engine.structures.reclaim cimport reclaim_all, reclaim_database, reclaim_entry, reclaim_pinned_bytes
 from node.engine.structures.tags cimport TAG_META_GONE, TagMetadata, tag_meta_find, tag_meta_remove, tag_meta_state, tags_free
@@ -88,6 +90,7 @@ from node.engine.memory.value cimport (
 
 cdef enum:
     APPEND_SPARE_BYTES_MAX = 1048576
+    COPY_BYTES_MAX = 32 << 20  # more than any string on disk
 
 
 class UnreadableValue(Exception):
@@ -152,7 +155,7 @@ cdef class KeyIndexer:
 cdef class BaseTier:
     """The interface, with the behaviour of a tier that keeps everything in RAM."""
 
-    cdef Entry *fetch(self, Entries entries, int database, Key *key) except? NULL:
+    cdef Entry *fetch(self, Entries entries, int database, Key *key, Entry **copy) except? NULL:
         return entries.find_key(database, key)
 
     cdef Entry *read_copy(self, Entries entries, Entry *cold) except NULL:
@@ -305,7 +308,7 @@ cdef class Entries:
 
     cdef Entry *find(self, int database, Key *key) except? NULL:
         cdef Entry *entry = _live_entry(self, database, key)
-        return self.tier.fetch(self, database, key) if entry != NULL and is_cold(entry) else entry
+        return self.tier.fetch(self, database, key, NULL) if entry != NULL and is_cold(entry) else entry
 
     cdef Entry *find_key(self, int database, Key *key) except? NULL:
         return _live_entry(self, database, key)
@@ -321,6 +324,25 @@ cdef class Entries:
 
     cdef Entry *peek_key(self, int database, Key *key) except? NULL:
         return _counted(self, database, key, self.find_key(database, key))
+
+    cdef Entry *read_briefly(self, int database, Key *key, bint touches, Entry **copy) except? NULL:
+        cdef Entry *entry = _live_entry(self, database, key)
+        copy[0] = NULL
+        if entry != NULL and is_cold(entry):
+            entry = self.tier.fetch(self, database, key, copy)
+        if _counted(self, database, key, entry) != NULL and touches:
+            heat_touch(&self.heat, entry)
+        return entry
+
+    # It frees a large value now, because the background does not run before the command ends.
+    cdef void free_copy(self, Entry *copy) noexcept:
+        cdef int64_t budget = INT64_MAX
+        if entry_encoding(copy) == ENCODING_OBJECT:
+            object_free_some(&self.store, <Object *> entry_object(copy), &budget)
+            heap_give(self.store.heap, copy, entry_bytes(copy))
+        else:
+            reclaim_entry(&self.reclaim, copy)
+            values_free_some(&self.store.values, COPY_BYTES_MAX)
 
     cdef void prefetch(self, int database, Key *key) noexcept:
         cdef Database *opened = self.databases[database]
@@ -383,7 +405,7 @@ cdef class Entries:
         cdef Table *table = &database.table[key.slot]
         self.before_change(database, key.slot, entry)
         if entry.flags & ENTRY_HAS_EXPIRY:
-            database.expiry_count -= 1
+            database_count_expiries(database, key.slot, -1)
         if entry.flags & ENTRY_TAGGED:
             self.remove_tag_meta(database, entry)
         heat_end(&self.heat, entry)
@@ -442,7 +464,7 @@ cdef class Entries:
                 self.on_retyped(database.number, span_bytes(key.name))
             fresh.flags |= old.flags & ENTRY_TAGGED
             if old.flags & ENTRY_HAS_EXPIRY:
-                database.expiry_count -= 1
+                database_count_expiries(database, key.slot, -1)
             word_replace(word, fresh)
             database_forget_fields(&self.store, database, old)
             table.used_bytes -= self.entry_held_bytes(old)
@@ -452,7 +474,7 @@ cdef class Entries:
         if self.indexer is not None:
             self.indexer.key_changes(database, key.slot, fresh)
         if fresh.flags & ENTRY_HAS_EXPIRY:
-            database.expiry_count += 1
+            database_count_expiries(database, key.slot, 1)
             self.account_expiry(database, key, entry_expiry_ms(fresh))
         return fresh
 
@@ -738,6 +760,8 @@ cdef class Entries:
     cdef bint remove(self, int database, Key *key) except -1:
         cdef Database *opened = self.databases[database]
         if self.find_key(database, key) == NULL:
+            if self.on_nothing_removed is not None:
+                self.on_nothing_removed(database, span_bytes(key.name))
             return False
         if self.on_removed is not None:
             self.on_removed(database, span_bytes(key.name))

@@ -1,7 +1,6 @@
 # Evicts keys when memory is at its limit.
-from libc.stdint cimport int64_t, uint32_t, uint64_t
+from libc.stdint cimport int64_t, uint64_t
 
-from node.engine.memory.entry cimport Entry
 from node.engine.data.keyspace cimport Keyspace
 from node.engine.memory.span cimport Span
 
@@ -12,9 +11,6 @@ cdef enum:
     EVICT_S3FIFO = 3
     EVICT_RANDOM = 4
     EVICT_TTL = 5
-
-cdef enum:
-    SAMPLES_MAX = 64
 
 
 cdef class Evictor:
@@ -32,23 +28,15 @@ cdef class Evictor:
     cdef bint volatile_only
     cdef int heat_kind  # the HEAT_* statistic that the policy uses
     cdef int samples
-    # The entries of the last sample.
-    cdef Entry *found[SAMPLES_MAX]
-    cdef uint32_t found_slot[SAMPLES_MAX]
-    cdef int found_count
-    cdef int found_database
+    cdef object sampler  # a KeySampler for the policy
+    cdef bint is_exhausted  # the last `make_room` could free nothing
 
     # Returns 1 if memory is under the limit or this call made progress, and 0 if nothing can be evicted.
     cdef bint make_room(self) except -1
+    # Whether a write that needs memory was refused, or would have been, when the running request was admitted.
+    cdef bint refuses_writes(self) noexcept
     # Limits what the write with these arguments may allocate, until `unguard`. 0: the arguments alone cannot fit.
     cdef bint guard(self, const Span *argv, int argc) noexcept
     cdef bint unguard(self) noexcept  # 1: an allocation was refused
     cdef bytes too_large(self)  # the error for either case
     cdef bint evict_one(self) except -1
-    cdef int _sample(self, int database) except -1
-    cdef int64_t _eligible(self, int number) noexcept
-    cdef int _take_sample(self) except -1
-    cdef int _coldest(self) noexcept
-    cdef bint _small_turn(self) noexcept
-    cdef int _first_in_queue(self) noexcept
-    cdef int _drop(self, int index) except -1

@@ -1,8 +1,7 @@
 """Evicts keys when memory is at its limit.
 
 The policies are Redis's ten, sampled as in Redis, plus allkeys-s3fifo and volatile-s3fifo (recency.pyx explains how a queue
-fits into 24 bits). A sample is the contents of neighbouring buckets from a random position. Those entries share only bits of a
-keyed hash, so they are as random as independent draws, and each table line is read once.
+fits into 24 bits). key_sampler.pyx takes the samples, evenly over the keys of all slots and databases.
 
 With tiering, values move to disk first (tiering/spiller.pyx). Keys are evicted only when that is impossible.
 
@@ -26,6 +25,7 @@ from node.engine.structures.recency cimport (
     QUEUE_MAIN,
     QUEUE_USE,
     QUEUE_USES,
+    Heat,
     heat_age,
     heat_change,
     heat_end,
@@ -34,18 +34,11 @@ from node.engine.structures.recency cimport (
     heat_remember,
 )
 from node.engine.data.entries cimport GONE_EVICTED, GONE_EXPIRED, SPILL_DONE, SPILL_IMPOSSIBLE, SPILL_LATER
-from node.engine.data.keyspace cimport GROUP_SLOTS, Database, Key, Keyspace
-from node.engine.data.keyspace cimport SLOT_COUNT
+from node.engine.data.key_sampler cimport HANDS_MAX, KeySampler, Sampled
+from node.engine.data.keyspace cimport Database, Key, Keyspace
 from node.engine.structures.reclaim cimport reclaim_waits
 from node.engine.memory.span cimport Span, span_bytes
-from node.engine.memory.table cimport (
-    __builtin_prefetch,
-    table_find,
-    table_gather,
-    table_segment_at,
-    word_entry,
-    word_has_expiry,
-)
+from node.engine.memory.table cimport __builtin_prefetch, table_find, word_entry
 
 cdef enum:
     EVICTIONS_PER_CALL = 64  # the most that one command does; housekeeping does the rest
@@ -53,8 +46,6 @@ cdef enum:
     FREED_PER_CALL = 500  # how many entries of a flushed database are freed in one step
     QUEUE_TRIES = 32  # the most samples taken to find the old end of a queue
     UNLUCKY_TRIES = 8  # after this many samples without an entry of the small queue, its count is taken to be wrong
-    PAGE_ENTRIES = 64
-    SLOTS_SAMPLED = 2048  # one sample visits at most this many non-empty tables
     GUARDED_BYTES_MIN = 1048576  # a write may always take this much of maxmemory: tables and arenas come in large steps
     OVERHEAD_PARTS = 32  # 1/32 of the limit is reserved for tables, besides the largest value
     SMALL_WRITE_BYTES = 262144  # what a write may allocate beside its arguments: a few arenas
@@ -94,6 +85,7 @@ cdef class Evictor:
         self.keyspace.heat.only_writes = name.endswith("-lrm")
         self._choose_limit()
         self._choose_heat()
+        self.set_samples(self.samples)
 
     @property
     def evicts(self):
@@ -178,9 +170,10 @@ cdef class Evictor:
 
     def set_samples(self, int samples):
         """Sets maxmemory-samples, 1..64. More samples find colder entries, and cost one memory access each."""
-        if not 1 <= samples <= SAMPLES_MAX:
-            raise ValueError(f"maxmemory-samples is {samples}, it must be 1 to {SAMPLES_MAX}")
+        if not 1 <= samples <= HANDS_MAX:
+            raise ValueError(f"maxmemory-samples is {samples}, it must be 1 to {HANDS_MAX}")
         self.samples = samples
+        self.sampler = KeySampler(self.keyspace, 0, self.keyspace.shown_count, self.volatile_only, samples)
 
     def set_frequency(self, int log_factor, int decay_minutes):
         """lfu-log-factor and lfu-decay-time."""
@@ -205,7 +198,10 @@ cdef class Evictor:
                 if not keyspace.tier.is_overfull() or not self.evict_one():
                     return False
             return True
-        if keyspace.wanted_bytes() <= <uint64_t> self.limit_bytes or not self.make_room():
+        if not exceeds(keyspace.wanted_bytes(), self.limit_bytes):
+            self.is_exhausted = False
+            return False
+        if not self.make_room():
             return False
         if keyspace.tier is not None and keyspace.used_bytes() >= used_bytes:  # the tier goes on when its disk has caught up
             return False
@@ -214,6 +210,7 @@ cdef class Evictor:
     cdef bint make_room(self) except -1:
         cdef int _count, spilled
         cdef bint progress = False
+        self.is_exhausted = False
         for _count in range(EVICTIONS_PER_CALL if self.keyspace.indexer is None else INDEXED_EVICTIONS_PER_CALL):
             if not exceeds(self.keyspace.wanted_bytes(), self.limit_bytes):
                 return True
@@ -229,183 +226,120 @@ cdef class Evictor:
             ):
                 break
             progress = True
-        return progress or not exceeds(self.keyspace.wanted_bytes(), self.limit_bytes)
+        self.is_exhausted = not progress and exceeds(self.keyspace.wanted_bytes(), self.limit_bytes)
+        return not self.is_exhausted
+
+    cdef bint refuses_writes(self) noexcept:
+        # Being above the limit is not enough: a full cache is there after most writes, and makes room in steps.
+        return self.is_exhausted and exceeds(self.keyspace.wanted_bytes(), self.limit_bytes)
 
     cdef bint evict_one(self) except -1:
         """Deletes one entry; 0 when none is eligible."""
-        cdef int index
-        cdef int _tries
-        cdef int unlucky = 0
+        cdef KeySampler sampler = <KeySampler> self.sampler
+        cdef Heat *heat = &self.keyspace.heat
+        cdef int count = _take_sample(self.keyspace, sampler)
+        cdef int index, _tries, unlucky = 0
+        cdef bint small_turn
         cdef Entry *entry
-        if not self._take_sample():
+        if count == 0:
             return False
         if self.policy != EVICT_S3FIFO:
-            return self._drop(self._coldest())
+            return _drop(self, &sampler.found[_coldest(heat, self.policy, sampler.found, count)])
         for _tries in range(QUEUE_TRIES):
-            index = self._first_in_queue()
+            small_turn = heat.small_count * 10 >= sampler.key_count  # the small queue holds its tenth of the entries
+            index = _first_in_queue(heat, small_turn, sampler.found, count)
             if index >= 0:
-                entry = self.found[index]
+                entry = word_entry(sampler.found[index].word)
                 if not entry_recency(entry) & QUEUE_MAIN:
                     if entry_recency(entry) & QUEUE_USES <= QUEUE_USE:
-                        return self._drop(index)
+                        return _drop(self, &sampler.found[index])
                     # Used again while in the small queue: it earned a place in the main one.
-                    heat_end(&self.keyspace.heat, entry)
-                    heat_join(&self.keyspace.heat, entry, True)
+                    heat_end(heat, entry)
+                    heat_join(heat, entry, True)
                 elif entry_recency(entry) & QUEUE_USES:
                     uses = (entry_recency(entry) & QUEUE_USES) - QUEUE_USE
-                    heat_join(&self.keyspace.heat, entry, True)
+                    heat_join(heat, entry, True)
                     entry_set_recency(entry, entry_recency(entry) | uses)
                 else:
-                    return self._drop(index)
+                    return _drop(self, &sampler.found[index])
             else:
                 unlucky += 1
-                if unlucky == UNLUCKY_TRIES and self._small_turn():
+                if unlucky == UNLUCKY_TRIES:
                     # The count claims many entries, but no sample has one. So the count has drifted, after a policy change or a
                     # flush. By chance alone this happens once in 4,000 times.
-                    self.keyspace.heat.small_count = self.keyspace.heat.small_count // 2
+                    heat.small_count = heat.small_count // 2
                     unlucky = 0
-            if not self._take_sample():
-                return False
-        return self._drop(0)  # everything is hot, so evict any sampled entry
+            count = _take_sample(self.keyspace, sampler)
+        return _drop(self, &sampler.found[0])  # everything is hot, so evict any sampled entry
 
-    cdef bint _small_turn(self) noexcept:
-        """Whether the small queue holds at least its tenth of all entries."""
-        return self.keyspace.heat.small_count * 10 >= self.keyspace.total_count()
 
-    cdef int _first_in_queue(self) noexcept:
-        """Returns the index of the oldest sampled entry in the queue that is due for eviction, or -1 if there is none."""
-        cdef int index
-        cdef int best = -1
-        cdef uint32_t age
-        cdef uint32_t oldest = 0
-        cdef bint main
-        cdef bint small_turn = self._small_turn()
-        for index in range(self.found_count):
-            main = entry_recency(self.found[index]) & QUEUE_MAIN != 0
-            if main == small_turn:
-                continue
-            age = heat_age(&self.keyspace.heat, self.found[index])
-            if best < 0 or age > oldest:
-                oldest = age
-                best = index
-        if best < 0 and not small_turn:
-            # All sampled entries are marked as small, yet few are counted, so the marks come from another policy. Take them in
-            # any order. Survivors get a correct mark at their next promotion.
-            return 0
-        return best
+# It begins at a random hand, because the first of equally cold entries is evicted.
+cdef inline int _take_sample(Keyspace keyspace, KeySampler sampler) except -1:
+    cdef int index, count = sampler.take(<uint32_t> (keyspace.random() >> 32))
+    for index in range(count):
+        __builtin_prefetch(word_entry(sampler.found[index].word))
+    return count
 
-    cdef int _coldest(self) noexcept:
-        cdef int index
-        cdef int best = 0
-        cdef uint64_t cold
-        cdef uint64_t coldest = 0
-        if self.policy == EVICT_RANDOM:
-            return 0
-        for index in range(self.found_count):
-            if self.policy == EVICT_LRU:
-                cold = (self.keyspace.heat.tick - entry_recency(self.found[index])) & 0xFFFFFF
-            elif self.policy == EVICT_LFU:
-                cold = 255 - heat_frequency(&self.keyspace.heat, self.found[index])
-            else:
-                cold = <uint64_t> INT64_MAX - <uint64_t> entry_expiry_ms(self.found[index])
-            if index == 0 or cold > coldest:
-                coldest = cold
-                best = index
-        return best
 
-    cdef int _take_sample(self) except -1:
-        """Samples one database, drawn by size; returns how many entries were found."""
-        cdef Keyspace keyspace = self.keyspace
-        cdef int64_t total = 0
-        cdef int64_t left
-        cdef int number
-        for number in range(keyspace.shown_count):
-            if keyspace.databases[number] != NULL:
-                total += self._eligible(number)
-        self.found_count = 0
-        if total == 0:
-            return 0
-        left = <int64_t> (keyspace.random() % <uint64_t> total)
-        for number in range(keyspace.shown_count):
-            if keyspace.databases[number] != NULL:
-                left -= self._eligible(number)
-                if left < 0:
-                    return self._sample(number)
+# Returns the index of the oldest sampled entry in the queue whose turn it is, or -1 if there is none.
+cdef int _first_in_queue(const Heat *heat, bint small_turn, const Sampled *found, int count) noexcept:
+    cdef int index, best = -1
+    cdef uint32_t age, oldest = 0
+    cdef Entry *entry
+    for index in range(count):
+        entry = word_entry(found[index].word)
+        if (entry_recency(entry) & QUEUE_MAIN != 0) == small_turn:
+            continue
+        age = heat_age(heat, entry)
+        if best < 0 or age > oldest:
+            oldest = age
+            best = index
+    if best < 0 and not small_turn:
+        # All sampled entries are marked as small, yet few are counted, so the marks come from another policy. Take them in
+        # any order. Survivors get a correct mark at their next promotion.
         return 0
+    return best
 
-    cdef int64_t _eligible(self, int number) noexcept:
-        if self.volatile_only:
-            return self.keyspace.databases[number].expiry_count
-        return self.keyspace.databases[number].count
 
-    cdef int _sample(self, int number) except -1:
-        cdef Keyspace keyspace = self.keyspace
-        cdef Database *database = keyspace.databases[number]
-        cdef uint64_t words[PAGE_ENTRIES]
-        cdef uint64_t random = keyspace.random()
-        cdef uint32_t slot = <uint32_t> (random & (SLOT_COUNT - 1))
-        cdef uint32_t position = <uint32_t> (random >> 32)
-        cdef uint32_t following
-        cdef uint32_t count
-        cdef uint32_t index
-        cdef int sampled = 0
-        cdef int turns = 0
-        self.found_database = number
-        self.found_count = 0
-        while self.found_count < self.samples and turns < 2 * SLOT_COUNT:
-            turns += 1
-            if slot % GROUP_SLOTS == 0 and (
-                database.group_count[slot // GROUP_SLOTS] == 0
-                or (self.volatile_only and database.group_expiry_ms[slot // GROUP_SLOTS] == 0)
-            ):
-                slot = (slot + GROUP_SLOTS) % SLOT_COUNT
-                position = 0
-                continue
-            following = 0
-            if database.table[slot].root.count > 0 and (
-                not self.volatile_only or table_segment_at(&database.table[slot], position, &following).next_expiry_ms != 0
-            ):
-                sampled += 1
-                count = table_gather(&database.table[slot], position, words, PAGE_ENTRIES, &following)
-                if count > PAGE_ENTRIES:
-                    count = PAGE_ENTRIES
-                for index in range(count):
-                    if self.volatile_only and not word_has_expiry(words[index]):
-                        continue
-                    if self.found_count == self.samples:
-                        break
-                    __builtin_prefetch(word_entry(words[index]))
-                    self.found[self.found_count] = word_entry(words[index])
-                    self.found_slot[self.found_count] = slot
-                    self.found_count += 1
-            if sampled >= SLOTS_SAMPLED and self.found_count > 0:
-                break
-            position = following
-            if following == 0:
-                slot = (slot + 1) % SLOT_COUNT
-        return self.found_count
+cdef int _coldest(const Heat *heat, int policy, const Sampled *found, int count) noexcept:
+    cdef int index, best = 0
+    cdef uint64_t cold, coldest = 0
+    cdef Entry *entry
+    if policy == EVICT_RANDOM:
+        return 0
+    for index in range(count):
+        entry = word_entry(found[index].word)
+        if policy == EVICT_LRU:
+            cold = (heat.tick - entry_recency(entry)) & 0xFFFFFF
+        elif policy == EVICT_LFU:
+            cold = 255 - heat_frequency(heat, entry)
+        else:
+            cold = <uint64_t> INT64_MAX - <uint64_t> entry_expiry_ms(entry)
+        if cold > coldest:
+            coldest = cold
+            best = index
+    return best
 
-    cdef int _drop(self, int index) except -1:
-        cdef Keyspace keyspace = self.keyspace
-        cdef Entry *entry = self.found[index]
-        cdef Database *database = keyspace.databases[self.found_database]
-        cdef Key key = keyspace.locate(entry_key(entry))
-        cdef uint64_t *word = table_find(&database.table[key.slot], key.hash, key.name)
-        cdef object name
-        if word == NULL:
-            raise RuntimeError(f"slot {key.slot}: a sampled entry is not in its table")
-        if self.watched and keyspace.on_gone is None:
-            name = span_bytes(key.name)
-            self.on_evicted(self.found_database, name)
-        if self.policy == EVICT_S3FIFO and not entry_recency(entry) & QUEUE_MAIN:
-            heat_remember(&keyspace.heat, key.hash, database.count)
-        keyspace.ending = GONE_EVICTED
-        try:
-            keyspace.announce_expired(database, entry)
-        finally:
-            keyspace.ending = GONE_EXPIRED
-        keyspace.drop(database, &key, word)
-        if keyspace.indexer is not None:
-            keyspace.indexer.catch_up(False)  # frees the key's share of the indexes
-        keyspace.evicted += 1
-        return 1
+
+cdef int _drop(Evictor evictor, const Sampled *victim) except -1:
+    cdef Keyspace keyspace = evictor.keyspace
+    cdef Entry *entry = word_entry(victim.word)
+    cdef Database *database = keyspace.databases[victim.place]
+    cdef Key key = keyspace.locate(entry_key(entry))
+    cdef uint64_t *word = table_find(&database.table[key.slot], key.hash, key.name)
+    if word == NULL:
+        raise RuntimeError(f"slot {key.slot}: a sampled entry is not in its table")
+    if evictor.watched and keyspace.on_gone is None:
+        evictor.on_evicted(database.number, span_bytes(key.name))
+    if evictor.policy == EVICT_S3FIFO and not entry_recency(entry) & QUEUE_MAIN:
+        heat_remember(&keyspace.heat, key.hash, (<KeySampler> evictor.sampler).key_count)
+    keyspace.ending = GONE_EVICTED
+    try:
+        keyspace.announce_expired(database, entry)
+    finally:
+        keyspace.ending = GONE_EXPIRED
+    keyspace.drop(database, &key, word)
+    if keyspace.indexer is not None:
+        keyspace.indexer.catch_up(False)  # frees the key's share of the indexes
+    keyspace.evicted += 1
+    return 1

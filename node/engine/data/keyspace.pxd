@@ -15,8 +15,10 @@ cdef class Keyspace(Collections):
     cdef readonly bint sweeping  # old epochs are being reset to 0
     cdef int sweep_database
     cdef uint64_t sweep_cursor
+    # Active expiry continues here.
     cdef int expire_database
-    cdef uint32_t expire_group
+    cdef uint32_t expire_slot
+    cdef uint32_t expire_position
     cdef uint64_t random_state
     cdef int64_t aside_small_count  # heat.small_count of the set-aside databases
 

@@ -11,13 +11,19 @@ from libc.string cimport memset
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 
+from node.engine.data.tag_metadata cimport renew_as_swept
 from node.engine.memory.alloc cimport DIRTY_ARENAS_KEPT, heap_trim
 from node.engine.memory.checkpoints cimport finish_halted, is_held
-from node.engine.structures.database cimport SWEEP_SOON, database_forget_fields, database_note_fields, database_note_stream
+from node.engine.structures.database cimport (
+    SWEEP_SOON,
+    database_count_expiries,
+    database_forget_fields,
+    database_note_fields,
+    database_note_stream,
+)
 from node.engine.structures.due cimport due_bound
 from node.engine.memory.entry cimport (
     ENCODING_OBJECT,
-    ENTRY_HAS_EXPIRY,
     ENTRY_TAGGED,
     TYPE_HASH,
     TYPE_STREAM,
@@ -111,6 +117,7 @@ cdef class Keyspace(Collections):
             self.databases[right].number = right
         if self.sweeping:
             self.begin_sweep()  # restart, because unswept entries may now be behind the cursor
+        self.tag_sweep_target = 0  # for the same reason
         self.changes += 1
         return 0
 
@@ -451,10 +458,7 @@ cdef class Keyspace(Collections):
         there = self.open_database(target)
         if there.table[slot].root.count > 0:
             raise ValueError(f"slot {slot} has entries in database {target} already")
-        if (
-            len(self.observers) > 0 or here.expiry_count > 0
-            or here.hashes_with_expiry != NULL or here.tag_metadata != NULL or here.idempotent != NULL
-        ):
+        if len(self.observers) > 0 or here.hashes_with_expiry != NULL or here.tag_metadata != NULL or here.idempotent != NULL:
             self._shift_notes(here, there, slot)
         table = &there.table[slot]
         table[0] = here.table[slot]
@@ -464,6 +468,8 @@ cdef class Keyspace(Collections):
         here.group_count[group] -= count
         there.count += count
         there.group_count[group] += count
+        database_count_expiries(there, slot, here.slot_expiry_count[slot])
+        database_count_expiries(here, slot, -<int64_t> here.slot_expiry_count[slot])
         due = table.root.next_expiry_ms
         if due != 0 and (there.group_expiry_ms[group] == 0 or due < there.group_expiry_ms[group]):
             there.group_expiry_ms[group] = due
@@ -486,10 +492,8 @@ cdef class Keyspace(Collections):
             for index in range(count):
                 if len(self.observers) > 0:
                     self.before_change(here, slot, found[index])
-                if found[index].flags & ENTRY_HAS_EXPIRY:
-                    here.expiry_count -= 1
-                    there.expiry_count += 1
                 if found[index].flags & ENTRY_TAGGED and tag_meta_find(&self.store, here, entry_key(found[index]), &tag_meta):
+                    renew_as_swept(self, &tag_meta)
                     tag_meta_put(&self.store, there, entry_key(found[index]), &tag_meta)
                     tag_meta_remove(&self.store, here, entry_key(found[index]))
                 if entry_encoding(found[index]) != ENCODING_OBJECT:

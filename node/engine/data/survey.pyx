@@ -1,58 +1,29 @@
 """Keyspace statistics for INFO that have no running counter. They are computed on request, in bounded time.
 
-The mean TTL is sampled. The tables' bounds on the next expiry (table.pyx) let it skip slots and segments without expiring keys.
-Each call continues where the last one ended, so successive readings cover more of a large database.
+The mean TTL and the share of expired keys come from a sample of the keys with a TTL (key_sampler.pyx).
 """
 
-from libc.stdint cimport int64_t, uint32_t, uint64_t
+from libc.stdint cimport int64_t
 
-from node.engine.structures.database cimport GROUP_COUNT, GROUP_SLOTS, Database
+from node.engine.structures.database cimport Database
 from node.engine.memory.entry cimport entry_expiry_ms
+from node.engine.data.key_sampler cimport KeySampler
 from node.engine.data.keyspace cimport Keyspace
 from node.engine.structures.members cimport members_count
 from node.engine.structures.object cimport Object
-from node.engine.memory.table cimport BUCKET_WAYS, Segment, table_segment_at, word_entry, word_has_expiry
+from node.engine.memory.table cimport __builtin_prefetch, word_entry
 from node.engine.memory.value cimport Value
 
 cdef enum:
     ENTRIES_MAX = 500  # entries read per call; each cache miss costs 100 ns
-    BUCKETS_MAX = 4096  # buckets visited per call, once an entry has been found
+    BUCKETS_MAX = 4096  # buckets visited per call, after the first sample
+    HANDS = 16
     PENDING_MAX = 10000  # counting stops here for each kind, because a higher number would tell no more
 
 cdef struct Survey:
-    int64_t now_ms
     int64_t entries
     int64_t stale  # sampled entries that have expired but are not deleted yet
-    int64_t buckets
     double total_ms
-
-cdef uint32_t _next_group = 0
-
-
-cdef inline bint _enough(const Survey *survey) noexcept nogil:
-    return survey.entries >= ENTRIES_MAX or (survey.entries > 0 and survey.buckets >= BUCKETS_MAX)
-
-
-cdef void _visit(Segment *segment, Survey *survey) noexcept nogil:
-    cdef bint single = segment.bucket_count == 0
-    cdef uint32_t index
-    cdef int way
-    cdef uint64_t word
-    cdef int64_t left_ms
-    for index in range(1 if single else segment.bucket_count):
-        survey.buckets += 1
-        for way in range(1 if single else BUCKET_WAYS):
-            word = <uint64_t> segment.line if single else segment.line[index].word[way]
-            if not word_has_expiry(word):  # a free word is 0
-                continue
-            left_ms = entry_expiry_ms(word_entry(word)) - survey.now_ms
-            survey.entries += 1
-            if left_ms <= 0:
-                survey.stale += 1
-            else:
-                survey.total_ms += <double> left_ms
-        if _enough(survey):
-            return
 
 
 def average_ttl_ms(Keyspace keyspace not None, int number):
@@ -91,32 +62,24 @@ def lazyfreed_objects(Keyspace keyspace not None):
 
 
 cdef Survey _survey(Keyspace keyspace, int number) except *:
-    global _next_group
-    cdef Database *database
-    cdef Survey survey = Survey(keyspace.now_ms, 0, 0, 0, 0)
-    cdef Segment *segment
-    cdef uint32_t slot, position, following
-    cdef int _groups_left
+    cdef Survey survey = Survey(0, 0, 0)
+    cdef KeySampler sampler
+    cdef int64_t wanted, left_ms
+    cdef int index, count
     keyspace.check_database(number)
-    database = keyspace.databases[number]
-    if database == NULL or database.expiry_count == 0:
+    if keyspace.databases[number] == NULL or keyspace.databases[number].expiry_count == 0:
         return survey
-    for _groups_left in range(GROUP_COUNT):
-        if _enough(&survey):
-            break
-        if database.group_expiry_ms[_next_group] != 0:
-            for slot in range(_next_group * GROUP_SLOTS, (_next_group + 1) * GROUP_SLOTS):
-                if database.table[slot].root.next_expiry_ms == 0:
-                    continue
-                position = 0
-                while not _enough(&survey):
-                    segment = table_segment_at(&database.table[slot], position, &following)
-                    if segment.next_expiry_ms != 0:
-                        _visit(segment, &survey)
-                    position = following
-                    if position == 0:
-                        break
-        _next_group = (_next_group + 1) % GROUP_COUNT
+    wanted = min(keyspace.databases[number].expiry_count, <int64_t> ENTRIES_MAX)
+    sampler = KeySampler(keyspace, number, number + 1, True, HANDS)
+    while survey.entries < wanted and sampler.searched_buckets < BUCKETS_MAX:
+        count = <int> min(<int64_t> sampler.take(0), wanted - survey.entries)
+        survey.entries += count
+        for index in range(count):
+            __builtin_prefetch(word_entry(sampler.found[index].word))
+        for index in range(count):
+            left_ms = entry_expiry_ms(word_entry(sampler.found[index].word)) - keyspace.now_ms
+            survey.stale += left_ms <= 0
+            survey.total_ms += <double> max(left_ms, <int64_t> 0)
     return survey
 
 

@@ -14,6 +14,8 @@ cdef bytes tag_meta_text(Entries entries, Database *database, Entry *entry)
 cdef int set_tag_meta(Entries entries, int database, Key *key, const TagMetadata *tag_meta) except -1
 # Raises our tag version to that of metadata from another node, so that later invalidations here apply to the key.
 cdef void admit_version(Entries entries, TagMetadata *tag_meta) noexcept
+# Call it for metadata that enters a database, because the sweep may have passed its place.
+cdef void renew_as_swept(Entries entries, TagMetadata *tag_meta) noexcept
 cdef int attach_tag_meta(Entries entries, int database, Key *key, bytes text) except -1
 # Returns TAG_META_FRESH or TAG_META_STALE for an entry that `find` has returned.
 cdef int state_of(Entries entries, int database, Entry *entry) noexcept

@@ -4,6 +4,9 @@ A lookup deletes a key with an invalidated tag like an expired key, and propagat
 keys in steps. It renews the version of each live key, so that older invalidations can be forgotten. A key that is stale because
 of a tag is marked as stale by age instead. A replica sweeps too, but leaves deletion to its primary.
 
+No invalidation is forgotten before a sweep has passed it. The background may be too slow for that, and does not run while the AOF
+is replayed. So while old invalidations wait for the sweep, each new one does its share of the renewing (`_make_room`).
+
 Replicas, the AOF and slot moves carry commands, and older members and Redis must tolerate the ones that they do not understand.
 So tag metadata is sent as the second argument of a TOUCH, and invalidations as the argument of a PING:
 
@@ -23,8 +26,10 @@ from node.engine.memory.span cimport span_bytes, span_of
 from node.engine.memory.table cimport GATHER_MAX, table_find, word_entry
 from node.engine.structures.members cimport members_count, members_walk
 from node.engine.structures.tags cimport (
+    GENERATION_TAGS,
     TAG_META_FRESH,
     TAG_META_GONE,
+    TAG_META_HEAD_BYTES,
     TAG_META_STALE,
     Generation,
     Invalidated,
@@ -34,6 +39,7 @@ from node.engine.structures.tags cimport (
     tag_meta_read,
     tag_meta_state,
     tag_of,
+    tags_discard_former,
     tags_find,
     tags_free,
     tags_invalidate,
@@ -43,6 +49,9 @@ cdef enum:
     RESTS = 4  # after a sweep, pause this many times its duration, because clients may invalidate tags constantly
     REST_MS_MAX = 600000  # a longer pause is ignored, so that a clock jump cannot stop the sweep
     A_DAY_MS = 86400000
+    SWEPT_AT_ONCE_MAX = 100000  # keys for one batch of invalidations: about 10 ms
+
+cdef uint64_t VERSION_MAX = <uint64_t> 1 << 62  # no clock or counter gets here; members exchange versions as signed numbers
 
 
 cdef inline Span _span(bytes text) noexcept:
@@ -60,6 +69,7 @@ cdef int set_tag_meta(Entries entries, int database, Key *key, const TagMetadata
     cdef Database *opened = entries.databases[database]
     cdef uint64_t *word = NULL if opened == NULL else table_find(&opened.table[key.slot], key.hash, key.name)
     cdef Entry *entry
+    cdef TagMetadata renewed
     if word == NULL:
         return 0
     entry = word_entry(word[0])
@@ -68,19 +78,43 @@ cdef int set_tag_meta(Entries entries, int database, Key *key, const TagMetadata
         if entry.flags & ENTRY_TAGGED:
             entries.remove_tag_meta(opened, entry)
         return 0
+    if tag_meta.version < max(entries.tag_sweep_done, entries.tag_sweep_target):
+        renewed = tag_meta[0]
+        renew_as_swept(entries, &renewed)
+        tag_meta = &renewed
     tag_meta_put(&entries.store, opened, key.name, tag_meta)
     entry.flags |= ENTRY_TAGGED
     return 0
 
 
-# Versions track the clock where possible. A version far in the future is a mistake, so cap it before it exhausts the range.
-cdef uint64_t _plausible(Entries entries, uint64_t version) noexcept:
-    return min(version, max(entries.tags.version, <uint64_t> max(entries.now_ms, <int64_t> 0) + A_DAY_MS))
+# Gives a live key a later version, and so makes it independent of the invalidations up to that one. 0: the key is invalidated.
+cdef bint _renew(Entries entries, TagMetadata *tag_meta, uint64_t version) noexcept:
+    cdef int state
+    if tag_meta.tag_count == 0 or tag_meta.version >= version:
+        return True
+    state = tag_meta_state(&entries.tags, tag_meta, entries.now_ms)
+    if state == TAG_META_GONE:
+        return False
+    if state == TAG_META_STALE and not 0 <= tag_meta.fresh_until_ms < entries.now_ms:
+        tag_meta.fresh_until_ms = 0
+    tag_meta.version = version
+    return True
 
 
+cdef void renew_as_swept(Entries entries, TagMetadata *tag_meta) noexcept:
+    _renew(entries, tag_meta, max(entries.tag_sweep_done, entries.tag_sweep_target))
+
+
+# A client can send any version with RESTORE, so cap it before it exhausts the range. That is safe for a key, which only needs a
+# version that none of our invalidations exceeds. An invalidation must exceed every key's, however far that is ahead of the clock.
 cdef void admit_version(Entries entries, TagMetadata *tag_meta) noexcept:
-    tag_meta.version = _plausible(entries, tag_meta.version)
+    tag_meta.version = min(tag_meta.version, max(entries.tags.version, <uint64_t> max(entries.now_ms, <int64_t> 0) + A_DAY_MS))
     entries.tags.version = max(entries.tags.version, tag_meta.version)
+
+
+# Keeps the version of a damaged or forged invalidation from exhausting the range.
+cdef inline uint64_t _plausible(Entries entries, uint64_t version) noexcept:
+    return min(version, max(entries.tags.version + 1, VERSION_MAX))
 
 
 cdef int attach_tag_meta(Entries entries, int database, Key *key, bytes text) except -1:
@@ -122,6 +156,27 @@ cdef int _invalidate(Entries entries, uint64_t tag, uint64_t gone, uint64_t stal
     return 0
 
 
+# Whether the former generation is kept only until the sweep has passed it.
+cdef inline bint _waits_for_sweep(Entries entries) noexcept:
+    return entries.tags.former.last > entries.tag_sweep_done
+
+
+# Call it before a batch of invalidations. Within one, a sweep would renew keys that the rest of the batch applies to.
+cdef int _make_room(Entries entries, uint64_t tag_count) except -1:
+    cdef int64_t key_count = 0
+    cdef int number
+    if _waits_for_sweep(entries):
+        for number in range(entries.database_count):
+            key_count += _tagged_count(entries, number)
+        if entries.tag_sweep_target < entries.tags.former.last:
+            entries.tag_sweep_target = 0  # begin again, with a version that suffices
+        # At this pace the sweep ends before the present generation is full. Otherwise that generation grows a little more.
+        _sweep(entries, min(2 * key_count * <int64_t> tag_count // GENERATION_TAGS + 1, <int64_t> SWEPT_AT_ONCE_MAX), False)
+    if entries.tags.present.count + tag_count > GENERATION_TAGS and not _waits_for_sweep(entries):
+        tags_discard_former(&entries.tags)
+    return 0
+
+
 cdef void _forget_invalidated(Entries entries) noexcept:
     tags_free(&entries.tags)
     entries.tag_sweep_done = entries.tag_sweep_target = 0
@@ -132,6 +187,7 @@ cdef void _forget_invalidated(Entries entries) noexcept:
 cdef int take_invalidated(Entries entries, Span text) except -1:
     cdef Invalidated found
     cdef Py_ssize_t at = 0
+    _make_room(entries, <size_t> text.len_bytes // sizeof(Invalidated))
     while text.len_bytes - at >= <Py_ssize_t> sizeof(Invalidated):
         memcpy(&found, text.at + at, sizeof(Invalidated))
         at += sizeof(Invalidated)
@@ -140,8 +196,8 @@ cdef int take_invalidated(Entries entries, Span text) except -1:
         elif found.gone == 0 and found.stale == 0:
             _forget_invalidated(entries)
         else:
-            entries.tags.floor = max(entries.tags.floor, found.gone)
             entries.tags.version = max(entries.tags.version, _plausible(entries, max(found.gone, found.stale)))
+            entries.tags.floor = max(entries.tags.floor, min(found.gone, entries.tags.version))
     return 0
 
 
@@ -157,8 +213,10 @@ def invalidate(Entries entries not None, list tags not None, bint stale, uint64_
     """
     cdef bytes tag
     cdef uint64_t mark
+    _make_room(entries, len(tags))
     if not settled:
         version = max(entries.tags.version + 1, version if version > 0 else <uint64_t> max(entries.now_ms, <int64_t> 1))
+    version = _plausible(entries, version)
     for tag in tags:
         mark = tag_of(_span(tag))
         _invalidate(entries, mark, 0 if stale else version, version if stale else 0)
@@ -176,23 +234,29 @@ cdef bytes _all_of(const Generation *generation):
     return found
 
 
+cdef inline int64_t _tagged_count(Entries entries, int number) noexcept:
+    cdef Database *database = entries.databases[number]
+    return 0 if database == NULL or database.tag_metadata == NULL else members_count(database.tag_metadata)
+
+
 def has_tag_metadata(Entries entries not None):
     """Whether any key has tags or a freshness limit."""
     cdef int number
     for number in range(entries.shown_count):
-        if entries.databases[number] != NULL and entries.databases[number].tag_metadata != NULL:
-            if members_count(entries.databases[number].tag_metadata) > 0:
-                return True
+        if _tagged_count(entries, number) > 0:
+            return True
     return False
 
 
 def tag_meta_of(Entries entries not None, int database, bytes name not None):
     """Returns a key's tag metadata for a RESTORE on another server, or None if it has none."""
     cdef Key key = entries.locate(_span(name))
-    cdef Entry *entry
+    cdef TagMetadata tag_meta
     entries.check_database(database)
-    entry = entries.find_key(database, &key)
-    return None if entry == NULL else tag_meta_text(entries, entries.databases[database], entry)
+    if entries.find_key(database, &key) == NULL or not tag_meta_find(&entries.store, entries.databases[database], key.name, &tag_meta):
+        return None
+    _renew(entries, &tag_meta, entries.tags.version)  # the other server may not know our invalidations, or may have discarded them
+    return span_bytes(tag_meta_bytes(&tag_meta))
 
 
 def invalidated(Entries entries not None):
@@ -240,51 +304,65 @@ def learn_invalidated(Entries entries not None, bytes text not None):
     Returns:
         The PING argument for replicas and the AOF; empty if nothing was new.
     """
+    cdef const Invalidated *records = <const Invalidated *> PyBytes_AS_STRING(text)
+    cdef Py_ssize_t at, count = len(text) // <Py_ssize_t> sizeof(Invalidated)
     cdef Invalidated found
     cdef Invalidated known
-    cdef Py_ssize_t at = 0
-    cdef uint64_t now = entries.tags.version + 1
-    cdef list learned = []
-    while len(text) - at >= <Py_ssize_t> sizeof(Invalidated):
-        memcpy(&found, PyBytes_AS_STRING(text) + at, sizeof(Invalidated))
-        at += sizeof(Invalidated)
+    cdef uint64_t now = entries.tags.version + 1, floor = 0, version = 0
+    cdef list missed = [], learned = []
+    for at in range(count):
+        memcpy(&found, records + at, sizeof(Invalidated))
         if found.tag == 0:
-            entries.tags.floor = max(entries.tags.floor, found.gone)
-            entries.tags.version = max(entries.tags.version, _plausible(entries, found.stale))
-            continue
-        if max(found.gone, found.stale) <= entries.tags.floor:  # we have already applied and forgotten this one
-            continue
+            version = _plausible(entries, found.stale)
+            floor = min(found.gone, version)
+        elif max(found.gone, found.stale) > entries.tags.floor:  # otherwise we have already applied and forgotten it
+            known = tags_find(&entries.tags, found.tag)
+            if found.gone > known.gone or found.stale > known.stale:
+                missed.append(at)
+    _make_room(entries, len(missed))
+    if floor >= now:  # the member has forgotten invalidations that we never saw
+        entries.tags.floor = floor
+        found = Invalidated(0, floor, version)
+        learned.append(span_bytes(span_of(&found, sizeof(Invalidated))))
+    entries.tags.version = max(entries.tags.version, version)
+    for at in missed:
+        memcpy(&found, records + at, sizeof(Invalidated))
         known = tags_find(&entries.tags, found.tag)
-        if found.gone > known.gone or found.stale > known.stale:
-            found.gone = max(found.gone, now) if found.gone > known.gone else known.gone
-            found.stale = max(found.stale, now) if found.stale > known.stale else known.stale
-            _invalidate(entries, found.tag, found.gone, found.stale)
-            learned.append(span_bytes(span_of(&found, sizeof(Invalidated))))
+        found.gone = max(found.gone, now) if found.gone > known.gone else known.gone
+        found.stale = max(found.stale, now) if found.stale > known.stale else known.stale
+        _invalidate(entries, found.tag, found.gone, found.stale)
+        learned.append(span_bytes(span_of(&found, sizeof(Invalidated))))
     return as_word("invalidated", _span(b"".join(learned))) if learned else b""
 
 
 def sweep_tag_metadata(Entries entries not None, int64_t budget_keys):
     """Checks about budget_keys keys and deletes those with invalidated tags. Returns True if the budget ran out."""
+    if entries.keeps_expired or entries.tag_sweep_done == entries.tags.version:
+        return False
+    if 0 < entries.tag_sweep_due_ms - entries.now_ms < REST_MS_MAX and not _waits_for_sweep(entries):
+        return False
+    return _sweep(entries, budget_keys, not entries.replica_mode)
+
+
+# Begins or continues a sweep. Returns 1 if the budget ran out.
+cdef bint _sweep(Entries entries, int64_t budget_keys, bint deletes) except -1:
     cdef Entry *found[GATHER_MAX]
     cdef Database *database
     cdef uint32_t count, index
-    if entries.keeps_expired:
-        return False
-    if entries.tag_sweep_done == entries.tags.version or 0 < entries.tag_sweep_due_ms - entries.now_ms < REST_MS_MAX:
-        return False
     if entries.tag_sweep_target == 0:
         entries.tag_sweep_begun_ms = entries.now_ms
         entries.tag_sweep_target = entries.tags.version
         entries.tag_sweep_database = 0
         entries.tag_sweep_cursor = 0
-    while entries.tag_sweep_database < entries.shown_count:  # keys of slots being imported are deleted by the sending shard
-        if budget_keys <= 0:
-            return True
+    while entries.tag_sweep_database < entries.database_count:
         database = entries.databases[entries.tag_sweep_database]
-        if database != NULL and database.tag_metadata != NULL:
+        if _tagged_count(entries, entries.tag_sweep_database) > 0:
+            if budget_keys <= 0:
+                return True
             count = members_walk(database.tag_metadata, &entries.tag_sweep_cursor, found)
             for index in range(count):
-                _visit(entries, database, found[index])
+                # Keys of slots being imported are deleted by the sending shard.
+                _visit(entries, database, found[index], deletes and database.number < entries.shown_count)
             budget_keys -= count + 1
         else:
             entries.tag_sweep_cursor = 0
@@ -296,20 +374,14 @@ def sweep_tag_metadata(Entries entries not None, int64_t budget_keys):
     return False
 
 
-cdef int _visit(Entries entries, Database *database, Entry *kept) except -1:
+cdef int _visit(Entries entries, Database *database, Entry *kept, bint deletes) except -1:
     cdef TagMetadata tag_meta
     cdef Key key
-    cdef int state
-    if not tag_meta_read(entry_run(kept), &tag_meta) or tag_meta.tag_count == 0 or tag_meta.version >= entries.tag_sweep_target:
+    if not tag_meta_read(entry_run(kept), &tag_meta):
         return 0
-    state = tag_meta_state(&entries.tags, &tag_meta, entries.now_ms)
-    if state == TAG_META_GONE:
-        if not entries.replica_mode:
-            key = entries.locate(entry_key(kept))
-            entries.find_key(database.number, &key)
-        return 0
-    if state == TAG_META_STALE and not 0 <= tag_meta.fresh_until_ms < entries.now_ms:
-        tag_meta.fresh_until_ms = 0
-    tag_meta.version = entries.tag_sweep_target
-    memcpy(entry_mutable_bytes(kept), &tag_meta, <size_t> tag_meta_bytes(&tag_meta).len_bytes)
+    if _renew(entries, &tag_meta, entries.tag_sweep_target):
+        memcpy(entry_mutable_bytes(kept), &tag_meta, TAG_META_HEAD_BYTES)
+    elif deletes:
+        key = entries.locate(entry_key(kept))
+        entries.find_key(database.number, &key)
     return 0

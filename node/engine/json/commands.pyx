@@ -25,7 +25,7 @@ from node.engine.json.request cimport (
 from node.engine.json.text cimport double_of, put_scalar, refuse_depth, refuse_size
 from node.engine.memory.buf cimport Buf, buf_append, buf_reserve
 from node.engine.memory.checkpoints cimport CHECK_WORK, ITEM_WORK, LOOKUP_WORK, checkpoint, checkpoint_quietly
-from node.engine.memory.entry cimport TYPE_JSON, entry_type
+from node.engine.memory.entry cimport TYPE_JSON, Entry, entry_type
 from node.engine.memory.span cimport Span, int64_to_bytes, span_bytes, span_is, span_of, span_to_int64
 from node.engine.memory.table cimport __builtin_prefetch
 from node.engine.requests.registry cimport Registry
@@ -102,6 +102,11 @@ cdef bint _find(Session s, Request r, int index, int purpose) except -1:
         r.entry = s.keyspace.find(s.database, &r.key)
     else:
         r.entry = s.keyspace.peek(s.database, &r.key) if s.no_touch else s.keyspace.read(s.database, &r.key)
+    return _open_document(r)
+
+
+# Points the request at the document of its entry. 0: there is no entry.
+cdef bint _open_document(Request r) except -1:
     r.document = NULL
     if r.entry == NULL:
         return False
@@ -251,24 +256,31 @@ cdef int _reply_text(Session s, Request r, const uint8_t *value) except -1:
 
 
 cdef int _mget(Session s, Request r) except -1:
+    cdef Entry *copy
     cdef int index
     _compile(s, r, s.argc - 1)
     s.reply_array(s.argc - 2)
     for index in range(1, s.argc - 1):
-        if not _find(s, r, index, READ):
-            s.reply_null()
-        elif r.path.legacy:
-            _select(r, READ)
-            if r.path.count:
-                _reply_text(s, r, r.document + match_at(r.path, 0).at)
-            else:
-                s.reply_null()
-        else:
-            begin_get(r, s.argv + s.argc - 1, 1)
-            while get_some(r):
-                pass
-            s.reply_bulk(_filled(&r.printer.out))
+        r.key = s.key_at(index)
+        r.entry = s.keyspace.read_briefly(s.database, &r.key, not s.no_touch, &copy)
+        try:
+            _reply_one_of_many(s, r)
+        finally:
+            if copy != NULL:
+                s.keyspace.free_copy(copy)
     return 0
+
+
+cdef int _reply_one_of_many(Session s, Request r) except -1:
+    if not _open_document(r):
+        return s.reply_null()
+    if r.path.legacy:
+        _select(r, READ)
+        return _reply_text(s, r, r.document + match_at(r.path, 0).at) if r.path.count else s.reply_null()
+    begin_get(r, s.argv + s.argc - 1, 1)
+    while get_some(r):
+        pass
+    return s.reply_bulk(_filled(&r.printer.out))
 
 
 # --- setting and deleting --------------------------------------------------------------------------------

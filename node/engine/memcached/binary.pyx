@@ -451,6 +451,8 @@ cdef bint _has_other_cas(MemcachedSession s, Key *key, Entry **entry) except -1:
 cdef int _delete(MemcachedSession s) except -1:
     cdef Key key = s.key_at(1)
     cdef Entry *entry = s.keyspace.find(s.database, &key) if s.request.number != 0 else s.keyspace.find_key(s.database, &key)
+    if entry == NULL:
+        s.keyspace.remove(s.database, &key)  # ends a lease
     if entry == NULL or entry_type(entry) != TYPE_STRING:
         s.shared.counters.delete_misses += 1
         return _fail(s, KEY_NOT_FOUND)

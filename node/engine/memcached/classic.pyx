@@ -391,6 +391,8 @@ cdef int _touch(MemcachedSession s) except -1:
 cdef int _delete(MemcachedSession s) except -1:
     cdef Key key = s.key_at(1)
     cdef Entry *entry = s.keyspace.find_key(s.database, &key)
+    if entry == NULL:
+        s.keyspace.remove(s.database, &key)  # ends a lease
     if entry == NULL or entry_type(entry) != TYPE_STRING:
         s.shared.counters.delete_misses += 1
         return s.write_line(b"NOT_FOUND")

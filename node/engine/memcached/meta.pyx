@@ -425,6 +425,8 @@ cdef int _mdelete(MemcachedSession s) except -1:
     cdef Key key = s.key_at(1)
     cdef Entry *entry = s.keyspace.find(s.database, &key)
     cdef int64_t expire_ms
+    if entry == NULL:
+        s.keyspace.remove(s.database, &key)  # ends a lease
     if entry == NULL or entry_type(entry) != TYPE_STRING:
         s.shared.counters.delete_misses += 1
         return _write_code(s, b"NF")

@@ -22,7 +22,7 @@ cdef class Frame:
     cdef readonly Session session  # runs the commands; its `out` holds the last reply
     cdef Session caller  # None while the frame is not in use
     cdef bint read_only  # commands that write are refused
-    cdef bint past_limit  # memory was over its limit when the frame was entered
+    cdef bint past_limit  # memory was over its limit when the frame was entered, and nothing could be evicted
     cdef bint allow_past_limit
     cdef bint any_slots  # keys may belong to slots other than the caller's
     cdef int slot  # cluster mode: the slot of the caller's keys; ANY_SLOT if it named none

@@ -16,7 +16,6 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from cpython.object cimport PyObject
 from libc.stdint cimport int64_t, uint32_t
 
-from node.engine.data.evictable cimport exceeds
 from node.engine.memory.buf cimport buf_free
 from node.engine.requests.authorization cimport forbids_called
 from node.engine.requests.call cimport EFFECTS_OPEN, EFFECTS_PENDING, EFFECTS_SINGLE
@@ -67,7 +66,7 @@ cdef class Frame:
         if engine.cluster and caller.first_key_index > 0:
             self.slot = <int> caller.first_key.slot
         self.wrote = False
-        self.past_limit = exceeds(session.keyspace.used_bytes(), engine.evictor.limit_bytes)
+        self.past_limit = engine.evictor.refuses_writes()
         session.database = caller.database
         session.key_prefix = None if caller.key_prefix is None else caller.key_prefix.for_called()
         session.resp = 2

@@ -5,6 +5,7 @@
     SET report ... LEASE token      stores the value, unless the lease was lost
 
 A lease is lost when it expires, or when any client changes or deletes the key, because the holder's data may then be outdated.
+A deletion or a flush counts even if the key is missing, as it usually is during a lease.
 The stored value counts as written when the lease was granted, so a tag invalidated since then also invalidates the value.
 
 Leases exist only in the primary's memory. A failover costs at most one more recomputation.
@@ -45,6 +46,7 @@ cdef class Leases:
         lease.watch = Watch(self.engine)
         lease.watch.add(database, key)
         self.held[place] = lease
+        self.engine.keyspace.on_nothing_removed = self._end_on_missing
         return lease.token
 
     cdef Lease give_back(self, int database, bytes key, bytes token):
@@ -60,7 +62,19 @@ cdef class Leases:
         cdef Lease lease = self.held.pop((database, key), None)
         if lease is not None:
             lease.watch.forget()
+            if not self.held:
+                self.engine.keyspace.on_nothing_removed = None
         return 0
+
+    def _end_on_missing(self, int database, bytes key):
+        self.end(database, key)
+
+    def end_all(self, int database, bytes prefix=b""):
+        """Ends the leases of a database (-1: all) whose keys begin with `prefix`."""
+        cdef Lease lease
+        for (number, key), lease in self.held.items():
+            if (database < 0 or number == database) and key.startswith(prefix):
+                lease.watch.broken = True  # `_tidy` drops it
 
     cdef int _tidy(self) except -1:
         """Drops a few of the oldest leases if they have ended, so that abandoned leases do not use up memory."""

@@ -35,7 +35,7 @@ cdef class Transaction:
 
 cdef class Watch:
     cdef Engine engine
-    cdef dict places  # (database, key) -> whether the key exists
+    cdef dict places  # (database, key) -> 0 if the key does not exist, else 1 and its fields with a TTL
     cdef Py_ssize_t name_bytes  # total length of the key names
     cdef public bint broken  # a watched key has changed
 

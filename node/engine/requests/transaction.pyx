@@ -5,11 +5,15 @@ Source: https://redis.io/docs/latest/develop/interact/transactions/
 
 from libc.stdint cimport int64_t, uint32_t
 
+from node.engine.data.hashes cimport hash_count, hash_members
+from node.engine.data.keyspace cimport Key, Keyspace
 from node.engine.memory.checkpoints cimport checkpoint_quietly
+from node.engine.memory.entry cimport ENCODING_OBJECT, TYPE_HASH, Entry, entry_encoding, entry_type
 from node.engine.requests.call cimport EFFECTS_PENDING, Call
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.registry cimport FLAG_DENYOOM, FLAG_LOADING, FLAG_MAY_REPLICATE, FLAG_STALE, FLAG_WRITE, Command
-from node.engine.memory.span cimport Span, span_to_int64
+from node.engine.memory.span cimport Span, span_of, span_to_int64
+from node.engine.structures.members cimport Members, members_count
 
 cdef enum:
     COMMAND_WORK = 16384  # more than most commands cost, so that slow ones without checkpoints cannot add up unnoticed
@@ -91,12 +95,24 @@ cdef class Transaction:
         return 0
 
 
+# 0 for a missing key. Otherwise 1, plus the number of live fields that have a TTL.
+cdef int64_t _expirable_count(Keyspace keyspace, int database, bytes name) except -1:
+    cdef Key key = keyspace.locate(span_of(<const char *> name, len(name)))
+    cdef Entry *entry = keyspace.find_key(database, &key)
+    cdef Members *fields
+    cdef int64_t live_count
+    if entry == NULL or entry_type(entry) != TYPE_HASH or entry_encoding(entry) != ENCODING_OBJECT:
+        return entry != NULL
+    fields, live_count = hash_members(entry), hash_count(keyspace, entry)
+    return 0 if live_count == 0 else 1 + fields.expiry_count - (members_count(fields) - live_count)
+
+
 cdef class Watch:
     """The keys that one client watches. The engine indexes the watch by each key, and breaks it when one changes.
 
-    `places` records whether each (database, key) exists. A key that existed and has since expired counts as changed, even if no
-    command touched it. Deleting a key that did not exist is not a change. While the watch is unbroken, a key can only have
-    disappeared by expiring.
+    `places` records how much of each (database, key) can expire (`_expirable_count`). A key or field that has since expired counts
+    as a change, even if no command touched it. Deleting a key that did not exist is not a change. While the watch is unbroken,
+    only expiry can have lowered that number.
     """
 
     def __cinit__(self, Engine engine not None):
@@ -112,7 +128,7 @@ cdef class Watch:
         if place not in self.places:
             self.name_bytes += len(key)
             self.engine.watched.setdefault(place, []).append(self)
-            self.places[place] = self.engine.keyspace.exists(database, key)
+            self.places[place] = _expirable_count(self.engine.keyspace, database, key)
         return 0
 
     def touch(self, tuple place, bint there, bint changed):
@@ -124,7 +140,7 @@ cdef class Watch:
             changed: the write counts as a change, provided that the key existed before or exists now.
         """
         if not changed:
-            self.places[place] = there  # BITFIELD can create a key without signalling a change
+            self.places[place] = (self.places[place] or 1) if there else 0  # BITFIELD can create a key without signalling a change
         elif there or self.places[place]:
             self.broken = True
 
@@ -134,7 +150,7 @@ cdef class Watch:
         keyspace = self.engine.keyspace
         if not self.broken:
             self.broken = any(
-                there and not keyspace.exists(database, key) for (database, key), there in self.places.items()
+                count and _expirable_count(keyspace, database, key) < count for (database, key), count in self.places.items()
             )
         return self.broken
 

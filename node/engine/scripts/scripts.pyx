@@ -9,7 +9,6 @@ Replicas receive the effects of those commands as one transaction. They never re
 from cpython.object cimport PyObject
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 
-from node.engine.data.evictable cimport exceeds
 from node.engine.data.keyspace cimport Keyspace
 from node.engine.memory.buf cimport buf_free
 from node.engine.memory.checkpoints cimport CHECK_WORK, checkpoint
@@ -502,7 +501,7 @@ cdef class Scripts:
                 return engine.write_refusal
             if read_only:
                 return b"ERR Can not execute a script with write flag using *_ro command."
-            if not flags & SCRIPT_ALLOW_OOM and exceeds(engine.keyspace.used_bytes(), engine.evictor.limit_bytes):
+            if not flags & SCRIPT_ALLOW_OOM and engine.evictor.refuses_writes():
                 return b"OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'"
         return None
 

@@ -29,6 +29,7 @@ cdef class Index:
     cdef uint32_t backfill_slot
     cdef int backfill_stage
     cdef uint32_t backfill_position
+    cdef int64_t pinned_bytes  # with tiering: of the values that the backfill has tied to RAM
     cdef object prefetch  # reads the cold values of the bucket there (tiering/tier.pyx); None: no read is running
 
     # Indexes all writes so far and, unless `partial`, completes the backfill. 0: the budget ran out first.

@@ -7,6 +7,9 @@ of a search. So a search sees all earlier writes. A long text is indexed in step
 The backfill walks the slots and marks the keys that have no document. It runs for a new index, after the database was flushed or
 replaced, and again from the slot of a key that could not be indexed for lack of memory.
 
+With tiering, a value that has a document stays in RAM. The backfill stops before such values fill it (tiering/pin_budget.pyx), and
+until it can go on, searches report that the index is incomplete.
+
 In cluster mode an index also covers the hidden stages of its database (data/hidden_databases.py). Arriving slots are therefore indexed
 before they are served, and shifting a slot between stages costs nothing. A name has one document: that of the served key, else of
 the arrived one, else of the arriving one.
@@ -31,7 +34,7 @@ from node.engine.search.documents cimport (
 )
 from node.engine.search.number_types cimport NUMBER_FLOAT32, as_float32
 from node.engine.data.entries cimport SPILL_DONE, Key, KeyIndexer
-from node.engine.memory.entry cimport ENTRY_TAGGED, TYPE_HASH, TYPE_JSON, entry_expiry_ms, entry_key, entry_type, is_cold
+from node.engine.memory.entry cimport ENTRY_TAGGED, TYPE_HASH, TYPE_JSON, entry_cold, entry_expiry_ms, entry_key, entry_type, is_cold
 from node.engine.data.evictor cimport EVICT_NOTHING
 from node.engine.data.hashes cimport hash_count, hash_get, hash_members
 from node.engine.memory.hashing cimport SLOT_COUNT
@@ -343,9 +346,11 @@ cdef int _mark_bucket(Index index, int number, uint32_t slot, uint32_t *position
 
 
 # Brings back the values of the backfill's next bucket that went to disk before the index existed. 0: they are still being read.
+# Raises CommandError if the bucket's values do not fit.
 cdef bint _warm_bucket(Index index, int number, int64_t *budget_ns) except -1:
     cdef uint64_t words[GATHER_MAX]
     cdef uint32_t slot = index.backfill_slot, count = 0, at, after
+    cdef int64_t wanted_bytes = 0
     cdef list names = []
     cdef Entry *entry
     cdef bytes name
@@ -355,6 +360,19 @@ cdef bint _warm_bucket(Index index, int number, int64_t *budget_ns) except -1:
         entry = word_entry(words[at])
         if word_is_cold(words[at]) and _covers(index, entry):
             names.append(span_bytes(entry_key(entry)))
+            wanted_bytes += entry_cold(entry).record_bytes
+        elif _covers(index, entry) and index.documents.find(entry_key(entry)) == NULL:
+            wanted_bytes += <int64_t> index.keyspace.entry_held_bytes(entry)
+    if wanted_bytes > 0 and index.prefetch is None:
+        allowed = (<object> index.keyspace.tier).may_pin(wanted_bytes, index.pinned_bytes)
+        if allowed is None:
+            budget_ns[0] -= FETCH_NS
+            return False
+        if not allowed:
+            raise CommandError(
+                "OOM the index is incomplete: its values must stay in RAM, and do not fit. Raise 'maxmemory', or drop the index"
+            )
+        index.pinned_bytes += wanted_bytes
     if names:
         if index.prefetch is None or not index.prefetch.includes(number, names):
             index.prefetch = (<object> index.keyspace.tier).prefetch(number, names)
@@ -466,7 +484,9 @@ cdef class _Indexer(KeyIndexer):
         cdef Index index = self.first
         while index is not None:
             if database % index.keyspace.shown_count == index.database and _covers(index, entry):
-                return True
+                # A value that the backfill has yet to reach may move, or a new index would pin all of the RAM at once.
+                if index.backfill_slot == SLOT_COUNT or (index.documents is not None and index.documents.find(entry_key(entry)) != NULL):
+                    return True
             index = index.next
         return False
 
@@ -526,7 +546,7 @@ cdef class _Indexer(KeyIndexer):
             index.documents.next_condemned = self.condemned
             self.condemned = index.documents
             index.documents = None
-        index.prefetch = None
+        index.prefetch, index.pinned_bytes = None, 0
         _backfill_from(index, 0)
 
     cdef bint catch_up(self, bint may_throttle) except -1:
@@ -680,7 +700,7 @@ cdef class Index:
             progress.any_key = True
             try:
                 self.make_current(False, &budget_ns)
-            except CommandError:  # the disk does not answer. The figures show that the backfill is incomplete
+            except CommandError:  # the disk does not answer, or RAM is short. The figures show that the backfill is incomplete
                 return
 
     def graph_piece(self, int field, uint32_t id):

@@ -15,10 +15,13 @@ cdef enum:
     SWEEP_SOON = 1
     SWEEP_NEVER = -1
 
-# One numbered database. 512 KiB of address space, of which only touched pages cost memory.
+# One numbered database. 580 KiB of address space, of which only touched pages cost memory.
 cdef struct Database:
     Table table[SLOT_COUNT]
     uint32_t group_count[GROUP_COUNT]  # entries in 64 neighbouring slots
+    # Entries that have an expiry, in each slot and group. The volatile-* policies sample by them.
+    uint32_t slot_expiry_count[SLOT_COUNT]
+    uint32_t group_expiry_count[GROUP_COUNT]
     int64_t group_expiry_ms[GROUP_COUNT]  # lower bound on the expiry times in each group; 0: no entry has an expiry
     int64_t count
     int64_t expiry_count  # entries that have an expiry
@@ -33,6 +36,12 @@ cdef struct Database:
     uint64_t pinned_bytes  # size of the tables at the flush, if snapshots were reading the database
     uint32_t free_slot
     uint32_t free_position
+
+
+cdef inline void database_count_expiries(Database *database, uint32_t slot, int64_t change) noexcept nogil:
+    database.expiry_count += change
+    database.slot_expiry_count[slot] += <uint32_t> change
+    database.group_expiry_count[slot // GROUP_SLOTS] += <uint32_t> change
 
 
 cdef Database *database_new(int number) noexcept nogil  # NULL: no memory

@@ -1,7 +1,7 @@
-"""One numbered database: 16,384 slot tables in 512 KiB of address space, of which only touched pages cost memory.
+"""One numbered database: 16,384 slot tables in 580 KiB of address space, of which only touched pages cost memory.
 
 Counters answer common questions without a walk. They hold the number of entries in total, per slot (in the slot's table) and per
-group of 64 slots, the number of entries with an expiry, and a lower bound on the expiry times in each group.
+group of 64 slots, the same three for the entries with an expiry, and a lower bound on the expiry times in each group.
 This module does not read values. It does keep a separate table of the names of large hashes with expiring fields. Each name's
 expiry is the earliest time at which one of those fields can expire (data/field_expiry.pyx).
 """

@@ -53,6 +53,7 @@ cdef struct Heat:
     int64_t small_count  # entries in the small queue
     uint32_t *ghosts  # owned: fingerprint << 16 | tick, in sets of 4; NULL until something was evicted
     uint64_t ghost_sets  # a power of two
+    int64_t ghost_life  # in joins: the number of evictable entries, in all databases, at the last eviction
 
 
 cdef void heat_set_clock(Heat *heat, int64_t now_ms) noexcept nogil

@@ -167,6 +167,11 @@ cdef uint32_t heat_age(const Heat *heat, const Entry *entry) noexcept nogil:
     return (heat.tick - entry_recency(entry)) & QUEUE_TICKS
 
 
+cdef inline void _keep_pace(Heat *heat, int64_t live_count) noexcept nogil:
+    while live_count >> (heat.tick_shift + 16):
+        heat.tick_shift += 1
+
+
 cdef void heat_begin(Heat *heat, Entry *entry, uint64_t hash, int64_t live_count) noexcept nogil:
     cdef bint main = False
     if heat.kind == HEAT_CLOCK:
@@ -174,14 +179,13 @@ cdef void heat_begin(Heat *heat, Entry *entry, uint64_t hash, int64_t live_count
     elif heat.kind == HEAT_FREQUENCY:
         entry_set_recency(entry, heat.minute << 8 | FREQUENCY_NEW)
     else:
-        while live_count >> (heat.tick_shift + 16):
-            heat.tick_shift += 1
+        _keep_pace(heat, live_count)
         if heat.kind == HEAT_TURNOVER:
             _count_join(heat, TICKS_24)
             entry_set_recency(entry, heat.tick)
             return
         if heat.ghosts != NULL:
-            main = _recall(heat, hash, live_count)
+            main = _recall(heat, hash)
         if not main:
             heat.small_count += 1
         heat_join(heat, entry, main)
@@ -197,7 +201,7 @@ cdef inline uint32_t _ghost_mark(uint64_t hash) noexcept nogil:
     return <uint32_t> (hash >> 48) | 1
 
 
-cdef bint _recall(Heat *heat, uint64_t hash, int64_t live_count) noexcept nogil:
+cdef bint _recall(Heat *heat, uint64_t hash) noexcept nogil:
     cdef uint32_t *ways = _ghost_set(heat, hash)
     cdef uint32_t age
     cdef int way
@@ -205,7 +209,7 @@ cdef bint _recall(Heat *heat, uint64_t hash, int64_t live_count) noexcept nogil:
         if ways[way] >> 16 == _ghost_mark(hash):
             age = (heat.tick - ways[way]) & 0xFFFF
             ways[way] = 0
-            return <uint64_t> age << heat.tick_shift <= <uint64_t> live_count
+            return <uint64_t> age << heat.tick_shift <= <uint64_t> heat.ghost_life
     return False
 
 
@@ -216,6 +220,8 @@ cdef void heat_remember(Heat *heat, uint64_t hash, int64_t live_count) noexcept 
     cdef int way
     cdef int chosen = 0
     cdef uint64_t sets = 16
+    heat.ghost_life = live_count
+    _keep_pace(heat, live_count)
     if heat.ghosts == NULL or heat.ghost_sets * GHOST_WAYS < <uint64_t> live_count // 2:
         while sets * GHOST_WAYS < <uint64_t> live_count:
             sets *= 2

@@ -9,6 +9,7 @@ cdef enum:
     TAGS_MAX = 64  # per key
     TAG_META_HEAD_BYTES = 16
     TAG_META_BYTES_MAX = 528
+    GENERATION_TAGS = 131072  # a table of 6 MB; the last doubling takes 1 ms
 
 # A key's tag metadata, stored apart from its entry. Memory, files and messages all use these bytes, up to the last tag.
 cdef struct TagMetadata:
@@ -44,6 +45,8 @@ cdef struct Tags:
 cdef uint64_t tag_of(Span name) noexcept nogil  # returns the tag's fingerprint, which is never 0
 cdef bint tags_invalidate(Tags *tags, uint64_t tag, uint64_t gone, uint64_t stale) noexcept nogil  # 0: no memory
 cdef Invalidated tags_find(const Tags *tags, uint64_t tag) noexcept nogil  # `gone` and `stale` are 0 if the tag was not invalidated
+# Discards the former generation. Keys that were written or renewed before its last version count as deleted from now on.
+cdef void tags_discard_former(Tags *tags) noexcept nogil
 cdef void tags_free(Tags *tags) noexcept nogil
 
 cdef int tag_meta_state(const Tags *tags, const TagMetadata *tag_meta, int64_t now_ms) noexcept nogil

@@ -11,9 +11,9 @@ Storage. Each database has a table of tag metadata by key name, and a bit in the
 pay nothing. A tag is stored as a 64-bit fingerprint. It is the same in every process and release, because metadata is saved and
 replicated. If two tags collided, invalidating one would also invalidate the other's keys, which costs a cache only a few misses.
 
-Invalidations. Only invalidated tags are recorded, in a table of up to GENERATION_TAGS. When that table is full, it replaces the
-former table, whose contents are discarded. By then the background sweep has normally given all remaining metadata a later version.
-A key that the sweep has missed is below `floor` and counts as deleted, so discarding an invalidation never revives a key.
+Invalidations. Only invalidated tags are recorded, in a table of GENERATION_TAGS. When that table is full, it replaces the former
+table, whose contents are discarded. That waits until the sweep has given all live keys a later version (data/tag_metadata.pyx).
+The other keys are below `floor` and count as deleted, so discarding an invalidation never revives a key.
 
 Rejected: a set of key names per tag (invalidation would take time in proportion to the keys, and every write of a tagged key would
 update each of its tags); the version in the entry (every access to any key would have to work out where its value begins).
@@ -28,7 +28,6 @@ from node.engine.structures.members cimport Members, members_find, members_new, 
 
 cdef enum:
     FIRST_ROOM = 64
-    GENERATION_TAGS = 131072  # a table of 6 MB; the last doubling takes 1 ms
 
 
 cdef uint64_t tag_of(Span name) noexcept nogil:
@@ -85,9 +84,7 @@ cdef bint tags_invalidate(Tags *tags, uint64_t tag, uint64_t gone, uint64_t stal
         return False
     place = _place(present, tag)
     if place.tag == 0:
-        if present.count >= GENERATION_TAGS:
-            free(tags.former.place)
-            tags.floor = max(tags.floor, tags.former.last)
+        if present.count >= GENERATION_TAGS and tags.former.room == 0:
             tags.former = present[0]
             memset(present, 0, sizeof(Generation))
         if 2 * (present.count + 1) > present.room and not _grow(present):
@@ -100,6 +97,12 @@ cdef bint tags_invalidate(Tags *tags, uint64_t tag, uint64_t gone, uint64_t stal
     present.last = max(present.last, max(gone, stale))
     tags.version = max(tags.version, present.last)
     return True
+
+
+cdef void tags_discard_former(Tags *tags) noexcept nogil:
+    tags.floor = max(tags.floor, tags.former.last)
+    free(tags.former.place)
+    memset(&tags.former, 0, sizeof(Generation))
 
 
 cdef void tags_free(Tags *tags) noexcept nogil:

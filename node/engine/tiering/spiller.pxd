@@ -1,6 +1,7 @@
 # Chooses values and moves them to disk.
-from libc.stdint cimport int64_t, uint32_t, uint64_t
+from libc.stdint cimport int64_t, uint64_t
 
+from node.engine.data.key_sampler cimport KeySampler
 from node.engine.data.keyspace cimport Key, Keyspace
 from node.engine.memory.buf cimport Buf
 from node.engine.memory.entry cimport Entry
@@ -8,6 +9,7 @@ from node.engine.tiering.value_log cimport ValueLog
 
 cdef enum:
     SAMPLE_COUNT = 32
+    HAND_COUNT = 16
     UNKNOWN_BYTES = -1
 
 cdef struct Candidate:
@@ -25,19 +27,17 @@ cdef class Spiller:
     cdef Keyspace _keyspace
     cdef ValueLog _log
     cdef Buf _record
-    cdef Candidate _sample[SAMPLE_COUNT]
+    cdef Candidate _sample[SAMPLE_COUNT + HAND_COUNT]
     cdef int _sample_count
-    cdef int _place
-    cdef uint32_t _slot
-    cdef uint32_t _position
+    cdef KeySampler _sampler
     cdef int64_t _swept_count
     cdef int64_t _swept_bytes
 
     cdef bint may_move(self, Keyspace keyspace, int place, Entry *entry) noexcept
     cdef int spill_key(self, Keyspace keyspace, int place, Key *key) except -1  # `may_move` must hold. Returns SPILL_*
-    cdef int sweep(self, int64_t bucket_count) except -1  # samples up to this many buckets, and returns the number of candidates
+    cdef int sweep(self, int64_t key_count) except -1  # looks at up to this many keys, and returns the number of candidates
     cdef int spill_coldest(self) except -1  # of the sample just taken. Returns SPILL_*
     cdef int spill_all(self) except -1
     cdef void forget_sweep(self) noexcept
-    cdef int _sample_bucket(self) except -1
-    cdef void _next_slot(self) noexcept
+    cdef void _begin_sweep(self) noexcept
+    cdef void _consider(self, int count) noexcept

@@ -1,23 +1,22 @@
 """Chooses the values that move to disk, by the statistics of the eviction policy.
 
-Most entries of a tiered node are cold, so random samples would mostly find nothing. Instead, a sweep goes round the tables, and skips
-cold entries by a bit in their words, without reading them. Of each 32 candidates, the coldest four move. The order of a table is that
-of a keyed hash, so neighbours are as good as a random sample.
+A sweep is one lap of a sampler over all keys (data/key_sampler.pyx). Most entries of a tiered node are cold, and the sweep skips them
+by a bit in their words, without reading them. Of each 32 candidates, the coldest four move.
 
 The `volatile-*` policies limit only what is evicted: any value may move. A policy without statistics moves the least recently used.
 """
 
-from libc.stdint cimport UINT64_MAX
+from libc.stdint cimport INT64_MAX, UINT64_MAX, uint32_t
 
 from node.engine.data.entries cimport SPILL_DONE, SPILL_IMPOSSIBLE
+from node.engine.data.key_sampler cimport Sampled
 from node.engine.memory.buf cimport buf_free, buf_reserve
 from node.engine.memory.entry cimport (
     TYPE_HASH, TYPE_JSON, TYPE_STRING, ColdWord, entry_key, entry_recency, entry_set_recency, entry_string_bytes, entry_type,
 )
-from node.engine.memory.hashing cimport SLOT_COUNT
 from node.engine.memory.span cimport span_of
-from node.engine.memory.table cimport GATHER_MAX, __builtin_prefetch, table_find, table_gather, word_entry, word_is_cold
-from node.engine.structures.database cimport GROUP_SLOTS, Database, database_forget_fields
+from node.engine.memory.table cimport __builtin_prefetch, table_find, word_entry, word_is_cold
+from node.engine.structures.database cimport Database, database_forget_fields
 from node.engine.structures.recency cimport (
     HEAT_CLOCK, HEAT_FREQUENCY, HEAT_QUEUE, QUEUE_USE, QUEUE_USES, Heat, heat_age, heat_frequency,
 )
@@ -40,17 +39,10 @@ cdef uint64_t _coldness(Heat *heat, const Entry *entry) noexcept:
     return ((heat.clock if heat.kind == HEAT_CLOCK else heat.tick) - entry_recency(entry)) & 0xFFFFFF
 
 
-cdef int64_t _entry_count(Keyspace keyspace) noexcept:
-    cdef int64_t count = 0
-    cdef int place
-    for place in range(2 * keyspace.database_count):
-        count += keyspace.count(place)
-    return count
-
-
 cdef class Spiller:
     def __cinit__(self, Keyspace keyspace not None, ValueLog log not None):
         self._keyspace, self._log = keyspace, log
+        self._sampler = KeySampler(keyspace, 0, 2 * keyspace.database_count, False, HAND_COUNT)
         self.value_bytes_min = VALUE_BYTES_MIN
         self.movable_bytes = UNKNOWN_BYTES
 
@@ -99,63 +91,46 @@ cdef class Spiller:
 
     cdef void forget_sweep(self) noexcept:
         self.movable_bytes = UNKNOWN_BYTES
-        self._swept_count = self._swept_bytes = 0
+        self._begin_sweep()
 
-    cdef int sweep(self, int64_t bucket_count) except -1:
-        cdef int64_t total = _entry_count(self._keyspace), seen = 0, found
+    cdef void _begin_sweep(self) noexcept:
+        self._swept_count = self._swept_bytes = 0
+        self._sampler.restart()
+
+    cdef int sweep(self, int64_t key_count) except -1:
+        cdef int64_t count, seen = 0
         self._sample_count = 0
-        if total == 0:
-            self.movable_bytes = 0
-        while self._sample_count < SAMPLE_COUNT and seen < total and bucket_count > 0:
-            found = self._sample_bucket()
-            bucket_count -= 1
-            seen += found
-            self._swept_count += found
-            if self._swept_count >= total:
+        while self._sample_count < SAMPLE_COUNT and seen < key_count:
+            count = self._sampler.take(0)
+            key_count = min(key_count, self._sampler.key_count)
+            count = max(min(count, self._sampler.key_count - self._swept_count), <int64_t> 0)  # no key counts twice in a sweep
+            self._consider(<int> count)
+            seen += count
+            self._swept_count += count
+            if self._swept_count >= self._sampler.key_count:
                 self.movable_bytes = max(self._swept_bytes, <int64_t> 0)
-                self._swept_count = self._swept_bytes = 0
+                self._begin_sweep()
         return self._sample_count
 
-    # Advances to the next table with entries. There must be one.
-    cdef void _next_slot(self) noexcept:
-        cdef Database *database
-        while True:
-            database = self._keyspace.databases[self._place]
-            if database == NULL or database.count == 0 or self._slot >= SLOT_COUNT:
-                self._place, self._slot = (self._place + 1) % (2 * self._keyspace.database_count), 0
-            elif database.group_count[self._slot // GROUP_SLOTS] == 0:
-                self._slot = (self._slot // GROUP_SLOTS + 1) * GROUP_SLOTS
-            elif database.table[self._slot].root.count == 0:
-                self._slot += 1
-            else:
-                return
-            self._position = 0
-
-    # Returns the number of entries in the bucket.
-    cdef int _sample_bucket(self) except -1:
+    # Adds the sampler's first keys to the candidates, if their values can move.
+    cdef void _consider(self, int count) noexcept:
         cdef Keyspace keyspace = self._keyspace
-        cdef uint64_t words[GATHER_MAX]
-        cdef uint32_t count, index
+        cdef Sampled *found = self._sampler.found
         cdef Entry *entry
-        self._next_slot()
-        count = table_gather(&keyspace.databases[self._place].table[self._slot], self._position, words, GATHER_MAX, &self._position)
-        self._slot += self._position == 0
-        count = min(count, <uint32_t> GATHER_MAX)
+        cdef int index, place
         for index in range(count):
-            if not word_is_cold(words[index]):
-                __builtin_prefetch(word_entry(words[index]))
+            if not word_is_cold(found[index].word):
+                __builtin_prefetch(word_entry(found[index].word))
         for index in range(count):
-            entry = word_entry(words[index])
-            if word_is_cold(words[index]) or not self.may_move(keyspace, self._place, entry):
+            entry, place = word_entry(found[index].word), found[index].place
+            if word_is_cold(found[index].word) or not self.may_move(keyspace, place, entry):
                 continue
             self._swept_bytes += movable_bytes(entry)
-            if self._sample_count < SAMPLE_COUNT:
-                # No client reads the databases of arriving slots, or the old copy during a full sync.
-                self._sample[self._sample_count] = Candidate(
-                    entry, self._place, UINT64_MAX if self._place >= keyspace.shown_count else _coldness(&keyspace.heat, entry)
-                )
-                self._sample_count += 1
-        return <int> count
+            # No client reads the databases of arriving slots, or the old copy during a full sync.
+            self._sample[self._sample_count] = Candidate(
+                entry, place, UINT64_MAX if place >= keyspace.shown_count else _coldness(&keyspace.heat, entry)
+            )
+            self._sample_count += 1
 
     cdef int spill_coldest(self) except -1:
         cdef int64_t began_bytes = self.spilled_bytes
@@ -192,8 +167,9 @@ cdef class Spiller:
     # Returns 1 if a value has moved.
     cdef int spill_all(self) except -1:
         cdef int64_t spilled_count = self.spilled_count
-        while self.sweep(1 << 40) > 0 and self.spill_coldest() == SPILL_DONE:
-            pass
+        self._begin_sweep()  # only a whole sweep shows that no value is left
+        while self.sweep(INT64_MAX) > 0 and self.spill_coldest() == SPILL_DONE:
+            self._begin_sweep()
         return self.spilled_count > spilled_count
 
 

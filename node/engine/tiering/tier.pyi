@@ -42,6 +42,7 @@ class Tier:
     def work_some(self) -> bool:
         """Does a slice of background work, and handles timeouts. True: call again."""
 
+    def may_pin(self, wanted_bytes: int, pinned_bytes: int) -> bool | None: ...
     def cold_bytes(self, keyspace: Keyspace, database: int, slot: int) -> int:
         """The bytes of one slot's values on disk. It visits every key of the slot."""
 

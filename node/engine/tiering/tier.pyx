@@ -8,7 +8,8 @@ runs as usual. So no command knows about the disk.
 
 A command may still meet a cold value: a script's undeclared key, the later keys of a long SORT, a value that has moved out again.
 `Entries.find` then calls `fetch`, which waits for the read. It halts at a checkpoint like any long command, so the lease is renewed.
-Where nothing can halt, as in a slot import, it gives up after half of the lease that is left.
+Where nothing can halt, as in a slot import, it gives up after half of the lease that is left. No value can move out during a command,
+so one that goes through many values gets copies once RAM is full (`Entries.read_briefly`).
 
 A failed read ahead of a command is ignored. The command's own lookup repeats it, and so has the only code for errors.
 
@@ -48,6 +49,7 @@ from node.engine.tiering.cold_values cimport ColdReader
 from node.engine.tiering.command_keys cimport add_keys, reads_values
 from node.engine.tiering.disk cimport Disk, monotonic_ms
 from node.engine.tiering.log_compaction cimport LogCompactor, cold_word
+from node.engine.tiering.pin_budget cimport PinBudget
 from node.engine.tiering.spiller cimport UNKNOWN_BYTES, Spiller
 from node.engine.tiering.value_log cimport (
     RECORD_DAMAGED, RECORD_GOOD, RECORD_MISSING, RECORD_UNREAD, STUCK_MS, LogCounters, Read, ValueLog, Verdict,
@@ -65,8 +67,8 @@ cdef enum:
     FETCHING_PARTS = 8  # the most that the reads ahead of commands may bring in at once
     OVERDRAFT_PARTS = 4  # how far reads may exceed the limit while no value can move out
     COPY_BYTES = 512  # one dead record is remembered for each of these in RAM
-    SWEPT_BUCKETS = 2048
-    SWEPT_BUCKETS_AT_FLOOR = 32
+    SWEPT_KEYS = 8192
+    SWEPT_KEYS_AT_FLOOR = 128
     SAMPLES_PER_COMMAND = 16
     WAITS_MAX = 4  # per command. A value may move out again, or move in the file, before its client runs
     FREED_ENTRIES = 500
@@ -117,6 +119,7 @@ cdef class Tier(BaseTier):
     cdef readonly ValueLog log
     cdef Spiller spiller
     cdef LogCompactor compactor
+    cdef PinBudget pin_budget
     cdef public bint has_damaged_copy
     cdef bint moves_all
     cdef dict fetching  # position -> Read, until `serve` has handled it
@@ -139,6 +142,7 @@ cdef class Tier(BaseTier):
         self.log = ValueLog(disk)
         self.spiller = Spiller(self.keyspace, self.log)
         self.compactor = LogCompactor(self.keyspace, self.log)
+        self.pin_budget = PinBudget(self.keyspace, self.spiller)
         self.fetching, self.fetched, self.room_waits, self.lost = {}, deque(), [], {}
         self.set_limit(limit_bytes)
         self.attach(self.keyspace)
@@ -376,7 +380,7 @@ cdef class Tier(BaseTier):
                 return read
         raise SilentDisk(b"IOERR the value is on the disk of tiering-dir, which does not answer", self.keyspace.changes)
 
-    cdef Entry *fetch(self, Entries entries, int database, Key *key) except? NULL:
+    cdef Entry *fetch(self, Entries entries, int database, Key *key, Entry **copy) except? NULL:
         cdef Entry *entry = entries.find_key(database, key)
         cdef Read read
         cdef uint64_t position, changes
@@ -384,7 +388,7 @@ cdef class Tier(BaseTier):
         cdef Span body
         cdef Verdict verdict
         while entry != NULL and is_cold(entry):
-            if self._is_overdrawn():
+            if copy == NULL and self._is_overdrawn():
                 raise UnreadableValue(b"OOM the value is on disk, and no other value can move there to make room for it", entries.changes)
             self.blocking_count += 1
             read = self._read_now(entry_cold(entry)[0], True)
@@ -396,6 +400,9 @@ cdef class Tier(BaseTier):
                     changes = entries.changes
                     reason = self._on_unreadable(entries, read, span_bytes(key.name), verdict)
                     raise UnreadableValue(b"IOERR " + (reason or DELETED).encode(), changes)
+                if copy != NULL and self._is_above(self.engine.evictor.limit_bytes):
+                    copy[0] = warm_twin(<Keyspace> entries, word_entry(word[0]), body)
+                    return copy[0]
                 self._bring_in(<Keyspace> entries, database, key, word, body)
             entry = entries.find_key(database, key)
         return entry
@@ -411,6 +418,23 @@ cdef class Tier(BaseTier):
 
     def prefetch(self, int database, list names not None):
         return Prefetch(self, database, names)
+
+    def may_pin(self, int64_t wanted_bytes, int64_t pinned_bytes):
+        """Whether the backfill of an index may tie more values to RAM. None: ask again.
+
+        Args:
+            wanted_bytes: their size.
+            pinned_bytes: the size of those that it has tied so far.
+        """
+        cdef int64_t limit_bytes = self.engine.evictor.limit_bytes
+        cdef int outcome
+        # A small index can be built even if keys fill the RAM. It costs no more than writing its values would.
+        if pinned_bytes + wanted_bytes <= limit_bytes // FLOOR_PARTS:
+            return True
+        if self.log.space.value_count == 0 and not self._is_above(self._target_bytes()):  # everything fits
+            return True
+        outcome = self.pin_budget.grant(wanted_bytes, limit_bytes)
+        return None if outcome == SPILL_LATER else outcome == SPILL_DONE
 
     cdef object cold_values(self, Entries entries, bint all_slots):
         return ColdReader(entries, self.log, all_slots and entries is self.keyspace, self._on_unreadable)
@@ -511,7 +535,7 @@ cdef class Tier(BaseTier):
     cdef int _spill(self) except -1:
         cdef Keyspace keyspace = self.keyspace
         cdef bint at_floor = self._is_at_floor()
-        cdef int count = self.spiller.sweep(SWEPT_BUCKETS_AT_FLOOR if at_floor else SWEPT_BUCKETS)
+        cdef int count = self.spiller.sweep(SWEPT_KEYS_AT_FLOOR if at_floor else SWEPT_KEYS)
         if self._is_at_floor() and (
             count == 0 or (self.engine.evictor.policy != EVICT_NOTHING and not keyspace.replica_mode and not keyspace.keeps_expired)
         ):
@@ -624,7 +648,7 @@ cdef class Tier(BaseTier):
                     wait.resume()
         if self._is_at_floor() and self.swept_changes != self.keyspace.changes:  # larger values may have taken the place of small ones
             self.swept_changes = self.keyspace.changes
-            self.spiller.sweep(SWEPT_BUCKETS)
+            self.spiller.sweep(SWEPT_KEYS)
         return self._work(TURN_US)
 
     # --- reporting ---------------------------------------------------------------------------------------

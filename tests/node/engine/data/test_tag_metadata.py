@@ -44,7 +44,7 @@ class Model:
         known = keys.get(key)
         match name:
             case b"SET" if b"KEEPTTL" in words and known is not None:
-                keys[key] = replace(known, large=False)
+                keys[key] = Known(known.tags)
             case b"SET":
                 keys[key] = Known(tags)
             case b"APPEND" | b"HSET":

@@ -1,0 +1,215 @@
+"""Samples that are even over keys, for eviction, tiering and statistics.
+
+Picture all keys of all databases on a circle, in the order of their tables. Several hands stand on it, the same number of keys
+apart. A sample takes the next key of each hand. When each hand has reached the start of the next, the lap is over, and the hands
+are set again from a random key.
+
+        database 0                                       database 3
+    | slots 0 - 5460 | slot 9000, with half of the keys | all slots |
+       ^       ^       ^       ^       ^       ^       ^       ^
+
+So a lap meets every key once, and each sample draws on the slots and databases in proportion to their keys. The second property
+matters as much as the first. Keys of one slot or database are often alike, and a sample of only hot keys costs a hot key.
+Within a slot, the order is that of a keyed hash, which says nothing about a key's use.
+
+A hand reads the table line that it read for the last sample, so a sample costs less than as many random draws.
+
+Rejected: neighbouring buckets from a random slot. A shard owns only some slots, and one slot may hold half of the keys.
+"""
+
+cimport cython
+
+from node.engine.memory.hashing cimport SLOT_COUNT
+from node.engine.memory.entry cimport entry_key
+from node.engine.memory.span cimport span_bytes
+from node.engine.memory.table cimport DIRECTORY, Segment, Table, __builtin_prefetch, table_segment_at, word_entry
+from node.engine.structures.database cimport GROUP_SLOTS, Database
+
+cdef enum:
+    BUCKET_WORDS = 8  # the first is the control word
+    DRIFT_PARTS = 8  # a lap ends early when the number of keys has changed by this part, because the hands are uneven then
+
+
+cdef inline int64_t _in_database(const Database *database, bint expiring_only) noexcept:
+    return 0 if database == NULL else database.expiry_count if expiring_only else database.count
+
+
+cdef inline uint32_t _in_group(const Database *database, uint32_t slot, bint expiring_only) noexcept:
+    return database.group_expiry_count[slot // GROUP_SLOTS] if expiring_only else database.group_count[slot // GROUP_SLOTS]
+
+
+cdef inline uint32_t _in_slot(const Database *database, uint32_t slot, bint expiring_only) noexcept:
+    return database.slot_expiry_count[slot] if expiring_only else database.table[slot].root.count
+
+
+cdef inline Segment *_segment_of(Table *table, const Hand *hand, uint32_t *following) noexcept:
+    following[0] = 0
+    return table_segment_at(table, hand.position, following) if table.root.bucket_count == DIRECTORY else &table.root
+
+
+# Returns the word of the hand's next key in this segment, and moves the hand past it. 0: there is none.
+cdef inline uint64_t _next_in_segment(const Segment *segment, Hand *hand, bint expiring_only) noexcept:
+    cdef const uint64_t *words = <const uint64_t *> segment.line
+    cdef uint64_t wanted_bits = 1 if expiring_only else ~<uint64_t> 0  # a free word is 0
+    cdef uint32_t index = hand.index, end = BUCKET_WORDS * <uint32_t> segment.bucket_count
+    if end == 0:  # `line` is the word of the only entry
+        hand.index = 1
+        return <uint64_t> words if index == 0 and <uint64_t> words & wanted_bits else 0
+    if expiring_only and segment.next_expiry_ms == 0:
+        return 0
+    while index < end:
+        if words[index] & wanted_bits and index % BUCKET_WORDS != 0:
+            hand.index = index + 1
+            __builtin_prefetch(&words[index + BUCKET_WORDS])
+            return words[index]
+        index += 1
+    return 0
+
+
+cdef inline void _enter_next_place(KeySampler sampler, Hand *hand) noexcept:
+    hand[0] = Hand(hand.place + 1 if hand.place + 1 < sampler._end_place else sampler._first_place, 0, 0, 0)
+
+
+# Moves the hand to the next slot with keys, or else to the next database.
+cdef inline void _enter_next_slot(KeySampler sampler, const Database *database, Hand *hand, bint expiring_only) noexcept:
+    cdef uint32_t slot = hand.slot + 1
+    while slot < SLOT_COUNT:
+        if _in_slot(database, slot, expiring_only) > 0:
+            hand.slot, hand.position, hand.index = slot, 0, 0
+            return
+        slot = (slot | (GROUP_SLOTS - 1) if _in_group(database, slot, expiring_only) == 0 else slot) + 1
+    _enter_next_place(sampler, hand)
+
+
+# Returns the word of the hand's next key, and moves the hand past it. There must be a key.
+cdef inline uint64_t _next(KeySampler sampler, Hand *hand, bint expiring_only) noexcept:
+    cdef Database *database
+    cdef Segment *segment
+    cdef uint32_t following, index
+    cdef uint64_t word
+    while True:
+        database = sampler._keyspace.databases[hand.place]
+        if _in_database(database, expiring_only) == 0:
+            _enter_next_place(sampler, hand)
+            continue
+        segment = _segment_of(&database.table[hand.slot], hand, &following)
+        index = hand.index
+        word = _next_in_segment(segment, hand, expiring_only)
+        if expiring_only:  # otherwise nearly every bucket has a key
+            sampler.searched_buckets += (hand.index - index) // BUCKET_WORDS if word != 0 else segment.bucket_count
+        if word != 0:
+            return word
+        if following != 0:
+            hand.position, hand.index = following, 0
+        else:
+            _enter_next_slot(sampler, database, hand, expiring_only)
+
+
+# Moves the hand past `count` keys. It passes databases, groups, slots and segments by their counters. There must be a key.
+cdef void _skip(KeySampler sampler, Hand *hand, double count) noexcept:
+    cdef bint expiring_only = sampler._expiring_only, at_start
+    cdef Database *database
+    cdef Segment *segment
+    cdef uint32_t following, in_slot
+    cdef double in_segment
+    while count >= 1:
+        database = sampler._keyspace.databases[hand.place]
+        at_start = hand.position == 0 and hand.index == 0
+        if database == NULL or hand.slot == SLOT_COUNT:
+            _enter_next_place(sampler, hand)
+            continue
+        if at_start and hand.slot == 0 and _in_database(database, expiring_only) <= count:
+            count -= _in_database(database, expiring_only)
+            _enter_next_place(sampler, hand)
+            continue
+        if at_start and hand.slot % GROUP_SLOTS == 0 and _in_group(database, hand.slot, expiring_only) <= count:
+            count -= _in_group(database, hand.slot, expiring_only)
+            hand.slot += GROUP_SLOTS
+            continue
+        in_slot = _in_slot(database, hand.slot, expiring_only)
+        if at_start and in_slot <= count:
+            count -= in_slot
+            hand.slot += 1
+            continue
+        segment = _segment_of(&database.table[hand.slot], hand, &following)
+        # A segment does not count its expiries. The hash spreads them evenly, so it has its share of the slot's.
+        in_segment = <double> segment.count * in_slot / database.table[hand.slot].root.count
+        if hand.index == 0 and in_segment <= count:
+            count -= in_segment
+        else:
+            while _next_in_segment(segment, hand, expiring_only) != 0:
+                count -= 1
+                if count < 1:
+                    return
+        hand.position, hand.index = following, 0
+        hand.slot += following == 0
+    if hand.slot == SLOT_COUNT:
+        _enter_next_place(sampler, hand)
+
+
+cdef void _begin_lap(KeySampler sampler, int hand_count) noexcept:
+    cdef int64_t total = sampler.key_count
+    cdef Hand hand = Hand(sampler._first_place, 0, 0, 0)
+    cdef int index
+    sampler._random_state = sampler._random_state * 6364136223846793005ULL + 1442695040888963407ULL  # Knuth's MMIX
+    _skip(sampler, &hand, <double> ((sampler._random_state >> 24) % <uint64_t> total))
+    sampler._hands[0] = hand
+    for index in range(1, hand_count):
+        _skip(sampler, &hand, <double> (total // hand_count + (index <= total % hand_count)))
+        sampler._hands[index] = hand
+    sampler._lap_key_count = sampler._lap_left = total
+
+
+@cython.final
+cdef class KeySampler:
+    """Samples the databases from `first_place` up to `end_place`, which is excluded.
+
+    Args:
+        expiring_only: only keys with a TTL count.
+        hand_count: the size of a sample, 1 to 64.
+    """
+
+    def __cinit__(self, Keyspace keyspace not None, int first_place, int end_place, bint expiring_only, int hand_count):
+        if not 0 <= first_place < end_place <= 2 * keyspace.database_count or not 1 <= hand_count <= HANDS_MAX:
+            raise ValueError(f"cannot take samples of {hand_count} keys from the databases {first_place} to {end_place - 1}")
+        self._keyspace = keyspace
+        self._random_state = keyspace.random_state ^ keyspace.changes ^ <uint64_t> keyspace.now_ms << 20  # no command's draws change
+        self._first_place, self._end_place = first_place, end_place
+        self._expiring_only, self._hand_count = expiring_only, hand_count
+
+    cdef void restart(self) noexcept:
+        self._lap_left = 0
+
+    cdef int take(self, uint32_t first) except -1:
+        cdef Database **databases = self._keyspace.databases
+        cdef bint expiring_only = self._expiring_only
+        cdef int64_t total = 0
+        cdef int index, count
+        cdef Hand *hand
+        for index in range(self._first_place, self._end_place):
+            total += _in_database(databases[index], expiring_only)
+        self.key_count = total
+        if total == 0:
+            return 0
+        count = <int> min(total, <int64_t> self._hand_count)
+        if (
+            self._lap_left <= 0
+            or count < self._hand_count
+            or abs(total - self._lap_key_count) > self._lap_key_count // DRIFT_PARTS
+        ):
+            _begin_lap(self, count)
+        self._lap_left -= count
+        hand = &self._hands[first % <uint32_t> count]
+        for index in range(count):
+            # The constants let the compiler make one loop for each case.
+            self.found[index].word = _next(self, hand, True) if expiring_only else _next(self, hand, False)
+            self.found[index].place = hand.place
+            hand = hand + 1 if hand + 1 < &self._hands[count] else &self._hands[0]
+        return count
+
+    def sample(self):
+        """Takes a sample, and returns the (database, name) of each key."""
+        cdef int index
+        return [
+            (self.found[index].place, span_bytes(entry_key(word_entry(self.found[index].word)))) for index in range(self.take(0))
+        ]
