@@ -167,6 +167,7 @@ class MemberCore:
         self._lease_wanted = True
         self._out: list[Action] = []
         self._after_disk: list[RegisterAction] | None = None
+        self._disk_asked_ms = now_ms
         """The actions that wait for the running write of the state file; None if no write is running."""
         self._serial_asked = self.voting.registers.serial  # the serial of the newest requested write
         self.detector.serial = self._serial_asked
@@ -343,6 +344,10 @@ class MemberCore:
             envelope = self.detector.envelope(renewal[0])
             for voter in renewal[1]:
                 self._send_to(voter, envelope)
+
+    def disk_wait_ms(self, now_ms: int) -> int:
+        """For how long our votes and proposals have been waiting for the state file; 0 if they are not."""
+        return 0 if self._after_disk is None else now_ms - self._disk_asked_ms
 
     def persisted(self, now_ms: int) -> None:
         """Called when the state for `Persist` is on disk. Releases the actions that waited for it."""
@@ -609,7 +614,7 @@ class MemberCore:
         self._finish(batch[:first])
         if first < len(batch) or self._save_wanted:
             self._save_wanted = self._unsaved = False
-            self._after_disk = batch[first:]
+            self._after_disk, self._disk_asked_ms = batch[first:], self._now_ms
             self._serial_asked = self.voting.registers.serial
             self._out.append(Persist())
             return True

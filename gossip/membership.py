@@ -174,6 +174,11 @@ class Membership(ABC):
         are redirected to the cluster and get no errors."""
         return self.core.before_removal or self.topology
 
+    @property
+    def can_propose(self) -> bool:
+        """False while the state file cannot be written. `propose` does not return until it can."""
+        return self.core.disk_wait_ms(self.now_ms()) < self.config.propose_timeout_ms // 3
+
     def lease_valid_until_ms(self) -> int:
         """We may serve as primary while `now_ms()` is below this. It is 0 if we hold no lease.
 

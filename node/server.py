@@ -421,6 +421,7 @@ class Node:
             work_us=lambda: time.thread_time_ns() // 1_000,
         )
         self._close_listeners.append(cluster.shard_role.migrations.imports.on_close)
+        cluster.shard_role.files = self.persistence
         cluster.shard_role.remember(stored)
         watch_announcement(config, service, port, cluster.prefer_endpoint)
         hot_keys = HotKeyNews(self.engine, self.replication, config, lambda: tags.serves)

@@ -360,6 +360,7 @@ class Node:
             make_writer=self._make_writer,
             attach=self._attach,
         )
+        self.cluster.files = self.persistence
         self.glue_woken = self.replication_woken = True
         self.cluster.wake = self._wake_glue
         self.replication.wake = self._wake_replication

@@ -81,7 +81,7 @@ class BackupCommands:
             if not store.is_sealed(name, manifest):
                 store.seal(name, manifest.decode())
                 keep = max(2, keep)
-            for old in expendable(keep, store.names()):
+            for old in expendable(keep, store.manifests()):  # an unreadable one replaces no other
                 store.drop(old)
                 log.info("dropped backup %s", old)
 

@@ -40,6 +40,10 @@ async def make_kept(addresses: Sequence[Address], name: str) -> Manifest:
     """
     primaries = await open_all(addresses)
     try:
+        for primary in primaries:  # the clean-up after a failure would delete that backup
+            listed = await primary.ask("BACKUP", "LIST")
+            if isinstance(listed, list) and name.encode() in listed[::2]:
+                raise Failed(f"{primary.address} has a backup {name} already")
         await take_moment(primaries, HOLD_MS)
         began = [dict(primary.facts) for primary in primaries]
         try:

@@ -250,8 +250,6 @@ class Backups:
         for what in [*incoming.left_out, *take_functions(self._engine, [*incoming.functions])]:
             log.warning("left out of the backup: %s", what)
         self._replication.end_restore(whole=True)
-        if cluster is not None:
-            cluster.shard_role.election.synced(cluster.shard_role.election.shard.epoch)
         restored = incoming.restored
         log.info("the backup is restored: %d keys, %d had expired", restored.keys, restored.expired)
         return OK
@@ -270,6 +268,8 @@ class Backups:
 
     def _check_unchanged(self) -> None:
         """Checks the epoch and slots, not the lease, which may lapse briefly while the voters change."""
+        if self._replication.ending:
+            raise CommandError("ERR this node is shutting down")
         if self._current_place() != self._place:
             raise CommandError("ERR this node leads another shard or other slots by now: begin again")
 
@@ -365,7 +365,7 @@ class Backups:
             b"databases": keyspace.shown_count,
             b"database-max": max(used, default=0),
             b"keys": sum(keyspace.size(number) for number in used),
-            b"bytes": keyspace.memory()["used_bytes"],
+            b"bytes": keyspace.memory()["used_bytes"] + (keyspace.tier.stored_bytes if keyspace.tier else 0),
             b"version": GRAPEVINE_VERSION.encode(),
         }
 

@@ -46,6 +46,11 @@ async def perform(job: Job) -> Result:
         )
         whole = [name for name, each in found.items() if not each.problem]
         result.newest_ms = max((found[name].time_ms for name in whole), default=0)
+        result.warnings += [
+            f"backup {each.url} does not count: {each.problem}"
+            for _, each in sorted(found.items())
+            if each.problem and not each.unfinished
+        ]
         if not job.name:
             return result
         name = stored_name(job.name, job.cluster)

@@ -186,7 +186,7 @@ def inspect_backup(store: ObjectStore, url: S3Url, keys: FileKeys) -> ListedBack
         return ListedBackup(url, None, time_ms, size_bytes, ListedBackup.UNFINISHED)
     try:
         manifest = read_manifest(store, files[MANIFEST], keys)
-    except (BadManifest, SealError) as error:
+    except (BadManifest, SealError, StoreError) as error:  # archived, or its key in the store is disabled
         reason = error.strerror if isinstance(error, SealError) else str(error)
         return ListedBackup(url, None, time_ms, size_bytes, f"{MANIFEST}: {reason}")
     lost = [

@@ -292,6 +292,7 @@ class Election:
         promotable: False with `replica-priority 0`. Such a replica never campaigns and is never chosen. If it
             has the fullest copy, a returning primary waits for it as for an unreachable member.
         last_choice: our disk has failed lately. We campaign after all other replicas with a whole copy.
+        ending: this process is shutting down. It does not campaign: its files would outrank fuller ones.
         invited: an operator has sent us CLUSTER FAILOVER in this epoch.
         stand_in: we lead, neither promotable nor invited, because a member of an older version chose us.
         failover_records: the last few elections. `take_ended` returns each once, when it has ended.
@@ -317,6 +318,7 @@ class Election:
     forced: bool = False
     promotable: bool = True
     last_choice: bool = False
+    ending: bool = False
     invited: bool = False
     stand_in: bool = False
     failover_records: deque[FailoverRecord] = field(
@@ -516,7 +518,7 @@ class Election:
         self.shard = event.shard
         if event.kind == "refused":
             self._refused = True
-        self.why_not = self._reason_not_to_campaign() if self.promotable else NOT_PROMOTABLE
+        self.why_not = self._reason_to_stand_back()
         if self.why_not:
             return
         rank, rivals = self._rank()
@@ -527,6 +529,11 @@ class Election:
         if self._record is None:
             reason = event.why if event.kind == "refused" else "dead by gossip"
             self._open_record(self.shard, reason, event.now_ms, rank, rivals)
+
+    def _reason_to_stand_back(self) -> str:
+        if self.ending:
+            return "this replica is shutting down"
+        return self._reason_not_to_campaign() if self.promotable else NOT_PROMOTABLE
 
     def _reason_not_to_campaign(self) -> str:
         shard = self.shard
@@ -602,7 +609,7 @@ class Election:
         self._replicate(event)
 
     def _campaign(self, event: ElectionEvent) -> None:
-        self.why_not = self._reason_not_to_campaign() if self.promotable else NOT_PROMOTABLE
+        self.why_not = self._reason_to_stand_back()
         if self.why_not:
             self._close_record(self.why_not, event.now_ms)
             self.state = "following"

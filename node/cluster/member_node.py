@@ -288,11 +288,6 @@ class ClusterNode(ClusterMember):
             await self.service.save()
             return OK
 
-    async def fail_over(self, mode: str) -> Reply:
-        """CLUSTER FAILOVER; see `ShardRole.fail_over`."""
-        await self.shard_role.fail_over(mode)
-        return OK
-
     async def bump_epoch(self) -> Reply:
         """CLUSTER BUMPEPOCH: the next epoch for our shard."""
         shard = self.election.shard

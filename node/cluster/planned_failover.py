@@ -8,6 +8,9 @@ As much as possible happens before clients are held: the connection, the catch-u
 with its disk writes. Clients are released only when the successor leads, so none is redirected to a node that
 does not know of its promotion. The successor's lease request overlaps with the clients' MOVED round trip.
 
+A primary that cannot write its state file cannot propose. It holds its clients and releases its lease in the
+same way, and then sends the successor CLUSTER FAILOVER FORCE.
+
 Rejected: redirecting clients as soon as the successor has all data, and holding them there. That would save
 the time of one connection. But a failed vote would send all clients back again, and the successor would have
 to hold clients on the old primary's authority instead of the register's.
@@ -38,6 +41,10 @@ CATCH_UP_MS: Final = 500  # the limit for each catch-up: one before clients are 
 VOTES_MS: Final = 5000
 SUCCESSOR_LEADS_MS: Final = 250  # after this we redirect clients even if the successor does not lead yet
 PAUSE_MS: Final = VOTES_MS + SUCCESSOR_LEADS_MS  # the longest pause for clients; 20 - 30 ms is typical
+DISK_MS: Final = 500  # a proposal that outlasts its own timeout by this much is waiting for our disk
+RETRY_WITHOUT_DISK_MS: Final = (
+    30_000  # such a primary cannot withdraw a nomination, and each try holds clients
+)
 POLL_INTERVAL_MS: Final = 1
 QUESTION: Final = encode_command(b"ROLE")  # answered even while clients are held; we read its first word
 
@@ -61,6 +68,7 @@ class PlannedFailover:
         self._began_ms = node.service.now_ms()
         self._paused_ms = 0
         self._drained_ms = 0
+        self._retry_ms = 0
 
     async def run(self) -> None:
         """Runs the failover until it succeeds or fails."""
@@ -77,7 +85,7 @@ class PlannedFailover:
         except (ChangeRefused, NoMajority) as error:
             log.warning("shard %s: handing over failed: %s", self._shard.id, error)
         finally:
-            self._node.stop_handing_over()
+            self._node.stop_handing_over(self._retry_ms if self._node.election.leads else 0)
             if self._line is not None:
                 await self._line.close()
 
@@ -111,13 +119,42 @@ class PlannedFailover:
 
     async def _decide(self) -> ShardView:
         """Runs the vote. Clients are held only after a majority of the voters has promised."""
-        shard = self._shard
-        floor, stays = self._node.topology.epoch, self._stays_in_set()
-        change = step_down_change(self._node.id, self._successor, shard, floor=floor, with_data=stays)
-        decided = await self._node.service.propose(
-            shard_register(shard.id), change, timeout_ms=VOTES_MS, half_way=self._let_go
-        )
-        return ShardView.from_data(shard.id, decided)
+        node, shard = self._node, self._shard
+        floor, stays = node.topology.epoch, self._stays_in_set()
+        change = step_down_change(node.id, self._successor, shard, floor=floor, with_data=stays)
+        decided: list[ShardView] = []
+
+        async def propose() -> None:
+            data = await node.service.propose(
+                shard_register(shard.id), change, timeout_ms=VOTES_MS, half_way=self._let_go
+            )
+            decided.append(ShardView.from_data(shard.id, data))
+
+        if node.service.can_propose:
+            await node.background_jobs.within(VOTES_MS + DISK_MS, propose())
+        return decided[0] if decided else await self._let_successor_propose()
+
+    async def _let_successor_propose(self) -> ShardView:
+        node = self._node
+        self._retry_ms = RETRY_WITHOUT_DISK_MS
+        await self._let_go()
+        if not await node.background_jobs.within(VOTES_MS - 2 * CATCH_UP_MS, self._until_forced()):
+            raise NotReady("this node cannot write its state file, and the successor was not elected in time")
+        return node.topology.shards[self._shard.id]
+
+    async def _until_forced(self) -> None:
+        node, line = self._node, self._line
+        assert line is not None
+        try:
+            if login := node.replication.settings.login:
+                await line.ask(encode_command(*login), b"\r\n")  # a refusal shows in the next reply
+            answer = await line.ask(encode_command(b"GRAPEVINE", b"CLUSTER", b"FAILOVER", b"FORCE"), b"\r\n")
+        except OSError as error:
+            answer = f"-{error}".encode()
+        while node.topology.shards[self._shard.id].primary == node.id:
+            if not answer.startswith(b"+"):
+                raise NotReady(f"it does not take over: {answer[1:].strip().decode('utf-8', 'replace')}")
+            await node.background_jobs.pause(POLL_INTERVAL_MS)
 
     def _stays_in_set(self) -> bool:
         """Whether this node stays in the in-sync set after the handover.
@@ -198,7 +235,12 @@ class PlannedFailover:
         log.warning("shard %s stays with this primary: %s", self._shard.id, why)
         self._node.handing_over = False
         self._node.resume_clients()
-        try:
+
+        async def propose() -> None:
             await self._node.service.propose(shard_register(self._shard.id), nomination("", self._shard))
+
+        try:
+            if self._node.service.can_propose:
+                await self._node.background_jobs.within(VOTES_MS + DISK_MS, propose())
         except (ChangeRefused, NoMajority) as error:
             log.warning("shard %s: the nomination could not be withdrawn: %s", self._shard.id, error)

@@ -56,6 +56,13 @@ async def leave_shard(node: ShardRole) -> None:
     node.service.update_self(shard_id="")
     node.forget_shard()
 
+    async def until_rewritten() -> None:
+        while not node.files.holds(0):
+            await node.background_jobs.pause(POLL_INTERVAL_MS)
+
+    # The caller then records that we have no shard. A crash must not leave that beside the old keys.
+    await node.background_jobs.within(SEEN_MS, until_rewritten())
+
 
 async def until_seen(node: ShardRole, seen: Callable[[Topology], bool]) -> None:
     """Waits up to SEEN_MS until our topology shows a decision, so that the next command sees it."""

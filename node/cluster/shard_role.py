@@ -22,6 +22,7 @@ from __future__ import annotations
 import logging
 import random
 from collections.abc import Awaitable, Callable, Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -30,7 +31,6 @@ from gossip.membership import Membership
 from gossip.register import ChangeRefused, NoMajority
 from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms
 from gossip.topology import MemberView, ShardView, shard_register
-from node import shard_state
 from node.cluster.durability import Durability
 from node.cluster.election import (
     Action,
@@ -57,6 +57,7 @@ from node.config.config import Config
 from node.engine.data.tag_metadata import has_tag_metadata
 from node.engine.requests.engine import Engine
 from node.engine.requests.reply import CommandError
+from node.persistence.data_files import DataFiles
 from node.replication.actions import Cause, Report, Target
 from node.replication.events import ReplicationListener
 from node.replication.history import StreamPosition
@@ -102,6 +103,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
     Attributes:
         wake: called when `tick` must run earlier than it last returned. The driver sets it.
         on_route: called when our role, our slots or another decision may have changed.
+        files: this node's data on disk. The driver sets it.
         handing_over: a planned failover is holding our clients. Topology changes are ignored until it ends.
         learn_missed: fetches the tag invalidations that we missed while not serving. Returns True if another
             shard answered.
@@ -135,7 +137,9 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             service.now_ms,
             lambda: self.wake(),  # noqa: PLW0108 (it is set later)
         )
+        self.files = DataFiles()
         self.handing_over = False
+        self._chosen = ("", 0)  # the successor and the epoch of a nomination that we could not propose
         self._hands_over = False  # a planned failover is running, even if it holds no clients yet
         self.wake: Callable[[], None] = lambda: None
         self.on_route: Callable[[], None] = lambda: None
@@ -146,7 +150,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self._migration = ReplicaMigration()
         self._withholding = False
         self._paused_until_ms = 0  # clients are paused until this time at the latest
-        self._tending_until_ms = 0
+        self._tending_until_ms = self._next_handover_ms = 0
         self._changing_set = False
         self.migrations = SlotMigrations(self)
         self.manual_moves = ManualMoves(self)
@@ -197,6 +201,19 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
     @property
     def is_replica(self) -> bool:
         return self.replication.is_replica
+
+    @property
+    def why_not_keeping(self) -> str:
+        """Why data that moved to this node now would not be safe here; '' if it would be."""
+        if self.replication.ending:
+            return "it is shutting down"
+        return "the disk of its tiering-dir has failed" if self._is_disk_failed else self.files.trouble
+
+    @property
+    def successor(self) -> str:
+        """The replica to which this primary is to hand over; '' if there is none."""
+        shard = self.election.shard
+        return self._chosen[0] if self._chosen[1] == shard.epoch and self._chosen[0] else shard.successor
 
     def moving(self) -> Iterator[str]:
         return iter(()) if self.is_replica else self.routes.moving()
@@ -361,7 +378,8 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             self.election.slotless = led is not None and not self.topology.ranges_of(led.id)
             self.election.keyless = not holds_keys(self)
             self.election.missing_copy_timeout_ms = self._config.integer("missing-copy-timeout-ms")
-        if not self.replication.complete:
+        self.election.ending = self.replication.ending
+        if not self.replication.has_copy:
             self.election.sync_started()
 
     def _publish(self) -> None:
@@ -527,7 +545,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         was_replica = self.replication.is_replica
         self.observe()
         if was_replica:
-            shard_state.discard(self.engine)
+            self.replication.discard_data()
         self.manual_moves.forget()
         self.route()
 
@@ -698,11 +716,14 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
                 a majority of the voters. 'takeover' also promotes a node outside the in-sync set, and an
                 empty node if no live member has data. That ends the wait for a copy that is lost for good.
         Raises:
-            CommandError: this node is loading, or has no complete copy (for 'takeover': while another has).
+            CommandError: this node is loading or shutting down, or has no complete copy (for 'takeover':
+                while another has).
             ChangeRefused, NoMajority: as `Membership.propose`.
         """
         if self.election.loading or (self.engine.loading and not self._withholding):
             raise CommandError("LOADING Redis is loading the dataset in memory")
+        if self.replication.ending:
+            raise CommandError("ERR this node is shutting down")
         shard = self.election.shard
         self.election.invited, self.election.stand_in = True, False
         if not mode:
@@ -752,8 +773,9 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         if now_ms < self._tending_until_ms:
             return
         shard = self.election.shard
-        if shard.successor and not self._hands_over:
-            if not self.background_jobs.start_own(PlannedFailover(self, shard).run):
+        if self.successor and not self._hands_over and now_ms >= self._next_handover_ms:
+            failover = PlannedFailover(self, replace(shard, successor=self.successor))
+            if not self.background_jobs.start_own(failover.run):
                 return
             self._hands_over = True
         if another_set and not self._hands_over and not self._changing_set:
@@ -772,7 +794,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         successors = [
             each for each in copies if each.promotable and each.status == "alive" and each.id != self.id
         ]
-        if successors:
+        if successors and not self.successor:
             self._tending_until_ms = now_ms + TEND_PAUSE_MS
             successor = max(successors, key=lambda member: (member.offset, member.id))
             self.background_jobs.start_own(partial(self._nominate, shard, successor.id, why))
@@ -780,9 +802,17 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
     async def _nominate(self, shard: ShardView, successor: str, why: str) -> None:
         log.warning("shard %s: %s; handing over to %s", shard.id, why, successor)
         try:
-            await self.service.propose(shard_register(shard.id), nomination(successor, shard))
+            await self.nominate(successor, shard)
         except (ChangeRefused, NoMajority) as error:
             log.info("shard %s: %s", shard.id, error)
+
+    async def nominate(self, successor: str, shard: ShardView) -> None:
+        """Makes this primary hand `shard` over. Raises as `Membership.propose`."""
+        if self.service.can_propose:
+            await self.service.propose(shard_register(shard.id), nomination(successor, shard))
+        else:
+            self._chosen = (successor, shard.epoch)
+            self.wake()
 
     def _mind_lease(self, now_ms: int) -> None:
         """Lets a replica take over if this primary has had no lease for a while.
@@ -833,10 +863,16 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self.handing_over = False
         self.react(self.election.won(decided, self.service.now_ms()))
 
-    def stop_handing_over(self) -> None:
-        """Ends a handover, successful or not, and takes the role that the register gives us."""
+    def stop_handing_over(self, pause_ms: int = 0) -> None:
+        """Ends a handover, successful or not, and takes the role that the register gives us.
+
+        Args:
+            pause_ms: the time until the next attempt.
+        """
         self.handing_over = self._hands_over = False
+        self._chosen = ("", 0)
         self.service.lease_wanted = True
         self._tending_until_ms = self.service.now_ms() + TEND_PAUSE_MS
+        self._next_handover_ms = self.service.now_ms() + pause_ms
         self.observe()
         self.resume_clients()

@@ -39,6 +39,7 @@ from node.cluster.replies import (
     slots_reply,
     to_do,
 )
+from node.cluster.shard_role import ShardRole
 from node.commands.arguments import integer, shown
 from node.commands.cluster_migration import MIGRATION
 from node.commands.cluster_scan import CLUSTERSCAN
@@ -371,7 +372,8 @@ def replicate(session: Session, args: list[bytes]) -> Reply:
 
 
 def failover(session: Session, args: list[bytes]) -> Reply:
-    node = _node(session, "FAILOVER")
+    member = _member(session)  # in the simulator it is the role itself
+    node = member if isinstance(member, ShardRole) else _node(session, "FAILOVER").shard_role
     mode = "" if len(args) == 2 else shown(args[2]).lower()
     if len(args) > 3 or mode not in ("", "force", "takeover"):
         raise CommandError("ERR syntax error")
@@ -381,7 +383,12 @@ def failover(session: Session, args: list[bytes]) -> Reply:
         raise CommandError("ERR I'm a replica but my master is unknown to me")
     if not mode and not node.replication.link_up:
         raise CommandError("ERR Master is down or failed, please use CLUSTER FAILOVER FORCE")
-    return node.background_jobs.start(session, partial(node.fail_over, mode))
+
+    async def job() -> Reply:
+        await node.fail_over(mode)
+        return OK
+
+    return node.background_jobs.start(session, job)
 
 
 def failover_log(session: Session, args: list[bytes]) -> Reply:

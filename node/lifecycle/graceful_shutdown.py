@@ -3,11 +3,11 @@
     a primary with an in-sync replica   hands its shard over, as with CLUSTER FAILOVER; redirects its clients
                                         for a moment, then closes their connections
     any other primary                   pauses writes until its online replicas have caught up
-    a replica                           does nothing: its primary continues without it
+    a replica                           disconnects: its primary continues without it
 
 The primary writes the successor into the shard's register. Its normal duties (shard_role.py,
-planned_failover.py) do the rest, so all handovers take the same path. A replica that is shutting down closes
-its connections at once, so it is never chosen. When all nodes stop together, no handover happens.
+planned_failover.py) do the rest, so all handovers take the same path. A replica that is shutting down leaves
+its primary before its last save (ReplicationManager.freeze), so a handover to it is called off.
 """
 
 from __future__ import annotations
@@ -17,9 +17,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from gossip.register import ChangeRefused, NoMajority
-from gossip.topology import ShardView, shard_register
+from gossip.topology import ShardView
 from node.replication.source import SyncStage
-from node.slots.slot_register import nomination
 
 if TYPE_CHECKING:
     from node.cluster.shard_role import ShardRole
@@ -74,10 +73,10 @@ class _GivingAway:
     def _go_on(self, shard: ShardView) -> bool:
         """Nominates the next successor if needed. Returns False when no candidate is left."""
         if self._shard_role.handing_over:  # a promoted successor has closed its link, so check the topology
-            successor = self._shard_role.topology.members.get(shard.successor)
+            successor = self._shard_role.topology.members.get(self._shard_role.successor)
             return successor is not None and successor.usable
         copies = self._copies(shard)
-        if self._asking or shard.successor in copies:
+        if self._asking or self._shard_role.successor in copies:
             return bool(copies)  # in a full shutdown, the replicas and the voters are all gone
         successors = [name for name in copies if name in shard.in_sync and name not in self._tried]
         if successors:
@@ -105,7 +104,7 @@ class _GivingAway:
     async def _nominate(self, shard: ShardView, successor: str) -> None:
         log.info("handing shard %s over to %s before shutdown", shard.id, successor)
         try:
-            await self._shard_role.service.propose(shard_register(shard.id), nomination(successor, shard))
+            await self._shard_role.nominate(successor, shard)
             await self._shard_role.background_jobs.within(SEEN_MS, self._until_seen(successor))
         except (ChangeRefused, NoMajority) as error:
             log.info("shard %s: %s", shard.id, error)
@@ -116,7 +115,7 @@ class _GivingAway:
         """Waits until the local topology shows the nomination, since the primary acts only on that view."""
         shard_role = self._shard_role
         shard_role.observe()
-        while shard_role.election.leads and shard_role.election.shard.successor != successor:
+        while shard_role.election.leads and shard_role.successor != successor:
             await shard_role.background_jobs.pause(POLL_INTERVAL_MS)
             shard_role.observe()
         shard_role.wake()

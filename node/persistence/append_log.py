@@ -10,6 +10,8 @@
     after a gap         The stream continued without the log: the ring was overrun, a flush failed, a full
                         sync ran, or the log was off. The old files, with slightly older data, stay until the
                         new base is complete. Then the manifest changes once, to both new files.
+    after a failure     An ordinary rewrite that fails leaves its increment in the manifest. So the next one
+                        first writes a trial base, and adds an increment only if that fits.
     disk full at start  The node serves reads. Once the disk has space it adds an increment, or writes a base
                         if the data has changed meanwhile.
 
@@ -25,6 +27,7 @@ import os
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import closing
 from dataclasses import dataclass
+from itertools import count
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol
 
@@ -33,7 +36,7 @@ from node.config.config import Config
 from node.engine.data.rdb import SnapshotError
 from node.engine.requests.engine import Engine
 from node.persistence.disk import Blocking, Files
-from node.persistence.manifest import BYTES_MAX, BadLogManifest, LogFile, LogManifest
+from node.persistence.manifest import BadLogManifest, LogFile, LogManifest
 from node.persistence.paced_snapshot import PacedSnapshot
 from node.persistence.saving import SaveCancelled, write_snapshot
 from node.replication.feeder import Sessions
@@ -48,6 +51,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("grapevine.persistence")
 
 RETRY_MS: Final = 5_000  # the retry delay after a base could not be written
+RETRY_MS_MAX: Final = 300_000  # while the files hold all data, the delay doubles up to this
 RESUME_MS: Final = 500  # the retry delay after an increment could not be added
 STALL_MS: Final = 200  # how long replies wait for a stalled write
 SYNC_STALL_MS: Final = 5_000  # how long replies wait for a stalled flush
@@ -185,6 +189,9 @@ class AppendLog:
         self._good = True
         self._rewrites = 0
         self._failures = 0
+        self._has_read_manifest = False
+        self._created: set[str] = set()  # our files that no manifest has listed yet
+        self._flush_to = -1  # until this offset is flushed, the writer flushes as with `always`
         replication.on_history = self._history_changed
         for name in ("appendfsync", "aof-timestamp-enabled", "write-durability"):
             config.on_change(name, lambda _: self._set_policy())
@@ -212,7 +219,24 @@ class AppendLog:
     @property
     def has_all(self) -> bool:
         """Whether the files hold all data, apart from the writes that are still queued."""
-        return self._complete
+        writer = self._writer
+        return self._complete and writer is not None and not writer.lost and not self._stream_restarted
+
+    def holds(self, offset: int) -> bool:
+        """Whether the files have all data up to this stream offset, as safely as a reply requires."""
+        writer = self._writer
+        if writer is None or not self.has_all or writer.broken:
+            return False
+        return (writer.written if self._awaited == "written" else writer.synced) >= offset
+
+    def flush(self, offset: int) -> bool:
+        """Brings the next flush of `appendfsync everysec` forward. Returns whether `offset` needs no more."""
+        if self._writer is None or self._policy == "no" or self.synced >= offset:
+            return True
+        if offset > self._flush_to:
+            self._flush_to = offset
+            self._set_policy()
+        return False
 
     @property
     def synced(self) -> int:
@@ -258,7 +282,7 @@ class AppendLog:
     # --- starting, rewriting and stopping -----------------------------------------------------------------
     def loaded(self, manifest: LogManifest, total_bytes: int) -> None:
         """Records the files from which the data in memory was loaded."""
-        self.manifest = manifest
+        self.manifest, self._has_read_manifest = manifest, True
         self._other_bytes = self._rewritten_bytes = total_bytes
 
     async def adopt(self, path: Path) -> None:
@@ -267,8 +291,8 @@ class AppendLog:
         Raises:
             OSError: the directory cannot be written to.
         """
-        base = self.manifest.next_base(self._config.text("appendfilename"))
         await self._blocking(self._files.make_directory, self.directory)
+        base = await self._claim(self.manifest.next_base(self._config.text("appendfilename")))
         await self._blocking(self._files.link, path, self.directory / base.name)
         self.manifest = LogManifest(base)
         self._other_bytes = self._rewritten_bytes = await self._blocking(self._files.size, path) or 0
@@ -280,6 +304,7 @@ class AppendLog:
             OSError: the directory cannot be written to.
         """
         await self._blocking(self._files.make_directory, self.directory)
+        self._has_read_manifest = True  # the start has found none, or has loaded it
         for file in self.manifest.files():  # a killed process may have left them unflushed
             await self._blocking(self._files.keep, self.directory / file.name)
         increment, self._prepared_fd = await self._new_increment()
@@ -298,6 +323,7 @@ class AppendLog:
         """
         self._engine.effects.activate()
         self._postponed = _Postponed(why, self._position if appendable else None)
+        self._has_read_manifest = True
 
     async def catch_up(self, wanted: Callable[[], bool]) -> bool:
         """Before the process ends: one attempt to get all acknowledged writes into the files.
@@ -352,7 +378,8 @@ class AppendLog:
         writer.let_go(self._engine.effects)
         self._engine.gate.log(None)
         await self._blocking(writer.end)
-        self._complete = self._needs_new_base = False
+        self._complete = self._needs_new_base = self._has_read_manifest = False
+        self._flush_to, self._retry_ms = -1, 0
         self._postponed, self._unlogged_acked_offset, self._unguarded_from = None, -1, None
         self._judge("")
 
@@ -368,8 +395,12 @@ class AppendLog:
         if writer is None:
             return
         now_ms = self._clock_ms()
+        if self._flush_to >= 0 and (writer.synced >= self._flush_to or not self.has_all):
+            self._flush_to = -1
+            self._set_policy()
         self._watch_disk(writer, now_ms)
-        if self._rewrite is not None or not self._whole() or now_ms < self._retry_ms:
+        has_new_gap = self._complete and (writer.lost or writer.broken)
+        if self._rewrite is not None or not self._whole() or (now_ms < self._retry_ms and not has_new_gap):
             return
         if self._postponed is not None and self._postponed.position == self._position:
             resume = self._rewrite = _Rewrite(now_ms)
@@ -422,7 +453,8 @@ class AppendLog:
     def _set_policy(self) -> None:
         writer = self._writer
         if writer is not None:
-            writer.set_policy(self._policy, self._config.flag("aof-timestamp-enabled"))
+            policy = self._policy if self._flush_to < 0 else "always"
+            writer.set_policy(policy, self._config.flag("aof-timestamp-enabled"))
             self._watch_disk(writer, self._clock_ms())
 
     @property
@@ -508,15 +540,39 @@ class AppendLog:
         return size_bytes * 100 >= max(1, self._rewritten_bytes) * (100 + percentage)
 
     async def _save(self, manifest: LogManifest) -> None:
-        await self._blocking(manifest.write, self._files, self.manifest_path)
+        try:
+            await self._blocking(manifest.write, self._files, self.manifest_path)
+        except OSError:
+            self._has_read_manifest = False  # it may be in place, if only the flush of the directory failed
+            raise
         self.manifest = manifest
+        self._created -= {file.name for file in manifest.files()}
+
+    async def _read_manifest(self) -> None:
+        """Learns which files an earlier log has left. They must stay until the new base is complete."""
+        await self._blocking(self._files.make_directory, self.directory)
+        if not self._has_read_manifest:
+            found = await self._blocking(LogManifest.read, self._files, self.manifest_path)
+            self.manifest, self._has_read_manifest = found or LogManifest(), self._writer is not None
+
+    async def _claim(self, file: LogFile) -> LogFile:
+        """Frees the name of a new file. Data that the manifest does not list is kept under another name."""
+        path = self.directory / file.name
+        if file.name not in self._created and await self._blocking(self._files.size, path):
+            for number in count(1):
+                aside = path.with_name(f"{file.name}.unlisted-{number}")
+                if await self._blocking(self._files.size, aside) is None:
+                    break
+            await self._blocking(self._files.replace, path, aside)
+            log.warning("the manifest does not list %s: it is kept as %s", path, aside)
+        await self._blocking(self._files.remove, path)  # the writer may still have a file of that name open
+        self._created.add(file.name)
+        return file
 
     async def _new_increment(self) -> tuple[LogFile, int]:
         """Creates an increment that is not in the manifest yet. Returns it and its descriptor."""
-        increment = self.manifest.next_increment(self._config.text("appendfilename"))
-        path = self.directory / increment.name
-        await self._blocking(self._files.remove, path)  # the writer may still have a file of that name open
-        return increment, await self._blocking(self._files.create, path)
+        increment = await self._claim(self.manifest.next_increment(self._config.text("appendfilename")))
+        return increment, await self._blocking(self._files.create, self.directory / increment.name)
 
     def _begin(self, writer: EffectsWriter, fd: int) -> None:
         """Switches the stream to this file."""
@@ -553,7 +609,7 @@ class AppendLog:
             else:
                 await self._write_base(rewrite, self._writer)
         except SaveCancelled:
-            pass
+            return
         except OSError as error:
             trouble = error.strerror or str(error)
         except SnapshotError as error:
@@ -564,21 +620,18 @@ class AppendLog:
             self._rewrite = None
         self._good = not trouble
         if not trouble:
-            self._failures = 0
+            self._failures = self._retry_ms = 0
             self._took_s = (self._clock_ms() - rewrite.began_ms) // 1000
             return
         self._failures += 1
-        self._retry_ms = self._clock_ms() + RETRY_MS
+        delay_ms = min(RETRY_MS << min(self._failures - 1, 16), RETRY_MS_MAX) if self.has_all else RETRY_MS
+        self._retry_ms = self._clock_ms() + delay_ms
         log.error("cannot write a new base of the log in %s: %s", self.directory, trouble)
 
     async def _write_base_alone(self, rewrite: _Rewrite) -> None:
         """Writes a base without increments while the log is off. A start with `appendonly yes` loads it."""
-        await self._blocking(self._files.make_directory, self.directory)
-        if await self._blocking(self._files.size, self.manifest_path) is not None:
-            # This manifest was not read at startup. Its files must stay until the new base is complete.
-            content = await self._blocking(self._files.content, self.manifest_path, BYTES_MAX)
-            self.manifest = LogManifest.parse(content.decode(errors="replace"))
-        base = self.manifest.next_base(self._config.text("appendfilename"))
+        await self._read_manifest()
+        base = await self._claim(self.manifest.next_base(self._config.text("appendfilename")))
         with closing(await self._take_snapshot()) as snapshot:
             if not self._whole():
                 raise SaveCancelled
@@ -600,8 +653,12 @@ class AppendLog:
         )
 
     async def _write_base(self, rewrite: _Rewrite, writer: EffectsWriter) -> None:
-        await self._blocking(self._files.make_directory, self.directory)
-        base = self.manifest.next_base(self._config.text("appendfilename"))
+        await self._read_manifest()
+        base = await self._claim(self.manifest.next_base(self._config.text("appendfilename")))
+        if self._failures and self.has_all and not writer.broken:
+            with closing(await self._take_snapshot()) as trial:
+                await self._write_file(trial, base, lambda: rewrite.wanted and self.has_all)
+            await self._claim(base)
         increment, fd = await self._new_increment()
         continuous = self._complete and not writer.lost and not writer.broken
         try:

@@ -28,7 +28,7 @@ from node.engine.requests.engine import Engine
 from node.engine.requests.session import Session
 from node.persistence.disk import NO_ROOM, Blocking, Files
 from node.persistence.loading import READ_BYTES, Loader, LoadError, adopt_state
-from node.persistence.manifest import BYTES_MAX, BadLogManifest, LogFile, LogManifest
+from node.persistence.manifest import BadLogManifest, LogFile, LogManifest
 from node.replication.history import StreamPosition, is_replication_id
 from node.slots.databases import LOG_HEAD_BYTES, databases_in_head, databases_of_unmarked_log
 
@@ -187,13 +187,12 @@ class LogLoader:
         """
         path = self._directory / f"{self._name}.manifest"
         try:
-            if await self._blocking(self._files.size, path) is None:
-                return None
-            return LogManifest.parse((await self._blocking(self._files.content, path, BYTES_MAX)).decode())
+            manifest: LogManifest | None = await self._blocking(LogManifest.read, self._files, path)
         except OSError as error:
             raise LoadError(f"cannot load {path}: {error.strerror}") from error
-        except (BadLogManifest, UnicodeDecodeError) as error:
+        except BadLogManifest as error:
             raise LoadError(f"cannot load {path}: {error}") from error
+        return manifest
 
     async def scan(self, manifest: LogManifest) -> StreamPosition | None:
         """Scans the increments, which reads them in full. Returns the replication position at their end.

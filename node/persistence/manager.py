@@ -16,7 +16,7 @@ import logging
 import os
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -30,12 +30,13 @@ from node.engine.requests.reply import OK, CommandError, Failure, Reply, Status
 from node.engine.requests.session import Session
 from node.engine.sockets.pump import boottime_ms
 from node.persistence.append_log import AppendLog, EffectsWriter
+from node.persistence.data_files import DataFiles
 from node.persistence.disk import NO_ROOM, Blocking, Files
 from node.persistence.loading import Loader, LoadError, adopt_state
 from node.persistence.log_loading import LogLoader, lacking
 from node.persistence.manifest import LogManifest
 from node.persistence.paced_snapshot import PacedSnapshot
-from node.persistence.rules import due, parse_rules
+from node.persistence.rules import RETRY_S, due, parse_rules
 from node.persistence.saving import SaveCancelled, write_snapshot
 from node.replication.feeder import Sessions
 from node.replication.history import StreamPosition
@@ -48,6 +49,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("grapevine.persistence")
 
 BUSY_RETRY_MS: Final = 100
+FLUSHALL_MS: Final = 1_000  # how long the reply to FLUSHALL waits for the new snapshot file
 IN_PROGRESS: Final = "ERR Background save already in progress"
 IN_PIECES: Final = "ERR this node has only a part of its data just now: the file would lose the rest"
 # Redis's error texts, which client libraries recognise.
@@ -98,7 +100,7 @@ class _SaveStatus:
     dropped_bytes: int = 0  # the bytes of a damaged AOF that were not loaded
 
 
-class Persistence:
+class Persistence(DataFiles):
     """The files of one node.
 
     Args:
@@ -154,6 +156,9 @@ class Persistence:
         self._ends_anyway = False
         self._ender: Session | None = None  # the client that sent SHUTDOWN
         self._saved_changes = 0
+        self._save_due_ms: int | None = None  # set while the snapshot file must be replaced, see `save_soon`
+        self._flushes = 0  # counts FLUSHALL, which outdates a running save
+        self._switching = False  # the AOF is being turned on or off
         self._status = _SaveStatus(int(now_s()), clock_ms(), clock_ms())
         self.log = AppendLog(
             engine,
@@ -173,6 +178,7 @@ class Persistence:
         config.on_change(
             "rdb-dialect", lambda dialect: setattr(engine.keyspace, "valkey_dialect", dialect == "valkey")
         )
+        replication.on_replaced = self.save_soon
         config.on_change("save", self._rules_changed, now=False)
         config.on_change("appendonly", self._switch_log, now=False)
 
@@ -196,6 +202,22 @@ class Persistence:
             return b"MISCONF write-durability fsync: the log on disk does not have all data yet"
         refuses = not self._status.good and self._rules and self._config.flag("stop-writes-on-bgsave-error")
         return MISCONF if refuses else None
+
+    @property
+    def trouble(self) -> str:
+        if refusal := self._write_refusal:
+            return refusal.decode().partition(" ")[2].partition(". ")[0]
+        return "" if self.holds(0) else "its log on disk does not have all data yet"
+
+    def holds(self, offset: int) -> bool:
+        return not self._config.flag("appendonly") or self.log.holds(offset)
+
+    def flush(self, offset: int) -> bool:
+        return self.log.flush(offset)
+
+    def save_soon(self, quiet_ms: int = 0) -> None:
+        if self._rules:
+            self._save_due_ms = self._clock_ms() + quiet_ms
 
     @property
     def last_save_s(self) -> int:
@@ -226,6 +248,7 @@ class Persistence:
         yield "rdb_last_load_keys_expired", status.loaded_expired
         yield "rdb_last_load_keys_loaded", status.loaded_keys
         yield from self.log.info_fields()
+        yield "grapevine_rdb_save_due", self._save_due_ms is not None
         yield "grapevine_aof_dropped_bytes", status.dropped_bytes
         yield "grapevine_shutdown", "saving" if self._ending else "refused" if self._refused_to_end else "no"
         yield "grapevine_encryption_key", self._files.key_name
@@ -264,6 +287,30 @@ class Persistence:
             await self._write(save)
 
         self._jobs.start_own(job, urgent=True)
+
+    def flushed_all(self, session: Session) -> bool:
+        """FLUSHALL has run. With `save` rules the snapshot file is replaced, or a crash would undo it.
+
+        Returns whether the client gets its reply later, when the new file is in place.
+        """
+        if not self._rules or not self._is_whole:
+            return False
+        self._flushes += 1
+        self.save_soon()
+        if session.apply_stream or not session.may_block or self._jobs.full:
+            return False
+
+        async def until_saved() -> None:
+            while self._save_due_ms is not None and self._status.good:
+                self._save_if_due()
+                await self._jobs.pause(1)
+
+        async def job() -> Reply:
+            await self._jobs.within(FLUSHALL_MS, until_saved())
+            return OK
+
+        self._jobs.start(session, job)
+        return True
 
     def cancel_save(self) -> None:
         """BGSAVE CANCEL: the previous file stays, unless the new one is complete already.
@@ -420,28 +467,38 @@ class Persistence:
             raise LoadError(f"cannot load {path}: {error.strerror}") from error
         return size_bytes
 
-    def _switch_log(self, on: object) -> None:
-        """CONFIG SET appendonly."""
+    def _switch_log(self, _on: object) -> None:
+        """CONFIG SET appendonly. One job follows the parameter, which may change again meanwhile."""
 
         async def switch() -> None:
-            if not on:
-                await self.log.close()
-                return
             try:
-                self.log.open()
+                while (on := self._config.flag("appendonly")) != self.log.on:
+                    if on:
+                        self.log.open()
+                    else:
+                        await self.log.close()
             except OSError as error:
                 log.error("cannot begin the log: %s", error)
+            finally:
+                self._switching = False
 
-        if bool(on) != self.log.on:
-            self._jobs.start_own(switch, urgent=True)
+        if not self._switching:
+            self._switching = self._jobs.start_own(switch, urgent=True)
 
     def tick(self) -> None:
         """Starts a snapshot if a `save` rule is due. Call it a few times a second."""
         self._judge_writes()
         self.log.tick()
+        self._save_if_due()
+
+    def _save_if_due(self) -> None:
         if self._save is not None or not self._rules or self._ending or not self._is_whole:
             return
         now_ms, status = self._clock_ms(), self._status
+        is_due = self._save_due_ms is not None and now_ms >= self._save_due_ms
+        if is_due and (status.good or now_ms - status.tried_ms >= RETRY_S * 1000):
+            self.save_beside()
+            return
         rule = due(
             self._rules,
             self._changes,
@@ -456,6 +513,7 @@ class Persistence:
     async def finish(self) -> bool:
         """Saves the data before exit, if required. Returns False if that failed and the process must stay."""
         self._ending = True
+        self._replication.freeze()
         if self._save is not None:  # cancel it: its snapshot is older than the data in memory
             self._save.wanted = False
             while self._save is not None:
@@ -490,6 +548,8 @@ class Persistence:
 
     def _rules_changed(self, _value: object) -> None:
         self._rules = parse_rules(self._config.text("save"))
+        if not self._rules:
+            self._save_due_ms = None
         self._judge_writes()
 
     @property
@@ -508,23 +568,10 @@ class Persistence:
         """Writes the snapshot file for `save`. Returns an error text, or '' on success."""
         status, path = self._status, self.path
         status.tried_ms = self._clock_ms()
-        trouble = ""
+        trouble, written = "", None
         try:
-            snapshot = save.snapshot = await self._take_snapshot()
-            changes = self._engine.keyspace.changes
-            try:
-                size_bytes = await write_snapshot(
-                    snapshot,
-                    path,
-                    files=self._files,
-                    blocking=self._blocking,
-                    pause=self._jobs.pause,
-                    pressure=lambda: float(save.hurry),
-                    wanted=lambda: save.wanted,
-                    sync_often=self._config.flag("rdb-save-incremental-fsync"),
-                )
-            finally:
-                snapshot.close()
+            while written is None:
+                written = await self._write_once(save)
         except SaveCancelled:
             return f"{path} is not written: it was cancelled"
         except OSError as error:
@@ -535,16 +582,42 @@ class Persistence:
             self._save = None
         status.good = not trouble
         status.failures = status.failures + 1 if trouble else 0
-        if trouble:
+        if written is None:
             log.error("%s. The old file, if there is one, is unchanged", trouble)
         else:
-            log.info("saved %d keys, %d bytes, to %s", snapshot.entry_count, size_bytes, path)
-            self._saved_changes = changes
+            log.info("saved %d keys, %d bytes, to %s", *written, path)
             status.saved_ms, status.saved_s = self._clock_ms(), int(self._now_s())
             status.took_s = (status.saved_ms - save.began_ms) // 1000
             status.saves += 1
         self._judge_writes()
         return trouble
+
+    async def _write_once(self, save: _Save) -> tuple[int, int] | None:
+        """Returns the keys and bytes written; None after a FLUSHALL. Raises as `write_snapshot`."""
+        with closing(await self._take_snapshot()) as snapshot:
+            if not self._is_whole:  # a full sync or a restore has begun while the snapshot had to wait
+                raise SaveCancelled
+            save.snapshot = snapshot
+            changes, flushes, due_ms = self._engine.keyspace.changes, self._flushes, self._save_due_ms
+            try:
+                size_bytes = await write_snapshot(
+                    snapshot,
+                    self.path,
+                    files=self._files,
+                    blocking=self._blocking,
+                    pause=self._jobs.pause,
+                    pressure=lambda: float(save.hurry),
+                    wanted=lambda: save.wanted and flushes == self._flushes,
+                    sync_often=self._config.flag("rdb-save-incremental-fsync"),
+                )
+            except SaveCancelled:
+                if save.wanted:
+                    return None
+                raise
+        self._saved_changes = changes
+        if (flushes, due_ms) == (self._flushes, self._save_due_ms):
+            self._save_due_ms = None
+        return snapshot.entry_count, size_bytes
 
     async def _take_snapshot(self) -> PacedSnapshot:
         settings = self._replication.settings

@@ -17,7 +17,7 @@ from typing import Final
 from node.config.config_file import needs_quotes, quote, split_words
 from node.persistence.disk import Files, FreshFile
 
-BYTES_MAX: Final = 1 << 20
+BYTES_MAX: Final = 64 << 20  # up to 0.6.0, each failed rewrite added a line: 1 MB a day
 _BASE, _HISTORY, _INCREMENT = "b", "h", "i"
 
 
@@ -53,7 +53,7 @@ class LogManifest:
         base: LogFile | None = None
         increments: list[LogFile] = []
         outdated: list[LogFile] = []
-        for number, line in enumerate(text.splitlines(), start=1):
+        for number, line in enumerate(text.split("\n"), start=1):
             if not line.strip() or line.startswith("#"):
                 continue
             try:
@@ -75,7 +75,24 @@ class LogManifest:
                 raise BadLogManifest(
                     f"line {number} has a second base, an increment out of turn or an unknown type"
                 )
+        if base is None and not increments:
+            raise BadLogManifest("it names no base and no increment, so it has lost its content")
         return cls(base, tuple(increments), tuple(outdated))
+
+    @classmethod
+    def read(cls, files: Files, path: Path) -> LogManifest | None:
+        """Reads a manifest file; None if there is none. Blocks.
+
+        Raises:
+            OSError, BadLogManifest: it is unreadable or invalid.
+        """
+        size_bytes = files.size(path)
+        if size_bytes is None:
+            return None
+        try:
+            return cls.parse(files.content(path, min(size_bytes, BYTES_MAX)).decode())
+        except UnicodeDecodeError as error:
+            raise BadLogManifest(f"byte {error.start} is not UTF-8 text") from error
 
     def text(self) -> str:
         """The file's content."""
@@ -84,7 +101,7 @@ class LogManifest:
         rows += [(file, _INCREMENT) for file in self.increments]
         lines = []
         for file, kind in rows:
-            name = quote(file.name) if needs_quotes(file.name) else file.name
+            name = quote(file.name) if needs_quotes(file.name) or " " in file.name else file.name
             lines.append(f"file {name} seq {file.number} type {kind}\n")
         return "".join(lines)
 

@@ -395,11 +395,17 @@ class Feeder:
             self._drop(session.id, ReplicaEvent.SILENT, "it is silent, and packets to it stay unconfirmed")
         return next_beat_ms(now_ms, IDLE_BEAT_MS)
 
-    def is_drained(self, offset: int, member_id: str = "") -> bool:
-        """Whether all replicas, or only `member_id` if given, have acknowledged up to `offset`."""
+    def is_drained(self, offset: int, member_id: str = "", *, on_disk: bool = False) -> bool:
+        """Whether all replicas, or only `member_id` if given, have acknowledged up to `offset`.
+
+        Args:
+            on_disk: `member_id` must also have flushed its AOF that far.
+        """
         if member_id:
             return any(
-                replica.member_id == member_id and replica.ack_offset >= offset
+                replica.member_id == member_id
+                and replica.ack_offset >= offset
+                and (not on_disk or replica.synced_offset >= offset)
                 for replica in self.source.attached()
             )
         return all(replica.ack_offset >= offset or replica.plain_sync for replica in self.source.attached())

@@ -60,6 +60,7 @@ class ReplicationManager:
         member_id, shard_id, epoch: our identity in handshakes with Grapevine nodes, set by `identify`; '' and
             -1 on a stand-alone node.
         on_history: called when our replication id, or the shard or epoch of our data, has changed.
+        on_replaced: called when our data was restored or discarded, which the stream does not show.
         resumed: the data came from our disk, and keeps its old history until we become primary.
         loading: the data is being loaded from disk, so we do not connect to our primary yet.
         ending: this process is shutting down, so it does not connect to a new primary.
@@ -99,14 +100,15 @@ class ReplicationManager:
         self.epoch = -1
         self._data_of = ("", -1)
         self.on_history: Callable[[], None] = lambda: None
+        self.on_replaced: Callable[[], None] = lambda: None
         self.resumed = False
         self.loading = False
-        self._take_back: Callable[[], None] = lambda: None  # undoes the beginning of a full sync
+        self._take_back: Callable[[], None] = lambda: None  # undoes the beginning of a full sync or restore
         self._replaying = self._has_source = False
         self._withheld = False
         self._syncing = False
         self._restoring = False
-        self.ending = False
+        self.ending = self._frozen = False
         self._listener = ReplicationListener()
         self.pump = pump
         self._engine = engine
@@ -207,7 +209,12 @@ class ReplicationManager:
 
     @property
     def complete(self) -> bool:
-        """Whether we have a whole data set, not a partial full sync. Only then may we be elected."""
+        """Whether we have a whole data set, not a part of a full sync or restore."""
+        return self._link.complete and not self._restoring
+
+    @property
+    def has_copy(self) -> bool:
+        """Whether we have a whole data set, or would return to one. Only then may we be elected."""
         return self._link.complete
 
     @property
@@ -355,6 +362,7 @@ class ReplicationManager:
         if target == self._target and self._link.state is not LinkState.IDLE:
             return
         finish_halted(writes_only=True)  # their effects belong to the stream that ends here
+        self.end_restore(whole=False)
         effects = self._engine.effects
         if self._lacks_data_of(shard_id):
             self._presentable = False
@@ -464,6 +472,8 @@ class ReplicationManager:
         self._engine.read_only = False
         self._show_data()
         self._update_replica_mode()
+        if self._frozen:  # elected while the last snapshot is being written
+            self._pause_writes()
         if was_replica:
             self.history = self.history.forked(self._new_id(), self.offset)
             self.on_history()
@@ -567,8 +577,7 @@ class ReplicationManager:
         """
         if self.is_replica:
             return
-        finish_halted(writes_only=True)
-        self._engine.pause(FOREVER_MS, False, "shutdown")
+        self._pause_writes()
         self.feeder.ask_offsets()
         offset = self.offset
         try:
@@ -579,9 +588,24 @@ class ReplicationManager:
                 where, lacks = f"{replica.address}:{replica.port}", offset - replica.ack_offset
                 log.warning("replica %s has not confirmed the last %d bytes", where, lacks)
 
+    def freeze(self) -> None:
+        """Ends all changes before the last save: no write is acknowledged from now on, in any role.
+
+        A replica disconnects, so that its primary neither counts on it nor hands the shard over to it.
+        """
+        self.ending = self._frozen = True
+        if self.is_replica:
+            self.stop_replicating()
+        else:
+            self._pause_writes()
+
+    def _pause_writes(self) -> None:
+        finish_halted(writes_only=True)
+        self._engine.pause(FOREVER_MS, False, "shutdown")
+
     def stay(self) -> None:
         """Resumes replication and writes after an aborted shutdown."""
-        self.ending = False
+        self.ending = self._frozen = False
         self._release("shutdown")
         if self._target is not None:
             self.replicator.replicate(self._target, self._myself())
@@ -636,30 +660,42 @@ class ReplicationManager:
         log.info("full sync done: history %s at offset %d", position.id, position.offset)
 
     def begin_restore(self) -> None:
-        """Prepares this empty primary for a restore. Until `end_restore` it serves no client, its data counts
-        as no copy, and replicas wait, because the restored keys are not in the stream.
+        """Prepares this empty primary for a restore. Until `end_restore` it serves no client.
+
+        The stream, the AOF and the replicas stay as they are, so a restore that fails leaves no trace. The
+        AOF may be the very source of the restore.
         """
-        self._link.complete = False
         self._restoring = True
-        shard_state.discard(self._engine)
+        self._take_back = shard_state.set_aside(self._engine)
         self._update_loading()
-        self._move_stream(self.offset + 1)  # no replica has this offset, so each takes a full sync
-        self.feeder.drop_all("this node's data is being restored from a backup")
 
     def end_restore(self, *, whole: bool) -> None:
-        """Finishes a restore; if it is not `whole`, the node is emptied. Does nothing if the node has become
-        a replica meanwhile.
+        """Finishes a restore; if it is not `whole`, the node is empty again. Does nothing if the restore has
+        ended already, because the node became a replica.
         """
-        self._restoring = False
-        self._update_loading()
-        if self.is_replica and self._link.state in (LinkState.LOADING, LinkState.ONLINE):
+        if not self._restoring:
             return
-        engine = self._engine
-        if not whole:
-            shard_state.discard(engine)
-        engine.touch_database(-1)
-        engine.stale = self.is_replica
-        self._link.complete = not self.is_replica
+        take_back, self._take_back, self._restoring = self._take_back, lambda: None, False
+        if whole:
+            self._engine.keyspace.drop_aside()
+            self._break_stream("this node's data was restored from a backup")
+        else:
+            take_back()
+        self._engine.touch_database(-1)
+        self._update_loading()
+
+    def discard_data(self) -> None:
+        """Deletes the copy of a shard that this former replica has left, in memory and on disk."""
+        shard_state.discard(self._engine)
+        self._engine.touch_database(-1)
+        self._break_stream("this node has left its shard")
+        self.data_of = ("", -1)
+
+    def _break_stream(self, why: str) -> None:
+        """Follows a change of the data that the stream does not hold. The AOF writes a new base."""
+        self._move_stream(self.offset + 1)  # no replica has this offset, so each takes a full sync
+        self.feeder.drop_all(why)
+        self.on_replaced()
 
     def replacement_failed(self) -> None:
         """A full sync was interrupted. Deletes the partial data, and restores the old data if it was kept."""

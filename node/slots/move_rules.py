@@ -52,6 +52,8 @@ def check_import(node: ShardRole, slots: Iterable[int], source_shard: str) -> No
     """Refuses slots that this node may not receive from `source_shard` now."""
     if not _is_settled_primary(node):
         raise CommandError(NOT_NOW)
+    if why := node.why_not_keeping:
+        raise CommandError(f"TRYAGAIN this node cannot keep more slots: {why}")
     _check_replicas(node)
     topology, imports = node.topology, node.migrations.imports
     incoming, occupied = imports.incoming(), imports.occupied()
@@ -122,4 +124,4 @@ def _check_replicas(node: ShardRole) -> None:
 
 
 def _is_settled_primary(node: ShardRole) -> bool:
-    return node.election.leads and node.has_lease and not node.handing_over
+    return node.election.leads and node.has_lease and not node.handing_over and node.replication.complete

@@ -20,12 +20,11 @@ from gossip.pacing import pause_ms
 from gossip.register import ChangeRefused, NoMajority
 from gossip.shape import SHAPE_REGISTER, Shape, Wish, settling
 from gossip.slots import slot_ranges
-from gossip.topology import SLOTS_REGISTER, Topology, shard_register
+from gossip.topology import SLOTS_REGISTER, Topology
 from node.engine.requests.reply import CommandError
 from node.slots.databases import filled_slots, used_databases
 from node.slots.shape_planner import ShapeStep, due, nodes_in, some
 from node.slots.slot_balance import Move
-from node.slots.slot_register import nomination
 
 if TYPE_CHECKING:
     from node.cluster.shard_role import ShardRole
@@ -152,7 +151,7 @@ class Reconciler:
             elif line.what == "hand-over":
                 shard = node.election.shard
                 log.info("scaling to %s: handing shard %s over to %s", shape, shard.id, line.whom)
-                await node.service.propose(shard_register(shard.id), nomination(line.whom, shard))
+                await node.nominate(line.whom, shard)
                 await node.background_jobs.pause(RETRY_INTERVAL_MS)
             else:
                 await node.service.propose(SHAPE_REGISTER, settling(shape, line.what == "settle"))

@@ -2,7 +2,7 @@
 Exported slots are hidden in the same way until their keys are dropped.
 
     ARRIVING   the snapshot and the changes since are being received
-    ARRIVED    the data is complete and sent to our replicas; the source is asking the voters
+    ARRIVED    the data is complete, in our AOF and on our replicas; the source is asking the voters
     SERVED     the slot is ours, and clients are served
 
 Each stage has its own databases (node/engine/data/hidden_databases.py).
@@ -50,6 +50,8 @@ if TYPE_CHECKING:
 log = logging.getLogger("grapevine.cluster")
 
 REPLICAS_MS: Final = 900  # the time for our replicas to catch up, while the source holds its clients
+FLUSH_MS: Final = 250  # the part of it in which we wait for a flush that `appendfsync` does not require
+QUIET_MS: Final = 2_000  # with `save` rules, a snapshot starts when no slots have arrived for this long
 KEYS_PER_SLICE: Final = 200  # how many keys are deleted before other tasks get a turn
 RECHECK_INTERVAL_MS: Final = 1_000
 
@@ -136,6 +138,9 @@ class SlotImports:
         if self._node.replication.feeder.databases.mixed:
             self._end(found, MIXED_DATABASES)
             raise CommandError(f"ERR {MIXED_DATABASES}")
+        if why := self._node.why_not_keeping:
+            self._end(found, why)
+            raise CommandError(f"ERR this node cannot keep more slots: {why}")
         found.heard_ms = self._node.engine.now_ms
         return found
 
@@ -166,6 +171,7 @@ class SlotImports:
                 f"OOM this node has {limit_bytes} bytes for its keys (maxmemory), and they are full"
             )
         found.applier.feed(data)
+        self._node.files.save_soon(QUIET_MS)
         if found.applier.applied_failure:
             text = found.applier.applied_failure
             self._end(found, text)
@@ -173,20 +179,24 @@ class SlotImports:
         return OK
 
     def prepare(self, session: Session, name: str) -> Reply:
-        """Ends the transfer. Replies when our replicas have the data too; the source may then ask the
-        voters."""
+        """Ends the transfer. Replies when our AOF and our replicas have the data too. The source may then
+        ask the voters, and delete its copy."""
         found, node = self._of(session, name), self._node
         self._shift(ARRIVING, ARRIVED, sorted(found.slots))
         found.state, found.changed_ms = "occurring-failover", node.engine.now_ms
         feeder = node.replication.feeder
         copies = [member for member in node.election.shard.in_sync if member != node.id]
+        on_disk, flush_until_ms = node.election.shard.synced, node.service.now_ms() + FLUSH_MS
 
         def poll(offset: int) -> tuple[bool, Reply]:
-            if all(feeder.is_drained(offset, member) for member in copies):
-                return True, OK
-            return False, Failure(b"TRYAGAIN the replicas of this node do not have all of it in time")
+            flushed = node.files.flush(offset)
+            if node.replication.ending or not node.files.holds(offset):
+                return False, Failure(b"TRYAGAIN the disk of this node does not have all of it in time")
+            if not all(feeder.is_drained(offset, member, on_disk=on_disk) for member in copies):
+                return False, Failure(b"TRYAGAIN the replicas of this node do not have all of it in time")
+            return flushed or node.service.now_ms() >= flush_until_ms, OK
 
-        return feeder.wait(session, REPLICAS_MS, poll)
+        return feeder.wait(session, REPLICAS_MS, poll, for_disk=True)
 
     def owned(self, name: str) -> Reply:
         """Replies OK if we serve the slots, and TRYAGAIN until then."""
@@ -231,6 +241,7 @@ class SlotImports:
                 found.state, found.changed_ms = "success", node.engine.now_ms
         if slots := [slot for slot in filled_slots(keyspace, ARRIVED) if topology.slot_owner(slot) == ours]:
             self._shift(ARRIVED, SERVED, slots)
+            node.files.save_soon(QUIET_MS)
 
     # -- exported slots
 

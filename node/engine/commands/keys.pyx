@@ -414,6 +414,10 @@ cdef int _flush(Session s, int database, bint own) except -1:
     if s.engine.search is not None:
         s.engine.search.on_flush(database)
     s.changed(1)
+    persistence = getattr(s.engine.context, "persistence", None)
+    if database < 0 and persistence is not None and persistence.flushed_all(s):
+        s.blocked = True
+        return 0
     return s.reply_ok()
 
 

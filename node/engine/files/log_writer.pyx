@@ -370,6 +370,7 @@ cdef int _sync(WriterState *context) noexcept nogil:
     cdef uint64_t offset = context.written
     if context.fd < 0 or get_flag(&context.broken):
         return 0
+    _await_flusher(context)  # after a change of the policy, it would otherwise report an older offset later
     if fdatasync(context.fd) != 0:
         set_flag(&context.trouble, errno)
         set_flag(&context.broken, 1)
@@ -432,6 +433,12 @@ cdef void *_writer(void *argument) noexcept nogil:
         if not _collect(context):
             if get_flag(&context.ending):
                 break
+            if policy == SYNC_ALWAYS and context.written != get_number(&context.synced) and not get_flag(&context.broken):
+                if context.frame.unmarked_bytes > 0 and context.whole:  # these writes precede a change of the policy
+                    _write_mark(context)
+                _sync(context)
+                _wake_pump(context)
+                continue
             rest_ms = -1
             if policy == SYNC_EVERY_SECOND and context.written != get_number(&context.synced) and not get_flag(&context.broken):
                 rest_ms = max(<int64_t> 1, context.sync_ms + SYNC_PAUSE_MS - _now_ms())

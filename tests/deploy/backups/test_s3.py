@@ -304,6 +304,18 @@ async def test_retention_counts_only_whole_backups_of_this_cluster(
         assert {request.split()[0] for request in proxy.requests} == {"GET"}
 
 
+async def test_an_unreadable_manifest_stops_no_backup_and_replaces_none(node, url, store, proxy):
+    def job(day):
+        return offsite.Job(str(url), 2, "", f"automatic-2027-01-0{day}", [(node.host, node.port)])
+
+    for day in (1, 2):
+        assert not (await offsite_job.perform(job(day))).error
+    proxy.fault = failing("GET 01-02/manifest", "403")
+    result = await offsite_job.perform(job(3))
+    assert (result.error, ["01-02 does not count" in each for each in result.warnings]) == ("", [True])
+    assert all(names(store, url / job(day).name) for day in (1, 2, 3))
+
+
 async def test_a_cancelled_job_ends_its_process_and_its_upload(node, url, store, proxy):
     job = offsite.Job(str(url), 1, "", "automatic-2027-01-01", [(node.host, node.port)])
     release = threading.Event()

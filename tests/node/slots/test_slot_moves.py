@@ -376,3 +376,16 @@ async def test_a_flushed_slot_reaches_the_replicas_as_one_transaction(shards):
     offset = source.engine.effects.offset
     assert source.call(f"CLUSTER FLUSHSLOT {SLOT}") == "+OK"
     assert [each[0] for each in effects_since(source.engine, offset)] == [b"MULTI", b"DEL", b"DEL", b"EXEC"]
+
+
+@pytest.mark.parametrize("step", ["ESTABLISH", "DATA", "slots", "PREPARE"])
+async def test_slots_stay_if_the_target_cannot_keep_them(shards, autojump_clock, step):
+    shards.at(step, lambda: setattr(shards.target, "why_not_keeping", "its disk is full"))
+    await assert_stayed(shards, await move(shards), "its disk is full")
+
+
+async def test_slots_stay_until_the_log_of_the_target_has_them(shards, autojump_clock):
+    shards.target.files.holds = lambda _offset: False
+    export = await move(shards)
+    assert (export.state, shards.topology.ranges()) == ("failed", BEFORE)
+    assert shards.source.call("GET k") == "old"

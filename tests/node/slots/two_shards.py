@@ -18,6 +18,7 @@ from gossip.slots import slot_of
 from gossip.topology import SLOTS_REGISTER, ShardView, ranges_from_data, shard_register
 from node.cluster.background_jobs import BackgroundJobs
 from node.cluster.shard_role import ShardRole
+from node.persistence.data_files import DataFiles
 from node.replication.manager import ReplicationManager
 from node.slots.misplaced_keys import MisplacedKeys
 from node.slots.routes import Routes
@@ -114,10 +115,13 @@ class Primary:
         self.election = SimpleNamespace(shard=ShardView(shard), leads=True, state="leading", loading=False)
         self.wake, self.serve_or_not = Mock(), lambda: self.engine.set_serving(True)
         self.on_route = lambda: None
+        self.files, self.why_not_keeping = DataFiles(), ""
         self.replication = ReplicationManager(
             self.engine, self.node.pump, None, self.node.config, random.Random(1), clock_ms=voters.now_ms
         )
-        self.replication.feeder.is_drained = lambda offset, member: member not in {self.id, *voters.lagging}
+        self.replication.feeder.is_drained = lambda offset, member, on_disk=False: (
+            member not in {self.id, *voters.lagging}
+        )
         self.background_jobs = BackgroundJobs()
         self.background_jobs.dial = self._dial
         self.routes, self.migrations = Routes(self.engine), SlotMigrations(self)

@@ -1,0 +1,29 @@
+"""The interface through which a shard's decisions ask for the state of this node's data files."""
+
+from __future__ import annotations
+
+
+class DataFiles:
+    """Answers for a node that keeps no data on disk. `Persistence` overrides the methods."""
+
+    @property
+    def trouble(self) -> str:
+        """Why the files cannot take on more data now; '' if they can."""
+        return ""
+
+    def holds(self, offset: int) -> bool:
+        """Whether the AOF, if there is one, has the stream up to `offset` as safely as a reply requires."""
+        del offset
+        return True
+
+    def flush(self, offset: int) -> bool:
+        """Flushes the AOF up to `offset` ahead of its schedule. Returns whether nothing is left to flush."""
+        del offset
+        return True
+
+    def save_soon(self, quiet_ms: int = 0) -> None:
+        """With `save` rules, replaces the snapshot file without waiting for a rule.
+
+        Args:
+            quiet_ms: the save starts after this long without another call.
+        """

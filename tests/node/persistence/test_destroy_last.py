@@ -1,0 +1,216 @@
+"""No file of a node is removed or overwritten before its replacement is whole, and nothing acknowledged
+misses the files."""
+
+import errno
+import itertools
+import os
+import shutil
+import tempfile
+import threading
+from pathlib import Path
+
+import pytest
+
+from client.connection import Connection, ConnectionLost
+from client.resp import encode_command
+from node.persistence import manager
+from node.persistence.disk import Files
+from node.persistence.loading import LoadError
+from node.persistence.manifest import LogFile, LogManifest
+from tests.support.in_process import TIMEOUT_MS, call, pipeline, start_node
+from tests.support.waiting import LIMIT_S, until
+
+MANIFEST = "appendonly.aof.manifest"
+
+
+def info(node, name):
+    return dict(node.persistence.info_fields())[name]
+
+
+def contents(directory: Path) -> set[bytes]:
+    return {each.read_bytes() for each in directory.iterdir()}
+
+
+async def restarted(nursery, tmp_path, node, *settings):
+    """A new node on a copy of the files as they are now, which is what a kill would leave."""
+    copy = Path(tempfile.mkdtemp(dir=tmp_path))
+    shutil.copytree(node.config.text("dir"), copy, dirs_exist_ok=True)
+    return await start_node(nursery, tmp_path, f"dir={copy}", *settings)
+
+
+async def with_log(nursery, tmp_path):
+    node, address = await start_node(nursery, tmp_path, "appendonly=yes", "appendfsync=always")
+    await pipeline(address, "SET in-base precious", "BGREWRITEAOF")
+    await until(lambda: info(node, "aof_rewrites") and not node.persistence.log.rewriting)
+    await call(address, "SET in-increment precious")
+    return node, address
+
+
+def fail_bases(monkeypatch, node):
+    create = node.files.create
+
+    def refusing(path):
+        if ".base." in path.name:
+            raise OSError(errno.ENOSPC, "full")
+        return create(path)
+
+    monkeypatch.setattr(node.files, "create", refusing)
+
+
+@pytest.mark.parametrize("text", ["", "\n", "# a comment\n", "file appendonly.aof.1.incr.aof seq 1 type h\n"])
+async def test_a_manifest_without_files_stops_the_start(nursery, tmp_path, text):
+    node, _ = await with_log(nursery, tmp_path)
+    node.persistence.log.manifest_path.write_text(text)
+    with pytest.RaisesGroup(pytest.RaisesExc(LoadError, match="no base and no increment")):
+        await restarted(nursery, tmp_path, node, "appendonly=yes")
+
+
+@pytest.mark.parametrize("kept_lines", [None, 1])
+async def test_files_that_the_manifest_has_lost_are_not_overwritten(nursery, tmp_path, kept_lines):
+    node, _ = await with_log(nursery, tmp_path)
+    path = node.persistence.log.manifest_path
+    lines = path.read_text().splitlines(keepends=True)
+    path.unlink()
+    increment = (path.parent / node.persistence.log.manifest.increments[-1].name).read_bytes()
+    if kept_lines:
+        path.write_text("".join(lines[:kept_lines]))
+    second, address = await restarted(nursery, tmp_path, node, "appendonly=yes")
+    for count in (1, 2, 3):
+        await call(address, "BGREWRITEAOF")
+        await until(lambda: info(second, "aof_rewrites") == count and not second.persistence.log.rewriting)  # noqa: B023
+    assert increment in contents(second.persistence.log.directory)
+
+
+async def test_an_earlier_log_stays_whole_until_the_new_one_has_its_base(nursery, tmp_path, monkeypatch):
+    first, address = await start_node(nursery, tmp_path, "appendonly=yes", "appendfsync=always")
+    await call(address, "SET old precious")
+    node, address = await restarted(nursery, tmp_path, first)
+    before = contents(node.persistence.log.directory)
+    fail_bases(monkeypatch, node)
+    await call(address, "CONFIG SET appendonly yes")
+    await until(lambda: info(node, "aof_last_bgrewrite_status") == "err")
+    assert before <= contents(node.persistence.log.directory)
+
+
+async def test_failing_rewrites_add_one_increment_however_often_they_fail(nursery, tmp_path, monkeypatch):
+    node, address = await with_log(nursery, tmp_path)
+    log = node.persistence.log
+    with monkeypatch.context() as patch:
+        fail_bases(patch, node)
+        for number in range(10):
+            await pipeline(address, f"SET k{number} v", "BGREWRITEAOF")
+            await until(lambda: not log.rewriting)
+    assert (len(log.manifest.increments), info(node, "aof_rewrites_consecutive_failures")) == (2, 10)
+    assert await call((await restarted(nursery, tmp_path, node, "appendonly=yes"))[1], "DBSIZE") == 12
+    await call(address, "BGREWRITEAOF")
+    await until(lambda: not log.rewriting)
+    assert {each.name for each in log.directory.iterdir()} == {
+        MANIFEST,
+        *(f.name for f in log.manifest.files()),
+    }
+    assert (len(log.manifest.increments), info(node, "aof_last_bgrewrite_status")) == (1, "ok")
+
+
+@pytest.mark.parametrize("name", ["plain", "two words", "büro\x85", 'a"b#'])
+def test_a_manifest_of_any_name_and_an_overgrown_one_read_back(tmp_path, name):
+    manifest = LogManifest(None, tuple(LogFile(f"{name}.{at}.incr.aof", at) for at in range(1, 4)))
+    grown = LogManifest(None, tuple(LogFile(f"{'x' * 200}.{at}", at) for at in range(1, 5_000)))
+    for each in (manifest, grown) if name == "plain" else (manifest,):
+        each.write(Files(), tmp_path / MANIFEST)
+        assert LogManifest.read(Files(), tmp_path / MANIFEST) == each
+
+
+async def test_every_change_of_appendfsync_flushes_what_was_written_before(nursery, tmp_path):
+    node, address = await start_node(nursery, tmp_path, "appendonly=yes")
+    for before, after in itertools.permutations(("no", "everysec", "always"), 2):
+        await pipeline(address, f"CONFIG SET appendfsync {before}", "INCR n", "INCR n")
+        await call(address, f"CONFIG SET appendfsync {after}")
+        if after == "always":
+            await until(lambda: node.persistence.log.synced == node.engine.effects.offset)
+        assert isinstance(await call(address, "INCR n"), int)
+
+
+@pytest.mark.parametrize("values", ["no yes", "no yes no", "no yes no yes"])
+async def test_the_log_follows_the_last_of_several_quick_changes(nursery, tmp_path, values):
+    node, address = await with_log(nursery, tmp_path)
+    await pipeline(address, *(f"CONFIG SET appendonly {value}" for value in values.split()))
+    await until(lambda: node.jobs.running == 0)
+    assert node.persistence.log.on == values.endswith("yes")
+
+
+async def test_a_flush_ahead_of_the_schedule_leaves_the_policy_as_it_was(nursery, tmp_path):
+    node, address = await start_node(nursery, tmp_path, "appendonly=yes")
+    await pipeline(address, "SET a 1", "SET b 1")
+    offset = node.engine.effects.offset
+    await until(lambda: node.persistence.flush(offset))
+    assert node.persistence.log.synced >= offset
+    await until(lambda: node.persistence.log._flush_to < 0)
+
+
+@pytest.mark.parametrize(
+    "commands", [("FLUSHALL",), ("BGSAVE", "FLUSHALL"), ("MULTI", "FLUSHALL", "EXEC")], ids=" ".join
+)
+async def test_flushall_replaces_the_snapshot(nursery, tmp_path, monkeypatch, commands):
+    monkeypatch.setattr(manager, "FLUSHALL_MS", TIMEOUT_MS)
+    node, address = await start_node(nursery, tmp_path, "save=3600 1000")
+    await pipeline(address, "SET revoked v", "SAVE", *commands)
+    if "EXEC" in commands:  # a transaction cannot wait for the disk
+        await until(lambda: not info(node, "grapevine_rdb_save_due"))
+    assert await call((await restarted(nursery, tmp_path, node))[1], "DBSIZE") == 0
+
+
+async def test_without_save_rules_flushall_leaves_the_snapshot(nursery, tmp_path):
+    node, address = await start_node(nursery, tmp_path)
+    await pipeline(address, "SET k v", "SAVE", "FLUSHALL")
+    assert await call((await restarted(nursery, tmp_path, node))[1], "DBSIZE") == 1
+
+
+@pytest.mark.parametrize("role", ["primary", "promoted replica"])
+async def test_no_write_is_acknowledged_during_the_last_snapshot(nursery, tmp_path, monkeypatch, role):
+    node, address = await start_node(nursery, tmp_path, "save=3600 1000")
+    if role != "primary":
+        _, primary = await start_node(nursery, tmp_path)
+        await call(address, f"REPLICAOF {primary.host} {primary.port}")
+        await until(lambda: node.replication.link_up)
+    flushing, go_on, sync = threading.Event(), threading.Event(), node.files.sync
+    monkeypatch.setattr(node.files, "sync", lambda fd: (flushing.set(), go_on.wait(LIMIT_S), sync(fd)))
+    connection = await Connection.open(address, TIMEOUT_MS)
+    node.stop(now=True)
+    await until(flushing.is_set)
+    assert not node.replication.link_up
+    node.replication.become_primary()
+
+    async def let_it_end():
+        await until(lambda: any(each.stalled for each in node.pump.sessions.values()))
+        go_on.set()
+
+    nursery.start_soon(let_it_end)
+    with pytest.raises(ConnectionLost):
+        await connection.request("SET", "k", "v")
+
+
+@pytest.mark.parametrize("end", ["closed", "damaged"])
+async def test_a_restore_that_does_not_finish_leaves_the_log_as_it_was(nursery, tmp_path, end):
+    node, address = await with_log(nursery, tmp_path)
+    await pipeline(address, "SAVE", "FLUSHALL")
+    log, dump = node.persistence.log, node.persistence.path.read_bytes()
+    before = contents(log.directory), node.engine.effects.offset
+    connection = await Connection.open(address, TIMEOUT_MS)
+    data = dump if end == "closed" else dump + b"rest"
+    commands = [("BACKUP", "RESTORE"), ("BACKUP", "FILE", "f"), ("BACKUP", "WRITE", data)]
+    await connection.pipeline([encode_command(*each) for each in commands])
+    connection.abandon()
+    await until(lambda: not node.engine.loading)
+    node.persistence.tick()
+    assert (log.has_all, log.rewriting, await call(address, "DBSIZE")) == (True, False, 0)
+    assert (contents(log.directory), node.engine.effects.offset) == before
+
+
+async def test_a_backup_expects_the_values_on_disk_too(nursery, tmp_path):
+    node, address = await start_node(
+        nursery, tmp_path, "tiering-dir=tier", "tiering-max-bytes=64mb", "maxmemory=64mb", "debug-tiering=yes"
+    )
+    await pipeline(address, *(f"SET k{number} {os.urandom(50_000).hex()}" for number in range(50)))
+    await until(lambda: node.engine.keyspace.memory()["used_bytes"] < 2 << 20)
+    (reply,) = await pipeline(address, "BACKUP PREPARE")
+    assert reply[reply.index(b"bytes") + 1] >= 50 * 50_000
