@@ -115,6 +115,18 @@ async def is_moving(address: Address) -> bool:
     return any(migration["state"] not in FINAL_STATES for migration in _migrations(reply))
 
 
+async def repeated_failure(address: Address) -> str:
+    """Why this node's last two exports failed; '' if one did not, or the node does not answer."""
+    try:
+        reply = await call(address, "CLUSTER", "GETSLOTMIGRATIONS", timeout_ms=MIGRATION_TIMEOUT_MS)
+    except NoAnswer:
+        return ""
+    ended = [
+        each for each in _migrations(reply) if each["operation"] == "EXPORT" and each["state"] in FINAL_STATES
+    ]
+    return ended[0]["message"] if [each["state"] for each in ended[:2]] == ["failed"] * 2 else ""
+
+
 async def _ask(connection: Connection, *words: bytes | str | int) -> Reply:
     return await connection.request("CLUSTER", *words)
 

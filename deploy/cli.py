@@ -183,6 +183,11 @@ def build_parser() -> Parser:
     )
     _add_directory(enable)
     enable.add_argument("--yes", action="store_true", help="apply the change (default: only describe it)")
+    enable.add_argument(
+        "--force",
+        action="store_true",
+        help="also restart a primary without a replica or files, and lose its data",
+    )
 
     scale = commands.add_parser(
         "scale",
@@ -592,7 +597,10 @@ def _command(options: argparse.Namespace) -> int:
         from deploy.commands.cluster_mode import enable_cluster
 
         directory = options.directory.absolute()
-        return _closing(Screen(), lambda screen: enable_cluster(directory, screen, agreed=options.yes))
+        return _closing(
+            Screen(),
+            lambda screen: enable_cluster(directory, screen, agreed=options.yes, force=options.force),
+        )
     if options.command == "restart":
         return _restart(options)
     if options.command == "setup":

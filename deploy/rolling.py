@@ -12,8 +12,7 @@ from client.connection import TIMEOUT_MS
 from client.errors import Failed
 from client.health import SPARES_ALLOWED, find_troubles
 from client.node_view import NodeView, observe_all
-from client.topology import Address, BadView, parse_info
-from deploy.local.unsaved import Unsaved
+from client.topology import Address, parse_info
 from node.config.redis_conf import BY_ANY_NAME, EFFECTIVE_PARAMETERS
 
 POLL_S: Final = 0.2
@@ -55,34 +54,6 @@ async def wait_healthy(
 async def wait_out_leases(address: Address) -> None:
     """Waits for one lease. A restarted voter refuses a takeover until its earlier leases have expired."""
     await trio.sleep(int((await parameters(address))["lease-ms"]) / 1000)
-
-
-def without_replica(views: Mapping[Address, NodeView]) -> list[Address]:
-    """The primaries that hold the only copy of their slots, apart from replicas that are never promoted."""
-    replicated = {view.primary_id for view in views.values() if view.info.get("grapevine_promotable") != "0"}
-    return [address for address, view in views.items() if view.owned and view.id not in replicated]
-
-
-def saves_data(values: Mapping[str, str]) -> bool:
-    """Whether a node with these parameters writes its data to disk."""
-    return values["appendonly"] == "yes" or bool(values["save"])
-
-
-def data_loss(name: str) -> Failed:
-    """The refusal to restart a primary whose data would be lost."""
-    return Failed(
-        f"{name} has no replica that can take over and would not find its data on disk: add replicas"
-        " (grapevine scale --replicas 1), or accept the loss with --force"
-    )
-
-
-async def refuses_to_end(address: Address) -> bool:
-    """Whether a node was told to stop, but keeps running because it cannot save."""
-    try:
-        info = parse_info(await call_ok(address, "INFO", "persistence"), address)
-    except (Failed, BadView):  # it is exiting
-        return False
-    return info.get("grapevine_shutdown") == Unsaved.REFUSED.value
 
 
 async def is_in_sync(replica: NodeView) -> bool:

@@ -7,10 +7,12 @@ from __future__ import annotations
 
 import fcntl
 import os
+import re
 import shutil
 import time
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
+from typing import Final
 
 from client.errors import Failed
 from deploy.backups.backup_files import keys_in
@@ -21,6 +23,8 @@ from node.backups.s3_backup import S3Target
 from node.config.s3_url import Location, S3Url
 from node.persistence.disk import Files, FreshFile
 from node.persistence.sealed_files import SealedFiles
+
+_OWN_FILE: Final = re.compile(rf"(shard-\d+\.rdb|{re.escape(MANIFEST)})(\.new)?")
 
 
 def open_target(place: Location, key_file: str) -> AbstractAsyncContextManager[BackupTarget]:
@@ -45,6 +49,8 @@ class DirectoryTarget:
             raise Failed(f"{directory} already exists: choose a new directory, or move that one away")
         self._directory, self._files = directory, files
         self.beside = directory.with_name(f"{directory.name}.partial")
+        if self.beside.is_dir() and not all(_OWN_FILE.fullmatch(each.name) for each in self.beside.iterdir()):
+            raise Failed(f"{self.beside} holds other files than a backup's: move it away")
         files.make_directory(directory.parent)
         self.beside.mkdir(exist_ok=True)
         self._lock = os.open(self.beside, os.O_RDONLY | os.O_DIRECTORY)

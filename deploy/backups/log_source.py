@@ -13,7 +13,7 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from tempfile import TemporaryDirectory
+from tempfile import mkdtemp
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -31,7 +31,7 @@ from node.backups.receiver import receive_all, writing
 from node.config.s3_url import Location
 from node.engine.data.hidden_databases import ARRIVED, ARRIVING
 from node.engine.files.log_scan import LogScan
-from node.persistence.manifest import BYTES_MAX, BadLogManifest, LogFile, LogManifest
+from node.persistence.manifest import BadLogManifest, LogFile, LogManifest
 from node.slots.databases import LOG_HEAD_BYTES, databases_in_head
 
 if TYPE_CHECKING:
@@ -47,11 +47,17 @@ _STAMP: Final = re.compile(rb"#TS:(\d{1,12})\r\n")
 _STAMP_BYTES_MAX: Final = 32
 
 
+class PartlyRestored(Failed):
+    """A restore failed after a shard had taken its part. That shard has replaced its own AOF."""
+
+
 @contextmanager
 def open_source(
     paths: Sequence[Location], until_s: int | None, reporter: Reporter, key_file: str = ""
 ) -> Iterator[BackupSource]:
     """Opens the sources of `--from`. Logs become temporary snapshot files, deleted at the end of the block.
+
+    They stay if the block raises PartlyRestored, because they may be all that is left of the logs.
 
     Args:
         until_s: the Unix time up to which logs are replayed; None for the whole log.
@@ -67,7 +73,8 @@ def open_source(
     if not logs:
         yield find_source(paths, files)
         return
-    with TemporaryDirectory(prefix="grapevine-restore-") as made:
+    made, is_needed = mkdtemp(prefix="grapevine-restore-"), False
+    try:
         found = [path for path in paths if path not in logs]
         for number, directory in enumerate(logs, 1):
             reporter.progress(f"reading the log in {directory}")
@@ -82,6 +89,14 @@ def open_source(
                 ) from None
             shutil.rmtree(scratch)
         yield find_source(found, files)
+    except PartlyRestored as error:
+        is_needed = True
+        raise Failed(
+            f"{error}. The logs may have changed, so use --from {' '.join(map(str, found))}"
+        ) from None
+    finally:
+        if not is_needed:
+            shutil.rmtree(made, ignore_errors=True)
 
 
 def copy_log(source: Path, target: Path, until_s: int | None, files: Files) -> str:
@@ -92,8 +107,8 @@ def copy_log(source: Path, target: Path, until_s: int | None, files: Files) -> s
     """
     path = next(iter(sorted(source.glob("*.manifest"))))
     try:
-        manifest = LogManifest.parse(files.content(path, BYTES_MAX).decode())
-    except (BadLogManifest, UnicodeDecodeError) as error:
+        manifest = LogManifest.read(files, path) or LogManifest()
+    except BadLogManifest as error:
         raise Failed(f"{path}: {error}") from None
     except OSError as error:
         raise Failed(f"cannot read {path}: {error.strerror}") from None
@@ -160,7 +175,7 @@ def _shown(moment_s: int) -> str:
 
 def _cluster_databases(directory: Path, name: str, files: Files) -> int:
     """`cluster-databases` of the member that wrote the end of a log; 0 if no member did."""
-    manifest = LogManifest.parse(files.content(directory / f"{name}.manifest", BYTES_MAX).decode())
+    manifest = LogManifest.read(files, directory / f"{name}.manifest") or LogManifest()
     heads = (files.content(directory / file.name, LOG_HEAD_BYTES, True) for file in manifest.increments[::-1])
     return databases_in_head(next(filter(None, heads), b""))
 

@@ -10,12 +10,13 @@ Each step runs on all primaries:
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 import trio
 
 from client.connection import TIMEOUT_MS, NoAnswer
-from client.discovery import explain_no_answer
+from client.discovery import explain_no_answer, first_answering
 from client.errors import Failed, NotYet
 from client.node_view import client_map, observe
 from client.topology import Address, BadView
@@ -34,6 +35,7 @@ HOLD_MS: Final = 250  # the first pause of writes; it doubles with each retry
 HOLD_MS_MAX: Final = 2_000
 TRY_FOR_S: Final = 120.0  # how long to retry until all shards can begin
 RETRY_INTERVAL_S: Final = 0.5
+RESTARTS_MAX: Final = 3  # of a download that has outlasted TRY_FOR_S
 
 
 def backup(address: Address, directory: Location, reporter: Reporter, key_file: str | None = None) -> int:
@@ -80,16 +82,19 @@ async def save(
 async def _save(address: Address, target: BackupTarget, reporter: Reporter, *, salvages: bool) -> Manifest:
     """Takes the backup. If a shard changes its primary meanwhile, it starts again with new snapshots."""
     began = trio.current_time()
-    hold_ms = HOLD_MS
+    hold_ms, members, restarts = HOLD_MS, Members(address), 0
     while True:
         primaries: list[Primary] = []
+        has_begun = False
         try:
-            if salvages and (primaries := await begin_salvage(address, reporter)):
-                return await receive_all(primaries, target, reporter.progress)
-            primaries = await find_primaries(address)
-            await take_moment(primaries, hold_ms)
+            if not salvages or not (primaries := await begin_salvage(await members.answering(), reporter)):
+                primaries = await find_primaries(members)
+                await take_moment(primaries, hold_ms)
+            has_begun = True
             return await receive_all(primaries, target, reporter.progress)
         except NotYet as error:
+            if has_begun and restarts < RESTARTS_MAX:  # the time that the download took is no waiting
+                began, restarts = trio.current_time(), restarts + 1
             if trio.current_time() - began > TRY_FOR_S:
                 raise Failed(f"{error}; gave up after {TRY_FOR_S:.0f} s") from None
             reporter.progress(f"retrying: {error}")
@@ -99,18 +104,35 @@ async def _save(address: Address, target: BackupTarget, reporter: Reporter, *, s
         await trio.sleep(RETRY_INTERVAL_S)
 
 
-async def find_primaries(address: Address) -> list[Primary]:
+class Members:
+    """The addresses at which a cluster can be asked. The one that the user named may fail meanwhile."""
+
+    def __init__(self, named: Address) -> None:
+        self.known = [named]
+
+    def learn(self, addresses: Iterable[Address]) -> None:
+        """Adds the addresses of more members."""
+        self.known = list(dict.fromkeys([*self.known, *addresses]))
+
+    async def answering(self) -> Address:
+        """The first member that answers; the named one if none does."""
+        return self.known[0] if len(self.known) == 1 else await first_answering(self.known)
+
+
+async def find_primaries(members: Members) -> list[Primary]:
     """Connects to all primaries that own slots, in slot order.
 
     Raises:
-        Failed: no member answers at `address`.
+        Failed: the named member has never answered.
         NotYet: a primary does not answer.
     """
+    address = await members.answering()
     try:
         view = await observe(address, TIMEOUT_MS)
         ranges = await client_map(address) if view.cluster else ()
     except (NoAnswer, BadView) as error:
-        raise Failed(explain_no_answer(address, str(error))) from None
+        raise (NotYet if members.known[1:] else Failed)(explain_no_answer(address, str(error))) from None
+    members.learn(member for each in ranges for member in (each.primary, *each.replicas))
     addresses = [address] if not view.cluster else list(dict.fromkeys(each.primary for each in ranges))
     if not addresses:
         raise Failed(f"the cluster at {address} has no slots yet")

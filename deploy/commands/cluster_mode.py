@@ -6,6 +6,7 @@ primary after a planned failover. Each step first checks for data that a cluster
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -14,12 +15,15 @@ import trio
 from client.call import call, connect
 from client.connection import Connection, NoAnswer
 from client.errors import Failed
+from client.node_view import NodeView
 from client.resp import ErrorReply, Reply
 from client.topology import Address, BadView, parse_info
-from deploy.commands.restart import RollingRestart
+from deploy.commands.restart import LAUNCHER_S, RollingRestart
+from deploy.commands.scale import scaling_alone
 from deploy.local.launcher import ENABLE_CLUSTER
 from deploy.local.processes import send_signal
 from deploy.local.record import ClusterRecord, RecordError
+from node.config.config import ConfigError
 
 if TYPE_CHECKING:
     from deploy.local.report import Reporter
@@ -35,33 +39,52 @@ CHANGES: Final = (
 )
 
 
-def enable_cluster(directory: Path, reporter: Reporter, *, agreed: bool) -> int:
-    """Returns 0 when every node of the group has cluster mode."""
+def enable_cluster(directory: Path, reporter: Reporter, *, agreed: bool, force: bool = False) -> int:
+    """Returns 0 when every node of the group has cluster mode.
+
+    Args:
+        force: also restart a node whose data would be lost.
+    """
     try:
         rolling = RollingRestart(directory, reporter)
         record = rolling.record
         trio.run(_refuse_other_databases, record)
+        if not force:
+            trio.run(_refuse_data_loss, rolling)
         if not agreed:
             for line in CHANGES:
                 reporter.note(line)
             reporter.note("nothing has changed yet: add --yes to apply the change")
             return 0
-        trio.run(_change, rolling, record)
-    except (Failed, RecordError) as error:
+        with scaling_alone(directory):
+            trio.run(_change, rolling, record, force)
+    except (Failed, RecordError, ConfigError, OSError) as error:
         reporter.failed(str(error))
         return 1
     reporter.note(f"this is a cluster with one shard now: grapevine status --port {record.port}")
     return 0
 
 
-async def _change(rolling: RollingRestart, record: ClusterRecord) -> None:
+async def _refuse_data_loss(rolling: RollingRestart, views: Mapping[Address, NodeView] | None = None) -> None:
+    views = views or await rolling.wait_healthy()
+    await rolling.refuse_data_loss([each for each in views.values() if each.plain and each.keys], views)
+
+
+async def _change(rolling: RollingRestart, record: ClusterRecord, force: bool) -> None:
     assert record.launcher is not None
-    send_signal(record.launcher, ENABLE_CLUSTER)
     views = await rolling.wait_healthy()
+    send_signal(record.launcher, ENABLE_CLUSTER)
+    with trio.move_on_after(LAUNCHER_S):
+        while rolling.record.plain:  # noqa: ASYNC110 (another process writes it)
+            await trio.sleep(POLL_INTERVAL_S / 4)
+    if rolling.record.plain:  # the next launcher would start the nodes without cluster mode again
+        raise Failed("the launcher cannot record the change: see its log, and whether the disk is full")
     while waiting := [view for view in views.values() if view.plain]:
         await _refuse_other_databases(record)
         view = min(waiting, key=lambda each: each.role == "primary")
         await _renew_files(view.address)
+        if not force:
+            await _refuse_data_loss(rolling, views)
         views = await rolling.restart_one(view)
 
 
@@ -96,6 +119,8 @@ async def _until_rewritten(connection: Connection) -> None:
         reply = await connection.request("INFO", "persistence")
         info = parse_info(reply, connection.address)
         if "1" not in (info["aof_rewrite_in_progress"], info["aof_rewrite_scheduled"]):
+            if info["aof_last_bgrewrite_status"] != "ok":
+                raise Failed(f"{connection.address} cannot rewrite its AOF: see its log")
             return
         await trio.sleep(POLL_INTERVAL_S)
 

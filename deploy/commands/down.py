@@ -16,18 +16,21 @@ import trio
 from client.call import call
 from client.connection import NoAnswer
 from deploy.access import enter_own
-from deploy.local.adoption import Adopted, find_running
-from deploy.local.launcher import Launcher, describe_refusal
-from deploy.local.plan import ClusterPlan, ProcessPlan
+from deploy.local.adoption import Adopted, find_running, holder
+from deploy.local.last_save import LastSave
+from deploy.local.launcher import Launcher
+from deploy.local.plan import ProcessPlan
 from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import DirectoryLock, RecordError, read_record
 from deploy.local.report import Reporter
+from deploy.local.stop_mark import is_stopping
 from deploy.local.supervision import TERMINATE_MS
-from deploy.local.unsaved import Unsaved, find_unsaved, is_stopping
+from deploy.stopping import Unsaved
 from node.config.config import ConfigError
 
 # The launcher stops three groups in turn, and each may take TERMINATE_MS before it is killed.
 LAUNCHER_MS: Final = 3 * TERMINATE_MS + 12_000
+LAST_MS: Final = 12_000  # the end of that time, in which nodes that cannot be asked are dealt with
 POLL_INTERVAL_S: Final = 1
 
 
@@ -35,7 +38,7 @@ def down(directory: Path, reporter: Reporter, *, force: bool = False) -> int:
     """Returns 0 when nothing of this cluster runs any more.
 
     Args:
-        force: also stop a primary that cannot save its data.
+        force: also stop a primary that cannot save its data, or cannot be asked whether it has.
     """
     try:
         record = read_record(directory)
@@ -51,7 +54,8 @@ def down(directory: Path, reporter: Reporter, *, force: bool = False) -> int:
         reporter.note(f"cannot ask the nodes whether they save their data: {error}")
     began = time.monotonic()
     launcher = record.launcher
-    watch = _SaveWatch(record.plan(directory), force=force)
+    last_save = trio.run(LastSave.ask, record.plan(directory))
+    watch = _SaveWatch(last_save, force=force)
     if launcher is not None and is_alive(launcher):
         reporter.progress(f"waiting for the launcher (process {launcher.pid}) to stop the cluster")
         if not is_stopping(directory):  # a second signal would make it kill the nodes
@@ -80,10 +84,7 @@ def down(directory: Path, reporter: Reporter, *, force: bool = False) -> int:
     elif launcher is None:
         reporter.note(f"the cluster in {directory} is not running")
         return 0
-    data = f"the data stays in {directory}"
-    if watch.discarded:
-        data = f"the unsaved data of {', '.join(sorted(watch.discarded))} is lost"
-    reporter.note(f"stopped in {time.monotonic() - began:.1f} s; {data}")
+    reporter.note(f"stopped in {time.monotonic() - began:.1f} s; {last_save.outcome()}")
     return 0
 
 
@@ -91,14 +92,13 @@ class _SaveWatch:
     """Watches the primaries' last saves while a cluster stops.
 
     Attributes:
-        refusal: the message about a primary that cannot save; '' if there is none.
-        discarded: the names of the primaries that were stopped without saving.
+        refusal: the message about a node that does not exit and is not killed; '' if there is none.
     """
 
-    def __init__(self, plan: ClusterPlan, *, force: bool) -> None:
+    def __init__(self, last_save: LastSave, *, force: bool) -> None:
         self.refusal = ""
-        self.discarded: set[str] = set()
-        self._plan = plan
+        self._last_save = last_save
+        self._plan = last_save.plan
         self._force = force
 
     async def during(self, stopping: Callable[[], Awaitable[object]]) -> bool:
@@ -118,18 +118,33 @@ class _SaveWatch:
                     nursery.start_soon(self._poll, process, limit)
 
     async def _poll(self, process: ProcessPlan, limit: trio.CancelScope) -> None:
-        address = self._plan.address_of(process.port)
-        unsaved = await find_unsaved(address)
+        address, last_save = self._plan.address_of(process.port), self._last_save
+        unsaved = await last_save.unsaved(process)
         if unsaved is Unsaved.REFUSED:  # the disk may have free space by now
             with contextlib.suppress(NoAnswer):
                 await call(address, "SHUTDOWN")
-            unsaved = await find_unsaved(address)
+            unsaved = await last_save.unsaved(process)
         if unsaved is Unsaved.SAVING:
             limit.deadline = trio.current_time() + LAUNCHER_MS / 1000
         elif unsaved is Unsaved.REFUSED and self._force:
-            self.discarded.add(process.name)
+            last_save.discarded.add(process.name)
             with contextlib.suppress(NoAnswer):  # it exits without a reply
                 await call(address, "SHUTDOWN", "NOSAVE")
         elif unsaved is Unsaved.REFUSED:
-            self.refusal = describe_refusal(self._plan, process)
+            self.refusal = last_save.describe_wait(process, unsaved)
             limit.cancel("a primary cannot save")
+        elif unsaved is Unsaved.UNKNOWN and limit.deadline - trio.current_time() < LAST_MS / 1000:
+            self._give_up_on(process, limit)
+
+    def _give_up_on(self, process: ProcessPlan, limit: trio.CancelScope) -> None:
+        """Handles a node that cannot be asked, once it has had its time to save and exit."""
+        key = holder(self._plan.process_directory(process))
+        if key is None:
+            return
+        if self._force:
+            self._last_save.discarded.add(process.name)
+            send_signal(key, signal.SIGKILL)
+            limit.deadline += TERMINATE_MS / 1000
+        else:
+            self.refusal = self._last_save.describe_wait(process, Unsaved.UNKNOWN)
+            limit.cancel("a node cannot be asked")

@@ -7,7 +7,7 @@ their shard over before they end, then routers. The next one follows when every 
 from __future__ import annotations
 
 import signal
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -32,15 +32,12 @@ from deploy.rolling import (
     END_S,
     ORDER,
     POLL_S,
-    data_loss,
     describe_changes,
     parameters,
-    refuses_to_end,
-    saves_data,
     wait_healthy,
     wait_out_leases,
-    without_replica,
 )
+from deploy.stopping import Unsaved, find_unsaved, refuse_data_loss
 from node.config.config import Config, ConfigError
 from node.version import GRAPEVINE_VERSION
 
@@ -49,7 +46,6 @@ if TYPE_CHECKING:
 
 REFUSAL_S: Final = 2.0  # between two checks whether a process has failed to save
 LAUNCHER_S: Final = 10.0
-DATA_FILES: Final = ("appendonly", "appenddirname", "appendfilename", "dbfilename")
 
 
 def restart(
@@ -115,11 +111,8 @@ class RollingRestart:
 
     async def run(self, settings: tuple[str, ...], stop: trio.Event, *, force: bool) -> int:
         """Restarts all processes with these settings, unless `stop` is set. Returns the exit status."""
-        shared = own_config(self._directory)
-        config = Config.load(shared if shared.exists() else None, settings)
         views = await self.wait_healthy()
-        if not force:
-            await self._refuse_data_loss(views, config)
+        await self.refuse_data_loss(() if force else views.values(), views, settings)
         old_settings = self.record.settings
         await self._use(settings)
         waiting = set(views)
@@ -130,6 +123,7 @@ class RollingRestart:
             view = min((views[at] for at in waiting), key=lambda each: (ORDER.index(each.role), each.pid))
             process = self._processes[view.address]
             before = await parameters(view.address)
+            await self.refuse_data_loss(() if force else [view], views)  # its replicas may have changed
             try:
                 views = await self.restart_one(view)
             except Failed as error:
@@ -159,7 +153,7 @@ class RollingRestart:
             while is_alive(key):
                 with trio.move_on_after(REFUSAL_S):
                     await Adopted(key).wait()
-                if is_alive(key) and await refuses_to_end(view.address):
+                if is_alive(key) and await find_unsaved(view.address) is Unsaved.REFUSED:
                     break
         if is_alive(key):
             raise Failed(f"{process.name} does not exit, or cannot save: see {log_path(self._plan, process)}")
@@ -188,12 +182,22 @@ class RollingRestart:
         if key is not None and key != before and not is_alive(key):
             raise Failed(f"{process.name} does not start: {last_line(log_path(self._plan, process))}")
 
-    async def _refuse_data_loss(self, views: Mapping[Address, NodeView], config: Config) -> None:
-        then = config.shown()
-        for address in without_replica(views):
-            now = await parameters(address)
-            if not saves_data(now) or any(now[name] != then[name] for name in DATA_FILES):
-                raise data_loss(self._processes[address].name)
+    async def refuse_data_loss(
+        self,
+        restarting: Iterable[NodeView],
+        views: Mapping[Address, NodeView],
+        settings: Sequence[str] | None = None,
+    ) -> None:
+        """Raises Failed if one of these nodes would lose data, and ConfigError for a bad setting.
+
+        Args:
+            settings: those of the next processes; None for the launcher's.
+        """
+        shared = own_config(self._directory)
+        settings = self.record.settings if settings is None else settings
+        then = Config.load(shared if shared.exists() else None, settings).shown()
+        for view in restarting:
+            await refuse_data_loss(view, views.values(), self._processes[view.address].name, then)
 
     async def _use(self, settings: tuple[str, ...]) -> None:
         """Makes the launcher start processes with these settings."""

@@ -25,21 +25,17 @@ from client.resp import ErrorReply
 from client.topology import Address, BadView
 from deploy.local.interrupts import until_interrupted
 from deploy.local.spawn import describe_exit, last_words
-from deploy.local.unsaved import Unsaved
 from deploy.rolling import (
     END_S,
     HEALTHY_S,
     ORDER,
     POLL_S,
-    data_loss,
     describe_changes,
     parameters,
-    refuses_to_end,
-    saves_data,
     wait_healthy,
     wait_out_leases,
-    without_replica,
 )
+from deploy.stopping import Unsaved, find_unsaved, refuse_data_loss
 
 if TYPE_CHECKING:
     from deploy.local.report import Reporter
@@ -87,9 +83,8 @@ async def _roll(
         if stop.is_set():
             reporter.note(f"interrupted: {', '.join(sorted(map(str, waiting)))} have not restarted")
             return 130
-        for alone in () if force else waiting.intersection(without_replica(views)):
-            if not saves_data(await parameters(alone)):
-                raise data_loss(str(alone))
+        for each in () if force else sorted(waiting):
+            await refuse_data_loss(views[each], views.values(), str(each))
         view = min((views[at] for at in waiting), key=lambda each: (ORDER.index(each.role), each.address))
         before = await parameters(view.address)
         reporter.progress(f"restarting {view.address}")
@@ -146,7 +141,7 @@ async def _wait_for_restart(old: NodeView) -> None:
             if view.info["run_id"] != old.info["run_id"]:
                 return
             answered_s = now_s
-            if await refuses_to_end(address):
+            if await find_unsaved(address) is Unsaved.REFUSED:
                 raise Failed(f"{address} cannot save its data, so it does not exit: see its log")
             # A node that is not saving ends within seconds.
             if now_s - began_s > (

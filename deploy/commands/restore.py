@@ -1,12 +1,13 @@
 """`grapevine restore`: loads a backup into an empty running cluster with any number of shards.
 
 Each primary receives the files that may hold keys of its slots, and loads those keys. Clients get LOADING
-until all primaries are done. After a failure, all primaries are empty again.
+until all primaries are done. After a failure, all primaries are empty again, and their files are unchanged.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -15,11 +16,12 @@ from client.connection import ConnectionLost
 from client.discovery import discover
 from client.errors import Failed, NotYet
 from client.health import SPARES_ALLOWED, find_troubles
+from client.node_view import NodeView
 from client.resp import encode_command
 from client.topology import Address
 from deploy.backups.backup_files import BackupSource, SnapshotFile
-from deploy.backups.log_source import open_source
-from deploy.commands.backup import find_primaries
+from deploy.backups.log_source import PartlyRestored, open_source
+from deploy.commands.backup import Members, find_primaries
 from deploy.commands.verify import read_source
 from node.backups.manifest import slot_set
 from node.backups.primaries import Primary, all_learn, check_slots, close_all, first_failure
@@ -36,6 +38,27 @@ WRITE_MS: Final = 60_000
 POLL_INTERVAL_S: Final = 0.2
 SYNC_S: Final = 60.0  # time for the replicas to sync, plus one second per SYNC_BYTES
 SYNC_BYTES: Final = 10_000_000
+RETRY: Final = "send FLUSHALL and FUNCTION FLUSH to each primary and retry"
+
+
+@dataclass(frozen=True, slots=True)
+class _Filled:
+    """A primary that has loaded its part: its epoch then, its first slot, and the number of keys."""
+
+    epoch: int
+    slot: int
+    keys: int
+
+    def check(self, views: Sequence[NodeView]) -> None:
+        """Raises PartlyRestored if the shard serves in a new epoch, and has fewer keys than it was given."""
+        for view in views:
+            serves = not view.loading and any(first <= self.slot <= last for first, last in view.owned)
+            gone = view.keys + view.number("expired_keys") + view.number("evicted_keys") < self.keys
+            if serves and gone and view.number("grapevine_shard_epoch") > self.epoch:
+                raise PartlyRestored(
+                    f"the shard of {view.address} failed over before a second copy had its part: it has"
+                    f" {view.keys} of {self.keys} keys. To repeat the restore, {RETRY}"
+                )
 
 
 def restore(
@@ -55,8 +78,9 @@ def restore(
         with open_source(paths, until_s, reporter, key_file) as source:
             if skip_types:
                 _list_left_behind(source, reporter, skip_types)
-            trio.run(fill, address, source, reporter, skip_types)
-            trio.run(_until_whole, address, source, reporter)
+            members = Members(address)
+            primaries = trio.run(_fill, members, source, reporter, skip_types)
+            trio.run(_until_whole, members, primaries, source, reporter)
     except Failed as error:
         reporter.failed(str(error))
         return 1
@@ -78,7 +102,14 @@ async def fill(
     Raises:
         Failed: the restore failed. The cluster is empty again, unless the message says otherwise.
     """
-    primaries = await _open(address, reporter, ("SKIP-TYPES", ",".join(skip_types)) if skip_types else ())
+    await _fill(Members(address), source, reporter, skip_types)
+
+
+async def _fill(
+    members: Members, source: BackupSource, reporter: Reporter, skip_types: Sequence[str]
+) -> list[_Filled]:
+    primaries = await _open(members, reporter, ("SKIP-TYPES", ",".join(skip_types)) if skip_types else ())
+    places = [(int(each.facts.get("epoch", -1)), each.ranges[0][0]) for each in primaries]
     try:
         _check_databases(primaries, source)
         progress = _Progress(reporter, primaries, source)
@@ -101,15 +132,16 @@ async def fill(
     reporter.note(f"restored {keys} keys from {source.place} into {len(primaries)} shards{gone}")
     if source.manifest is not None and source.manifest.lost_slots:
         reporter.note(f"slots {source.manifest.lost_slots} are empty: they were lost before this backup")
+    return [_Filled(*place, each.number("keys")) for place, each in zip(places, primaries, strict=True)]
 
 
-async def _open(address: Address, reporter: Reporter, options: Sequence[str]) -> list[Primary]:
+async def _open(members: Members, reporter: Reporter, options: Sequence[str]) -> list[Primary]:
     """Begins the restore on all primaries, and returns their connections."""
     began = trio.current_time()
     while True:
         primaries: list[Primary] = []
         try:
-            primaries = await find_primaries(address)
+            primaries = await find_primaries(members)
             await all_learn(primaries[:1], "BACKUP", "RESTORE", *options)
             await all_learn(primaries[1:], "BACKUP", "RESTORE", *options)
             check_slots(primaries)
@@ -183,9 +215,7 @@ async def _commit(primaries: Sequence[Primary]) -> None:
                 for primary in primaries:
                     nursery.start_soon(_commit_one, primary)
     except Failed as error:
-        raise Failed(
-            f"{error}. Other shards have their part already: send FLUSHALL to each primary and retry"
-        ) from None
+        raise PartlyRestored(f"{error}. Other shards may have their part already: {RETRY}") from None
 
 
 async def _commit_one(primary: Primary) -> None:
@@ -202,16 +232,25 @@ async def _commit_one(primary: Primary) -> None:
             return
 
 
-async def _until_whole(address: Address, source: BackupSource, reporter: Reporter) -> None:
-    """Waits until the replicas have the restored data. Until then, each shard has only one copy."""
+async def _until_whole(
+    members: Members, filled: Sequence[_Filled], source: BackupSource, reporter: Reporter
+) -> None:
+    """Waits until the replicas have the restored data. Until then, each shard has only one copy.
+
+    Raises:
+        PartlyRestored: a shard has lost that copy.
+    """
     total_bytes = sum(part.size_bytes for part in source.parts)
     troubles: list[str] = []
     with trio.move_on_after(SYNC_S + total_bytes / SYNC_BYTES):
         while True:
-            view, seen = await discover(address)
+            view, seen = await discover(await members.answering())
             if not isinstance(view, str) and not view.cluster:
                 return  # a stand-alone node has no replicas to wait for
             troubles = find_troubles(seen, SPARES_ALLOWED)
+            views = [each for each in seen.values() if isinstance(each, NodeView)]
+            for each in filled:
+                each.check(views)
             if not troubles:
                 return
             reporter.progress(f"waiting for the replicas: {troubles[0]}")

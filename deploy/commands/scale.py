@@ -1,8 +1,8 @@
 """`grapevine scale`: changes the number of shards and replicas of a cluster that `grapevine up` supervises.
 
 The cluster stores the target shape and converges on it (node/slots/reconciler.py). Nodes cannot start or stop
-processes, so this command asks the launcher to. An interruption withdraws the target and leaves the cluster
-consistent; the next run resumes from there.
+processes, so this command asks the launcher to. An interruption or a failure withdraws the target and
+leaves the cluster consistent; the next run resumes from there.
 
 A node that is down at the start is replaced, if it was a replica or a replica has taken over from it.
 """
@@ -26,7 +26,7 @@ from client.errors import Failed
 from client.node_view import NodeView, observe_all
 from client.ports import BUS_OFFSET, can_bind, is_free
 from client.resp import ErrorReply
-from client.slot_moves import Interrupted, is_moving, move_slots
+from client.slot_moves import Interrupted, is_moving, move_slots, repeated_failure
 from client.topology import Address
 from deploy.access import enter_own
 from deploy.commands.rebalance import check_copies, check_versions, room_warning, see, show_moves
@@ -265,6 +265,18 @@ class _Scaling:
                 await self._want("NONE")
                 await self._until_still()
             raise
+        except Failed as error:
+            raise Failed(f"{error}. {await self._withdraw()}") from None
+
+    async def _withdraw(self) -> str:
+        """Withdraws the target, so that the cluster does not go on by itself. Returns a line for the user."""
+        try:
+            if not self._by_hand:
+                await self._want("NONE")
+                await self._until_still()
+        except Failed as error:
+            return f"The cluster may go on scaling: {error}"
+        return "Scaling has stopped: run the same command to resume"
 
     async def _want(self, *words: str) -> None:
         """Sends CLUSTER SHAPE. Raises Failed if the voters do not accept it."""
@@ -298,8 +310,16 @@ class _Scaling:
             waits = self._waits(step, views)
             if waits != waiting or not waiting:
                 waiting, since = waits, trio.current_time()
-            busy = any(view.loading for view in views.values())
+            busy = any(
+                view.loading or (_has_to_save(view) and view.number("rdb_bgsave_in_progress"))
+                for view in views.values()
+            )
             if waiting and not busy and trio.current_time() - since > STALL_TIMEOUT_S:
+                sources = [
+                    view.address for view in views.values() if view.id in {m.source for m in step.moves}
+                ]
+                if why := next(filter(None, [await repeated_failure(each) for each in sources]), ""):
+                    raise Failed(f"slots cannot be moved: {why}")
                 if step.moves and await self._any_moving(plan):
                     since = trio.current_time()  # large slots have no time limit
                     continue
@@ -320,6 +340,9 @@ class _Scaling:
 
     def _waits(self, step: ScaleStep, views: Mapping[int, NodeView]) -> str:
         """Describes what we are waiting for; '' if this command must take the next step."""
+        unsaved = [f"node-{port}" for port, view in views.items() if view.owned and _has_to_save(view)]
+        if step.retire and unsaved:  # the files of the nodes that go are deleted
+            return f"{some(unsaved)} to save the slots that have arrived"
         if step.waiting_for or self._by_hand or step.start:
             return step.waiting_for
         if step.retire and self._settled(views):
@@ -403,6 +426,10 @@ class _Scaling:
                 log = self._directory / "launcher.log"
                 raise Failed(f"the launcher did not change its nodes within {LAUNCHER_S:.0f} s: see {log}")
             await trio.sleep(POLL_INTERVAL_S / 4)
+
+
+def _has_to_save(view: NodeView) -> bool:
+    return bool(view.number("grapevine_rdb_save_due"))
 
 
 def _places(plan: ClusterPlan) -> dict[int, Address]:

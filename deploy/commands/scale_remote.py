@@ -182,7 +182,10 @@ async def reach(address: Address, shape: Shape, reporter: Reporter, stop: trio.E
         raise Failed(f"{address}: {reply.text}")
     calm = 0
     while not stop.is_set():
-        target = (await observe(address, SHAPE_TIMEOUT_MS)).shape
+        try:
+            target = (await observe(address, SHAPE_TIMEOUT_MS)).shape
+        except (NotConnected, ConnectionLost, BadView) as error:
+            raise Failed(f"{error}. The cluster keeps the target of {shape}, and goes on scaling") from None
         if target is None or (target.shards, target.replicas) != (shape.shards, shape.replicas):
             raise Failed("another client has changed the target shape")
         calm = calm + 1 if not target.to_do else 0

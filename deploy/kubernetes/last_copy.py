@@ -24,6 +24,7 @@ import trio
 from client.problems import has_link
 from deploy.kubernetes.events import Record
 from deploy.kubernetes.stateful_set import StatefulSet
+from deploy.stopping import saves_data
 from gossip.transport import resolve
 from node.engine.requests.reply import CommandError
 from node.lifecycle.graceful_shutdown import hand_over
@@ -89,7 +90,7 @@ class LastCopy:
 
     @property
     def _is_persistent(self) -> bool:
-        return self._node.config.flag("appendonly") or bool(self._node.config.text("save"))
+        return saves_data(self._node.config.shown())
 
     async def protect(self, terminated_s: float) -> None:
         """Returns when the pod may stop. `terminated_s`: trio's time at SIGTERM."""

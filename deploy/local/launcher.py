@@ -26,6 +26,7 @@ import os
 import shutil
 import signal
 import subprocess
+import tempfile
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -48,6 +49,7 @@ from deploy.local.encryption_key import encryption_key
 from deploy.local.fork_server import ForkServer, ForkServerDied
 from deploy.local.formation import Formation, planned_role
 from deploy.local.hints import hints_of
+from deploy.local.last_save import LastSave
 from deploy.local.logs import LOG_BYTES_MAX, shorten
 from deploy.local.memcached import memcached_row
 from deploy.local.password import own_config, read_password, write_process_config
@@ -58,7 +60,7 @@ from deploy.local.plan import (
     describe_data,
     node_arguments,
 )
-from deploy.local.processes import identify
+from deploy.local.processes import bytes_read, identify
 from deploy.local.record import (
     ClusterRecord,
     RecordError,
@@ -71,6 +73,7 @@ from deploy.local.record import (
 from deploy.local.report import Reporter
 from deploy.local.secret_settings import move_secrets_to_file
 from deploy.local.spawn import child_environment, describe_exit, grapevine_argv, last_line
+from deploy.local.stop_mark import mark_stopping
 from deploy.local.supervision import (
     TERMINATE_MS,
     Order,
@@ -80,7 +83,7 @@ from deploy.local.supervision import (
     Supervision,
 )
 from deploy.local.tls_files import process_settings
-from deploy.local.unsaved import Unsaved, find_unsaved, mark_stopping
+from deploy.stopping import Unsaved
 from gossip.pacing import pause_ms
 from gossip.state import STATE_FILE
 from node.cluster.announcement import announced
@@ -94,10 +97,9 @@ STARTS_AT_ONCE: Final = 16  # on a crowded machine. The first ones should includ
 SAMPLE: Final = 12
 START_TURN_S: Final = 1  # the longest time that one starting process delays the next
 GREET_MS: Final = 50
-ROLES_MS: Final = 500  # timeout for reading the roles before an orderly shutdown
 LOGS_S: Final = 1  # between two checks of the logs' sizes
 FULL_BYTES: Final = 256 << 10  # a disk with less free space counts as full
-FORM_MS: Final = 60_000
+FORM_MS: Final = 60_000  # counts from the last progress in loading or copying data
 FORM_PER_PROCESS_MS: Final = 1_000
 TAKE_OVER_MS: Final = 20_000  # wait for an adopted cluster to be healthy, then report what is missing
 RECORD_RETRY_S: Final = 1
@@ -164,16 +166,25 @@ def clear_directory(directory: Path) -> None:
         directory.rmdir()
 
 
+def set_aside(directory: Path) -> Path | None:
+    """Empties the directory of a new node. No record says whose files it holds, so they are only moved.
+
+    Returns where they are; None if there were none.
+
+    Raises:
+        OSError: something could not be moved.
+    """
+    found = [path for path in directory.glob("*") if path.name != KEPT_FOLDER]
+    if not found:
+        return None
+    aside = Path(tempfile.mkdtemp(prefix=f"former-{directory.name}-", dir=directory.parent))
+    for path in found:
+        path.rename(aside / path.name)
+    return aside
+
+
 def log_path(plan: ClusterPlan, process: ProcessPlan) -> Path:
     return plan.process_directory(process) / "node.log"
-
-
-def describe_refusal(plan: ClusterPlan, process: ProcessPlan) -> str:
-    """The message about a primary that does not exit because it cannot save."""
-    return (
-        f"{process.name} cannot save its data and keeps running (log: {log_path(plan, process)}). Free disk"
-        f" space and run grapevine down --dir {plan.directory} again, or add --force to discard unsaved data"
-    )
 
 
 class Child:
@@ -238,6 +249,7 @@ class Launcher:
         self._stopping = False
         self._hurry = trio.Event()
         self._stopping_since = 0.0
+        self._last_save = LastSave(self.plan)
         self._taken_over = False  # the cluster was already running when this launcher started
         self._let_go = False  # this launcher exits and leaves the cluster running
         self._forming = trio.CancelScope()
@@ -288,7 +300,7 @@ class Launcher:
         self._forget_processes()
         if formed:
             seconds = trio.current_time() - self._stopping_since
-            self.reporter.note(f"stopped in {seconds:.1f} s; the data stays in {self.plan.directory}")
+            self.reporter.note(f"stopped in {seconds:.1f} s; {self._last_save.outcome()}")
         if self._failure is not None:
             raise StartFailed(self._failure)
 
@@ -395,7 +407,7 @@ class Launcher:
             await self._clear(child.plan)
         coming = [each for each in plan.nodes() if each.port not in nodes]
         for process in coming:
-            await self._clear(process)
+            await self._make_room(process)
         self.plan = plan
         names = {child.plan.name for child in going}
         started = tuple(each for each in self.record.started if each.name not in names)
@@ -422,6 +434,14 @@ class Launcher:
             await trio.to_thread.run_sync(clear_directory, directory)
         except OSError as error:
             self.reporter.note(f"{directory} cannot be removed: {error.strerror}")
+
+    async def _make_room(self, process: ProcessPlan) -> None:
+        directory = self.plan.process_directory(process)
+        try:
+            if aside := await trio.to_thread.run_sync(set_aside, directory):
+                self.reporter.note(f"{directory} was not empty: its files are in {aside}")
+        except OSError as error:
+            self.reporter.note(f"{directory} cannot be emptied: {error.strerror}")
 
     async def _keep_logs_short(self) -> None:
         reported: set[Path] = set()
@@ -479,7 +499,7 @@ class Launcher:
         finally:
             if self._stopping or not child.core.is_formed:
                 with trio.CancelScope(shield=True):
-                    await _end_now(child.process)
+                    await _end_now(child.process, kills=not child.core.is_formed)
             child.ended.set()
 
     async def _perform(self, child: Child, action: ProcessAction, nursery: trio.Nursery) -> None:
@@ -499,26 +519,29 @@ class Launcher:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._cancel_in_hurry, patience)
                 if self._stopping:
-                    await self._wait_for_save(child)
+                    await self._wait_for_save(child, process)
                 patience.cancel("it saves nothing")
         with trio.move_on_after(0 if self._hurry.is_set() else SAVE_RETRY_S):  # it may have just saved
             await process.wait()
             return
+        if self._hurry.is_set() and self._last_save.may_save(child.plan):
+            self._last_save.discarded.add(child.plan.name)
         self.reporter.note(f"{child.plan.name} did not exit in time and was killed")
         process.kill()
 
-    async def _wait_for_save(self, child: Child) -> None:
-        address = self.plan.address_of(child.plan.port)
-        reported = False
-        while (unsaved := await find_unsaved(address)) is not None:
+    async def _wait_for_save(self, child: Child, process: Running) -> None:
+        reported: set[Unsaved] = {Unsaved.SAVING}
+        while (unsaved := await self._last_save.unsaved(child.plan)) is not None:
             if unsaved is Unsaved.REFUSED:
-                if not reported:
-                    self.reporter.note(describe_refusal(self.plan, child.plan))
-                reported = True
                 # A second SIGTERM could arrive during the save, and would cancel it.
                 with contextlib.suppress(NoAnswer):
-                    await call(address, "SHUTDOWN")
-            await trio.sleep(SAVE_RETRY_S)
+                    await call(self.plan.address_of(child.plan.port), "SHUTDOWN")
+            with trio.move_on_after(SAVE_RETRY_S):
+                await process.wait()
+                return
+            if unsaved not in reported:
+                self.reporter.note(self._last_save.describe_wait(child.plan, unsaved))
+                reported.add(unsaved)
 
     async def _spawn(self, child: Child, nursery: trio.Nursery) -> None:
         plan = child.plan
@@ -658,12 +681,15 @@ class Launcher:
         waiting_for = ""
         seen: dict[Address, NodeView | str] = {}
         limit_ms = (TAKE_OVER_MS if self._taken_over else FORM_MS) + count * FORM_PER_PROCESS_MS
+        progress: object = None
         with trio.move_on_after(limit_ms / 1000) as limit:
             while True:
                 began_ms = _now_ms()
                 seen = await _poll(addresses, seen)
                 rest_ms = _now_ms() - began_ms + pause_ms(count) if slower else count * POLL_PER_PROCESS_MS
                 views = {ports[where]: view for where, view in seen.items() if isinstance(view, NodeView)}
+                if progress != (progress := self._loaded_so_far(views)) and not self._taken_over:
+                    limit.deadline = max(limit.deadline, trio.current_time() + limit_ms / 1000)
                 step = formation.next(views, _now_ms())
                 if step.ready and self._fill is not None:
                     fill, self._fill = self._fill, None
@@ -707,6 +733,16 @@ class Launcher:
             f"logs: {self.plan.directory}/*/node.log"
         )
         return False
+
+    def _loaded_so_far(self, views: Mapping[int, NodeView]) -> list[int]:
+        """Figures that change while a node loads or copies data. It is silent while it scans its AOF."""
+        return [
+            view.number("loading_loaded_bytes") + view.number("master_sync_read_bytes")
+            if (view := views.get(child.plan.port)) is not None
+            else bytes_read(child.process.pid) >> 20
+            for child in self._children
+            if child.process is not None
+        ]
 
     def _report_ready(self, seen: Mapping[Address, NodeView | str]) -> None:
         rows = build_rows(seen)
@@ -754,13 +790,9 @@ class Launcher:
         """
         self._stopping = True
         self._stopping_since = trio.current_time()
-        primaries = {each.port for each in self.plan.nodes() if each.primary}
-        if formed:
-            with trio.move_on_after(ROLES_MS / 1000):
-                ports = {self.plan.address_of(each.port): each.port for each in self.plan.nodes()}
-                seen = await observe_all(ports, ROLES_MS)
-                answered = {ports[where]: view for where, view in seen.items() if isinstance(view, NodeView)}
-                primaries = {port for port, view in answered.items() if view.role == "primary"}
+        self._last_save = await LastSave.ask(self.plan)
+        planned = {each.port for each in self.plan.nodes() if each.primary}
+        primaries = self._last_save.primaries if formed and self._last_save.primaries else planned
         strays = {
             child: Adopted(key)
             for child in self._children
@@ -837,13 +869,18 @@ def _now_ms() -> int:
     return int(trio.current_time() * 1000)
 
 
-async def _end_now(process: Running | None) -> None:
-    """Stops a process outside the orderly shutdown, after a cancellation or a bug, so that none is left."""
+async def _end_now(process: Running | None, *, kills: bool) -> None:
+    """Stops a process outside the orderly shutdown, after a cancellation or a bug.
+
+    Args:
+        kills: it has no data that it could be saving.
+    """
     if process is None or process.returncode is not None:
         return
     process.terminate()
     with trio.move_on_after(2):
         await process.wait()
         return
-    process.kill()
-    await process.wait()
+    if kills:
+        process.kill()
+        await process.wait()

@@ -73,6 +73,14 @@ def is_halted(pid: int) -> bool:
     return fields is None or fields[0] in "TZX"
 
 
+def bytes_read(pid: int) -> int:
+    """How much the process has read from files so far; 0 if that is not known."""
+    try:
+        return int((PROC / str(pid) / "io").read_text().split()[1])
+    except OSError:
+        return 0
+
+
 def send_signal(key: ProcessKey, number: signal.Signals) -> bool:
     """Signals exactly this process. Returns False if it has exited.
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from client.topology import Address
-from deploy.rolling import without_replica
+from deploy.stopping import is_last_copy
 from tests.support.views import node_views
 
 ADDRESSES = [Address("127.0.0.1", port) for port in range(7000, 7004)]
@@ -19,4 +19,4 @@ ADDRESSES = [Address("127.0.0.1", port) for port in range(7000, 7004)]
 def test_a_replica_protects_its_primary_only_if_it_may_be_promoted(info, alone):
     views = node_views(ADDRESSES)
     views[2] = replace(views[2], info=info)
-    assert without_replica({view.address: view for view in views}) == alone
+    assert [view.address for view in views if is_last_copy(view, views)] == alone

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+from contextlib import nullcontext
 from dataclasses import replace
 from functools import partial
 from unittest.mock import AsyncMock, Mock
@@ -140,7 +141,7 @@ async def test_each_primary_gets_its_own_file_and_a_busy_one_is_asked_again(shar
         ("RESTORE", ErrorReply("ERR not empty"), "not empty"),
         ("WRITE", ErrorReply("OOM full"), "full"),
         ("WRITE", HANG_UP, "empty again"),
-        ("COMMIT", BUSY, "Other shards have their part"),
+        ("COMMIT", BUSY, "Other shards may have their part"),
     ],
 )
 async def test_no_primary_commits_unless_all_have_their_part(shards, monkeypatch, word, reply, text):
@@ -156,7 +157,7 @@ def test_a_restore_waits_for_the_replicas_or_says_that_they_lack_it(tmp_path, mo
     whole = {view.address: view for view in views}
     loading = whole | {views[3].address: replace(views[3], loading=True)}
     poll = AsyncMock(side_effect=[("silent", loading)] * loading_polls + [(views[0], whole)])
-    for name, value in (("discover", poll), ("fill", AsyncMock()), ("SYNC_S", 1)):
+    for name, value in (("discover", poll), ("_fill", AsyncMock(return_value=[])), ("SYNC_S", 1)):
         monkeypatch.setattr(module, name, value)
     monkeypatch.setattr(trio, "run", partial(trio.run, clock=trio.testing.MockClock(autojump_threshold=0)))
     (tmp_path / "dump.rdb").write_bytes(b"REDIS0009\xff" + bytes(8))
@@ -164,3 +165,11 @@ def test_a_restore_waits_for_the_replicas_or_says_that_they_lack_it(tmp_path, mo
     assert (reporter.progress.call_count, reporter.note.called) == (
         (2, False) if loading_polls == 2 else (6, True)
     )
+
+
+@pytest.mark.parametrize(("epoch", "keys", "fails"), [(1, 0, False), (2, 7, False), (2, 0, True)])
+def test_a_restore_fails_if_a_replica_without_the_data_took_over(epoch, keys, fails):
+    view = node_views([Address("127.0.0.1", port) for port in range(1, 5)])[0]
+    views = [replace(view, keys=keys, info={"grapevine_shard_epoch": str(epoch)})]
+    with pytest.raises(Failed, match="0 of 7 keys") if fails else nullcontext():
+        module._Filled(epoch=1, slot=0, keys=7).check(views)

@@ -6,12 +6,14 @@ import signal
 import sys
 from collections.abc import Sequence
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
 
 from client.cluster_view import Row
-from deploy.local.launcher import Launcher, StartFailed
+from deploy.local import launcher as module
+from deploy.local.launcher import Launcher, StartFailed, set_aside
 from deploy.local.logs import LOG_BYTES_MAX
 from deploy.local.plan import ClusterPlan, ProcessPlan
 from deploy.local.processes import identify, is_alive, send_signal
@@ -120,3 +122,26 @@ async def test_logs_are_kept_short(tmp_path: Path) -> None:
         nursery.cancel_scope.cancel()
     assert int(first.split()[1]) >= int(last.split()[1])  # it goes on, in the other file
     assert not (tmp_path / "node-2/node.log.1").exists()
+
+
+def test_files_in_the_directory_of_a_new_node_are_moved_and_not_deleted(tmp_path: Path) -> None:
+    (directory := tmp_path / "node-1" / "backups").mkdir(parents=True)
+    assert set_aside(directory.parent) is None
+    (directory.parent / "dump.rdb").write_text("precious")
+    aside = set_aside(directory.parent)
+    assert aside is not None
+    assert (aside / "dump.rdb").read_text() == "precious"
+    assert list(directory.parent.iterdir()) == [directory]
+
+
+@pytest.mark.slow
+@pytest.mark.alone
+async def test_a_start_waits_while_a_node_reads_its_files(tmp_path: Path, monkeypatch) -> None:
+    figures = iter(range(30))
+    monkeypatch.setattr(module, "bytes_read", lambda _pid: next(figures, 0) << 20)
+    monkeypatch.setattr(module, "FORM_PER_PROCESS_MS", 0)
+    monkeypatch.setattr(module, "FORM_MS", 400)  # less than the pauses between these polls take
+    monkeypatch.setattr(module, "_poll", AsyncMock(return_value={}))
+    with pytest.raises(StartFailed, match="did not get ready"):
+        await launcher(tmp_path, {"node-1": IDLE, "node-2": IDLE}, Notes()).run()
+    assert next(figures, None) is None

@@ -1,4 +1,4 @@
-"""Asks a node that was told to stop whether it is still saving its data, or has failed to."""
+"""Marks a cluster's directory while its launcher stops it, so that no second signal makes it kill."""
 
 from __future__ import annotations
 
@@ -6,19 +6,7 @@ import fcntl
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from enum import Enum
 from pathlib import Path
-
-from client.call import call
-from client.connection import NoAnswer
-from client.topology import Address, BadView, parse_info
-
-
-class Unsaved(Enum):
-    """Why a primary has not exited. The values are those of `grapevine_shutdown` in INFO."""
-
-    SAVING = "saving"
-    REFUSED = "refused"
 
 
 @contextmanager
@@ -45,17 +33,3 @@ def is_stopping(directory: Path) -> bool:
     finally:
         os.close(descriptor)
     return False
-
-
-async def find_unsaved(address: Address) -> Unsaved | None:
-    """Why a primary has not exited. None if killing the process loses nothing that it could still save.
-
-    That holds for a replica, whose primary has the data, and for a process that does not answer.
-    """
-    try:
-        info = parse_info(await call(address, "INFO", "persistence", "replication"), address)
-    except (NoAnswer, BadView):
-        return None
-    if info.get("role") != "master":
-        return None
-    return next((each for each in Unsaved if each.value == info.get("grapevine_shutdown")), None)

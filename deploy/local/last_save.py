@@ -1,0 +1,109 @@
+"""Knows which nodes of a local cluster save their data at a stop, and says afterwards what became of it."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Final
+
+import trio
+
+from client.errors import Failed
+from client.node_view import NodeView, observe_all
+from deploy.local.password import own_config
+from deploy.local.plan import MEMCACHED, ClusterPlan, ProcessPlan
+from deploy.stopping import Unsaved, find_unsaved, finds_data_again, saves_data
+from node.config.config import Config, ConfigError
+from node.slots.shape_planner import some
+
+ASK_MS: Final = 500  # timeout for reading the roles, and again for the parameters
+
+
+@dataclass(slots=True)
+class LastSave:
+    """What the nodes said just before a stop. For those that did not answer, the configuration decides.
+
+    Attributes:
+        primaries: the ports of the nodes that said they are primaries.
+        discarded: the names of the nodes that were stopped without their last save.
+    """
+
+    plan: ClusterPlan
+    primaries: set[int] = field(default_factory=set)
+    discarded: set[str] = field(default_factory=set)
+    _savers: set[int] = field(default_factory=set)  # ports of the nodes whose last save may be the only copy
+    _in_memory: list[str] = field(default_factory=list)  # primaries whose data the next start does not find
+
+    @classmethod
+    async def ask(cls, plan: ClusterPlan) -> LastSave:
+        """Asks the nodes. It takes at most twice ASK_MS."""
+        found, then = cls(plan), _next_parameters(plan)
+        nodes = {plan.address_of(each.port): each for each in plan.nodes()}
+        views: list[NodeView] = []
+        with trio.move_on_after(ASK_MS / 1000 * 1.5):
+            views = [
+                each for each in (await observe_all(nodes, ASK_MS)).values() if isinstance(each, NodeView)
+            ]
+        configured = plan.engine != MEMCACHED and (then is None or saves_data(then))
+        keeps = dict.fromkeys(nodes, configured)
+
+        async def ask_one(view: NodeView) -> None:
+            with suppress(Failed):  # the configuration decides
+                keeps[view.address] = await finds_data_again(view.address, then)
+
+        with trio.move_on_after(ASK_MS / 1000):
+            async with trio.open_nursery() as nursery:
+                for view in views:
+                    nursery.start_soon(ask_one, view)
+        lines = [line for view in views for line in view.lines]
+        slotless = {line.address for line in lines} - {line.address for line in lines if line.slots}
+        found.primaries = {nodes[view.address].port for view in views if view.role == "primary"}
+        found._savers = {node.port for at, node in nodes.items() if keeps[at] and at not in slotless}
+        kept = {view.primary_id or view.id for view in views if keeps[view.address]}
+        found._in_memory = [nodes[each.address].name for each in views if each.owned and each.id not in kept]
+        if not any(keeps.values()):
+            found._in_memory = ["the nodes"]
+        return found
+
+    def may_save(self, process: ProcessPlan) -> bool:
+        """Whether the process's last save may be the only copy of some data."""
+        return process.port in self._savers
+
+    async def unsaved(self, process: ProcessPlan) -> Unsaved | None:
+        """See `find_unsaved`."""
+        if process.kind == "router" or self.plan.engine == MEMCACHED:
+            return None
+        return await find_unsaved(self.plan.address_of(process.port), may_save=self.may_save(process))
+
+    def outcome(self) -> str:
+        """What became of the data, once all processes have ended."""
+        if self.discarded:
+            return f"the unsaved data of {some(sorted(self.discarded))} is lost"
+        if self.plan.engine == MEMCACHED:
+            return "the nodes start empty next time"
+        if self._in_memory:
+            return f"{some(self._in_memory)} had the data in memory only (--set appendonly=yes keeps it)"
+        return f"the data stays in {self.plan.directory}"
+
+    def describe_wait(self, process: ProcessPlan, unsaved: Unsaved) -> str:
+        """The message about a node that does not exit, and is not killed."""
+        log = self.plan.process_directory(process) / "node.log"
+        down = f"grapevine down --dir {self.plan.directory}"
+        if unsaved is Unsaved.REFUSED:
+            return (
+                f"{process.name} cannot save its data and keeps running (log: {log}). Free disk space and run"
+                f" {down} again, or add --force to discard unsaved data"
+            )
+        return (
+            f"{process.name} keeps running, and cannot be asked whether it has saved its data (log: {log})."
+            f" Send it SHUTDOWN with its present password, or discard unsaved data with {down} --force"
+        )
+
+
+def _next_parameters(plan: ClusterPlan) -> dict[str, str] | None:
+    """The parameters with which the nodes start next time; None if they cannot be read."""
+    shared = own_config(plan.directory)
+    try:
+        return dict(Config.load(shared if shared.exists() else None, plan.settings).shown())
+    except ConfigError:
+        return None

@@ -1,0 +1,86 @@
+"""Answers whether stopping a node loses data. Everything that stops, restarts or kills a node asks here.
+
+    before the signal   is_last_copy and finds_data_again: does the data outlive this process?
+    after the signal    find_unsaved: is the process still saving, so that a kill would lose that?
+
+A node that cannot be asked is unknown, never harmless.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from enum import Enum
+from typing import Final
+
+from client.call import call, call_ok
+from client.connection import NoAnswer
+from client.errors import Failed
+from client.node_view import NodeView
+from client.topology import Address, BadView, parse_info
+
+DATA_FILES: Final = ("appendonly", "appenddirname", "appendfilename", "dbfilename")
+PARAMETERS: Final = ("save", *DATA_FILES)
+
+
+class Unsaved(Enum):
+    """Why a node has not exited. The first two values are those of `grapevine_shutdown` in INFO."""
+
+    SAVING = "saving"
+    REFUSED = "refused"
+    UNKNOWN = "unknown"
+
+
+def saves_data(values: Mapping[str, str]) -> bool:
+    """Whether a node with these parameters writes its data to disk. A missing one has Grapevine's default."""
+    return values.get("appendonly") == "yes" or bool(values.get("save"))
+
+
+def is_last_copy(view: NodeView, views: Collection[NodeView]) -> bool:
+    """Whether this is a primary with slots that has no replica which may be promoted."""
+    replicas = (each for each in views if each.primary_id == view.id)
+    return bool(view.owned) and all(each.info.get("grapevine_promotable") == "0" for each in replicas)
+
+
+async def finds_data_again(address: Address, then: Mapping[str, str] | None = None) -> bool:
+    """Whether the node saves its data, and its next process loads those files.
+
+    Args:
+        then: the parameters of the next process; None if they are the present ones.
+    Raises:
+        Failed: the node cannot be asked.
+    """
+    reply = await call_ok(address, "CONFIG", "GET", *PARAMETERS)
+    assert isinstance(reply, list)
+    words = [word.decode(errors="replace") for word in reply if isinstance(word, bytes)]
+    now = dict(zip(words[::2], words[1::2], strict=True))
+    return saves_data(now) and (then is None or all(now.get(name) == then[name] for name in DATA_FILES))
+
+
+async def refuse_data_loss(
+    view: NodeView, views: Collection[NodeView], name: str, then: Mapping[str, str] | None = None
+) -> None:
+    """Raises Failed unless the node's data outlives its restart. For `then` see `finds_data_again`."""
+    if is_last_copy(view, views) and not await finds_data_again(view.address, then):
+        raise Failed(
+            f"{name} has no replica that can take over and would not find its data on disk: add replicas"
+            " (grapevine scale --replicas 1), or accept the loss with --force"
+        )
+
+
+async def find_unsaved(address: Address, *, may_save: bool = True) -> Unsaved | None:
+    """Why a node that was told to stop has not exited. None if a kill loses nothing that it could still save.
+
+    That holds for a replica, whose primary has the data.
+
+    Args:
+        may_save: False if the node is known to have nothing to save. It then need not answer, unless it
+            merely refuses our login: a node that still serves is saving, or has failed to.
+    """
+    try:
+        info = parse_info(await call(address, "INFO", "persistence", "replication"), address)
+    except (NoAnswer, BadView) as error:
+        is_serving = isinstance(error, BadView) or "WRONGPASS" in str(error)
+        return Unsaved.UNKNOWN if may_save or is_serving else None
+    if info.get("role") != "master":
+        return None
+    return next((each for each in Unsaved if each.value == info.get("grapevine_shutdown")), None)
