@@ -2,24 +2,32 @@
 
 from __future__ import annotations
 
+import filecmp
+import os
 import shutil
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import replace
+from itertools import count
 from pathlib import Path
 from typing import Final
 
+from deploy.local.encryption_key import encryption_key
+from gossip.sealing import KEYS_MAX
 from manage.following import UNKNOWN
 from manage.group_secrets import FOLDER, SHARED_FILE
 from manage.groups import members_of, plan_of
 from manage.settings import ManagerSettings
 from manage.snapshots import UNFINISHED
 from manage.state import Group, ManagerState, ManagerStateError, Snapshot, encode, load, save, state_file
+from node.config.config_file import read_typed, replace_file
 from node.persistence.disk import Files
 
 SAMPLES_FILE: Final = "samples.db"
 _KEPT: Final = (SHARED_FILE, FOLDER, "encryption.key", "prices.json", "tls", "topics", "buckets")
+_OWN: Final = (*_KEPT, SAMPLES_FILE, "snapshots", "state.json")
+SET_ASIDE: Final = ".before-restore"
 
 
 def back_up(directory: Path, target: Path) -> ManagerState:
@@ -32,11 +40,13 @@ def back_up(directory: Path, target: Path) -> ManagerState:
         raise ManagerStateError(f"{target} exists already: name a new directory")
     state = _load(directory)
     beside = target.with_name(target.name + UNFINISHED)
+    if beside.is_dir() and not all(each.name.lstrip(".").startswith(_OWN) for each in beside.iterdir()):
+        raise ManagerStateError(f"{beside} holds other files than a backup's: move it away")
     shutil.rmtree(beside, ignore_errors=True)
     renamed = False
     try:
         beside.mkdir(mode=0o700, parents=True)
-        _copy(state, directory, beside)
+        _copy(state, directory, beside, [])
         save(beside, encode(state))
         beside.rename(target)
         renamed = True
@@ -52,7 +62,7 @@ def back_up(directory: Path, target: Path) -> ManagerState:
 
 
 def restore(source: Path, settings: ManagerSettings) -> list[str]:
-    """Restores a backup, and returns one line per group. The caller holds the directory's lock.
+    """Restores a backup, and returns lines for the user. The caller holds the directory's lock.
 
     Raises:
         ManagerStateError, OSError: `source` is not a backup, or the directory already has a state.
@@ -62,8 +72,15 @@ def restore(source: Path, settings: ManagerSettings) -> list[str]:
             f"{state_file(settings.directory)} exists: move it away, or choose another --dir"
         )
     state = _load(source)
-    _copy(state, source, settings.directory)
-    lines = list(_plan_groups(state, settings))
+    lines: list[str] = []
+    _copy(state, source, settings.directory, lines)
+    lines += _plan_groups(state, settings)
+    listed = {each.folder for each in state.snapshots.values()} | {*state.discarded}
+    lines += (
+        f"{each}: the backup does not list it, so it stays, and the API does not show it"
+        for each in sorted(settings.snapshot_directory("").glob("*"))
+        if each.name not in listed
+    )
     save(settings.directory, encode(state))  # last: an interrupted restore can be repeated
     return lines
 
@@ -80,13 +97,13 @@ def _load(directory: Path) -> ManagerState:
     return state
 
 
-def _copy(state: ManagerState, source: Path, target: Path) -> None:
+def _copy(state: ManagerState, source: Path, target: Path, notes: list[str]) -> None:
     for snapshot in state.snapshots.values():
         folder = Path("snapshots", snapshot.folder)
-        _copy_tree(source / folder, target / folder)
+        _copy_tree(source / folder, target / folder, notes)
     for name in _KEPT:
         if (source / name).exists():
-            _copy_tree(source / name, target / name)
+            _copy_tree(source / name, target / name, notes)
     try:
         with (
             closing(sqlite3.connect(source / SAMPLES_FILE)) as old,
@@ -97,18 +114,46 @@ def _copy(state: ManagerState, source: Path, target: Path) -> None:
         raise ManagerStateError(f"cannot copy {source / SAMPLES_FILE}: {error}") from None
 
 
-def _copy_tree(source: Path, target: Path) -> None:
+def _copy_tree(source: Path, target: Path, notes: list[str]) -> None:
     """Copies a file or a directory, and flushes the copy. Unlike copytree, it stops at an error."""
     files = Files()
     if source.is_dir():
         files.make_directory(target)
         shutil.copymode(source, target)
         for each in source.iterdir():
-            _copy_tree(each, target / each.name)
+            _copy_tree(each, target / each.name, notes)
         files.sync_directory(target)
-    else:
-        files.copy_end(source, 0, target)
-        shutil.copystat(source, target)
+    elif target.exists() and target == encryption_key(target.parent):
+        _merge_keys(source, target)
+    elif not target.exists() or not filecmp.cmp(source, target, shallow=False):
+        fresh = target.with_name(target.name + UNFINISHED)
+        files.copy_end(source, 0, fresh)
+        shutil.copystat(source, fresh)
+        if target.exists():
+            names = (target.with_name(f"{target.name}{SET_ASIDE}-{number}") for number in count(1))
+            aside = next(each for each in names if not each.exists())
+            os.link(target, aside)
+            notes.append(f"{target} differed from the backup's, and is kept as {aside.name}")
+        files.replace(fresh, target)
+
+
+def _merge_keys(source: Path, target: Path) -> None:
+    """Adds the backup's keys after the present ones, which newer files may need."""
+    present = read_typed(target).splitlines()
+    keys = {line.partition("#")[0].strip().lower() for line in present}
+    missing = [
+        line
+        for line in read_typed(source).splitlines()
+        if line.partition("#")[0].strip().lower() not in keys | {""}
+    ]
+    if len(keys - {""}) + len(missing) > KEYS_MAX:
+        raise ManagerStateError(
+            f"{target} and {source} have over {KEYS_MAX} keys together: remove unused ones"
+        )
+    if missing:
+        replace_file(
+            target, "".join(f"{line}\n" for line in (*present, *missing)).encode(errors="surrogateescape")
+        )
 
 
 def _plan_groups(state: ManagerState, settings: ManagerSettings) -> Iterator[str]:

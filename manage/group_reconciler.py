@@ -304,6 +304,10 @@ class GroupReconciler:
             snapshot.status, snapshot.failure = "failed", outcome.error
             text = f"Snapshot {snapshot.name} of {group.id} failed: {outcome.error}"
             self.note(group, now_s, text, "SnapshotFailed")
+            if group.deleting and not snapshot.copy_of:
+                group.deleting = False
+                text = f"{self._kind(group)} {group.id} is not deleted, because its final snapshot failed"
+                self.note(group, now_s, text)
 
     def _forget(self, group: Group, now_s: float) -> None:
         text = f"{self._kind(group)} {group.id} deleted"

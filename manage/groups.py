@@ -13,6 +13,7 @@ from typing import Final
 from client.login import Login
 from client.topology import Address, EndpointPorts
 from deploy.local.plan import MEMCACHED, ClusterPlan
+from deploy.stopping import saves_data
 from manage.aws_parameters import OVERHEAD, for_nodes
 from manage.catalogue import CATALOGUE
 from manage.kubernetes.plan import PodPlan, name_of
@@ -188,6 +189,26 @@ def clusters_of(group: Group, plan: ClusterPlan) -> dict[str, list[CacheNode]]:
     for member in members_of(group, plan):
         found.setdefault(member.id, []).append(member)
     return found
+
+
+def cluster_ids(group: Group, settings: ManagerSettings) -> set[str]:
+    """The ids of the group's cache clusters, and those that its nodes will get by scaling."""
+    if group.serverless:
+        return set()
+    ids = {*clusters_of(group, plan_of(group, settings)), *group.joining}
+    shards, replicas = group.target or (0, 0)
+    if not group.alone and not group.joining and (shards > group.shards or replicas > group.replicas):
+        grown = replace(
+            group, shards=shards, replicas=replicas, ports=[], first_shards=0, numbers={}, names={}
+        )
+        ids |= clusters_of(grown, plan_of(grown, settings)).keys()
+    return ids
+
+
+def outlives_restart(group: Group) -> bool:
+    """Whether the group's data survives the restart of one node."""
+    parameters = group.told.parameters if group.told is not None else {}
+    return bool(group.replicas) or (group.engine != MEMCACHED and saves_data(parameters))
 
 
 def node_group_id(shard: int) -> str:

@@ -6,8 +6,8 @@ no write is lost. A node with neither a replica nor persistence waits for Reboot
 
 from __future__ import annotations
 
-from deploy.local.plan import MEMCACHED
 from manage.group_reconciler import GroupReconciler
+from manage.groups import outlives_restart
 from manage.observed_group import ObservedGroup
 from manage.state import Group, Restart
 from manage.windows import in_weekly_window
@@ -48,13 +48,6 @@ def outdated_processes(observed: ObservedGroup) -> list[str]:
 def next_restart(group: Group, observed: ObservedGroup, due: set[str]) -> str:
     """The next address to restart (replicas, then primaries, then the router), or ''."""
     nodes = sorted((node.role == "primary", host) for host, node in observed.nodes.items() if host in due)
-    if nodes and _keeps_data(group):
+    if nodes and outlives_restart(group):
         return nodes[0][1]
     return next((host for host in observed.routers if host in due), "")
-
-
-def _keeps_data(group: Group) -> bool:
-    """Whether a node's data survives a restart."""
-    parameters = group.told.parameters if group.told is not None else {}
-    on_disk = group.engine != MEMCACHED and parameters.get("appendonly") == "yes"
-    return bool(group.replicas) or on_disk

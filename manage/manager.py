@@ -2,7 +2,7 @@
 
 run
 +- tend (per group)     observes the group, executes the next step, repeats
-+- keep                 scheduled snapshots, maintenance, removal of orphans
++- keep                 scheduled snapshots, maintenance, removal of deleted snapshots
 +- export               uploads snapshots to buckets, one at a time
 +- monitor              collects metrics each minute, evaluates alarms and scaling policies
 +- deliver              delivers SNS messages
@@ -14,7 +14,6 @@ import logging
 import time
 from collections.abc import Callable
 from functools import partial
-from pathlib import Path
 from typing import Final, TypeVar
 
 import trio
@@ -32,7 +31,7 @@ from manage.operations import perform
 from manage.operations.request import Request
 from manage.scaling import Scaler
 from manage.settings import ACCOUNT, ManagerSettings
-from manage.snapshots import UNFINISHED, Snapshots, keep_automatic
+from manage.snapshots import Snapshots, keep_automatic, removable_folders
 from manage.state import ManagerState, decode, encode, save
 from manage.step_executor import StepExecutor
 from manage.steps import Stop
@@ -151,8 +150,9 @@ class Manager:
     async def _tend(self, group_id: str) -> None:
         while group_id in self.reconciler.state.groups:
             await self._observe(group_id)
-            group = self.reconciler.state.groups[group_id]
-            step = self.reconciler.next_step(group)
+            async with self._changing:  # a change that is still being saved may be taken back
+                group = self.reconciler.state.groups[group_id]
+                step = self.reconciler.next_step(group)
             if step is None:
                 pause_s = POLL_S
                 if group.status in ("available", "create-failed"):
@@ -215,7 +215,7 @@ class Manager:
         maintain(self.reconciler, now_s)
 
     async def _tidy(self) -> None:
-        """Makes pending snapshot copies, and removes orphaned files."""
+        """Makes pending snapshot copies, and removes the files of deleted snapshots."""
         for group in self.reconciler.state.groups.values():
             if group.told is not None and group.told.token_users and not group.deleting:
                 await self._executor.platform.renew_token_keys(plan_of(group, self._settings), group.told)
@@ -223,9 +223,14 @@ class Manager:
             if snapshot.copy_of and snapshot.status == "creating":
                 outcome = await trio.to_thread.run_sync(self._snapshots.copy, snapshot)
                 await self._change(partial(self.reconciler.copied, snapshot.name, outcome, time.time()))
-        for folder in await trio.to_thread.run_sync(self._snapshots.leftovers):
-            if folder.removesuffix(UNFINISHED) not in self._folders_in_use():
-                await trio.to_thread.run_sync(self._snapshots.remove, folder)
+        async with self._changing:  # a deletion that is still being saved may be taken back
+            folders = removable_folders(self.reconciler.state)
+        for folder in folders:
+            await trio.to_thread.run_sync(self._snapshots.remove, folder)
+            await self._change(partial(self._removed, folder))
+
+    def _removed(self, folder: str) -> None:
+        self.reconciler.state.discarded.remove(folder)
 
     async def _export(self) -> None:
         while True:
@@ -251,14 +256,6 @@ class Manager:
                 except Fault as fault:
                     log.warning("%s", fault.message)
                     await trio.sleep(RETRY_S)
-
-    def _folders_in_use(self) -> set[str]:
-        state = self.reconciler.state
-        own = {folder for each in state.snapshots.values() for folder in (each.folder, each.copy_of)}
-        begun = {
-            Path(path).name for group in state.groups.values() if not group.formed for path in group.restore
-        }
-        return own | begun
 
     async def _monitor(self) -> None:
         """Collects and evaluates metrics at the start of each minute."""

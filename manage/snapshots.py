@@ -1,4 +1,4 @@
-"""Snapshot housekeeping: copies, automatic snapshots, and removal of orphaned files."""
+"""Snapshot housekeeping: copies, automatic snapshots, and removal of deleted ones' files."""
 
 from __future__ import annotations
 
@@ -11,11 +11,12 @@ from typing import Final, Literal
 
 from manage.group_reconciler import GroupReconciler
 from manage.settings import ManagerSettings
-from manage.state import Group, Snapshot
+from manage.state import Group, ManagerState, Snapshot
 from manage.steps import Saved, StepOutcome
 from manage.windows import in_daily_window
 
 DAY_S: Final = 86_400
+RETRY_S: Final = 600  # after an automatic snapshot has failed, while the window lasts
 UNFINISHED: Final = ".partial"
 
 
@@ -25,17 +26,15 @@ class Snapshots:
     def __init__(self, settings: ManagerSettings) -> None:
         self._settings = settings
 
-    def leftovers(self) -> list[str]:
-        """Folders that there are."""
-        root = self._settings.snapshot_directory("")
-        return [each.name for each in root.iterdir()] if root.exists() else []
-
     def remove(self, folder: str) -> None:
-        """
+        """Removes a snapshot's files, finished or not.
+
         Raises:
-            OSError: it cannot be removed.
+            OSError: they cannot be removed.
         """
-        shutil.rmtree(self._settings.snapshot_directory(folder))
+        for name in (folder, folder + UNFINISHED):
+            if self._settings.snapshot_directory(name).exists():
+                shutil.rmtree(self._settings.snapshot_directory(name))
 
     def copy(self, snapshot: Snapshot) -> StepOutcome:
         """The files of a snapshot never change: a copy has the same ones, in a folder of its own."""
@@ -68,21 +67,43 @@ def keep_automatic(reconciler: GroupReconciler, now_s: float) -> None:
         ):
             day = datetime.fromtimestamp(now_s, UTC)
             name = f"automatic.{group.id}-{day:%Y-%m-%d}"
+            today = reconciler.state.snapshots.get(name)
+            if today is not None and today.status == "failed" and now_s - today.asked_s >= RETRY_S:
+                reconciler.state.forget_snapshot(name)
             if name not in reconciler.state.snapshots:
                 reconciler.state.snapshots[name] = new_snapshot(name, group, now_s, "automated")
                 reconciler.settle(group)
-    for name, snapshot in list(reconciler.state.snapshots.items()):
-        owner = reconciler.state.groups.get(snapshot.group.id)
-        days = owner.snapshot_days if owner is not None else 0
-        is_old = owner is None or snapshot.asked_s < now_s - max(1, days) * DAY_S
-        if (
-            is_old
-            and snapshot.source == "automated"
-            and snapshot.status != "creating"
-            and not snapshot.export
-        ):
-            del reconciler.state.snapshots[name]
-            reconciler.state.tags.pop(f"snapshot:{name}", None)
+    for name in [
+        name
+        for name, each in reconciler.state.snapshots.items()
+        if _is_expired(each, reconciler.state, now_s)
+    ]:
+        reconciler.state.forget_snapshot(name)
+
+
+def _is_expired(snapshot: Snapshot, state: ManagerState, now_s: float) -> bool:
+    """Whether retention deletes a snapshot. A whole one stays until enough newer ones are whole, too."""
+    if snapshot.source != "automated" or snapshot.status == "creating" or snapshot.export:
+        return False
+    owner = state.groups.get(snapshot.group.id)
+    if owner is None:
+        return True
+    if snapshot.asked_s >= now_s - max(1, owner.snapshot_days) * DAY_S:
+        return False
+    newer = sum(
+        (each.group.id, each.source, each.status) == (owner.id, "automated", "available")
+        for each in state.snapshots.values()
+        if each.asked_s > snapshot.asked_s
+    )
+    return snapshot.status == "failed" or newer >= owner.snapshot_days
+
+
+def removable_folders(state: ManagerState) -> list[str]:
+    """The folders of deleted snapshots from which no copy and no new group is still being made."""
+    needed = {each.folder for each in state.snapshots.values()}
+    needed |= {each.copy_of for each in state.snapshots.values() if each.status == "creating"}
+    needed |= {Path(path).name for each in state.groups.values() if not each.formed for path in each.restore}
+    return [folder for folder in state.discarded if folder not in needed]
 
 
 def new_snapshot(

@@ -352,6 +352,7 @@ class ManagerState:
 
     Attributes:
         namespace: the Kubernetes namespace of the clusters; '': they are local processes.
+        discarded: the folders of deleted snapshots, until their files are removed. No other folder is.
     """
 
     format: int = FORMAT
@@ -372,6 +373,13 @@ class ManagerState:
     scalable_targets: dict[str, ScalableTarget] = field(default_factory=dict)
     scaling_activities: list[ScalingActivity] = field(default_factory=list)
     datastores: dict[str, GlobalDatastore] = field(default_factory=dict)
+    discarded: list[str] = field(default_factory=list)
+
+    def forget_snapshot(self, name: str) -> None:
+        """Deletes a snapshot. Its files go when no copy and no new group needs them."""
+        self.discarded.append(self.snapshots.pop(name).folder)
+        for kind in ("snapshot", "serverlesssnapshot"):
+            self.tags.pop(f"{kind}:{name}", None)
 
     def note(self, now_s: float, source: str, source_type: str, message: str) -> None:
         """Keeps an event; the oldest make room."""
@@ -435,6 +443,4 @@ def save(directory: Path, text: bytes) -> None:
     Raises:
         OSError: it could not be written, and is as it was.
     """
-    path = state_file(directory)
-    path.touch(mode=0o600)
-    replace_file(path, text)
+    replace_file(state_file(directory), text)

@@ -5,10 +5,12 @@ An operation changes the desired state and returns at once. The reconciler does 
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping
 from typing import Final
 
 from manage.group_reconciler import GroupReconciler
+from manage.groups import cluster_ids
 from manage.operations import (
     autoscaling,
     cache_clusters,
@@ -73,8 +75,22 @@ def perform(
         or (operation == "CreateCacheCluster" and not values.get("ReplicationGroupId"))
     ):
         raise bad_value(f"{region} has only replication groups: use the region {reconciler.settings.region}")
+    names_nodes = service == "elasticache" and operation.startswith(("Create", "Increase", "Modify"))
+    groups, shared = set(request.state.groups), _shared_ids(request) if names_nodes else set()
     result = handler(request)
+    for cluster_id in sorted(_shared_ids(request) - shared) if names_nodes else ():
+        raise Fault("CacheClusterAlreadyExistsFault", f"Cache cluster {cluster_id} already exists.")
+    for directory in map(reconciler.settings.group_directory, request.state.groups.keys() - groups):
+        if directory.exists():  # the new group would take these files over, and its deletion would erase them
+            raise bad_value(f"{directory} exists, and the manager's state does not list it: move it away")
     if operation.startswith("Modify"):
         updates.check_parameters_known(request)
     check_all_read(operation, arguments)
     return result
+
+
+def _shared_ids(request: Request) -> set[str]:
+    """The ids that cache clusters of several groups have, or will have."""
+    settings = request.reconciler.settings
+    count = Counter(each for group in request.state.groups.values() for each in cluster_ids(group, settings))
+    return {each for each in count if count[each] > 1}

@@ -33,13 +33,24 @@ def find_cluster(request: Request, cluster_id: str = "") -> tuple[Group, list[Ca
     """The cache cluster of this id, or the one that the request names, and its nodes.
 
     Raises:
-        Fault: there is none.
+        Fault: there is none, or more than one.
     """
     cluster_id = cluster_id or request.name("CacheClusterId")
-    for group, members in _all(request):
-        if members[0].id == cluster_id:
-            return group, members
-    raise Fault("CacheClusterNotFoundFault", f"CacheCluster {cluster_id} not found.")
+    found = _with_id(request, cluster_id)
+    if len(found) > 1:  # 0.6.0 allowed that, and automatic scaling can cause it
+        raise Fault(
+            "InvalidCacheClusterStateFault",
+            f"{' and '.join(group.id for group, _ in found)} each have a cache cluster {cluster_id}: remove"
+            " one with DecreaseReplicaCount, or change the replication group instead",
+        )
+    return found[0]
+
+
+def _with_id(request: Request, cluster_id: str) -> list[tuple[Group, list[CacheNode]]]:
+    found = [(group, members) for group, members in _all(request) if members[0].id == cluster_id]
+    if not found:
+        raise Fault("CacheClusterNotFoundFault", f"CacheCluster {cluster_id} not found.")
+    return found
 
 
 def _single(request: Request) -> Group:
@@ -81,7 +92,7 @@ def _show(request: Request, group: Group) -> Values:
 def describe(request: Request) -> Values:
     with_nodes = request.flag("ShowCacheNodeInfo")
     if request.text("CacheClusterId"):
-        found = [find_cluster(request)]
+        found = _with_id(request, request.name("CacheClusterId"))
     else:
         only_single = request.flag("ShowCacheClustersNotInReplicationGroups")
         found = [

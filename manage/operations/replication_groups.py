@@ -6,7 +6,7 @@ from typing import Final
 
 from deploy.local.plan import MEMCACHED, REPLICAS_MAX, SHARDS_MAX
 from manage.catalogue import CATALOGUE
-from manage.groups import members_of, node_group_id, password_hash, plan_of, primary_of
+from manage.groups import members_of, node_group_id, outlives_restart, password_hash, plan_of, primary_of
 from manage.operations.creation import (
     check_cluster_mode,
     check_mode_changes,
@@ -128,8 +128,7 @@ def _change_encryption(request: Request, group: Group) -> None:
         raise bad_combination(
             "TransitEncryptionMode: set preferred first, move the clients to TLS, and then set required"
         )
-    parameters = group.told.parameters if group.told is not None else {}
-    if wanted == "required" and not group.replicas and parameters.get("appendonly") != "yes":
+    if wanted == "required" and not outlives_restart(group):
         raise bad_combination(
             "TransitEncryptionMode required restarts each node, which loses its data without a replica"
         )
@@ -250,10 +249,18 @@ def end(request: Request, group: Group, snapshot: str) -> None:
     request.reconciler.settle(group)
 
 
+def claim_snapshot_name(request: Request, name: str) -> None:
+    """Raises a Fault if the name is taken. A failed snapshot gives way, so a request can be repeated."""
+    if name not in request.state.snapshots:
+        return
+    if request.state.snapshots[name].status != "failed":
+        raise Fault("SnapshotAlreadyExistsFault", f"Snapshot {name} already exists.")
+    request.state.forget_snapshot(name)
+
+
 def want_snapshot(request: Request, group: Group, name: str) -> Snapshot:
     """A new snapshot, which is taken as soon as the group is healthy."""
-    if name in request.state.snapshots:
-        raise Fault("SnapshotAlreadyExistsFault", f"Snapshot {name} already exists.")
+    claim_snapshot_name(request, name)
     new_id(name, "SnapshotName", 255)
     if group.engine == MEMCACHED:
         raise Fault("SnapshotFeatureNotSupportedFault", "memcached has no snapshots")

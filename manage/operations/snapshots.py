@@ -9,7 +9,7 @@ from manage.buckets import export_url
 from manage.catalogue import CATALOGUE, GIB
 from manage.groups import members_of, node_group_id, plan_of
 from manage.operations.cache_clusters import find_cluster
-from manage.operations.replication_groups import find_group, snapshot_key, want_snapshot
+from manage.operations.replication_groups import claim_snapshot_name, find_group, snapshot_key, want_snapshot
 from manage.operations.request import Handlers, Request, moment, new_id
 from manage.snapshots import new_folder
 from manage.state import Group, Snapshot
@@ -131,8 +131,7 @@ def copy_snapshot(request: Request, source: Snapshot, name: str) -> Snapshot:
     """Requests a copy of a snapshot."""
     if source.status != "available":
         raise Fault("InvalidSnapshotStateFault", f"Snapshot {source.name} is {source.status}, not available")
-    if name in request.state.snapshots:
-        raise Fault("SnapshotAlreadyExistsFault", f"Snapshot {name} already exists.")
+    claim_snapshot_name(request, name)
     new_id(name, "TargetSnapshotName", 255)
     folder = new_folder(name, request.now_s)
     made = replace(
@@ -178,9 +177,7 @@ def remove_snapshot(request: Request, snapshot: Snapshot) -> None:
             "InvalidSnapshotStateFault",
             f"Snapshot {snapshot.name} is being {doing}: wait until it is available",
         )
-    del request.state.snapshots[snapshot.name]
-    for kind in ("snapshot", "serverlesssnapshot"):
-        request.state.tags.pop(f"{kind}:{snapshot.name}", None)
+    request.state.forget_snapshot(snapshot.name)
 
 
 HANDLERS: Final[Handlers] = {
