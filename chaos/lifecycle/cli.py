@@ -23,6 +23,7 @@ from chaos.lifecycle.events import EVENTS, Upgrade
 from chaos.lifecycle.run import Plan, Result
 from deploy.local.spawn import grapevine_argv
 
+QUICK_RESTARTS = 15
 INNER = (
     "import pathlib, sys; sys.path.insert(0, sys.argv[1]); from chaos.lifecycle.run import main;"
     " main(pathlib.Path(sys.argv[2]))"
@@ -75,6 +76,14 @@ def build_parser() -> argparse.ArgumentParser:
     add("--program", type=_program, metavar="PROGRAM", help="test this grapevine (default: the running one)")
     add("--full", action="store_true", help="keep every shard at maxmemory, with ballast that may be evicted")
     add("--set", type=_setting, action="append", default=[], metavar="NAME=VALUE", help="set a parameter")
+    add(
+        "--restarts",
+        type=int,
+        choices=range(101),
+        metavar="PERCENT",
+        help="restart every node after this share of the events (default: 100 with --minutes, --events or"
+        f" --released, else {QUICK_RESTARTS})",
+    )
     add(
         "--shrink-minutes",
         type=float,
@@ -147,6 +156,7 @@ def _report_failure(plan: Plan, begun: int, options: argparse.Namespace) -> None
     deadline_s = time.monotonic() + options.shrink_minutes * 60
     events = shrink(plan.events[: max(1, begun)], fails, lambda: time.monotonic() < deadline_s)
     words = ["--seed", str(plan.seed), "--events", ",".join(events), *["--full"] * plan.is_full]
+    words += ["--restarts", str(options.restarts)]
     for option, values in (
         ("--program", options.program),
         ("--released", plan.released),
@@ -166,12 +176,23 @@ def main(argv: Sequence[str]) -> int:
     began_s, program = time.time(), options.program or grapevine_argv([])
     until_s = began_s + 60 * (options.minutes or float("inf"))
     total = Result()
+    if options.restarts is None:
+        options.restarts = 100 if options.minutes or options.events or options.released else QUICK_RESTARTS
     try:
         machine.check_available()
         while True:
             _say(f"seed {seed}")
             events = options.events or shuffled(seed, 2 if options.minutes else 1)
-            plan = Plan(seed, events, program, options.released, options.set, until_s, options.full)
+            plan = Plan(
+                seed,
+                events,
+                program,
+                options.released,
+                options.set,
+                until_s,
+                options.full,
+                options.restarts / 100,
+            )
             result = _run(plan)
             total.begun += result.begun
             total.acknowledged += result.acknowledged

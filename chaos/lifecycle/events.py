@@ -17,6 +17,7 @@ import trio
 
 from chaos.lifecycle import machine
 from chaos.lifecycle.check import check, replicated
+from chaos.lifecycle.interruption import FAULTS, Interruption
 from chaos.lifecycle.kinds import (
     HOURS_MS,
     KINDS,
@@ -39,6 +40,7 @@ from client.topology import parse_info
 from deploy.local.processes import ProcessKey, is_alive, send_signal
 from deploy.local.tls_files import ca_file
 from gossip.recovery_plan import find_survivors
+from gossip.slots import slot_of
 
 PORTS: Final = 20  # the size of the port range of a region's nodes
 
@@ -62,11 +64,11 @@ async def _until_field(region: Region, node: NodeView, name: str, value: str) ->
     await until(differs)
 
 
-async def _kill(*keys: ProcessKey | None) -> None:
-    """SIGKILL; returns when the processes are gone."""
+async def _kill(*keys: ProcessKey | None, number: signal.Signals = signal.SIGKILL) -> None:
+    """Sends the signal; returns when the processes are gone."""
     chosen = [key for key in keys if key is not None]
     for key in chosen:
-        send_signal(key, signal.SIGKILL)
+        send_signal(key, number)
 
     async def alive() -> list[ProcessKey]:
         await trio.lowlevel.checkpoint()
@@ -81,6 +83,10 @@ def _process(region: Region, node: NodeView) -> ProcessKey:
 
 def _replica(region: Region, rng: Random) -> NodeView:
     return rng.choice(region.replicas_of(rng.choice(region.primaries)))
+
+
+def _owns(primary: NodeView, key: bytes) -> bool:
+    return any(first <= slot_of(key) <= last for first, last in primary.owned)
 
 
 async def _sleep_past(when_ms: int) -> None:
@@ -129,6 +135,18 @@ class KillAll(Event):
         await world.writers.progress(50)
         await _kill(region.record.launcher, *(each.key for each in region.record.started))
         await region.up()
+
+
+class StopSeveral(Event):
+    """SIGTERM to all nodes of one shard and to some other members, at once."""
+
+    name = "stop-several"
+
+    async def happen(self, world: World, rng: Random) -> None:
+        region, primary = world.region, rng.choice(world.region.primaries)
+        ports = {each.address.port for each in (primary, *region.replicas_of(primary))}
+        chosen = [each.key for each in region.record.started if each.port in ports or rng.random() < 0.3]
+        await _kill(*rng.sample(chosen, len(chosen)), number=signal.SIGTERM)
 
 
 class Recover(Event):
@@ -184,6 +202,34 @@ class Rewrite(Event):
         await region.send_to(region.nodes, "BGSAVE", "SCHEDULE")
         for node in region.nodes:
             await _until_field(region, node, "aof_rewrite_in_progress", "0")
+
+
+class ChangePersistence(Event):
+    """The parameters of the files change back and forth, and must not stop the writers."""
+
+    name = "persistence"
+    CHANGES: Final = (
+        (("appendfsync", "always"),),
+        (("appendfsync", "no"),),
+        (("appendonly", "yes"), ("write-durability", "fsync")),
+        (("write-durability", "quorum"), ("appendfsync", "everysec")),
+        (("write-durability", "quorum"), ("appendonly", "no"), ("appendonly", "yes")),
+        (("auto-aof-rewrite-min-size", "1"), ("auto-aof-rewrite-percentage", "1")),
+        (("aof-timestamp-enabled", "yes"),),
+        (("save", "1 1"),),
+    )
+
+    async def happen(self, world: World, rng: Random) -> None:
+        region = world.region
+        names = {name for change in self.CHANGES for name, _ in change}
+        before = await region.call(region.nodes[0], "CONFIG", "GET", *names)
+        for change in rng.sample(self.CHANGES, len(self.CHANGES)):
+            for pair in change:
+                await region.send_to(region.nodes, "CONFIG", "SET", *pair)
+            await world.writers.progress(20)
+        await region.send_to(region.nodes, "CONFIG", "SET", *before)
+        for node in region.nodes:
+            await _until_field(region, node, "grapevine_aof_complete", "1")
 
 
 class CutLinks(Event):
@@ -250,6 +296,9 @@ class ScaleOut(Event):
     async def scale(self, region: Region, option: str, count: int) -> None:
         """Runs grapevine scale."""
         await region.command("scale", "--dir", region.directory, option, count)
+        await region.healthy()
+        if option == "--shards" and len(region.primaries) != count:
+            raise Failure(f"grapevine scale has succeeded with {len(region.primaries)} shards, not {count}")
 
 
 class ScaleIn(ScaleOut):
@@ -311,6 +360,78 @@ class Restore(Event):
             await world.region.healthy()
             await world.restore(world.backup[1], world.backup[0])
             await world.check()
+
+
+class Refused(Event):
+    """Operations that must be refused. They may not change a key, and no AOF may lose its history."""
+
+    name = "refused"
+
+    async def happen(self, world: World, rng: Random) -> None:
+        region, target = world.region, Path(tempfile.mkdtemp(dir=world.directory)) / "backup"
+        emptied = rng.choice(region.primaries[: max(1, len(region.primaries) - 1)])
+        await region.command("backup", *region.access, "--to", target)
+        async with world.writers.held():
+            await world.check()
+            if len(region.primaries) > 1:  # the restore begins on this shard, and another refuses it
+                await region.send_to([emptied], "FLUSHALL")
+                await region.send_to(region.primaries, "FUNCTION", "FLUSH")
+                world.model.remove(item for item in items_of("key") if _owns(emptied, item.name.encode()))
+                world.model.remove(item for item in items_of("shard") if item.kind == "function")
+            rewrites = await _field(region, emptied, "aof_rewrites")
+            for words in (
+                ("restore", *region.access, "--from", target),
+                ("backup", *region.access, "--to", target),
+                (
+                    "scale",
+                    "--dir",
+                    region.directory,
+                    "--replicas",
+                    0,
+                    "--ending",
+                    region.directory_of(emptied).name,
+                ),
+            ):
+                if not await region.attempt(*words):
+                    raise Failure(f"grapevine {words[0]} was not refused")
+            if await _field(region, emptied, "aof_rewrites") != rewrites:
+                raise Failure(f"a refused restore has replaced the AOF of {emptied.address}")
+            await world.check()
+        await world.fill(rng, "key")
+
+
+class Interrupted(Event):
+    """An operation meets a fault at one of its steps. It must succeed, or finish when it runs again."""
+
+    name = "interrupted"
+    STEPS: Final = {"scale": 8, "restart": 10, "down": 2, "backup": 14, "restore": 12, "recover": 3}
+
+    async def happen(self, world: World, rng: Random) -> None:
+        region, command = world.region, rng.choice(list(self.STEPS))
+        target = Path(tempfile.mkdtemp(dir=world.directory)) / "backup"
+        # A recovery has one copy of each shard left, and no launcher that would restart it.
+        fault = rng.choice(FAULTS[:3] if command == "recover" else FAULTS)
+        victim = _process(region, rng.choice(region.primaries)).pid
+        region.interruptions[command] = Interruption(fault, rng.randint(1, self.STEPS[command]), victim)
+        if command == "scale":
+            await (ScaleIn() if len(region.primaries) > 2 or rng.random() < 0.5 else ScaleOut()).happen(
+                world, rng
+            )
+        elif command == "restart":
+            await region.command("restart", "--dir", region.directory)
+        elif command == "down":
+            await region.send_to(region.nodes, "CONFIG", "SET", "appendfsync", "always")  # as for KillAll
+            await RestartFromLog().happen(world, rng)
+        elif command == "recover":
+            await Recover().happen(world, rng)
+        else:
+            async with world.writers.held():
+                await world.check()
+                await region.command("backup", *region.access, "--to", target)
+                await region.healthy()
+                await world.restore(dict(world.model.states), target)
+                await world.check()
+        region.interruptions.clear()
 
 
 class RestoreFromLogs(Event):
@@ -483,6 +604,6 @@ EVENTS: Final[dict[str, Event]] = {
         Upgrade(), PlannedFailover(), KillPrimary(), KillReplica(), KillAll(), RestartFromLog(),
         RestartFromSnapshot(), Rewrite(), CutLinks(), Partition(), SlowFullSync(), ScaleOut(), ScaleIn(),
         Backup(), Restore(), RestoreFromLogs(), Flush(), Eviction(), FullDisk(), Promote(), Switch(),
-        Recover(), Tiering(),
+        Recover(), Tiering(), StopSeveral(), ChangePersistence(), Refused(), Interrupted(),
     )
 }  # fmt: skip

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 import trio
 
+from chaos.lifecycle.interruption import HIT, Interruption
 from chaos.lifecycle.kinds import DATABASES
 from chaos.lifecycle.model import Failure
 from client.connection import Connection, NoAnswer
@@ -22,6 +23,7 @@ from client.problems import ProblemKind
 from client.resp import ErrorReply
 from client.tls import trusting, using_tls
 from client.topology import Address
+from deploy.local.adoption import find_running
 from deploy.local.password import read_password
 from deploy.local.record import ClusterRecord, read_record
 from deploy.local.tls_files import ca_file
@@ -52,12 +54,14 @@ class Region:
     """Attributes:
     program: the command line that operates it.
     nodes: the views of the last `healthy`.
+    interruptions: by command, the fault that its next run meets.
     """
 
     def __init__(self, directory: Path, port: int, program: Sequence[str], settings: Sequence[str]) -> None:
         self.directory, self.port, self.program, self.settings = directory, port, program, settings
         self.memcached = Address("127.0.0.1", port - 2)
         self.nodes: list[NodeView] = []
+        self.interruptions: dict[str, Interruption] = {}
         self._tls: ssl.SSLContext | None = None
 
     @property
@@ -121,23 +125,32 @@ class Region:
 
             await until(refused)
 
-    async def command(self, *words: str | int | Path) -> None:
+    async def attempt(self, *words: str | int | Path) -> str:
+        """Runs `grapevine WORDS` once. Returns its last lines if it fails. Raises Failure if it crashes."""
+        interruption = self.interruptions.pop(str(words[0]), None)
+        line = [*(interruption.program() if interruption else self.program), *map(str, words)]
+        with trio.move_on_after(3 * PATIENCE_S) as scope:
+            done = await trio.run_process(line, capture_stdout=True, stderr=subprocess.STDOUT, check=False)
+        if scope.cancelled_caught:
+            raise Failure(f"grapevine {words[0]} does not end")
+        lines = done.stdout.decode(errors="replace").strip().splitlines()
+        for hit in (each for each in lines if interruption and each.startswith(HIT)):
+            os.write(1, f"    grapevine {words[0]}, {interruption and interruption.fault}: {hit}\n".encode())
+        if b"Traceback" in done.stdout:
+            raise Failure(f"grapevine {words[0]} has crashed:\n{done.stdout.decode(errors='replace')}")
+        return f"status {done.returncode}: {' | '.join(lines[-3:])}" if done.returncode else ""
+
+    async def command(
+        self, *words: str | int | Path, after_failure: Callable[[], Awaitable[None]] | None = None
+    ) -> None:
         """Runs `grapevine WORDS`. Raises Failure if it crashes, or every attempt fails."""
-        line = [*self.program, *map(str, words)]
         for attempt in range(ATTEMPTS):
-            with trio.move_on_after(3 * PATIENCE_S) as scope:
-                done = await trio.run_process(
-                    line, capture_stdout=True, stderr=subprocess.STDOUT, check=False
-                )
-            if scope.cancelled_caught:
-                raise Failure(f"grapevine {words[0]} does not end")
-            if done.returncode == 0:
+            if not (said := await self.attempt(*words)):
                 return
-            if b"Traceback" in done.stdout:
-                raise Failure(f"grapevine {words[0]} has crashed:\n{done.stdout.decode(errors='replace')}")
-            said = " | ".join(done.stdout.decode(errors="replace").strip().splitlines()[-3:])
             os.write(1, f"    grapevine {words[0]} failed (attempt {attempt + 1}): {said}\n".encode())
             await trio.sleep(1)
+            if after_failure is not None:
+                await after_failure()
         raise Failure(f"grapevine {words[0]} fails: {said}")
 
     def options(self) -> list[str]:
@@ -161,6 +174,8 @@ class Region:
     async def down(self) -> None:
         """Stops the cluster gracefully."""
         await self.command("down", "--dir", self.directory)
+        if running := find_running(self.record.plan(self.directory), self.record):
+            raise Failure(f"grapevine down has succeeded, and {', '.join(running)} still run")
 
     async def healthy(self) -> None:
         """Waits until all members agree, and every replica is in sync and could take over."""

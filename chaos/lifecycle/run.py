@@ -15,7 +15,7 @@ import trio
 
 from chaos.lifecycle import machine
 from chaos.lifecycle.clients import Writers
-from chaos.lifecycle.events import EVENTS, Upgrade
+from chaos.lifecycle.events import EVENTS, RestartFromLog, Upgrade
 from chaos.lifecycle.kinds import items_of
 from chaos.lifecycle.model import Failure, Model
 from chaos.lifecycle.region import Region
@@ -33,6 +33,7 @@ class Plan:
     released: the program that runs until the first upgrade, if the events have one.
     until_s: Unix time after which no event starts.
     is_full: every event begins with all shards at maxmemory.
+    restart_share: of the events are followed by a restart of every node from its files, and a second check.
     """
 
     seed: int
@@ -42,6 +43,7 @@ class Plan:
     settings: list[str]
     until_s: float = float("inf")
     is_full: bool = False
+    restart_share: float = 1.0
 
 
 @dataclass(slots=True)
@@ -87,6 +89,9 @@ async def _live(world: World, plan: Plan, result: Result) -> None:
             await EVENTS[name].happen(world, rng)
             await world.region.healthy()
             await world.check()
+            if Random(f"{plan.seed} {number} restart").random() < plan.restart_share:
+                await RestartFromLog().happen(world, rng)
+                await world.check()
             took_s, count = time.monotonic() - began_s, world.model.outcomes.acknowledged
             sys.stdout.write(f"  {event:22} {took_s:5.1f} s {count:8} writes acknowledged\n")
             sys.stdout.flush()

@@ -121,6 +121,13 @@ class World:
 
     async def restore(self, states: States, *sources: Path) -> None:
         """During `held`: replaces the data with that of the files, which hold `states`."""
+
+        async def empty_again() -> None:
+            await self.region.healthy()
+            await self.empty()
+
         await self.empty()
-        await self.region.command("restore", *self.region.access, "--from", *sources)
+        await self.region.command(
+            "restore", *self.region.access, "--from", *sources, after_failure=empty_again
+        )
         self.model.states.update({item: each for item, each in states.items() if KINDS[item.kind].in_backups})

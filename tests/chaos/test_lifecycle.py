@@ -113,7 +113,7 @@ def test_a_restarted_replica_with_a_cut_link_keeps_every_kind_of_state():
         machine.check_available()
     except machine.Unavailable as reason:
         pytest.skip(str(reason))
-    words = "chaos lifecycle --seed 1 --events kill-replica,cut-links --shrink-minutes 0"
+    words = "chaos lifecycle --seed 1 --events kill-replica,cut-links --restarts 0 --shrink-minutes 0"
     done = subprocess.run(grapevine_argv(words.split()), capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     assert "2 events in" in done.stdout

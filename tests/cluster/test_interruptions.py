@@ -1,0 +1,254 @@
+"""Commands that stop nodes or replace data, interrupted at their steps.
+
+`grapevine chaos lifecycle` does the same under load, and also for scale, restart and recover.
+"""
+
+import os
+import shlex
+import signal
+import subprocess
+import time
+from itertools import count
+from unittest.mock import Mock
+
+import pytest
+import trio
+
+from chaos.lifecycle.interruption import HIT, Interruption
+from client.connection import Connection, ConnectionLost
+from client.errors import Failed
+from client.node_view import observe
+from client.ports import free_ports
+from client.resp import ErrorReply
+from client.topology import Address
+from deploy.backups.log_source import open_source
+from deploy.commands import backup, down, restore, scale
+from deploy.commands.verify import read_source
+from deploy.local.processes import send_signal
+from deploy.local.record import read_record
+from deploy.local.spawn import grapevine_argv
+from tests.cluster.access import connect, logged_in
+from tests.cluster.local import HERE, grapevine, kill_leftovers, running_cluster
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.slow
+
+KEYS = 60
+FAULTS = ("lost before", "lost after", "refused", "killed")
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with running_cluster(tmp_path_factory.mktemp("cluster"), shards=2, replicas=0) as running:
+        yield running
+
+
+def fill(cluster):
+    with cluster.client() as client:
+        for number in range(KEYS):
+            client.set(f"key:{number}", "precious")
+
+
+def each_primary(cluster, *words):
+    return [cluster.node(port).execute_command(*words) for port in cluster.ports]
+
+
+def settled(cluster):
+    """Waits until no node loads or rewrites. Returns the number of keys and of rewrites."""
+
+    def is_settled():
+        infos = [client.info("persistence") for client in clients]
+        return all(
+            not each["loading"] and each["grapevine_aof_complete"] and not each["aof_rewrite_in_progress"]
+            for each in infos
+        )
+
+    clients = [cluster.node(port) for port in cluster.ports]
+    wait_until(is_settled, "the nodes serve")
+    found = sum(each.dbsize() for each in clients), sum(each.info()["aof_rewrites"] for each in clients)
+    cluster.close()
+    return found
+
+
+def interrupted(cluster, monkeypatch, fault, step, operation):
+    """Runs it with a fault at its n-th BACKUP command. Returns that command, and whether it succeeded."""
+    real, seen = Connection.pipeline, []
+
+    async def run():
+        async def pipeline(connection, commands, **options):
+            words = commands[0].split(b"\r\n")
+            if words[2] == b"BACKUP":
+                seen.append(words[4].decode())
+            if words[2] != b"BACKUP" or len(seen) != step:
+                return await real(connection, commands, **options)
+            if fault == "refused":
+                return [ErrorReply("ERR no")] * len(commands)
+            if fault == "lost after":
+                await real(connection, commands, **options)
+            if fault == "killed":
+                scope.cancel()
+                await trio.lowlevel.checkpoint()
+            connection.abandon()
+            raise ConnectionLost("lost")
+
+        with monkeypatch.context() as patch, trio.CancelScope() as scope:
+            patch.setattr(Connection, "pipeline", pipeline)
+            for module in (backup, restore):
+                patch.setattr(module, "RETRY_INTERVAL_S", 0)
+            try:
+                await operation()
+            except Failed:
+                return False
+        return not scope.cancelled_caught
+
+    with logged_in(cluster.port):
+        succeeded = trio.run(run)
+    return seen[step - 1] if 0 < step <= len(seen) else None, succeeded
+
+
+def saving(cluster, target):
+    return lambda: backup.save(Address("127.0.0.1", cluster.port), target, Mock())
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+def test_a_backup_is_whole_or_absent_whichever_step_fails(cluster, monkeypatch, tmp_path, fault):
+    fill(cluster)
+    steps = set()
+    for step in count(1):
+        target = tmp_path / str(step)
+        word, succeeded = interrupted(cluster, monkeypatch, fault, step, saving(cluster, target))
+        assert target.exists() == succeeded
+        assert succeeded or interrupted(cluster, monkeypatch, fault, 0, saving(cluster, target))[1]
+        with open_source([target], None, Mock()) as source:
+            read_source(source, Mock(), ())
+            assert source.manifest.keys == KEYS
+        if word is None:
+            break
+        steps.add(word)
+    assert steps == {"PREPARE", "HOLD", "BEGIN", "READ"}
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+def test_a_restore_changes_no_file_before_its_commit(cluster, monkeypatch, tmp_path, fault):
+    fill(cluster)
+    assert interrupted(cluster, monkeypatch, fault, 0, saving(cluster, tmp_path / "backup"))[1]
+    steps = set()
+    with open_source([tmp_path / "backup"], None, Mock()) as source:
+
+        def filling():
+            return restore.fill(Address("127.0.0.1", cluster.port), source, Mock())
+
+        for step in count(1):
+            each_primary(cluster, "FLUSHALL")
+            before = settled(cluster)
+            word, succeeded = interrupted(cluster, monkeypatch, fault, step, filling)
+            after = settled(cluster)
+            assert after[0] == KEYS if succeeded else word == "COMMIT" or after == before, (step, word)
+            if word is None:
+                break
+            steps.add(word)
+    assert steps == {"RESTORE", "FILE", "WRITE", "FINISH", "COMMIT"}
+
+
+class Group:
+    """One primary without cluster mode and without a replica, which has one key."""
+
+    def __init__(self, directory, *settings):
+        self.directory, ports = str(directory), free_ports(5)
+        self.port = ports[0]
+        words = ["--cluster-mode", "disabled", "--replicas", "0", "--port", str(self.port)]
+        for name, port in zip(("router", "primary", "reader", "sentinel"), ports[1:], strict=True):
+            words += [f"--{name}-port", str(port)]
+        self.up(*words, *(word for each in settings for word in ("--set", each)))
+        self.call("SET", "k", "precious")
+
+    def up(self, *words):
+        done = grapevine("up", "--detach", "--fork", "--dir", self.directory, *words)
+        assert done.returncode == 0, done.stdout + done.stderr
+
+    def call(self, *words, **options):
+        with connect(self.port, **options) as client:
+            return client.execute_command(*words)
+
+
+@pytest.fixture
+def group(tmp_path):
+    yield lambda *settings: Group(tmp_path, *settings)
+    kill_leftovers(tmp_path)
+
+
+def test_commands_refuse_or_name_the_loss_of_data_that_is_in_memory_only(group):
+    alone = group()
+    for words in (("restart",), ("enable-cluster",), ("enable-cluster", "--yes")):
+        done = grapevine(*words, "--dir", alone.directory)
+        assert (done.returncode, "has no replica that can take over" in done.stderr) == (1, True)
+    assert alone.call("GET", "k") == b"precious"
+    assert "in memory only" in grapevine("down", "--dir", alone.directory).stdout
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("trouble", ["password changed", "frozen"])
+def test_down_kills_no_primary_that_it_cannot_ask(group, tmp_path, monkeypatch, trouble):
+    alone = group("save=3600 1000")
+    (key,) = [each.key for each in read_record(tmp_path).started if each.kind == "node"]
+    (tmp_path / f"node-{alone.port}/dump.rdb/x").mkdir(parents=True)
+    if trouble == "frozen":
+        send_signal(key, signal.SIGSTOP)
+    else:
+        alone.call("CONFIG", "SET", "requirepass", "new")
+    monkeypatch.setattr(down, "LAUNCHER_MS", down.LAST_MS + 14_000)  # the launcher would kill it after 12 s
+    assert down.down(tmp_path, reporter := Mock()) == 1
+    assert "cannot be asked" in reporter.failed.call_args[0][0]
+    assert send_signal(key, signal.SIGSTOP)
+    monkeypatch.setattr(down, "LAUNCHER_MS", down.LAST_MS)
+    assert down.down(tmp_path, reporter, force=True) == 0
+    assert "is lost" in reporter.note.call_args[0][0]
+
+
+@pytest.mark.long
+def test_enable_cluster_finishes_after_it_was_killed_at_each_step(group):
+    alone = group("appendonly=yes")
+    words = ("enable-cluster", "--dir", alone.directory, "--yes")
+    for step in count(1):
+        program = Interruption("tool-killed", step, 0).program()
+        done = subprocess.run([*program, *words], cwd=HERE, capture_output=True, text=True, check=False)
+        if HIT not in done.stdout:
+            break
+    assert (done.returncode, step > 4) == (0, True), done.stdout + done.stderr
+    assert (alone.call("GET", "k"), alone.call("INFO", "cluster")["cluster_enabled"]) == (b"precious", 1)
+
+
+@pytest.mark.long
+def test_a_scale_that_fails_names_the_cause_and_withdraws_its_target(tmp_path, monkeypatch):
+    settings = ("maxmemory=6mb", "maxmemory-policy=noeviction")
+    with running_cluster(tmp_path, shards=2, replicas=0, settings=settings, secured=False) as cluster:
+        with cluster.client() as client:
+            for number in range(800):
+                client.set(f"key:{number}", os.urandom(10_000))
+        monkeypatch.setattr(scale, "STALL_TIMEOUT_S", 3)
+        assert scale.scale(tmp_path, 1, None, screen := Mock(), dry_run=False) == 1
+        assert "maxmemory" in screen.failed.call_args[0][0]
+        with logged_in(cluster.port):
+            assert trio.run(observe, Address("127.0.0.1", cluster.port), 10_000).shape is None
+        assert sum(each_primary(cluster, "DBSIZE")) == 800
+
+
+@pytest.mark.long
+def test_the_manual_undoes_a_flushall(tmp_path):
+    page = (HERE / "docs/operate/troubleshooting.md").read_text()
+    recipe = page.partition("## Undo a FLUSHALL")[2].split("```")[1].strip()
+    settings = ("aof-timestamp-enabled=yes", "save=3600 1")
+    with running_cluster(
+        tmp_path / ".cluster", shards=2, replicas=0, settings=settings, secured=False
+    ) as cluster:
+        fill(cluster)
+        until_s = int(time.time())
+        wait_until(lambda: time.time() >= until_s + 1, "the next second")
+        each_primary(cluster, "FLUSHALL")
+        with cluster.client() as client:
+            client.set("written since", "v")
+        text = recipe.replace("2026-03-01 11:59:59", time.strftime("%F %T", time.localtime(until_s)))
+        for line in text.replace("grapevine", shlex.join(grapevine_argv([]))).splitlines():
+            for port in cluster.ports if "each primary" in line else cluster.ports[:1]:
+                subprocess.run(line.replace("7000", str(port)), shell=True, cwd=tmp_path, check=True)
+        assert sum(each_primary(cluster, "DBSIZE")) == KEYS
