@@ -88,11 +88,11 @@ class Builder:
             self._cache.trim()
         return missing
 
-    def _key(self, module: Path, sources: Sources) -> str:
-        return hashlib.sha256(self._recipe + str(module).encode() + sources.digest(module)).hexdigest()
+    def _key(self, module: Path) -> str:
+        return hashlib.sha256(self._recipe + str(module).encode() + self._sources.digest(module)).hexdigest()
 
     def _fetch(self, module: Path, target: Path) -> bool:
-        key, c_file = self._key(module, self._sources), module.with_suffix(".c")
+        key, c_file = self._key(module), module.with_suffix(".c")
         compiled = self._cache.get(key, "module.so")
         if compiled is None:
             return False
@@ -132,7 +132,7 @@ class Builder:
             progress.end()
 
     def _build_one(self, module: Path, target: Path, scratch: Path) -> None:
-        key, c_file = self._key(module, self._sources), module.with_suffix(".c")
+        key, c_file = self._key(module), module.with_suffix(".c")
         object_file, library = (scratch / f"{key}{suffix}" for suffix in (".o", ".so"))
         try:
             with self._cache.locked(key):
@@ -146,7 +146,7 @@ class Builder:
                 _run([*self._linker, object_file, "-o", library])
                 files = {"module.so": library.read_bytes(), "module.c": c_file.read_bytes()}
                 # After an edit during the build, the key may not describe what Cython read.
-                if self._key(module, Sources()) == key:
+                if self._sources.untouched(module):
                     self._cache.put(key, files)
                 replace_file(target, files["module.so"])
         except BuildError as error:

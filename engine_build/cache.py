@@ -2,6 +2,7 @@
 
 import fcntl
 import os
+import time
 import zipfile
 import zlib
 from collections.abc import Iterator, Mapping
@@ -10,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 LIMIT_BYTES: Final = 512 << 20  # a whole build takes 30 MB
+LOCK_WAIT_S: Final = 60
 IN_CHECKOUT: Final = Path("build/cache")
 
 
@@ -53,8 +55,8 @@ class Cache:
         return content
 
     def put(self, key: str, files: Mapping[str, bytes]) -> None:
-        """Stores an entry. The caller holds `locked(key)`. A full disk is reported, and fails no build."""
-        partial = self._path(key).with_suffix(".partial")
+        """Stores an entry. A full disk is reported, and fails no build."""
+        partial = self._path(key).with_suffix(f".{os.getpid()}.partial")
         try:
             with zipfile.ZipFile(partial, "w", zipfile.ZIP_DEFLATED, compresslevel=1) as archive:
                 for name, content in files.items():
@@ -65,9 +67,19 @@ class Cache:
 
     @contextmanager
     def locked(self, key: str) -> Iterator[None]:
-        """Waits while another process builds the same entry. The lock ends with its process."""
+        """Waits while another process builds the same entry, but not for ever: that one may be suspended."""
+        self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)  # it may be deleted at any time
         with (self._directory / "lock").open("a") as file:
-            fcntl.lockf(file, fcntl.LOCK_EX, 1, int(key[:7], 16))
+            deadline_s = time.monotonic() + LOCK_WAIT_S
+            while time.monotonic() < deadline_s:
+                try:
+                    fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, int(key[:7], 16))
+                except (BlockingIOError, PermissionError):
+                    time.sleep(0.05)
+                except OSError:  # a file system without locks: both builds do the work
+                    break
+                else:
+                    break
             yield
 
     def trim(self) -> None:

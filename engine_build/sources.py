@@ -35,6 +35,7 @@ class Sources:
     def __init__(self) -> None:
         self._digests: dict[Path, bytes] = {}
         self._imports: dict[Path, set[Path]] = {}
+        self._states: dict[Path, tuple[int, ...] | None] = {}
 
     def dependencies(self, path: Path) -> set[Path]:
         """`path`, and all our files that Cython or the C compiler reads because of it."""
@@ -52,8 +53,13 @@ class Sources:
             total.update(f"{each}\0".encode() + self._digests[each])
         return total.digest()
 
+    def untouched(self, path: Path) -> bool:
+        """Whether none of its files was written since it was read, not even back to the same content."""
+        return all(_state(each) == self._states[each] for each in self.dependencies(path))
+
     def _read(self, path: Path) -> set[Path]:
         if path not in self._imports:
+            self._states[path] = _state(path)
             text = path.read_text(encoding="utf-8")
             code = without_comments(text) if path.suffix in {".pyx", ".pxd", ".pxi"} else text
             # The line numbers of a .pyx file appear in tracebacks, so its comments count.
@@ -64,6 +70,14 @@ class Sources:
                 named |= _declaration_files(path, package, names)
             self._imports[path] = {each for each in named if each.is_file()}
         return self._imports[path]
+
+
+def _state(path: Path) -> tuple[int, ...] | None:
+    try:
+        status = path.stat()
+    except FileNotFoundError:
+        return None
+    return status.st_ino, status.st_ctime_ns, status.st_size
 
 
 def _declaration_files(importer: Path, package: str, names: str) -> set[Path]:

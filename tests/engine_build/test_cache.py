@@ -44,3 +44,10 @@ def test_a_damaged_entry_is_missing_and_never_wrong(tmp_path: Path) -> None:
         for damaged in (whole[:at], whole[:at] + bytes([whole[at] ^ 0x55]) + whole[at + 1 :]):
             path.write_bytes(damaged)
             assert cache.get(key, "a") in (None, content)
+
+
+def test_the_cache_can_be_deleted_during_a_build(tmp_path: Path) -> None:
+    cache, key = Cache(tmp_path / "deleted"), "a" * 64
+    with cache.locked(key):
+        cache.put(key, {"a": b"module"})
+    assert cache.get(key, "a") == b"module"

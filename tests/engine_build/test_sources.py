@@ -78,3 +78,16 @@ def test_cython_finds_no_dependency_of_the_engine_that_we_miss(monkeypatch: pyte
         theirs = {Path(each).resolve() for each in tree.all_dependencies(str(module))}
         ours = {each.resolve() for each in sources.dependencies(module)}
         assert {each for each in theirs if each.is_relative_to(ROOT / "node")} <= ours, module
+
+
+def test_an_edit_that_was_taken_back_is_noticed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Cython may have read the file in between, as around a `git stash`."""
+    monkeypatch.chdir(tmp_path)
+    module, declarations, sources = Path("a.pyx"), Path("a.pxd"), Sources()
+    module.touch()
+    declarations.write_text("cdef int a")
+    digest = sources.digest(module)
+    assert sources.untouched(module)
+    Path("stashed").write_text("cdef int a")
+    Path("stashed").replace(declarations)
+    assert (Sources().digest(module), sources.untouched(module)) == (digest, False)
