@@ -20,7 +20,6 @@ pytestmark = pytest.mark.slow
 ROUNDS = 5
 PAUSE_LIMIT_MS = 50.0  # on a machine that is not busy, where a vote takes some 10 ms
 VOTES_MAX = 3  # elsewhere: so many plain votes, measured in the same run, come on top
-RUNS_MAX = 3  # a burst of load can fall between the measured votes; a slow failover fails every run
 
 
 @pytest.fixture(scope="module")
@@ -44,11 +43,10 @@ def vote_ms(cluster: LocalCluster) -> float:
 
 
 @pytest.mark.long
+@pytest.mark.alone
 def test_a_planned_failover_shows_no_error_and_pauses_shortly(cluster: LocalCluster) -> None:
-    runs = [pause_and_limit_ms(cluster)]
-    while runs[-1][0] >= runs[-1][1]:
-        assert len(runs) < RUNS_MAX, (runs, cluster.logs())
-        runs.append(pause_and_limit_ms(cluster))
+    pause_ms, limit_ms = pause_and_limit_ms(cluster)
+    assert pause_ms < limit_ms, cluster.logs()
 
 
 def pause_and_limit_ms(cluster: LocalCluster) -> tuple[float, float]:

@@ -13,6 +13,7 @@ from pathlib import PurePosixPath
 import pytest
 
 DRAWN_ONE_IN = 12
+RUN_IN_CLUSTERS = {"gossip", "node", "router", "client", "deploy"}  # tests/cluster mirrors no folder
 CHANGED_MAX = 24  # tests; a change across many folders would otherwise exceed CI's time
 
 
@@ -26,6 +27,8 @@ def choose(tests: Sequence[str], commit: str, changed: Iterable[str]) -> set[str
     files = {test: PurePosixPath(test.partition("::")[0]) for test in tests}
     paths = set(map(PurePosixPath, changed))
     folders = {_test_folder(path, {file.parent for file in files.values()}) for path in paths}
+    if any(path.parts[0] in RUN_IN_CLUSTERS for path in paths):
+        folders.add(PurePosixPath("tests/cluster"))
     count = math.ceil(len(drawn) / DRAWN_ONE_IN)
     share, others = drawn[:count], drawn[count:]
     near = [test for test in others if files[test].parent in folders]

@@ -35,19 +35,21 @@ def test_a_row_of_commits_runs_every_long_test() -> None:
 
 
 @pytest.mark.parametrize(
-    ("changed", "folder"),
+    ("changed", "folders"),
     [
-        ("router/server.py", "tests/router"),
-        ("router/proxy/retries.py", "tests/router"),
-        ("node/engine/data/entries.pyx", "tests/node/engine"),
-        ("tests/cluster/local.py", "tests/cluster"),
-        ("setup.py", "tests"),
-        ("docs/use/tags.md", None),
+        ("router/server.py", ["tests/router", "tests/cluster"]),
+        ("router/proxy/retries.py", ["tests/router", "tests/cluster"]),
+        ("node/engine/data/entries.pyx", ["tests/node/engine", "tests/cluster"]),
+        ("gossip/lease.py", ["tests/cluster"]),
+        ("tests/node/conftest.py", ["tests/node"]),
+        ("setup.py", ["tests"]),
+        ("docs/use/tags.md", []),
     ],
 )
-def test_the_long_tests_of_a_changed_folder_run(changed: str, folder: str | None) -> None:
-    near = {test for test in TESTS if test.rpartition("/")[0] == folder}
-    assert choose(TESTS, "commit", [changed]) == choose(TESTS, "commit", []) | near
+def test_the_long_tests_of_a_changed_folder_run(changed: str, folders: list[str]) -> None:
+    tests = TESTS[::2]
+    near = {test for test in tests if test.rpartition("/")[0] in folders}
+    assert choose(tests, "commit", [changed]) == choose(tests, "commit", []) | near
 
 
 def test_a_wide_change_is_bounded_and_changed_tests_come_first() -> None:

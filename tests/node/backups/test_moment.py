@@ -182,7 +182,6 @@ def saved(shard: Shard, session: Session) -> set[int]:
 
 
 @pytest.mark.parametrize("seed", range(60))
-@pytest.mark.alone
 def test_a_backup_is_of_one_instant_or_none(seed: int) -> None:
     world = World(seed)
     shards = [Shard(world) for _ in range(SHARDS)]
