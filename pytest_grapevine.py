@@ -82,14 +82,16 @@ class Grapevine:
         """Thaws a frozen primary, and waits until every node serves and every replica has caught up."""
         self._request("heal")
 
-    def _use(self) -> Iterator[Grapevine]:
+    def _use(self) -> Grapevine:
         """Provides the server for one test, empty and as it was started."""
         if self._process is None or not self._request("reset"):
             self.close()
             self._start()
-        yield self
+        return self
+
+    def _thaw(self) -> None:
         if self._process is not None:
-            self._request("thaw")  # the teardown of other fixtures may need the server
+            self._request("thaw")
 
     def _start(self) -> None:
         # The variable is meant for the user's own servers.
@@ -137,6 +139,14 @@ def _hex(key: str | bytes | None) -> str | None:
     return None if key is None else (key.encode() if isinstance(key, str) else key).hex()
 
 
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_teardown(item: pytest.Item) -> None:
+    """Thaws before any fixture is torn down, because the test's own fixtures may need the server for that."""
+    for value in (getattr(item, "funcargs", None) or {}).values():
+        if isinstance(value, Grapevine):
+            value._thaw()
+
+
 @pytest.fixture(scope="session")
 def _grapevine_servers() -> Iterator[dict[str, Grapevine]]:
     with closing(Grapevine("node")) as node, closing(Grapevine("cluster")) as cluster:
@@ -144,12 +154,12 @@ def _grapevine_servers() -> Iterator[dict[str, Grapevine]]:
 
 
 @pytest.fixture
-def grapevine_node(_grapevine_servers: dict[str, Grapevine]) -> Iterator[Grapevine]:
+def grapevine_node(_grapevine_servers: dict[str, Grapevine]) -> Grapevine:
     """An empty stand-alone Grapevine node on a free port."""
-    yield from _grapevine_servers["node"]._use()
+    return _grapevine_servers["node"]._use()
 
 
 @pytest.fixture
-def grapevine_cluster(_grapevine_servers: dict[str, Grapevine]) -> Iterator[Grapevine]:
+def grapevine_cluster(_grapevine_servers: dict[str, Grapevine]) -> Grapevine:
     """An empty Grapevine cluster of three shards with a replica each, behind a proxy on a free port."""
-    yield from _grapevine_servers["cluster"]._use()
+    return _grapevine_servers["cluster"]._use()

@@ -6,6 +6,7 @@ ephemeral range.
 """
 
 import errno
+import os
 import socket
 from contextlib import ExitStack
 from random import SystemRandom
@@ -18,6 +19,7 @@ LOCAL_HOST: Final = "127.0.0.1"
 FIRST: Final = 10_240
 COUNT: Final = BUS_OFFSET
 """Client ports end where bus ports begin, so that no bus port of one block is a client port of another."""
+_SHARE_VARIABLE: Final = "GRAPEVINE_PORT_SHARE"  # passes `use_port_share` on to child processes
 
 
 def can_bind(port: int, kind: socket.SocketKind, host: str = LOCAL_HOST) -> bool:
@@ -45,7 +47,8 @@ class _Draw:
     """Goes round the client ports from a random one on: this process gets none twice in a row."""
 
     def __init__(self) -> None:
-        self.restrict(0, COUNT)
+        start, _, stop = os.environ.get(_SHARE_VARIABLE, f"0-{COUNT}").partition("-")
+        self.restrict(int(start), int(stop))
 
     def restrict(self, start: int, stop: int) -> None:
         self._start, self._stop = start, stop
@@ -70,11 +73,13 @@ _draw: Final = _Draw()
 
 
 def use_port_share(index: int, shares: int) -> None:
-    """Restricts this process to one of `shares` equal parts of the ports; `index` counts from 0.
+    """Restricts this process and its children to part `index`, from 0, of `shares` equal parts of the ports.
 
     A port is free until its server starts, so processes that draw from one range can get the same port.
     """
-    _draw.restrict(COUNT * index // shares, COUNT * (index + 1) // shares)
+    start, stop = COUNT * index // shares, COUNT * (index + 1) // shares
+    os.environ[_SHARE_VARIABLE] = f"{start}-{stop}"
+    _draw.restrict(start, stop)
 
 
 def free_ports(count: int) -> range:

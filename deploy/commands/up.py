@@ -440,28 +440,33 @@ def with_free_ports(options: UpOptions) -> UpOptions:
         PlanError: the options describe an impossible cluster.
         PortTaken: the machine has too few free ports.
     """
-    shape = resolve(
-        replace(options, port=None), None, NO_ROUTER if options.engine == MEMCACHED else ROUTER_PORT
-    )
-    plan = shape.plan(options.directory)
-    node_count = (
-        1 + plan.node_count
-    )  # the first port is for clients with --threads, and for the router with --host
+    # Only the number of processes matters here, so no named port may collide with the default ones.
+    bare = replace(options, port=None, router_port=None, memcached_port=None, endpoints=NOWHERE, settings=())
+    plan = resolve(bare, None, ROUTER_PORT).plan(options.directory)
+    settings = last_settings(options.settings)
+    named = {options.router_port, options.memcached_port, *options.endpoints.ports()}
+    named |= {int(value) for name, value in settings.items() if name.endswith("-port") and value.isdecimal()}
+    # With --host or --threads, the ports on both sides of --port are in use too.
+    node_count = plan.node_count + 2
     try:
-        ports = reserve_ports(node_count + plan.routers + len(ENDPOINT_PARAMETERS))
+        while named.intersection(
+            ports := reserve_ports(node_count + plan.routers + len(ENDPOINT_PARAMETERS))
+        ):
+            pass
     except (OSError, ValueError) as error:
         raise PortTaken(
-            f"--port 0 cannot find ports for {plan.node_count} nodes ({error}): name a port"
+            f"--port 0 finds no ports for {plan.node_count} nodes ({error}): name a port"
         ) from None
-    options = replace(options, port=ports.start)
-    if options.engine == MEMCACHED or options.host or options.router_port == NO_ROUTER:
+    options = replace(options, port=ports[1])
+    if options.engine == MEMCACHED or options.router_port == NO_ROUTER:
         return options
-    options = replace(options, router_port=options.router_port or ports[node_count])
+    if not options.host:  # there, the router's ports follow from --port
+        options = replace(options, router_port=options.router_port or ports[node_count])
     if not plan.plain:
         return options
-    named = last_settings(options.settings)
-    wishes = zip(ENDPOINT_PARAMETERS, options.endpoints.ports(), ports[node_count + 1 :], strict=True)
-    chosen = (asked or (0 if name in named else free) for name, asked, free in wishes)
+    free = (0, 0, ports[-1]) if options.host else ports[-len(ENDPOINT_PARAMETERS) :]
+    wishes = zip(ENDPOINT_PARAMETERS, options.endpoints.ports(), free, strict=True)
+    chosen = (asked or (0 if name in settings else port) for name, asked, port in wishes)
     return replace(options, endpoints=EndpointPorts(*chosen))
 
 

@@ -2,6 +2,7 @@
 
 import os
 import signal
+import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -63,17 +64,40 @@ def test_a_frozen_primary_is_silent_and_is_replaced(grapevine_cluster):
         assert client.get("b") == b"kept"  # it stays frozen: the next test must not notice
 
 
-def test_the_same_cluster_is_whole_and_empty_after_a_fault(request):
-    cluster = request.getfixturevalue("_grapevine_servers")["cluster"]
-    for _ in cluster._use():
-        port = cluster.port
-        with plain(cluster) as client:
-            client.mset(KEYS)
-        cluster.kill_primary(wait=False)
-    for _ in cluster._use():
-        assert cluster.port == port
-        with RedisCluster.from_url(cluster.url) as client:
-            assert [client.dbsize(target_nodes=node) for node in client.get_nodes()] == [0] * 6
+def test_the_same_cluster_is_whole_and_empty_after_a_fault(grapevine_cluster):
+    port = grapevine_cluster.port
+    with plain(grapevine_cluster) as client:
+        client.mset(KEYS)
+    grapevine_cluster.kill_primary(wait=False)
+    assert grapevine_cluster._use().port == port
+    with RedisCluster.from_url(grapevine_cluster.url) as client:
+        assert [client.dbsize(target_nodes=node) for node in client.get_nodes()] == [0] * 6
+
+
+@pytest.mark.parametrize("fixture", ["grapevine_node", "grapevine_cluster"])
+def test_waiting_clients_do_not_reach_the_next_test(request, fixture):
+    server = request.getfixturevalue(fixture)
+    port = server.port
+    with (
+        plain(server) as client,
+        socket.create_connection((server.host, port)) as left,
+        client.pubsub() as news,
+    ):
+        left.sendall(b"PING\r\nBLPOP queue 0\r\n")
+        news.subscribe("news")
+        assert (left.recv(99), news.get_message(timeout=30)["type"]) == (b"+PONG\r\n", "subscribe")
+        assert server._use().port == port
+        assert (client.rpush("queue", "job"), client.llen("queue")) == (1, 1)
+        assert client.publish("news", "none") == 0
+
+
+def test_the_teardown_of_a_tests_own_fixture_finds_the_server_thawed(request, grapevine_node):
+    client = plain(grapevine_node, socket_timeout=30)
+    request.addfinalizer(client.close)
+    request.addfinalizer(client.flushall)
+    grapevine_node.freeze_primary()
+    with plain(grapevine_node, socket_timeout=0.1) as impatient, pytest.raises(redis.TimeoutError):
+        impatient.ping()
 
 
 def test_a_node_restarts_empty_thaws_by_itself_and_has_no_replica(grapevine_node):
@@ -102,24 +126,21 @@ LEFTOVERS = {
 
 
 @pytest.mark.parametrize("left", LEFTOVERS)
-def test_nothing_that_a_test_leaves_reaches_the_next(request, left):
-    node = request.getfixturevalue("_grapevine_servers")["node"]
-
+def test_nothing_that_a_test_leaves_reaches_the_next(grapevine_node, left):
     def state(server):
         with plain(server) as client:
             questions = ("INFO keyspace", "FUNCTION LIST", "FT._LIST", "CONFIG GET maxmemory", "ACL USERS")
             answers = [client.execute_command(*each.split()) for each in questions]
             return answers, client.info("memory")["number_of_cached_scripts"]
 
-    for server in node._use():
-        fresh = state(server)
-        with plain(server, single_connection_client=True) as client:
-            for command in LEFTOVERS[left]:
-                client.execute_command(*command)
-    for server in node._use():
-        if left == "snapshot":
-            server.kill_primary()
-        assert state(server) == fresh
+    fresh = state(grapevine_node)
+    with plain(grapevine_node, single_connection_client=True) as client:
+        for command in LEFTOVERS[left]:
+            client.execute_command(*command)
+    grapevine_node._use()
+    if left == "snapshot":
+        grapevine_node.kill_primary()
+    assert state(grapevine_node) == fresh
 
 
 def foreign_pytest(project: Path, source: str, *words: str) -> subprocess.Popen[str]:

@@ -97,26 +97,41 @@ def test_the_router_gets_no_port_whose_bus_is_a_nodes_port() -> None:
     assert choose_router_port(range(16_379, 16_385)) not in range(6_379, 6_385)
 
 
+@pytest.mark.parametrize("port", [6379, 7000, 9000, "the first free one"])
 @pytest.mark.parametrize(
     "given",
     [
-        {},
-        {"shards": 5, "replicas": 2, "memcached_port": 9000},
-        {"router_port": 9000},
-        {"router_port": NO_ROUTER},
-        {"cluster_mode": False},
-        {"cluster_mode": False, "endpoints": EndpointPorts(reader=9000)},
-        {"cluster_mode": False, "settings": ("sentinel-port=9000",)},
-        {"engine": "memcached", "shards": 2},
-        {"engine": "memcached", "threads": 4},
+        lambda port: {"shards": 5, "replicas": 2, "memcached_port": port},
+        lambda port: {"router_port": port},
+        lambda port: {"cluster_mode": False, "endpoints": EndpointPorts(primary=port)},
+        lambda port: {"cluster_mode": False, "settings": (f"sentinel-port={port}",)},
     ],
-    ids=str,
 )
-def test_port_0_chooses_every_port_that_is_not_named(given: dict) -> None:
+def test_port_0_keeps_clear_of_a_named_port(given, port) -> None:
+    port = port if isinstance(port, int) else free_ports(1).stop + 2
+    ports = ports_of_any_port(given(port))
+    ports.remove(port)
+    assert all(FIRST <= each < FIRST + COUNT for each in ports)
+
+
+@pytest.mark.parametrize(
+    ("given", "count"),
+    [
+        ({}, 7),
+        ({"router_port": NO_ROUTER}, 6),
+        ({"cluster_mode": False}, 6),
+        ({"engine": "memcached", "shards": 2}, 2),
+        ({"engine": "memcached", "threads": 4}, 9),
+    ],
+)
+def test_port_0_chooses_every_port(given: dict, count: int) -> None:
+    assert [FIRST <= each < FIRST + COUNT for each in ports_of_any_port(given)] == [True] * count
+
+
+def ports_of_any_port(given: dict) -> list[int]:
     record = resolve(with_free_ports(UpOptions(HERE, port=0, **given)), None, NO_ROUTER)
     plan = record.plan(HERE)
     endpoints = record.endpoints.ports() if record.endpoints else ()
     ports = [port for port in (*plan.node_ports, *plan.router_ports, plan.memcached_port, *endpoints) if port]
     assert len(set(ports)) == len(ports)
-    assert [port for port in ports if not FIRST <= port < FIRST + COUNT] == [9000] * ("9000" in str(given))
-    assert bool(plan.router_port) == (given.get("router_port") != NO_ROUTER and given.get("shards") != 2)
+    return ports
