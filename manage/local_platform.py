@@ -19,13 +19,14 @@ import trio
 from client.ports import is_free
 from client.topology import Address
 from deploy.commands.down import down
-from deploy.local.adoption import find_running, holder
+from deploy.local.adoption import Adopted, find_running, holder
 from deploy.local.encryption_key import make_encryption_key
 from deploy.local.password import own_config
 from deploy.local.plan import MEMCACHED, ClusterPlan
 from deploy.local.processes import identify, send_signal
 from deploy.local.record import LAUNCHER_LOCK, RecordError, read_record
 from deploy.local.spawn import grapevine_argv
+from deploy.local.supervision import TERMINATE_MS
 from manage.certificate_authority import share_ca
 from manage.encryption import offer, offered, offered_settings, require, withdraw
 from manage.groups import configuration
@@ -180,6 +181,8 @@ class LocalPlatform:
         key = identify(restart.pid)
         if key is not None:
             send_signal(key, signal.SIGKILL if restart.kill else signal.SIGTERM)
+            with trio.move_on_after(TERMINATE_MS / 1000):  # another signal would cut its handover short
+                await Adopted(key).wait()
 
     async def relaunch(self, plan: ClusterPlan) -> None:
         launcher = holder(plan.directory, LAUNCHER_LOCK)

@@ -223,13 +223,14 @@ class Node:
         if now:
             self._leaving.cancel("told to end now")
             self._drain_scope.cancel("told to end now")
-            if self._stop.is_set():  # the second request to stop
-                self.persistence.give_up()
         self._loading.cancel("told to end")
         self._stop.set()
 
     def stop_at_signal(self, name: str, hurry: bool) -> None:
-        """Stops with the options in `shutdown-on-sigterm` or `shutdown-on-sigint`."""
+        """Stops with the options in `shutdown-on-sigterm` or `shutdown-on-sigint`.
+
+        As in Redis, only a second SIGINT gives the last save up. A tool that runs again repeats its SIGTERM.
+        """
         parameter = f"shutdown-on-{name.lower()}"
         options = self.config.text(parameter).split()
         if "safe" in options and "force" not in options and not self.is_replica and self.engine.own_slots():
@@ -238,6 +239,8 @@ class Node:
         if {"save", "nosave", "force"}.intersection(options):
             save = True if "save" in options else False if "nosave" in options else None
             self.persistence.end(None, save, force="force" in options)
+        if hurry and name == "SIGINT" and self._stop.is_set():
+            self.persistence.give_up()
         self.stop(now=hurry or ("now" in options and "failover" not in options))
 
     @property

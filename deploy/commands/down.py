@@ -35,7 +35,7 @@ POLL_INTERVAL_S: Final = 1
 
 
 def down(directory: Path, reporter: Reporter, *, force: bool = False) -> int:
-    """Returns 0 when nothing of this cluster runs any more.
+    """Returns 0 when nothing of this cluster runs any more, and no primary has missed its last snapshot.
 
     Args:
         force: also stop a primary that cannot save its data, or cannot be asked whether it has.
@@ -54,7 +54,8 @@ def down(directory: Path, reporter: Reporter, *, force: bool = False) -> int:
         reporter.note(f"cannot ask the nodes whether they save their data: {error}")
     began = time.monotonic()
     launcher = record.launcher
-    last_save = trio.run(LastSave.ask, record.plan(directory))
+    plan = record.plan(directory)
+    last_save = trio.run(LastSave.ask, plan) if find_running(plan, record) else LastSave(plan)
     watch = _SaveWatch(last_save, force=force)
     if launcher is not None and is_alive(launcher):
         reporter.progress(f"waiting for the launcher (process {launcher.pid}) to stop the cluster")
@@ -84,7 +85,11 @@ def down(directory: Path, reporter: Reporter, *, force: bool = False) -> int:
     elif launcher is None:
         reporter.note(f"the cluster in {directory} is not running")
         return 0
-    reporter.note(f"stopped in {time.monotonic() - began:.1f} s; {last_save.outcome()}")
+    text = f"stopped in {time.monotonic() - began:.1f} s; {last_save.outcome()}"
+    if last_save.missing_snapshots() and not force:
+        reporter.failed(f"{text}: see {directory}/*/node.log")
+        return 1
+    reporter.note(text)
     return 0
 
 

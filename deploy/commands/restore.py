@@ -109,7 +109,9 @@ async def _fill(
     members: Members, source: BackupSource, reporter: Reporter, skip_types: Sequence[str]
 ) -> list[_Filled]:
     primaries = await _open(members, reporter, ("SKIP-TYPES", ",".join(skip_types)) if skip_types else ())
-    places = [(int(each.facts.get("epoch", -1)), each.ranges[0][0]) for each in primaries]
+    places = [
+        (int(each.facts.get("epoch", -1)), min(slot_set(each.ranges), default=-1)) for each in primaries
+    ]
     try:
         _check_databases(primaries, source)
         progress = _Progress(reporter, primaries, source)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Final
 
 import trio
@@ -16,7 +17,7 @@ from deploy.stopping import Unsaved, find_unsaved, finds_data_again, saves_data
 from node.config.config import Config, ConfigError
 from node.slots.shape_planner import some
 
-ASK_MS: Final = 500  # timeout for reading the roles, and again for the parameters
+ASK_MS: Final = 2_000  # timeout for reading the roles, and again for the parameters
 
 
 @dataclass(slots=True)
@@ -31,14 +32,25 @@ class LastSave:
     plan: ClusterPlan
     primaries: set[int] = field(default_factory=set)
     discarded: set[str] = field(default_factory=set)
+    _has_asked: bool = False
     _savers: set[int] = field(default_factory=set)  # ports of the nodes whose last save may be the only copy
     _in_memory: list[str] = field(default_factory=list)  # primaries whose data the next start does not find
+    _snapshots: dict[Path, int | None] = field(default_factory=dict)  # that must be replaced; their mtime_ns
 
     @classmethod
     async def ask(cls, plan: ClusterPlan) -> LastSave:
-        """Asks the nodes. It takes at most twice ASK_MS."""
-        found, then = cls(plan), _next_parameters(plan)
+        """Asks the nodes. It takes a few times ASK_MS at most."""
+        found, then = cls(plan, _has_asked=True), _next_parameters(plan)
         nodes = {plan.address_of(each.port): each for each in plan.nodes()}
+        dumps = {}
+        if (
+            then is not None
+            and then["save"]
+            and then["appendonly"] != "yes"
+            and "nosave" not in then["shutdown-on-sigterm"]
+        ):
+            dumps = {at: plan.process_directory(node) / then["dbfilename"] for at, node in nodes.items()}
+        written = {path: _written_ns(path) for path in dumps.values()}
         views: list[NodeView] = []
         with trio.move_on_after(ASK_MS / 1000 * 1.5):
             views = [
@@ -61,6 +73,8 @@ class LastSave:
         found._savers = {node.port for at, node in nodes.items() if keeps[at] and at not in slotless}
         kept = {view.primary_id or view.id for view in views if keeps[view.address]}
         found._in_memory = [nodes[each.address].name for each in views if each.owned and each.id not in kept]
+        due = (dumps[each.address] for each in views if dumps and each.owned and keeps[each.address])
+        found._snapshots = {path: written[path] for path in due}
         if not any(keeps.values()):
             found._in_memory = ["the nodes"]
         return found
@@ -75,15 +89,20 @@ class LastSave:
             return None
         return await find_unsaved(self.plan.address_of(process.port), may_save=self.may_save(process))
 
+    def missing_snapshots(self) -> list[str]:
+        """Once all processes have ended: the primaries that did so without their last snapshot."""
+        names = {path.parent.name for path, before in self._snapshots.items() if _written_ns(path) == before}
+        return sorted(names - self.discarded)
+
     def outcome(self) -> str:
         """What became of the data, once all processes have ended."""
-        if self.discarded:
-            return f"the unsaved data of {some(sorted(self.discarded))} is lost"
+        if lost := sorted({*self.discarded, *self.missing_snapshots()}):
+            return f"the unsaved data of {some(lost)} is lost"
         if self.plan.engine == MEMCACHED:
             return "the nodes start empty next time"
         if self._in_memory:
             return f"{some(self._in_memory)} had the data in memory only (--set appendonly=yes keeps it)"
-        return f"the data stays in {self.plan.directory}"
+        return f"the data stays in {self.plan.directory}" if self._has_asked else "no node was running"
 
     def describe_wait(self, process: ProcessPlan, unsaved: Unsaved) -> str:
         """The message about a node that does not exit, and is not killed."""
@@ -98,6 +117,13 @@ class LastSave:
             f"{process.name} keeps running, and cannot be asked whether it has saved its data (log: {log})."
             f" Send it SHUTDOWN with its present password, or discard unsaved data with {down} --force"
         )
+
+
+def _written_ns(path: Path) -> int | None:
+    try:
+        return path.stat().st_mtime_ns
+    except OSError:
+        return None
 
 
 def _next_parameters(plan: ClusterPlan) -> dict[str, str] | None:

@@ -533,7 +533,7 @@ class Launcher:
         reported: set[Unsaved] = {Unsaved.SAVING}
         while (unsaved := await self._last_save.unsaved(child.plan)) is not None:
             if unsaved is Unsaved.REFUSED:
-                # A second SIGTERM could arrive during the save, and would cancel it.
+                # A second SIGTERM could arrive during the save, and a node of 0.6.0 would cancel it.
                 with contextlib.suppress(NoAnswer):
                     await call(self.plan.address_of(child.plan.port), "SHUTDOWN")
             with trio.move_on_after(SAVE_RETRY_S):

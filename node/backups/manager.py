@@ -270,7 +270,7 @@ class Backups:
         """Checks the epoch and slots, not the lease, which may lapse briefly while the voters change."""
         if self._replication.ending:
             raise CommandError("ERR this node is shutting down")
-        if self._current_place() != self._place:
+        if self._current_place() != self._place or self._replication.complete:  # a new role has ended it
             raise CommandError("ERR this node leads another shard or other slots by now: begin again")
 
     # --- timeouts and closed connections --------------------------------------------------------------------

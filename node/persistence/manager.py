@@ -342,9 +342,12 @@ class Persistence(DataFiles):
     def end(self, session: Session | None, save: bool | None, *, force: bool) -> None:
         """Prepares for SHUTDOWN. `session` gets an error if that fails; with `force` the process ends
         anyway."""
-        self._save_at_end = save
-        self._ends_anyway = force
-        self._ender = session
+        if self._ending and save is False:
+            self.give_up()
+        elif not self._ending:  # otherwise the running save goes on as it was asked for
+            self._save_at_end = save
+        self._ends_anyway = force or (self._ending and self._ends_anyway)
+        self._ender = session or self._ender
 
     @property
     def shutdown_requested(self) -> bool:
@@ -536,7 +539,7 @@ class Persistence(DataFiles):
         return False
 
     def give_up(self) -> None:
-        """Handles a second request to exit: stops saving, and loses the data that is not on disk."""
+        """On a second SIGINT or SHUTDOWN NOSAVE: stops saving, and loses the data that is not on disk."""
         self._save_at_end = False
         if self._save is not None:
             self._save.wanted = False

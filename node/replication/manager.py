@@ -596,6 +596,7 @@ class ReplicationManager:
         self.ending = self._frozen = True
         if self.is_replica:
             self.stop_replicating()
+            self._note_loss()
         else:
             self._pause_writes()
 
@@ -662,12 +663,13 @@ class ReplicationManager:
     def begin_restore(self) -> None:
         """Prepares this empty primary for a restore. Until `end_restore` it serves no client.
 
-        The stream, the AOF and the replicas stay as they are, so a restore that fails leaves no trace. The
-        AOF may be the very source of the restore.
+        The stream and the AOF stay as they are, so a restore that fails leaves no trace. The AOF
+        may be the very source of the restore.
         """
         self._restoring = True
         self._take_back = shard_state.set_aside(self._engine)
         self._update_loading()
+        self.feeder.drop_all("this node's data is being restored from a backup")  # one may await a snapshot
 
     def end_restore(self, *, whole: bool) -> None:
         """Finishes a restore; if it is not `whole`, the node is empty again. Does nothing if the restore has

@@ -206,6 +206,16 @@ def test_down_kills_no_primary_that_it_cannot_ask(group, tmp_path, monkeypatch, 
 
 
 @pytest.mark.long
+def test_down_fails_if_a_primary_dies_before_its_last_snapshot(group, tmp_path):
+    alone = group("save=3600 1000")
+    (key,) = [each.key for each in read_record(tmp_path).started if each.kind == "node"]
+    # Step 1 is the signal to the launcher, after the nodes were asked.
+    words = [*Interruption("failover", 1, key.pid).program(), "down", "--dir", alone.directory]
+    done = subprocess.run(words, cwd=HERE, capture_output=True, text=True, check=False)
+    assert (done.returncode, f"data of node-{alone.port} is lost" in done.stderr) == (1, True), done.stderr
+
+
+@pytest.mark.long
 def test_enable_cluster_finishes_after_it_was_killed_at_each_step(group):
     alone = group("appendonly=yes")
     words = ("enable-cluster", "--dir", alone.directory, "--yes")

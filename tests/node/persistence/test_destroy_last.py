@@ -10,6 +10,7 @@ import threading
 from pathlib import Path
 
 import pytest
+import trio
 
 from client.connection import Connection, ConnectionLost
 from client.resp import encode_command
@@ -187,6 +188,32 @@ async def test_no_write_is_acknowledged_during_the_last_snapshot(nursery, tmp_pa
     nursery.start_soon(let_it_end)
     with pytest.raises(ConnectionLost):
         await connection.request("SET", "k", "v")
+
+
+@pytest.mark.parametrize(
+    ("again", "is_saved"),
+    [("SIGTERM", True), ("SHUTDOWN NOW", True), ("SIGINT", False), ("SHUTDOWN NOSAVE", False)],
+)
+async def test_a_repeated_stop_gives_the_last_snapshot_up_only_if_it_says_so(
+    nursery, tmp_path, monkeypatch, again, is_saved
+):
+    node, address = await start_node(nursery, tmp_path, "save=3600 1000")
+    await call(address, "SET k v")
+    creating, go_on, create = threading.Event(), threading.Event(), node.files.create
+    monkeypatch.setattr(
+        node.files, "create", lambda path: (creating.set(), go_on.wait(LIMIT_S), create(path))[2]
+    )
+    node.stop_at_signal("SIGTERM", False)
+    await until(creating.is_set)
+    async with await trio.open_tcp_stream(*address) as stream:
+        if again.startswith("SIG"):
+            node.stop_at_signal(again, True)
+        else:
+            await stream.send_all(f"{again}\r\n".encode())
+            await until(lambda: node.persistence.shutdown_requested)
+        go_on.set()
+        await until(lambda: not info(node, "rdb_bgsave_in_progress"))
+    assert node.persistence.path.exists() == is_saved
 
 
 @pytest.mark.parametrize("end", ["closed", "damaged"])
