@@ -515,6 +515,8 @@ cdef class Filter:
             return True
         self.budget_ns -= LOOKUP_NS
         entry = self.index.stored(self.index.database, entry_key(document.name))
+        if entry == NULL:  # the caller may not have checked that the document is visible: its slot may be arriving
+            return False
         return hash_get(self.index.keyspace, entry, self.documents.columns[field].identifier, &value, digits)
 
     cdef int begin_walk(self) except -1:

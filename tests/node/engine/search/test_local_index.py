@@ -216,6 +216,23 @@ def test_only_served_keys_of_our_slots_are_found() -> None:
     node.settle()
 
 
+def test_a_count_skips_keys_of_an_arriving_slot_whose_fields_expire() -> None:
+    node = SearchNode("cluster-enabled=yes")
+    engine = node.engine
+    engine.set_owners([b"127.0.0.1:1", b"127.0.0.1:2"])
+    engine.set_self_owner(0, True)
+    engine.set_slot_range(0, 16383, 0)
+    index, slot = LocalIndex(engine, 0, schema_of()), engine.keyspace.slot_of(b"k")
+    engine.set_slot_range(slot, slot, 1)
+    arriving = arriving_session(engine, ARRIVING)
+    for number in range(3000):
+        key, value = b"{k}%d" % number, 1_700_000_000 + number % 1000
+        assert node.run("HSET", f"{{here}}{number}", "n", value) == 1
+        arriving.feed(b"HSET %b n %d x 1\r\nHPEXPIREAT %b 9999999999999 FIELDS 1 x\r\n" % (key, value, key))
+    node.settle()
+    assert search(index, Query(NumericRange(2, 1_700_000_100, math.inf), limit=10, load=())).total == 2700
+
+
 def test_an_engine_is_collected_together_with_its_indexes_and_searches() -> None:
     node, index = filled(500)
     node.settle()
