@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 _FIRST_OFF: Final = (
     "before disabling tracking for this client, and then re-enabling it with a different mode."
 )
+PREFIXES_MAX: Final = 65_536  # each turn with a write looks at all of them, and cannot halt
 _NO_OVERLAP: Final = "Prefixes for a single client must not overlap."
 
 
@@ -88,19 +89,35 @@ def _check(session: Session, options: set[bytes], prefixes: list[bytes]) -> None
         (b"optin" in options and before.opt_out) or (b"optout" in options and before.opt_in)
     ):
         raise CommandError(f"ERR You can't switch OPTIN/OPTOUT mode {_FIRST_OFF}")
-    for number, prefix in enumerate(prefixes):
-        for other in (before.prefixes or []) if before is not None else []:
-            if other.startswith(prefix) or prefix.startswith(other):
-                raise CommandError(
-                    f"ERR Prefix '{shown(prefix)}' overlaps with an existing prefix '{shown(other)}'."
-                    f" {_NO_OVERLAP}"
-                )
-        for other in prefixes[number + 1 :]:
-            if other.startswith(prefix) or prefix.startswith(other):
-                raise CommandError(
-                    f"ERR Prefix '{shown(prefix)}' overlaps with another provided prefix '{shown(other)}'."
-                    f" {_NO_OVERLAP}"
-                )
+    known: list[bytes] = (before.prefixes or []) if before is not None else []
+    if prefixes and session.engine.observer.tracking.prefix_count + len(prefixes) > PREFIXES_MAX:
+        raise CommandError(f"ERR the clients of a node can track at most {PREFIXES_MAX} prefixes together")
+    if (number := _first_overlapping(prefixes, known)) is not None:
+        prefix = prefixes[number]
+        for others, which in ((known, "an existing"), (prefixes[number + 1 :], "another provided")):
+            for other in others:
+                if other.startswith(prefix) or prefix.startswith(other):
+                    raise CommandError(
+                        f"ERR Prefix '{shown(prefix)}' overlaps with {which} prefix '{shown(other)}'."
+                        f" {_NO_OVERLAP}"
+                    )
+
+
+def _first_overlapping(prefixes: list[bytes], known: list[bytes]) -> int | None:
+    """The index of the first of `prefixes` that overlaps with another of them, or with a known one."""
+    if not prefixes:
+        return None
+    every = [*prefixes, *known]
+    first = len(prefixes)
+    # In sorted order, the prefixes that begin with another one come right after it.
+    enclosing: list[int] = []
+    for at in sorted(range(len(every)), key=every.__getitem__):
+        while enclosing and not every[at].startswith(every[enclosing[-1]]):
+            enclosing.pop()
+        if enclosing:
+            first = min(first, at, enclosing[-1])
+        enclosing.append(at)
+    return first if first < len(prefixes) else None
 
 
 def caching(session: Session, args: list[bytes]) -> Reply:

@@ -111,6 +111,7 @@ REQUESTS = """
     config set notify-keyspace-events K
     hello 3; client tracking on bcast; mset <keys_values>; bzpopmin @none 3; client tracking off
     hello 3; client tracking on; mget <keys>
+    client tracking on bcast <prefixes>; set @t 1; client tracking off
 """
 
 # Their work is constant, or linear in one string or in what the node's limits allow.
@@ -129,7 +130,7 @@ BOUNDED = """
     function|stats ft.create ft.dropindex ft._list ft.info ping echo select auth hello quit spublish
     pubsub|numpat acl|cat acl|genpass acl|whoami client|caching client|capa client|getname client|getredir
     client|id client|import-source client|info client|no-touch client|prefix client|reply client|setinfo
-    client|setname client|tracking client|trackinginfo command|count command|list time lolwut memory|doctor
+    client|setname client|trackinginfo command|count command|list time lolwut memory|doctor
     memory|malloc-stats memory|purge memory|stats memory|usage lastsave role wait waitaof
     cluster|countkeysinslot cluster|getkeysinslot cluster|info cluster|keyslot cluster|links cluster|myid
     cluster|myshardid cluster|nodes cluster|shards cluster|slots cluster|slot-stats memcached
@@ -184,6 +185,7 @@ def words(count: int) -> dict[str, Callable[[], list[bytes]]]:
         "keys": lambda: keys,
         "missing": lambda: [b"{w}none" + member for member in members[:tenth]],
         "channels": lambda: keys[:tenth],
+        "prefixes": lambda: [word for key in keys[: count // 16] for word in (b"prefix", key + b":")],
         "tags": lambda: members[:tenth],
         "keys_values": lambda: [word for key in keys for word in (key, b"1")],
         "pairs": lambda: [word for member in members for word in (member, member)],

@@ -94,12 +94,15 @@ cdef class Tracking:
         if prefixes is not None:
             if tracker.prefixes is None:
                 tracker.prefixes = []
+            known_count = len(self.broadcasts)
             for prefix in prefixes or [b""]:
-                if prefix not in tracker.prefixes:
+                trackers = self.broadcasts.setdefault(prefix, {})
+                if tracker not in trackers:
+                    trackers[tracker] = None
                     tracker.prefixes.append(prefix)
-                    self.broadcasts.setdefault(prefix, {})[tracker] = None
             tracker.prefixes.sort()
-            self.broadcasts = dict(sorted(self.broadcasts.items(), key=itemgetter(0)))
+            if len(self.broadcasts) > known_count:
+                self.broadcasts = dict(sorted(self.broadcasts.items(), key=itemgetter(0)))
 
     cdef int stop(self, Tracker tracker) except -1:
         # Entries in `readers` stay until their keys change or are evicted, so stopping does not cost time per key read.
