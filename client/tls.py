@@ -11,6 +11,8 @@ from typing import TypeAlias
 
 import trio
 
+from client.host_names import resolving
+
 Stream: TypeAlias = "trio.SocketStream | trio.SSLStream[trio.SocketStream]"
 
 Detour: TypeAlias = Callable[[str, int], Awaitable[trio.SocketStream]]
@@ -101,7 +103,8 @@ async def open_stream(host: str, port: int) -> Stream:
     Raises:
         OSError: it does not come about; the text says why.
     """
-    plain = await _detour(host, port)
+    with resolving(host):
+        plain = await _detour(host, port)
     context = present_tls()
     if context is None:
         return plain

@@ -13,6 +13,7 @@ import trio
 
 from client.cluster_view import Row
 from console.actions import ActionFailed, ConfirmedAction
+from node.network.boundary import boundary
 
 log = logging.getLogger("grapevine.console")
 
@@ -92,7 +93,5 @@ async def _carry_out(action: ConfirmedAction, job: Json) -> None:
 
 async def _safely(work: Callable[[], Awaitable[None]]) -> None:
     """Logs a job's exception: a console bug must not stop the router, which is a voter."""
-    try:
+    with boundary(f"the console's job {work}"):
         await work()
-    except Exception as error:
-        log.error("the console could not finish %s", work, exc_info=error)

@@ -50,7 +50,10 @@ async def resolve(host: str) -> str:
     try:
         family_of(host)
     except ValueError:
-        found = await trio.socket.getaddrinfo(host, None, type=socket.SOCK_DGRAM)
+        try:
+            found = await trio.socket.getaddrinfo(host, None, type=socket.SOCK_DGRAM)
+        except UnicodeError:
+            raise OSError(f"{host!a} is not a host name") from None
         return str(found[0][4][0])
     return host
 

@@ -38,6 +38,7 @@ from manage.step_executor import StepExecutor
 from manage.wire.faults import Fault
 from manage.wire.model import Values
 from node.monitoring.http import Page
+from node.network.boundary import boundary
 
 log = logging.getLogger("grapevine.console")
 
@@ -82,7 +83,8 @@ class ManagedConsole:
         except (OSError, ValueError) as error:  # the CA's file cannot be read
             log.warning("no history of %s: %s", group.id, error)
         else:
-            await pages.record_history()
+            with boundary(f"a poll for the history of {group.id}"):
+                await pages.record_history()
 
     def pages(self) -> dict[str, Page]:
         guard = self._authentication.guard

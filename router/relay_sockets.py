@@ -13,6 +13,9 @@ from typing import Final, NoReturn
 
 import trio
 
+from client.host_names import resolving
+from node.network.boundary import boundary
+
 log = logging.getLogger("grapevine.router")
 
 NO_ROOM: Final = (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS)
@@ -42,7 +45,7 @@ async def accept_clients(
 
 
 async def _serve(client: socket.socket, welcome: Callable[[socket.socket], Awaitable[None]]) -> None:
-    with client:
+    with client, boundary("a relayed connection"):
         client.setblocking(False)
         _set_options(client)
         await welcome(client)
@@ -70,7 +73,7 @@ def _family_of(host: str) -> socket.AddressFamily | None:
 
 
 async def _dial_name(host: str, port: int, timeout_s: float) -> socket.socket:
-    with trio.fail_after(timeout_s):
+    with trio.fail_after(timeout_s), resolving(host):
         stream = await trio.open_tcp_stream(host, port)
     server = socket.socket(fileno=stream.socket.detach())
     server.setblocking(False)

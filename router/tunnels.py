@@ -19,6 +19,7 @@ from client.login import present_login
 from client.resp import ErrorReply, ProtocolError, Reply, ReplyParser, encode_command
 from node.engine.sockets.channels import close_channel
 from node.engine.sockets.tls import TlsStream
+from node.network.boundary import boundary
 from node.network.client_ports import TUNNEL_VERSION
 from node.network.member_connection import MemberConnection
 from node.network.member_tls import present_context
@@ -152,7 +153,9 @@ class NodeTunnels:
 
     async def _attempt(self, node: PrimaryAddress) -> None:
         try:
-            refusal = await self._connect(node)
+            refusal = "an internal error"
+            with boundary("the opening of a tunnel"):
+                refusal = await self._connect(node)
             self._attempts[node].set()
             if refusal:
                 log.info("no tunnel to %s:%d, so each client connects: %s", node.host, node.port, refusal)

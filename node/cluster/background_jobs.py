@@ -20,9 +20,11 @@ from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
 
 import trio
 
+from client.host_names import resolving
 from client.tls import Stream, close_at_once, open_stream, present_tls
 from gossip.register import ChangeRefused, NoMajority
 from node.engine.requests.reply import BLOCKED, CommandError, Failure, Reply
+from node.network.boundary import boundary
 from node.slots.migrate_connections import MigrateConnections
 
 if TYPE_CHECKING:
@@ -104,7 +106,8 @@ class _SocketLine:
 
 
 def _connected(host: str, port: int, limit_s: float) -> socket.socket:
-    plain = socket.create_connection((host, port), limit_s)
+    with resolving(host):
+        plain = socket.create_connection((host, port), limit_s)
     context = present_tls()
     if context is None:
         return plain
@@ -238,10 +241,10 @@ class BackgroundJobs:
         except CommandError as error:
             reply = error.failure
         except ChangeRefused as refusal:
-            reply = Failure(f"ERR {refusal}".encode())
+            reply = CommandError(f"ERR {refusal}").failure
         except NoMajority as error:
             log.warning("%s", error)
-            reply = Failure(f"CLUSTERDOWN {error}".encode())
+            reply = CommandError(f"CLUSTERDOWN {error}").failure
         except Exception as error:
             # Jobs connect to addresses that a client chooses. An unexpected error must not crash the node and
             # lose its data.
@@ -249,4 +252,5 @@ class BackgroundJobs:
             reply = Failure(f"ERR internal error ({type(error).__name__}): see this node's log".encode())
         finally:
             self._running -= 1
-        session.unblock(reply)
+        with boundary("the reply to a command", session.close_after_reply):
+            session.unblock(reply)

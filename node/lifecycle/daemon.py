@@ -7,13 +7,13 @@ import os
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
-from logging.handlers import WatchedFileHandler
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from node.config.config import ConfigError
 from node.config.parameters import LOG_LEVELS
 from node.lifecycle.crash_report import report_crashes, report_exception
+from node.lifecycle.log_file import LogFileHandler
 from node.lifecycle.log_format import LEGACY, set_log_format
 from node.lifecycle.supervisor import supervisor_of
 from node.lifecycle.syslog import SyslogHandler
@@ -77,7 +77,7 @@ def _watch_log_config(config: Config) -> None:
     name = config.text("logfile")
     if name:
         try:
-            handler = WatchedFileHandler(name, encoding="utf-8", errors="backslashreplace")
+            handler = LogFileHandler(name)
         except OSError as error:
             raise ConfigError(f"logfile {name}: {error.strerror}") from error
         for old in list(root.handlers):

@@ -33,6 +33,12 @@ class SyslogHandler(logging.Handler):
         self._failing = False
 
     def emit(self, record: logging.LogRecord) -> None:
+        try:
+            self._send(record)
+        except Exception:  # noqa: BLE001  as in logging's own handlers: the code that logs must go on
+            self.handleError(record)
+
+    def _send(self, record: logging.LogRecord) -> None:
         config = self._config
         priority = 8 * SYSLOG_FACILITIES[config.text("syslog-facility")]
         priority += _SEVERITIES.get(record.levelno, _CRITICAL)

@@ -119,4 +119,5 @@ async def show_page(page: Page, request: RawRequest) -> Response:
     except Exception as error:  # a bug in a page must not end a process that serves its clients
         log.error("page %s broke", path, exc_info=error)
         return Response(500, TEXT, b"internal error; see the log\n")
-    return Response(shown.status, shown.content_type, shown.body.encode(), dict(shown.headers))
+    body = shown.body.encode(errors="replace")  # it may quote names that a client chose
+    return Response(shown.status, shown.content_type, body, dict(shown.headers))

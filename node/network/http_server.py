@@ -11,6 +11,8 @@ from typing import Final, TypeAlias
 import h11
 import trio
 
+from node.network.boundary import boundary
+
 BODY_BYTES_MAX: Final = 1 << 20
 TEXT: Final = "text/plain; charset=utf-8"
 
@@ -88,7 +90,7 @@ class _Server:
 
     async def converse(self, stream: trio.SocketStream) -> None:
         """Serves one connection. trio closes it afterwards."""
-        with trio.move_on_after(self._limits.first_request_s) as scope:
+        with boundary("an HTTP connection"), trio.move_on_after(self._limits.first_request_s) as scope:
             try:
                 client = str(stream.socket.getpeername()[0])
                 if not self._admits(client) or not self._make_room():

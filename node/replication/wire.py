@@ -12,6 +12,7 @@ from typing import Protocol
 
 import trio
 
+from client.host_names import resolving
 from node.engine.requests.session import Session
 from node.engine.sockets.pump import Pump
 from node.engine.sockets.tls import TlsContext, TlsStream
@@ -130,7 +131,8 @@ async def _connect(host: str, port: int, timeout_ms: int) -> trio.socket.SocketT
     Raises:
         OSError: of the last address tried; gaierror when the name has none.
     """
-    addresses = await trio.socket.getaddrinfo(host, port, type=trio.socket.SOCK_STREAM)
+    with resolving(host):
+        addresses = await trio.socket.getaddrinfo(host, port, type=trio.socket.SOCK_STREAM)
     failure = OSError(errno.EADDRNOTAVAIL, f"{host} has no address")
     for family, kind, protocol, _, address in addresses:
         connection = trio.socket.socket(family, kind, protocol)

@@ -11,6 +11,7 @@ after an error.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator
+from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
 import trio
@@ -19,6 +20,7 @@ from client.resp import encode_command
 from client.topology import Address, BadView, parse_address
 from node.commands import find_command
 from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT
+from node.network.boundary import boundary
 from router.proxy.node_connections import BROKEN, LoginRefused, NodeConnections, send_and_wait
 from router.proxy.suspect_requests import NOT_RESENT, suspect_error
 
@@ -52,11 +54,11 @@ def commands_of(request: bytes) -> Iterator[list[bytes]]:
     """The words of each command in a request that `encode_command` has encoded."""
     at = 0
     while at < len(request):
-        end = request.index(b"\r\n", at)
+        end = request.index(b"\r", at)  # like the parser, this does not look at the byte after it
         count, at = int(request[at + 1 : end]), end + 2
         words = []
         for _ in range(count):
-            end = request.index(b"\r\n", at)
+            end = request.index(b"\r", at)
             length = int(request[at + 1 : end])
             words.append(request[end + 2 : end + 2 + length])
             at = end + 4 + length
@@ -159,6 +161,10 @@ class Retries:
             await self._changed(min(max(PAUSE_MS, passed_ms / 4), PAUSE_MAX_MS) / 1000)
 
     async def _settle(self, client: Client, links: NodeConnections) -> None:
+        with boundary("the retries of a client", partial(self._pump.close, client)):
+            await self._resend_all(client, links)
+
+    async def _resend_all(self, client: Client, links: NodeConnections) -> None:
         # This task ends once all requests are resent, so the client keeps the note until they return.
         client.notes = notes = client.notes or {}
         lost_before = cast("set[int]", notes.setdefault(LOST_NOTE, set()))

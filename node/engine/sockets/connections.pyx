@@ -231,10 +231,15 @@ cdef class Connections:
             self.engine.python_calls += 1
         session.on_resume = None
         session.on_drained = None
-        if resume is not None:
-            resume(session)
-        if self.on_close is not None:
-            self.on_close(session)
+        for callback in (resume, self.on_close):
+            try:
+                if callback is not None:
+                    callback(session)
+            except Exception as error:
+                # The clean-up after a client concerns nobody else. That of a replication link concerns the data.
+                if session.is_replica or session.apply_stream or self.engine.on_python_error is None:
+                    raise
+                self.engine.on_python_error(error)
 
     def close_all(self, str reason="the server is stopping"):
         for session in list(self.sessions.values()):
