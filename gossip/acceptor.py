@@ -16,9 +16,11 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 
+from gossip.topology import USER_PREFIX
 from gossip.votes import (
     NAMES_MAX,
     REASON_CHARACTERS_MAX,
+    USER_NAMES_MAX,
     VOTERS,
     ZERO_BALLOT,
     Accept,
@@ -67,6 +69,11 @@ def always(_register: str, _old: Plain, _new: Plain) -> bool | str:
     return True
 
 
+def _is_one_user(register: str) -> bool:
+    """Clients choose these names, so they must not use up the room for shards. A list's name has a space."""
+    return register.startswith(USER_PREFIX) and " " not in register
+
+
 class Acceptor:
     """One voter's memory of promises and accepted values.
 
@@ -104,6 +111,9 @@ class Acceptor:
         if ledger is None:
             if len(self.ledgers) >= NAMES_MAX:
                 reason = f"this voter already holds {NAMES_MAX} registers"
+                return Declined(request.register, request.ballot, reason), changed
+            if _is_one_user(request.register) and sum(map(_is_one_user, self.ledgers)) >= USER_NAMES_MAX:
+                reason = f"this voter already holds the registers of {USER_NAMES_MAX} users"
                 return Declined(request.register, request.ballot, reason), changed
             ledger = self.ledgers[request.register] = Ledger()
         if isinstance(request, Accept) and request.ballot == ledger.accepted_ballot:

@@ -30,7 +30,8 @@ Plain: TypeAlias = "bool | int | float | str | bytes | tuple[Plain, ...] | Mappi
 VOTERS_MAX = 7
 NAME_CHARACTERS_MAX = 128
 REASON_CHARACTERS_MAX = 512
-NAMES_MAX = 4096  # enough for 500 shards, the other registers, and years of abandoned shards
+USER_NAMES_MAX = 4096  # users with a register of their own; further ones share some (node/acl/user_lists.py)
+NAMES_MAX = 8192  # leaves 4,096 for those, 500 shards, the other registers, and years of abandoned shards
 VALUE_DEPTH_MAX = 6
 VALUE_ITEMS_MAX = 32768  # a slot map with one range per slot has 16384 triples in one tuple
 

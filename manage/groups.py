@@ -248,14 +248,15 @@ def _members_of_user_groups(state: ManagerState, group: Group) -> list[User]:
 
 def _rules(group: Group, users: Sequence[User]) -> dict[str, str]:
     """By name. Without user groups there is `default`, with the passwords that were asked for."""
+    confined = partial(without_reserved, members=group.engine != MEMCACHED)
     if group.user_groups:
         found = {
-            user.name: f"{_passwords(user.passwords, nopass=user.nopass)} {without_reserved(user.rules)}"
+            user.name: f"{_passwords(user.passwords, nopass=user.nopass)} {confined(user.rules)}"
             for user in users
         }
         return {DEFAULT: "off", **found}
     passwords = _passwords(group.tokens, nopass=not group.tokens or group.token_optional)
-    return {DEFAULT: f"on {passwords} {without_reserved('~* &* +@all')}"}
+    return {DEFAULT: f"on {passwords} {confined('~* &* +@all')}"}
 
 
 def _passwords(hashes: list[str], *, nopass: bool) -> str:

@@ -10,7 +10,10 @@ from collections.abc import Iterator
 from typing import Final
 
 from node.acl.rules import joined_selectors
+from node.cluster.messages import RELAY
+from node.cluster.tags import INVALIDATED
 from node.commands import all_commands
+from node.commands.search_shard import SEARCH_SHARD
 from node.commands.table import CommandSpec
 
 # Administrative commands that show no secret, and change nothing that the manager keeps track of.
@@ -41,13 +44,19 @@ def _reserved_names() -> Iterator[str]:
 
 
 _DENIALS: Final = " ".join(f"-{name}" for name in sorted(_reserved_names()))
+# A node adds these rows to its table when it is a member.
+_MEMBERS_DENIALS: Final = " ".join(f"-{each.name}" for each in (INVALIDATED, RELAY, SEARCH_SHARD))
 
 
-def without_reserved(rules: str) -> str:
+def without_reserved(rules: str, *, members: bool = False) -> str:
     """ACL rules with the reserved commands denied: to the user, and in each of its selectors.
+
+    Args:
+        members: the rules are for the members of a cluster or a replication group.
 
     Raises:
         RuleError: a parenthesis is not closed.
     """
     words = joined_selectors(rules.split())
-    return " ".join([*(f"{each[:-1]} {_DENIALS})" if each[0] == "(" else each for each in words), _DENIALS])
+    denials = f"{_MEMBERS_DENIALS} {_DENIALS}" if members else _DENIALS
+    return " ".join([*(f"{each[:-1]} {denials})" if each[0] == "(" else each for each in words), denials])

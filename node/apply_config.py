@@ -224,5 +224,5 @@ def users_of(process: ProcessContext) -> Users:
         users = Users(process.engine, process.pump, process.config, refusals)
     except RuleError as reason:
         raise StartError(str(reason)) from None
-    watch_certificate_logins(process.config, users, process.pump)
+    watch_certificate_logins(process.config, users.certify, process.pump)
     return users

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING
 
+from node.network.boundary import boundary
+
 if TYPE_CHECKING:
-    from node.acl.users import Users
     from node.config.config import Config
     from node.engine.requests.session import Session
     from node.engine.sockets.pump import Pump
@@ -14,17 +17,18 @@ if TYPE_CHECKING:
 log = logging.getLogger("grapevine.acl")
 
 
-def watch_certificate_logins(config: Config, users: Users, pump: Pump) -> None:
-    """Applies the parameter to the clients that connect from now on, and again at each change."""
+def watch_certificate_logins(config: Config, certify: Callable[[Session, str], bool], pump: Pump) -> None:
+    """Applies the parameter to the clients that connect from now on, and again at each change.
+
+    Args:
+        certify: see Users.certify.
+    """
 
     def log_in(session: Session, certificate: bytes) -> None:
-        names = names_in(certificate, config.text("tls-auth-clients-user"))
-        for name in names:
-            user = users.engine_user(name)
-            if user is not None and users.accounts[name].enabled:
-                session.user, session.authenticated = user, True
-                return
-        log.debug("the certificate of %s names no enabled user: %r", session.address, names)
+        with boundary("a login by certificate", partial(pump.close, session)):
+            names = names_in(certificate, config.text("tls-auth-clients-user"))
+            if not any(certify(session, name) for name in names):
+                log.debug("the certificate of %s names no enabled user: %r", session.address, names)
 
     def apply(field: object) -> None:
         pump.on_certificate = None if field == "off" else log_in

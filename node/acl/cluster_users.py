@@ -4,7 +4,8 @@ ones.
     ACL SETUSER  ──>  register `user/NAME`  ──>  gossip  ──>  every member's Users
 
 The register holds the rules as ACL LIST shows them, so passwords are hashed. A user from a member's
-configuration is valid until the cluster decides on a user of that name.
+configuration is valid until the cluster decides on a user of that name. After some thousand names, new users
+share registers (user_lists.py).
 
 An older member skips each rule that it cannot read, so a bare `db=1` would leave the user all databases
 there. The register therefore holds all permissions of such a user in one word, and an older member allows
@@ -19,7 +20,8 @@ from __future__ import annotations
 import logging
 import random
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Final
 from urllib.parse import quote, unquote
 
@@ -28,9 +30,10 @@ import trio
 from client.call import call
 from client.connection import NoAnswer
 from client.login import acting_as
-from gossip.register import Change, ChangeRefused
+from gossip.register import ChangeRefused
 from gossip.topology import USER_PREFIX
 from node.acl.rules import Account, CommandCatalogue, RuleError, has_blanks, joined_selectors
+from node.acl.user_lists import all_users, read_list, register_of, with_user
 from node.acl.users import DEFAULT, NO_DEFAULT, NO_SPACES
 from node.cluster.endpoints import member_address
 from node.engine.requests.reply import OK, Reply
@@ -67,7 +70,8 @@ class ClusterUsers:
         self._users = users
         self._service = service
         self._searches = searches
-        self._known: Mapping[str, str] = {}
+        self._registers: Mapping[str, str] = {}
+        self._known: Mapping[str, str] = {}  # the rules by user, as applied
         self._cluster_id = service.cluster_id
         self._exchanged = False
         self._confirmed = trio.Event()
@@ -102,7 +106,7 @@ class ClusterUsers:
         moved = self._cluster_id != self._service.cluster_id
         self._cluster_id = self._service.cluster_id
         behind = moved or not self._confirmed.is_set()
-        self._apply(late=late or behind)
+        self._apply(late=late or behind, moved=moved)
         if behind:
             self._caught_up_s = trio.current_time() + CATCH_UP_S
         if not self._confirmed.is_set() and self._is_informed():
@@ -118,11 +122,15 @@ class ClusterUsers:
         in_every_majority = service.id in topology.voters and len(topology.voters) <= 2
         return self._exchanged or (in_every_majority and not joins)
 
-    def _apply(self, *, late: bool) -> None:
+    def _apply(self, *, late: bool, moved: bool) -> None:
         put = self._users.correct if late else self._users.put
-        decided = self._service.topology.users
-        if decided is self._known:
+        registers = self._service.topology.users
+        if registers is self._registers:
             return
+        listed = self._known.keys() - self._registers.keys()
+        self._registers, decided = registers, all_users(registers)
+        if not moved:  # a list may have forgotten a deletion that this member has missed
+            self._users.remove(name for name in listed - decided.keys() if self._known[name])
         for name, rules in decided.items():
             if self._known.get(name) != rules:
                 if rules:
@@ -163,55 +171,82 @@ class ClusterUsers:
             NoMajority: see Service.propose.
         """
         self._check_versions()
-        if has_blanks(name):
-            raise ChangeRefused(NO_SPACES)
-        if len(name) > _NAME_CHARACTERS_MAX:
-            raise ChangeRefused(f"a user's name has at most {_NAME_CHARACTERS_MAX} characters in a cluster")
+        _check_name(name)
         if _DATABASE_RULE.search(" ".join(rules)):
             await self._check_database_rules()
-        await self._service.propose(USER_PREFIX + name, self._changed(name, rules))
-        self.apply_register()
+        # Even a refused proposal takes a register, so refuse a wrong rule before. Removals need the user.
+        self._with_rules(
+            self._users.new_account(name), [rule for rule in rules if rule[:1] not in ("<", "!")]
+        )
+        await self._decide(name, partial(self._changed, name, rules))
         return OK
 
     async def delete(self, names: Sequence[str]) -> Reply:
-        """ACL DELUSER for all members. Returns the number of users deleted."""
+        """ACL DELUSER for all members. Returns the number of users deleted.
+
+        A name that this member does not know is deleted too. Another member may have just created it, or
+        have it in its own configuration.
+        """
         self._check_versions()
         if DEFAULT in names:
             raise ChangeRefused(NO_DEFAULT)
-        found = [name for name in dict.fromkeys(names) if name in self._users.accounts]
-        for name in found:
-            await self._service.propose(USER_PREFIX + name, lambda _rules: "")
+        for name in names:
+            if name in self._users.accounts:
+                _check_name(name)
+        count = 0
+        for name in filter(_fits_register, dict.fromkeys(names)):
+            is_here = name in self._users.accounts
+            before = await self._decide(name, lambda _rules: "")
+            count += is_here if before is None else bool(before)
+        return count
+
+    async def _decide(self, name: str, change: Callable[[str | None], str]) -> str | None:
+        """Changes a user's rules by vote. Returns the old ones: '' if deleted, None if never decided."""
+        registers = self._service.topology.users
+        register = register_of(name, registers)
+        made: dict[str, str | None] = {}  # the rules that we have proposed, and those that they replace
+        before: str | None = None
+
+        def change_register(value: Plain) -> Plain:
+            nonlocal before
+            text = None if value is None else str(value)
+            present = text if register == name else read_list(text or "").get(name, registers.get(name))
+            if present is not None and present in made:  # our earlier attempt was decided after all
+                before = made[present]
+                return value
+            rules = change(present)
+            made[rules] = before = present
+            if register == name:
+                return rules
+            return with_user(text or "", name, rules, lasting={*registers, *self._users.configured})
+
+        await self._service.propose(USER_PREFIX + register, change_register)
         self.apply_register()
-        return len(found)
+        return before
 
-    def _changed(self, name: str, rules: Sequence[str]) -> Change:
-        made: list[Plain] = []
+    def _changed(self, name: str, rules: Sequence[str], present: str | None) -> str:
+        known = self._users.account_to_change(name) if present is None else self._account(name, present)
+        account = self._with_rules(known, rules)
+        if name == DEFAULT and not account.nopass and not self._users.contains_password:
+            raise ChangeRefused(
+                "members could not log in to each other: on every member, CONFIG SET masterauth to the"
+                " new password first"
+            )
+        value = _register_value(account)
+        if not _is_text(value):
+            raise ChangeRefused("in a cluster, the patterns of keys and channels must be UTF-8")
+        return value
 
-        def change(present: Plain) -> Plain:
-            if present in made:  # our earlier attempt was decided after all
-                return present
-            if present is None:
-                account = self._users.account_to_change(name)
-            else:
-                account = self._account(name, str(present))
-            try:
-                account = account.changed(joined_selectors(rules), self._users.catalogue)
-            except RuleError as reason:
-                raise ChangeRefused(str(reason)) from None
-            if name == DEFAULT and not account.nopass and not self._users.contains_password:
-                raise ChangeRefused(
-                    "members could not log in to each other: on every member, CONFIG SET masterauth to the"
-                    " new password first"
-                )
-            made.append(_register_value(account))
-            return made[-1]
-
-        return change
+    def _with_rules(self, account: Account, rules: Sequence[str]) -> Account:
+        try:
+            return account.changed(joined_selectors(rules), self._users.catalogue)
+        except RuleError as reason:
+            raise ChangeRefused(str(reason)) from None
 
     def _account(self, name: str, rules: str) -> Account:
         """Builds an account from decided rules. It skips commands that only a newer member knows."""
         account = self._users.new_account(name)
-        for rule in ["reset", *_rules_of(rules)]:
+        for rule in ["reset", *_rules_of(self._users.without_absent(rules))]:
             try:
                 account = account.changed([rule], self._users.catalogue)
             except RuleError as reason:
@@ -257,6 +292,24 @@ class ClusterUsers:
                 "some members do not support ACL rules for databases:"
                 f" upgrade {', '.join(sorted(older))} first"
             )
+
+
+def _fits_register(name: str) -> bool:
+    return not has_blanks(name) and len(name) <= _NAME_CHARACTERS_MAX and _is_text(name)
+
+
+def _check_name(name: str) -> None:
+    if has_blanks(name):
+        raise ChangeRefused(NO_SPACES)
+    if not _fits_register(name):
+        raise ChangeRefused(
+            f"a user's name has at most {_NAME_CHARACTERS_MAX} characters of UTF-8 in a cluster"
+        )
+
+
+def _is_text(text: str) -> bool:
+    """Whether a client's bytes were UTF-8. The cluster bus carries nothing else."""
+    return re.search("[\ud800-\udfff]", text) is None
 
 
 def _register_value(account: Account) -> str:

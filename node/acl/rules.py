@@ -50,6 +50,7 @@ class CommandCatalogue:
     def __init__(self, specs: Iterable[CommandSpec], number_of: NumberOf) -> None:
         self._specs = {each.name: each for spec in specs for each in (spec, *spec.subcommands)}
         self.number_of = number_of
+        self.wrappers = {name for name, spec in self._specs.items() if "wraps_request" in spec.internal_flags}
 
     def named(self, name: str) -> CommandSpec:
         """
@@ -202,7 +203,11 @@ class Permissions:
         everything = self.all_commands and not self.denied
         allowed = bytearray()
         for name in () if everything else names:
-            if name in self.commands or (self.all_commands and name not in self.denied):
+            if (
+                name in self.commands
+                or name in catalogue.wrappers
+                or (self.all_commands and name not in self.denied)
+            ):
                 number = catalogue.number_of(name)
                 allowed.extend(bytes(max(0, number // 8 + 1 - len(allowed))))
                 allowed[number // 8] |= 1 << number % 8

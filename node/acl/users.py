@@ -21,6 +21,7 @@ from client.login import Login
 from node.acl.log import AUTH, AclLog
 from node.acl.rules import Account, CommandCatalogue, RuleError, has_blanks, joined_selectors, password_digest
 from node.acl.tokens import TOKEN_MARK, BadToken, check_token, read_keys
+from node.config.config import ConfigError
 from node.config.config_file import ConfigFile, UnreadableFile, replace_file
 from node.engine.requests.acl import User
 from node.engine.requests.pubsub import BY_WORD
@@ -35,14 +36,16 @@ if TYPE_CHECKING:
 DEFAULT: Final = "default"
 NO_DEFAULT: Final = "The 'default' user cannot be removed"
 NO_SPACES: Final = "Usernames can't contain spaces or null characters"
-log = logging.getLogger("grapevine.acl")
+logger = logging.getLogger("grapevine.acl")
 _PREFIX_DATABASES_MAX: Final = 16_384  # the largest value of the parameter `databases`
-# Stands in for the password of an unknown user, so that the reply takes equally long.
 # Redis's files may have rules for commands that we lack. Other unknown names may be typos, and are refused.
 _RULE_FOR_ABSENT: Final = re.compile(
     r"(?:(?<= )|(?<= \())[+-](?:@array|trimslots|module\|(?:load|loadex|unload)|ar(?:count|del|delrange|get"
     r"|getrange|grep|info|insert|lastitems|len|mget|mset|next|op|ring|scan|seek|set))(?=[ )]|$)"
 )
+# Only a cluster's nodes have these commands, but routers and memcached nodes may get the same rules.
+_RULE_FOR_MEMBERS: Final = re.compile(r"(?<= )-(relay|invalidated|ft\._shard)(?=[ )]|$)")
+# Stands in for the password of an unknown user, so that the reply takes equally long.
 _NOBODY: Final = "0" * 64
 
 
@@ -69,9 +72,11 @@ class Users:
         )
         self.accounts: dict[str, Account] = {}
         self.decided: frozenset[str] = frozenset()  # the users whose rules the cluster has decided
+        self.configured: frozenset[str] = frozenset()  # the users of the configuration or the aclfile
         self.cluster: ClusterUsers | None = None  # sets users for all members
         self._users: dict[str, User] = {DEFAULT: engine.default_user}
         self._unconfirmed = False
+        self.on_certified: Callable[[Session], None] = lambda _session: None
         self.watchers: list[Callable[[], None]] = []  # called after each change that affects logins
         self.on_login: Callable[[Session, bytes, bytes], None] = lambda _session, _name, _password: None
         self.put(Account.default())
@@ -80,10 +85,14 @@ class Users:
         engine.acl_log = log
         config.on_change("acllog-max-len", lambda _: log.limit(config.integer("acllog-max-len")))
         self._load_configured()
-        # After a rotation by ACL SETUSER, Redis's rewritten file still has the old `requirepass`.
-        outdated = config.like_redis and bool(self.accounts[DEFAULT].passwords)
-        applies = bool(config.text("requirepass")) and not outdated
-        config.on_change("requirepass", self._require_password, now=applies)
+        self._requirepass_changed = False
+        if config.text("requirepass") and self.accounts[DEFAULT].nopass:
+            self._require_password()
+        elif self._is_outdated(config.text("requirepass")):
+            logger.warning("requirepass is ignored: a `user default` line sets the passwords of that user")
+        config.on_change("requirepass", self._check_requirepass, now=False)
+        config.after_change("requirepass", self._set_requirepass)  # a refused CONFIG SET must change no user
+        config.before_rewrite(self._save_requirepass)
 
     def _number_of(self, name: str) -> int:
         command = self._engine.registry.get(name)
@@ -145,6 +154,20 @@ class Users:
         self.on_login(session, name, password)
         return True
 
+    def certify(self, session: Session, name: str) -> bool:
+        """Logs a client whose identity is proven in without a password, if the user is enabled."""
+        account = self.accounts.get(name)
+        if account is None or not account.enabled:
+            return False
+        session.user, session.authenticated = self._users[name], True
+        self.on_certified(session)
+        return True
+
+    def has_password(self, name: str) -> bool:
+        """Whether a login as this user proves anything. One with `nopass` accepts any password."""
+        account = self.accounts.get(name or DEFAULT)
+        return account is not None and (not account.nopass or self._asks_for_masterauth)
+
     def _has_token(self, name: str, password: bytes) -> bool:
         """Whether the password is a valid IAM token for this user."""
         file = self._config.text("iam-key-file")
@@ -153,7 +176,7 @@ class Users:
         try:
             check_token(password, name, read_keys(Path(file)), datetime.now(UTC))
         except BadToken as reason:
-            log.info("no token for user %s: %s", name, reason)
+            logger.info("no token for user %s: %s", name, reason)
             return False
         return True
 
@@ -186,18 +209,29 @@ class Users:
 
     def remove(self, names: Iterable[str]) -> int:
         """Removes these users and closes their connections. Returns how many existed."""
-        removed = {name for name in names if self.accounts.pop(name, None) is not None}
-        self._end_connections({self._users.pop(name).name for name in removed}, "the user was removed")
+        removed = [self._users.pop(name) for name in names if self.accounts.pop(name, None) is not None]
+        for user in removed:
+            user.allow(())  # a delayed job may still act as this user
+        self._end_connections({user.name for user in removed}, "the user was removed")
         self._guard()
         return len(removed)
 
     def replace(self, accounts: Mapping[str, Account]) -> None:
-        """Replaces all users, and closes the connections of removed ones. If `default` is not given, it gets
-        its initial rules."""
-        wanted = {DEFAULT: Account.default(), **accounts}
-        self.remove(self.accounts.keys() - wanted.keys())
-        for account in wanted.values():
-            self.put(account)
+        """Replaces all users that the cluster has not decided, and closes the connections of removed ones.
+
+        If `default` is not given, it gets its initial permissions. It loses its passwords only by `nopass`,
+        and only without `requirepass`.
+        """
+        default, present = accounts.get(DEFAULT) or Account.default(), self.accounts[DEFAULT]
+        if default.nopass and (DEFAULT not in accounts or self._config.text("requirepass")):
+            default.nopass, default.passwords = present.nopass, list(present.passwords)
+        if DEFAULT not in accounts:
+            default.enabled = present.enabled
+        wanted = {**accounts, DEFAULT: default}
+        self.configured = frozenset(accounts)
+        self.remove(self.accounts.keys() - wanted.keys() - self.decided)
+        for name in wanted.keys() - self.decided:
+            self.put(wanted[name])
 
     def new_account(self, name: str) -> Account:
         """An account without permissions."""
@@ -312,17 +346,24 @@ class Users:
         """
         file = self._file
         assert file is not None
-        replace_file(file, "".join(f"{line}\n" for line in self.lines()).encode())
+        replace_file(file, _bytes("".join(f"{line}\n" for line in self.lines())))
 
     def lines(self) -> list[str]:
         """One line `user NAME RULES...` for each user, sorted by name."""
         return [f"user {name} {self.accounts[name].describe()}" for name in sorted(self.accounts)]
 
+    def without_absent(self, rules: str) -> str:
+        """Removes the rules for commands that Redis has, or other kinds of process, and this one lacks."""
+        kept = _RULE_FOR_MEMBERS.sub(
+            lambda rule: rule[0] if self._engine.registry.get(rule[1]) else "", rules
+        )
+        return _RULE_FOR_ABSENT.sub("", kept)
+
     def _read(self, lines: Sequence[str], where: str) -> dict[str, Account]:
         found: dict[str, Account] = {}
         problems: list[str] = []
         for number, line in enumerate(lines, start=1):
-            words = _RULE_FOR_ABSENT.sub("", line).split()
+            words = self.without_absent(line).split()
             if not words:
                 continue
             if len(words) < 2 or words[0] != "user":
@@ -345,17 +386,51 @@ class Users:
 
     def _keep(self) -> None:
         """Stores the users for CONFIG REWRITE, unless an aclfile holds them."""
-        if not self._config.text("aclfile"):
-            self._config.keep_users([line.removeprefix("user ") for line in self.lines()])
+        if self._config.text("aclfile"):
+            return
+        lines = self.lines()
+        password = self._config.text("requirepass")
+        if password and "requirepass" not in self._config.on_command_line:
+            # A line that only repeats the file's `requirepass` would override a later edit of that.
+            plain = Account.default().changed([f">{password}"], self.catalogue)
+            lines = [line for line in lines if line != f"user {DEFAULT} {plain.describe()}"]
+        self._config.keep_users([line.removeprefix("user ") for line in lines])
 
-    def _require_password(self, password: object) -> None:
+    # --- requirepass ---------------------------------------------------------------------------------
+
+    def _is_outdated(self, password: str) -> bool:
+        return bool(password) and password_digest(_bytes(password)) not in self.accounts[DEFAULT].passwords
+
+    def _check_requirepass(self, _password: object) -> None:
         if DEFAULT in self.decided:
             raise ValueError(
                 "the cluster has set the user 'default': change it for all with ACL SETUSER default"
             )
+
+    def _set_requirepass(self) -> None:
+        self._requirepass_changed = True
+        self._require_password()
+
+    def _require_password(self) -> None:
+        password = self._config.text("requirepass")
         rules = ["resetpass", f">{password}" if password else "nopass"]
         self.put(self.accounts[DEFAULT].changed(rules, self.catalogue))
         self._keep()
+
+    def _save_requirepass(self) -> None:
+        """For CONFIG REWRITE: a line for `default` in the aclfile would bring the old password back."""
+        file = self._file
+        if file is None or not self._requirepass_changed:
+            return
+        try:
+            lines = ConfigFile.read(file).lines
+        except UnreadableFile as reason:
+            raise ConfigError(str(reason)) from None
+        own = f"user {DEFAULT} {self.accounts[DEFAULT].describe()}"
+        wanted = [own if line.split()[:2] == ["user", DEFAULT] else line for line in lines]
+        if wanted != list(lines):
+            replace_file(file, _bytes("".join(f"{line}\n" for line in wanted)))
+        self._requirepass_changed = False
 
 
 def _text(name: bytes) -> str:

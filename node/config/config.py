@@ -109,6 +109,7 @@ class Config:
         self._changed: set[str] = set()  # names changed since the file was read or rewritten
         self._appliers: dict[str, list[Apply]] = {}
         self._watchers: dict[str, list[Callable[[], None]]] = {}
+        self._before_rewrite: list[Callable[[], None]] = []
         self.user_lines: list[str] = []  # `NAME RULES...`, from lines that begin with `user`
         self._users_changed = False
         self.like_redis = False  # uses Redis's defaults, and paths are relative to `dir`
@@ -257,6 +258,10 @@ class Config:
         """Calls `follow` after each successful CONFIG SET of a parameter."""
         self._watchers.setdefault(BY_ANY_NAME[name].name, []).append(follow)
 
+    def before_rewrite(self, prepare: Callable[[], None]) -> None:
+        """Calls `prepare` before each CONFIG REWRITE. It may raise ConfigError or OSError to refuse that."""
+        self._before_rewrite.append(prepare)
+
     def set_many(self, pairs: Iterable[tuple[str, str]]) -> None:
         """Changes parameters of the running node: all of them or none.
 
@@ -325,6 +330,8 @@ class Config:
             file = ConfigFile.read(self.file)
         except UnreadableFile as reason:
             raise ConfigError(str(reason)) from reason
+        for prepare in self._before_rewrite:
+            prepare()
         missing = set(self._changed)
         includes = any(line.lower().split()[:1] == ["include"] for line in file.lines)
         if not self._values["replicaof"] and not includes:  # a primary has no such line, as with Redis

@@ -45,6 +45,10 @@ class UserCopy:
                 self.error = error
             await self._manager.jobs.pause(PERIOD_MS)
 
+    def _own_logins(self) -> tuple[str, ...]:
+        """Our members and operators log in as these, and must not be locked out."""
+        return "default", self._manager.config.text("masteruser"), self._follower.setting.user
+
     async def _fetch(self, address: Address) -> dict[str, Translation]:
         client, manager = self._follower.client, self._manager
         with contextlib.closing(await client.connect(address)) as pipe:
@@ -54,8 +58,6 @@ class UserCopy:
         if not isinstance(lines, list):
             raise OSError("it refuses ACL LIST")
         assert manager.users is not None
-        # Our members and operators log in as these, and must not be locked out.
-        kept = ("default", manager.config.text("masteruser"), self._follower.setting.user)
         listed = parse_acl_list([line for line in lines if isinstance(line, bytes)])
         version = info_fields(server).get("redis_version", "")
         known = self._translations
@@ -63,7 +65,11 @@ class UserCopy:
             rules: known.get(rules) or translate(rules, manager.users.catalogue, version)
             for rules in listed.values()
         }
-        return {name: self._translations[rules] for name, rules in listed.items() if name not in kept}
+        return {
+            name: self._translations[rules]
+            for name, rules in listed.items()
+            if name not in self._own_logins()
+        }
 
     async def _copy(self, translations: dict[str, Translation]) -> str:
         """Returns the first problem."""
@@ -71,9 +77,12 @@ class UserCopy:
         assert users is not None
         theirs = {name: each.rules for name, each in translations.items() if each.rules}
         copied = role.topology.follow.copied_users
+        own = (
+            self._own_logins()
+        )  # a copied user may have become one of them: it stays, and is not copied again
         if self._follower.active and set(copied) != theirs.keys():
             # That includes a user whose new rules cannot be copied: its earlier ones may allow more.
-            await users.delete([name for name in copied if name not in theirs])
+            await users.delete([name for name in copied if name not in theirs and name not in own])
 
             def change(data: Plain) -> Plain:
                 setting = FollowSetting.from_data(data)

@@ -100,6 +100,14 @@ def test_the_number_of_registers_is_bounded(monkeypatch):
     ]
 
 
+def test_users_cannot_take_the_room_of_shards_or_of_their_lists(monkeypatch):
+    monkeypatch.setattr("gossip.acceptor.USER_NAMES_MAX", 1)
+    voter = Acceptor(NOW)
+    names = ("user/a", "user/b", "user/ 7", "shard/c", "user/a")
+    replies = [type(voter.handle(Prepare(name, LOW, NOW), None, 0)[0]) for name in names]
+    assert replies == [Promise, Declined, Promise, Promise, Promise]
+
+
 @pytest.mark.parametrize("ledgers", [None, {"r": 1}, {"r": (1, 2)}])
 def test_a_damaged_memory_is_refused(ledgers):
     with pytest.raises(MessageError, match="ledger"):

@@ -2,16 +2,23 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
+from unittest.mock import Mock
 from urllib.parse import urlencode
 
+import trio
 from botocore.auth import SigV4QueryAuth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
+from gossip.topology import USER_PREFIX
+from node.acl.cluster_users import ClusterUsers
 from node.acl.tokens import TokenKeys, signing_key
+from tests.support.oracle import Ours
 from tests.support.protocol import request
+from tests.support.views import topology_of
 
 WRONG = b"-WRONGPASS invalid username-password pair or user is disabled.\r\n"
 NOAUTH = b"-NOAUTH Authentication required.\r\n"
@@ -54,3 +61,24 @@ def client(node, *commands):
     for command in commands:
         assert not say(session, *command.encode().split()).startswith(b"-")
     return session
+
+
+class Member:
+    """The member a, with real users. The test decides what gossip brings."""
+
+    id, cluster_id = "a", "one"
+
+    def __init__(self, *settings, members="abc", seeds=(), searches=False, ranges=(), **view):
+        self.topology, self.seeds = topology_of({}, ranges, free=members, **view), seeds
+        self.node, self.exchange_soon = Ours(*settings), Mock()
+        self.users = ClusterUsers(self.node.users, self, searches=searches)
+
+    def decide(self, **users):
+        self.topology = replace(self.topology, users=self.topology.users | users)
+
+    async def propose(self, register, change):
+        name = register.removeprefix(USER_PREFIX)
+        self.decide(**{name: change(change(self.topology.users.get(name)))})  # a retry sees its own effect
+
+    async def wait_changed(self, version):
+        await trio.sleep(1)

@@ -2,41 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-from unittest.mock import Mock
-
 import pytest
 import trio
 
 from gossip.register import ChangeRefused
-from gossip.topology import USER_PREFIX
-from node.acl.cluster_users import CATCH_UP_S, CONFIRM_S, ClusterUsers
+from node.acl.cluster_users import CATCH_UP_S, CONFIRM_S
 from node.acl.rules import Account, RuleError, joined_selectors
-from tests.node.acl.parts import client, valid_passwords
+from tests.node.acl.parts import Member, client, valid_passwords
 from tests.support.in_process import start_scripted
-from tests.support.oracle import Ours
-from tests.support.views import topology_of
-
-
-class Member:
-    """The member a, with real users. The test decides what gossip brings."""
-
-    id, cluster_id = "a", "one"
-
-    def __init__(self, *settings, members="abc", seeds=(), searches=False, ranges=(), **view):
-        self.topology, self.seeds = topology_of({}, ranges, free=members, **view), seeds
-        self.node, self.exchange_soon = Ours(*settings), Mock()
-        self.users = ClusterUsers(self.node.users, self, searches=searches)
-
-    def decide(self, **users):
-        self.topology = replace(self.topology, users=self.topology.users | users)
-
-    async def propose(self, register, change):
-        name = register.removeprefix(USER_PREFIX)
-        self.decide(**{name: change(change(self.topology.users.get(name)))})  # a retry sees its own effect
-
-    async def wait_changed(self, version):
-        await trio.sleep(1)
 
 
 async def test_a_change_builds_on_what_the_cluster_decided_and_holds_at_once():

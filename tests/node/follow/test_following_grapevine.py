@@ -19,6 +19,18 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.slow
 
 
+async def test_a_copied_user_stays_when_it_becomes_the_members_login(nursery, tmp_path) -> None:
+    old, new = await start_ours(nursery, tmp_path, 1), await start_ours(nursery, tmp_path, 1)
+    await run(old.address, "ACL SETUSER members on >pw ~* &* +@all", "ACL SETUSER app on >pw")
+    await run(new.address, f"FOLLOW START {old.address} USERS")
+    accounts = new.nodes[0].users.accounts
+    await until(lambda: {"members", "app"} <= accounts.keys())
+    await run(new.address, "CONFIG SET masteruser members")
+    await run(old.address, "ACL DELUSER app", "ACL SETUSER later on >pw")
+    await until(lambda: "later" in accounts)
+    assert sorted(accounts) == ["default", "later", "members"]
+
+
 async def test_a_second_region_copies_everything_takes_over_and_is_followed(nursery, tmp_path) -> None:
     old, new = await start_ours(nursery, tmp_path, 2), await start_ours(nursery, tmp_path, 3, replica=True)
     await run(old.address, *(f"SET k{n} {'v' * 500}" for n in range(50)), "SET early 1 TAGS 1 red")
