@@ -47,6 +47,7 @@ class Authentication:
         names: accepted host names, besides IP addresses and names without a dot.
         admits: whether a client address is allowed without a password.
         hint: the error message for other addresses.
+        proves: whether an accepted login needed its password. None: every one does.
     """
 
     def __init__(
@@ -55,8 +56,10 @@ class Authentication:
         names: Collection[str] = (),
         admits: Callable[[str], bool] = is_here,
         hint: str = "log in: access from your address requires a password",
+        proves: Callable[[Login], Awaitable[bool]] | None = None,
     ) -> None:
         self._check = check
+        self._proves = proves
         self._admits = admits
         self._hint = hint
         self._names = frozenset(name.lower() for name in names if name)
@@ -86,8 +89,12 @@ class Authentication:
 
     def _session(self, request: HttpRequest) -> LoginSession:
         session = self._sessions.find(self._cookie(request), trio.current_time())
-        if session.login.password:
-            return session
+        if not session.proven:
+            self._check_stranger(request)
+        return session
+
+    def _check_stranger(self, request: HttpRequest) -> None:
+        """Raises HttpRefusal unless the request needs no password."""
         if not self._admits(request.client):
             raise HttpRefusal(401, self._hint)
         if not is_ours(request.headers.get("host", ""), self._names):
@@ -96,7 +103,6 @@ class Authentication:
                 "without a login the console accepts only IP addresses and host names without a dot, to"
                 " prevent DNS rebinding: use an IP address, set cluster-announce-hostname or set up users",
             )
-        return session
 
     async def _log_in(self, request: HttpRequest) -> HttpResponse:
         """Checks one password at a time and pauses after a wrong one, to slow down guessing."""
@@ -112,7 +118,13 @@ class Authentication:
             if why:
                 await trio.sleep(WRONG_S)
                 return answer_json({"error": why}, 401)
-        cookie = self._sessions.enter(login, trio.current_time())
+            proven = self._proves is None or await self._proves(login)
+        if not proven:  # a user without a password accepts any, so this login opens no further door
+            try:
+                self._check_stranger(request)
+            except HttpRefusal as error:
+                return answer_json({"error": f"this user has no password; {error}"}, error.status)
+        cookie = self._sessions.enter(login, trio.current_time(), proven=proven)
         answer = answer_json({})
         kept = f"{self._cookie_name}={cookie}; Path=/; HttpOnly; SameSite=Strict"
         return HttpResponse(answer.body, 200, answer.content_type, (*answer.headers, ("Set-Cookie", kept)))

@@ -5,6 +5,7 @@ GET changes nothing. POST needs the session's CSRF token (see sessions.py).
 
 from __future__ import annotations
 
+import secrets
 from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Final
@@ -26,6 +27,7 @@ from console.sessions import LoginSession, is_here
 from deploy.commands.backups import find_kept
 from node.commands.table import CommandSpec
 from node.monitoring.http import HttpRequest, HttpResponse, Page
+from node.network.boundary import boundary
 
 STATIC: Final = Path(__file__).parent / "static"
 TYPES: Final = {
@@ -33,6 +35,7 @@ TYPES: Final = {
     ".txt": "text/plain",
 }  # fmt: skip
 FIRST_POLL_S: Final = 2.0  # a router starts its console before it opens its own port
+RETRY_S: Final = 60.0  # after a poll that broke
 
 
 class RunningCluster:
@@ -79,6 +82,7 @@ class Console:
     Args:
         seeds: see RunningCluster.
         names, admits: see Authentication.
+        has_password: whether a user has one. None: the nodes are asked, which adds an entry to ACL LOG.
         own_login: returns the credentials with which the history is recorded.
     """
 
@@ -88,9 +92,11 @@ class Console:
         names: Collection[str] = (),
         admits: Callable[[str], bool] = is_here,
         own_login: Callable[[], Login] = present_login,
+        has_password: Callable[[str], bool] | None = None,
     ) -> None:
         self._cluster = RunningCluster(seeds)
-        self._authentication = Authentication(self._check, names, admits)
+        self._authentication = Authentication(self._check, names, admits, proves=self._proves)
+        self._has_password = has_password
         self._jobs = Jobs()
         self._pages = ClusterPages(self._cluster, self._jobs)
         self._own_login = own_login
@@ -102,7 +108,8 @@ class Console:
             task_status.started()
             await trio.sleep(FIRST_POLL_S)
             while True:
-                with acting_as(self._own_login()):
+                due_s = trio.current_time() + RETRY_S
+                with boundary("a poll for the console's history"), acting_as(self._own_login()):
                     due_s = await self._pages.record_history()
                 await trio.sleep_until(due_s)
 
@@ -122,6 +129,11 @@ class Console:
         if any(isinstance(each, NodeView) for each in found.values()):
             return ""
         return "; ".join(str(each) for each in found.values())
+
+    async def _proves(self, login: Login) -> bool:
+        if self._has_password is not None:
+            return self._has_password(login.user)
+        return bool(await self._check(Login(login.user, secrets.token_hex(16))))
 
 
 def _as_user(work: Work) -> Work:

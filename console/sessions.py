@@ -30,6 +30,7 @@ class LoginSession:
     login: Login
     token: str
     last_used_s: float = 0.0
+    proven: bool = False  # it gave a password that was needed
 
     def knows(self, token: str) -> bool:
         return hmac.compare_digest(token.encode(), self.token.encode())
@@ -57,12 +58,12 @@ class LoginSessions:
         session.last_used_s = now_s
         return session
 
-    def enter(self, login: Login, now_s: float) -> str:
+    def enter(self, login: Login, now_s: float, *, proven: bool = True) -> str:
         """Starts a session for a verified login, and returns its cookie."""
         while len(self._sessions) >= SESSIONS_MAX:
             del self._sessions[min(self._sessions, key=lambda each: self._sessions[each].last_used_s)]
         cookie = self._make_secret()
-        self._sessions[cookie] = LoginSession(login, self._make_secret(), now_s)
+        self._sessions[cookie] = LoginSession(login, self._make_secret(), now_s, proven)
         return cookie
 
     def leave(self, cookie: str) -> None:

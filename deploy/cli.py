@@ -526,12 +526,13 @@ async def _start_console(
     hostnames: list[str],
     admits: Callable[[bool], bool],
     own_login: Callable[[], Login],
+    has_password: Callable[[str], bool],
 ) -> dict[str, Page]:
     """Starts the web console of a router. It is imported only if the router has an `http-port`."""
     from console.pages import Console
     from console.sessions import is_here
 
-    console = Console(seeds, hostnames, lambda address: admits(is_here(address)), own_login)
+    console = Console(seeds, hostnames, lambda address: admits(is_here(address)), own_login, has_password)
     await nursery.start(console.run)
     return console.pages()
 

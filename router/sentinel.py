@@ -22,6 +22,7 @@ from client.connection import NoAnswer
 from client.topology import Address
 from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import shard_register
+from node.acl.certificate_login import watch_certificate_logins
 from node.apply_config import watch_config
 from node.cluster.endpoints import member_address
 from node.commands import all_commands
@@ -118,6 +119,7 @@ class Sentinel:
         self._logged_in = {self.engine.default_user.name: self.engine.default_user}
         users.watchers.append(self._apply_users)
         users.pumps.append(self.pump)
+        watch_certificate_logins(config, self._certify, self.pump)
         self._apply_users()
 
     @property
@@ -129,9 +131,18 @@ class Sentinel:
         """Checks a login as the router's own port does. A restricted user may only run queries here."""
         if not self._users.authenticate(session, name, password):
             return False
-        session.user = self._logged_in.setdefault(name, User(name))
-        self._apply_users()
+        self._mirror_user(session)
         return True
+
+    def _certify(self, session: Session, name: str) -> bool:
+        if not self._users.certify(session, name):
+            return False
+        self._mirror_user(session)
+        return True
+
+    def _mirror_user(self, session: Session) -> None:
+        session.user = self._logged_in.setdefault(session.user.name, User(session.user.name))
+        self._apply_users()
 
     def _apply_users(self) -> None:
         """This engine numbers its commands differently, so its own users mirror the router's."""

@@ -77,12 +77,19 @@ if TYPE_CHECKING:
 log = logging.getLogger("grapevine.router")
 
 StartConsole: TypeAlias = Callable[
-    [trio.Nursery, list[Address], list[str], Callable[[bool], bool], Callable[[], Login]],
+    [
+        trio.Nursery,
+        list[Address],
+        list[str],
+        Callable[[bool], bool],
+        Callable[[], Login],
+        Callable[[str], bool],
+    ],
     Awaitable["dict[str, Page]"],
 ]
 """Starts the web console in a nursery and returns its pages. The caller supplies it, because console/ lies
-above router/. It gets the router's addresses, its host names, `admits(is_local)` for browsers, and a
-function that returns the router's own login."""
+above router/. It gets the router's addresses, its host names, `admits(is_local)` for browsers, a
+function that returns the router's own login, and `Users.has_password`."""
 
 
 class Router:
@@ -142,6 +149,7 @@ class Router:
         self.endpoints = Endpoints(self.cluster, config, self.pump, self.users)
         self.proxy = Proxy(self.engine, self.pump, config)
         self.users.on_login = self.proxy.on_login
+        self.users.on_certified = self.proxy.on_certified
         self._tags.on_invalidated = self.proxy.hot.forget
         self.ports = ClientPorts(config, self.pump)
         for name in ("masteruser", "masterauth"):
@@ -266,13 +274,19 @@ class Router:
         seeds = [Address(host.get(address, address), port) for address in addresses_to_bind(self.config)]
 
         def admits(is_local: bool) -> bool:
-            """Applies the client ports' rules. If they require a client certificate, it admits no browser."""
-            if self.config.integer("tls-port") and self.config.text("tls-auth-clients") == "yes":
+            """Applies the client ports' rules. A browser must not get in by the router's certificate."""
+            config = self.config
+            if config.integer("tls-port") and (
+                config.text("tls-auth-clients") == "yes"
+                or (present_tls() is not None and config.text("tls-auth-clients-user") != "off")
+            ):
                 return False
             return is_local or not self.users.local_only
 
         hostnames = [self.config.text("cluster-announce-hostname")]
-        return await self._start_console(nursery, seeds, hostnames, admits, lambda: self.users.member_login)
+        return await self._start_console(
+            nursery, seeds, hostnames, admits, lambda: self.users.member_login, self.users.has_password
+        )
 
     def _prefer_endpoint(self, preferred: str) -> None:
         self.cluster.prefer_endpoint(preferred)

@@ -97,6 +97,8 @@ def for_members(session: Session, args: list[bytes]) -> Reply:
     assert container is not None
     if args[1].lower() == b"tunnel":
         return _tunnel(session, args)
+    if args[1].lower() == b"act-as":
+        return _act_as(session, args)
     if args[1].lower() != b"cluster":
         raise CommandError(f"ERR unknown subcommand '{shown(args[1])}'. Try GRAPEVINE CLUSTER HELP.")
     spec = container.spec.subcommand(args[2])
@@ -118,6 +120,20 @@ def for_members(session: Session, args: list[bytes]) -> Reply:
         return reply
     finally:
         session.notes.pop(MEMBER_NOTE, None)
+
+
+def _act_as(session: Session, args: list[bytes]) -> Reply:
+    """GRAPEVINE ACT-AS user: a router has checked this user's certificate, and acts for it."""
+    if len(args) != 3:
+        raise CommandError("ERR wrong number of arguments for 'grapevine' command")
+    process = process_of(session)
+    if not isinstance(process.cluster, ClusterNode) or not session.may_block:
+        raise CommandError("ERR GRAPEVINE ACT-AS is for a router's connection to a node of its cluster")
+    if session.user.limited and session.user.name != session.engine.members_user:
+        raise CommandError("NOPERM only an unrestricted user or masteruser can act as another user")
+    if not process.users.certify(session, shown(args[2])):
+        raise CommandError("WRONGPASS the user does not exist or is disabled")
+    return OK
 
 
 def _tunnel(session: Session, args: list[bytes]) -> Reply:
@@ -860,8 +876,8 @@ COMMANDS = (
         summary="CLUSTER for a group's launcher and tools, also where cluster mode is disabled.",
     ),
     command(
-        "memcached", -2, "noscript no_auth fast no_multi may_replicate skip_monitor skip_slowlog",
-        group="cluster", since="7.2.0", keys=(KeySpec("not_key", begin=2),),
+        "memcached", -2, "noscript fast no_multi may_replicate skip_monitor skip_slowlog",
+        group="cluster", since="7.2.0", internal_flags="wraps_request", keys=(KeySpec("not_key", begin=2),),
         arguments="request:string [key:key]", complexity="As of the request",
         summary="Runs a memcached client's request that a router forwards.",
     ),

@@ -80,6 +80,7 @@ INTERNAL_FLAGS: Final = frozenset(
         "may_replicate",  # CLIENT PAUSE WRITE holds it although it lacks the flag `write`
         "cluster_wide",  # any member accepts it and applies it on every primary
         "members_only",  # members send it to each other; it is `admin` or in the category `dangerous`
+        "wraps_request",  # it needs a login but no permission, because the request inside it is admitted
         "on_router",  # it has no keys and a router runs it itself
         "no_deadline",  # its handler moves no task's deadline, so the pump need not return to trio after it
         "sets_primary",  # refused in a replication group, where elections choose the primary

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 from node.config.config import SetError
 from node.engine.memcached.conversation import MemcachedSession
 from node.engine.memcached.details import Details
+from node.engine.requests.authorization import forbids_like
 from node.memcached.endpoint import ConfigurationEndpoint
 
 if TYPE_CHECKING:
@@ -30,6 +31,11 @@ Figures: TypeAlias = Iterable[tuple[str, object]]
 _BAD_FORMAT: Final = b"CLIENT_ERROR bad command line format\r\n"
 _MEGABYTE: Final = 1 << 20
 _POLICIES_WITHOUT_EVICTION: Final = "noeviction"
+
+_STATS_COUNT_AS: Final[dict[bytes, tuple[str, list[bytes]]]] = {
+    b"detail": ("keys", [b"*"]),
+    b"conns": ("client|list", []),
+}
 
 # Features that Grapevine lacks. They get the reply of a memcached that has them switched off.
 _SWITCHED_OFF: Final = {
@@ -59,6 +65,10 @@ class Answers:
         """
         verb, *rest = words
         if verb == b"stats":
+            # These show other clients' keys and addresses.
+            counts_as = _STATS_COUNT_AS.get(b"".join(rest[:1]))
+            if counts_as is not None and (refusal := forbids_like(session, *counts_as)) is not None:
+                return b"SERVER_ERROR %b\r\n" % refusal.removeprefix(b"ERR ")
             return self._stats(rest)
         if verb in (b"get", b"config"):
             return self._endpoint.answer(session, words)
@@ -82,7 +92,7 @@ class Answers:
     def _set_limit(self, session: Session, words: Sequence[bytes]) -> bytes:
         if len(words) not in (1, 2) or not words[0].isdigit() or len(words[0]) > 9:
             return b"ERROR\r\n"
-        if session.user.limited:
+        if forbids_like(session, "config|set", [b"maxmemory", words[0]]) is not None:
             return b"CLIENT_ERROR this user may not change settings\r\n"
         if int(words[0]) < 8:
             return b"MEMLIMIT_TOO_SMALL cannot set maxbytes to less than 8m\r\n"
@@ -243,4 +253,6 @@ _COUNTERS: Final = (
 
 
 def _lines(figures: Figures) -> bytes:
-    return b"".join(f"STAT {name} {value}\r\n".encode() for name, value in figures) + b"END\r\n"
+    return (
+        b"".join(f"STAT {name} {value}\r\n".encode(errors="replace") for name, value in figures) + b"END\r\n"
+    )

@@ -30,6 +30,8 @@ def routing_of(spec: CommandSpec, handled_in_python: frozenset[str]) -> int:
     """A command's routing. `handled_in_python` has the names, such as `client|tracking`, of IN_PYTHON."""
     if spec.name in handled_in_python or spec.name.partition("|")[0] in handled_in_python:
         return IN_PYTHON
+    if "wraps_request" in spec.internal_flags:  # refused there: only the router knows what may be inside
+        return IN_PYTHON
     if spec.proxy is not None:
         return ROUTINGS[spec.proxy]
     return ONE if has_keys(spec) else OWN

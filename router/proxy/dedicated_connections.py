@@ -280,7 +280,9 @@ class DedicatedConnections:
                 return await self._retries.ask(
                     links, anywhere, b"".join(commands), len(commands), repeatable=harmless
                 )
-            if watch.backend.closing:
+            # The watching connection can change neither its user nor its protocol.
+            changed = (watch.identity.name, watch.identity.resp) != (links.identity.name, links.identity.resp)
+            if watch.backend.closing or changed:
                 return _nothing_done(client)
             links.pool.scripts.ensure_scripts(watch.backend, b"".join(commands))
             replies = await send_and_wait(watch.backend, b"".join(commands), len(commands))
@@ -288,8 +290,9 @@ class DedicatedConnections:
                 if error := suspect_error(queued):
                     return error
                 raise Broken
-            del self._watches[client]
-            links.give_back(watch.backend)  # EXEC ends the watch, whatever its reply
+            if watch.identity == links.identity:  # otherwise it is not fit for the clients of these links
+                del self._watches[client]
+                links.give_back(watch.backend)  # EXEC ends the watch, whatever its reply
             return _nothing_done(client) if refusal_among(replies) else replies[-1]
         finally:
             self.unwatch(client)

@@ -15,6 +15,8 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from client.host_names import resolving
+from client.login import present_login
 from client.resp import encode_command
 from client.topology import Address, parse_address
 from node.acl.log import REASONS
@@ -49,7 +51,8 @@ class Identity:
     """What clients must have in common to share connections.
 
     Attributes:
-        name, password: from AUTH. The name is empty if the client has not logged in.
+        name, password: from AUTH. The name is empty if the client has not logged in. The password is None
+            for a login by certificate: the router then logs in as itself, and acts as that user.
         resp: the protocol version.
         reads: read-only requests go to replicas.
         database: the selected prefix database (databases.py); else 0.
@@ -60,7 +63,7 @@ class Identity:
     """
 
     name: bytes = b""
-    password: bytes = field(default=b"", repr=False)
+    password: bytes | None = field(default=b"", repr=False)
     resp: int = 2
     reads: bool = False
     database: int = 0
@@ -79,7 +82,11 @@ class Identity:
             connection: the node's client id of the connection that receives the invalidations.
         """
         commands = []
-        if self.name:
+        if self.password is None:
+            own = present_login()
+            commands += [encode_command("AUTH", own.user or DEFAULT, own.password)] if own.password else []
+            commands.append(encode_command("GRAPEVINE", "ACT-AS", self.name))
+        elif self.name:
             commands.append(encode_command("AUTH", self.name, self.password))
         if self.resp != 2:
             commands.append(encode_command("HELLO", self.resp))
@@ -549,7 +556,8 @@ async def _dial(address: Address) -> tuple[socket.socket, TlsStream | None] | No
     """Connects to a node, with TLS if members use it. Returns None on failure."""
     with trio.move_on_after(DIAL_S):
         try:
-            stream = await trio.open_tcp_stream(address.host, address.port)
+            with resolving(address.host):
+                stream = await trio.open_tcp_stream(address.host, address.port)
         except OSError:
             return None
         with stream.socket as connected:

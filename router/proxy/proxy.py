@@ -30,6 +30,7 @@ from node.engine.requests.engine import Engine
 from node.engine.requests.reply import CommandError, Failure, Verbatim
 from node.engine.sockets.pump import Pump
 from node.monitoring.info import LOCAL, collect, format_sections, section_names
+from node.network.boundary import boundary
 from router.proxy import client_tracking, fan_out, info, search
 from router.proxy.command_routing import routings_of
 from router.proxy.crossslot import CrossSlotErrors
@@ -192,6 +193,7 @@ class Proxy:
     def _end(self, links: NodeConnections) -> None:
         del self._links[links.identity], self._of[links.pool]
         links.end()
+        self.hot.forget()  # it knows a pool by its address, which the next one may get
 
     # --- the cluster changes --------------------------------------------------------------------------
 
@@ -236,7 +238,11 @@ class Proxy:
                         self._end(links)
 
     def _begin_task(self, work: Callable[..., Awaitable[object]], *args: object) -> None:
-        self._start(work, *args)
+        async def run() -> None:
+            with boundary(f"the proxy's task {getattr(work, '__name__', work)}"):
+                await work(*args)
+
+        self._start(run)
 
     # --- commands that are not simply forwarded -------------------------------------------------------
 
@@ -258,7 +264,7 @@ class Proxy:
         elif name in LOGINS | OWN or (name in TRACKING_INFO and not self._of[client.pool].identity.tracking):
             self._own(client, name, words)
         else:
-            self._start(self._answer, client, name, words)
+            self._begin_task(self._answer, client, name, words)
 
     def _own(self, client: Client, name: str, words: list[bytes]) -> None:
         """Answers with the router's own command handler."""
@@ -283,6 +289,13 @@ class Proxy:
         """Switches the client to node connections of the user that the router has just authenticated."""
         if isinstance(session, Client):
             self._move(session, replace(self._of[session.pool].identity, name=name, password=password))
+
+    def on_certified(self, session: Session) -> None:
+        """Like `on_login`, for a client that its certificate has logged in. The router vouches for it."""
+        if isinstance(session, Client):
+            self._move(
+                session, replace(self._of[session.pool].identity, name=session.user.name, password=None)
+            )
 
     def _use_login(self, client: Client, name: str) -> None:
         """Updates the client's identity after AUTH, HELLO or RESET."""
@@ -384,6 +397,8 @@ class Proxy:
                 return b"+OK\r\n"
             case "memcached" if isinstance(client, MemcachedClient):
                 return await self._memcached.answer(client, links, words)
+            case "memcached":
+                raise CommandError("ERR MEMCACHED is for routers: memcached clients use the memcached-port")
             case "monitor":
                 self._unsubscribe(client)
                 self._subscriptions[client] = monitors = Monitors(

@@ -65,6 +65,7 @@ from node.engine.memcached.words cimport KEY_BYTES_MAX, word_is, word_to_uint64
 from node.engine.memory.buf cimport Buf, buf_append, buf_append_span, buf_reserve
 from node.engine.memory.entry cimport TYPE_STRING, Entry, entry_string, entry_type
 from node.engine.memory.span cimport Span, span_bytes, span_of
+from node.engine.requests.authorization cimport must_log_in
 
 cdef enum:
     RESPONSE = 0x81
@@ -218,7 +219,7 @@ cdef int _frame(MemcachedSession s, Span input, Request *request) except -1:
     words[1] = span_of(extras + extras_bytes, key_bytes)
     request.argc = 2 if key_bytes else 1
     if opcode.traits & HAS_VALUE:
-        if opcode.verb != VERB_LOG_IN and s.shared.is_too_large(key_bytes, request.client_flags, value_bytes):
+        if opcode.verb != VERB_LOG_IN and s.is_too_large(key_bytes, request.client_flags, value_bytes):
             request.status = VALUE_TOO_LARGE
             request.swallow_bytes = value_bytes
         elif input.len_bytes < request.len_bytes + value_bytes:
@@ -331,7 +332,7 @@ cdef int _run(MemcachedSession s) except -1:
     if request.bad_value:
         _fail(s, request.status)
         return _end(s, "it has sent a malformed request of memcached's binary protocol")
-    if not s.authenticated and not s.engine.default_user.open and verb != VERB_LOG_IN and verb != VERB_VERSION:
+    if must_log_in(s) and verb != VERB_LOG_IN and verb != VERB_VERSION:
         _fail(s, AUTH_FAILURE)
         return _end(s, "it has not logged in")
     if request.status == VALUE_TOO_LARGE and s.drop_too_large() == STALLED:

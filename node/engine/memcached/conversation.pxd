@@ -6,6 +6,7 @@ from node.engine.memcached.words cimport KEY_BYTES_MAX
 from node.engine.memory.buf cimport Buf
 from node.engine.memory.entry cimport Entry
 from node.engine.memory.span cimport Span
+from node.engine.requests.acl cimport User
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.registry cimport Command, Registry
 from node.engine.requests.session cimport Session
@@ -170,6 +171,7 @@ cdef class Memcached:
     cdef public object details  # counts by prefix (details.pyx); None until `stats detail` is used
     cdef Statistics counters
     cdef int64_t flush_due_ms  # wall-clock time of a delayed flush_all; 0: none
+    cdef User flush_user  # who asked for it
 
     cdef int answer(self, Verb verb, void *function) except -1
     cdef int answer_binary(self, Verb verb, void *function) except -1
@@ -191,6 +193,7 @@ cdef class MemcachedSession(Session):
     cdef Span *begin_request(self, Request *request, Py_ssize_t words_max) except NULL  # returns the array for its words
     cdef int frame_words(self, Request *request) except -1
     cdef int frame_value(self, Span input, Py_ssize_t line_bytes, Request *request) except -1
+    cdef bint is_too_large(self, Py_ssize_t key_bytes, uint32_t client_flags, Py_ssize_t len_bytes) noexcept
     cdef int refuse_line(self, Request *request, const char *text) noexcept
     cdef int run_requests(self, Request *batch, int count, Py_ssize_t *consumed_bytes, int *command_budget) except -1
     cdef int run_request(self, Request *request) except -1

@@ -18,6 +18,8 @@ A connection that begins with a binary request is read and answered by binary.py
 Source: https://github.com/memcached/memcached/blob/master/doc/protocol.txt
 """
 
+import logging
+
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from cpython.object cimport PyObject
 from libc.stdint cimport int64_t, uint8_t, uint32_t
@@ -30,8 +32,13 @@ from node.engine.memory.buf cimport buf_append
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, begin_work, checkpoint, end_work, progress
 from node.engine.memory.span cimport span_bytes, span_of
 from node.engine.memory.value cimport value_bytes
+from node.engine.requests.authorization cimport UNAUTHENTICATED_BYTES_MAX, disabled, must_log_in
 from node.engine.requests.resp cimport Arrived, parser_drop_arrived, parser_restart
 from node.engine.requests.session cimport OUTPUT_PAUSE_BYTES
+
+from node.engine.requests.authorization import forbids_like
+
+log = logging.getLogger("grapevine.node")
 
 cdef enum:
     LINE_BYTES_MAX = 2048  # for all commands except get and gets
@@ -112,12 +119,16 @@ cdef class Memcached:
         return HEADER_BYTES + 8 + key_bytes + 1 + (4 if client_flags else 0) + len_bytes + 2 > self.item_size_max
 
     def tick(self):
-        """Runs a delayed flush_all if it is due. Call it periodically."""
+        """Runs a delayed flush_all if it is due, as the user who asked for it. Call it periodically."""
         cdef MemcachedSession session
         if 0 < self.flush_due_ms <= self.engine.keyspace.now_ms and not self.engine.read_only and progress.halted == 0:
             session = self(self.engine)
             self.counters.connections -= 1
-            session.flush()
+            session.user = self.flush_user
+            session.authenticated = True
+            if session.flush() != STALLED and self.flush_due_ms != 0:
+                self.flush_due_ms = 0
+                log.warning("a delayed flush_all was refused: %r", span_bytes(span_of(session.out.data, session.out.used_bytes)))
 
     def statistics(self):
         """Counters since the start or the last reset, by memcached's names."""
@@ -168,6 +179,14 @@ cdef class MemcachedSession(Session):
             self.close_reason = wrote_text.decode("utf-8", "replace")
         return ended
 
+    cdef int dispatch(self, Command command) except -1:
+        cdef bytes refusal
+        if self.engine.renamed is not None:
+            refusal = disabled(self, command)
+            if refusal is not None:
+                return self._reject(command, refusal)
+        return Session.dispatch(self, command)
+
     # Errors from the checks before a command, and from a failed command, are converted to memcached's wording.
 
     cdef int _refuse(self, bytes text) except -1:
@@ -211,7 +230,7 @@ cdef class MemcachedSession(Session):
                 at += request.len_bytes
                 self.parser.argv_base += request.argc
                 count += 1
-                if request.swallow_bytes > 0:
+                if request.swallow_bytes > 0 or must_log_in(self):  # a login raises the limits for the following requests
                     break
             if count > 1:
                 for step in range(3):
@@ -256,6 +275,8 @@ cdef class MemcachedSession(Session):
             return FRAME_BROKEN
         feed = <const uint8_t *> memchr(input.at + scanned, 10, <size_t> (input.len_bytes - scanned))
         if feed == NULL:
+            if input.len_bytes > UNAUTHENTICATED_BYTES_MAX and must_log_in(self):
+                return FRAME_BROKEN
             if input.len_bytes > LINE_BYTES_MAX:
                 while index < LEADING_BLANKS_MAX and input.at[index] == 32:
                     index += 1
@@ -301,6 +322,11 @@ cdef class MemcachedSession(Session):
         request.refusal = NULL
         request.swallow_bytes = 0
         return self.parser.argv + self.parser.argv_base
+
+    cdef bint is_too_large(self, Py_ssize_t key_bytes, uint32_t client_flags, Py_ssize_t len_bytes) noexcept:
+        if len_bytes > UNAUTHENTICATED_BYTES_MAX and must_log_in(self):
+            return True
+        return self.shared.is_too_large(key_bytes, client_flags, len_bytes)
 
     cdef int refuse_line(self, Request *request, const char *text) noexcept:
         request.verb = VERB_REFUSED
@@ -409,7 +435,7 @@ cdef class MemcachedSession(Session):
         cdef Py_ssize_t value_len = self.parser.bulk_len
         cdef Arrived *arrived
         cdef const uint8_t *end
-        if self.shared.is_too_large(words[1].len_bytes, 0 if request.verb == VERB_META_SET else request.client_flags, value_len):
+        if self.is_too_large(words[1].len_bytes, 0 if request.verb == VERB_META_SET else request.client_flags, value_len):
             self.parser.bulk_len = -1
             request.refusal = TOO_LARGE
             request.swallow_bytes = value_len + 2
@@ -479,7 +505,7 @@ cdef class MemcachedSession(Session):
         self.first_key_index = 0
         if self.protocol == BINARY:
             return (<verb_fn> self.shared.run_binary)(self)
-        if not self.authenticated and not self.engine.default_user.open:
+        if must_log_in(self):
             return self.run_log_in(request)
         if VERB_META_GET <= request.verb <= VERB_META_DEBUG and not (<reads_fn> self.shared.reads_meta)(self):
             return ANSWERED
@@ -537,6 +563,10 @@ cdef class MemcachedSession(Session):
         self.shared.counters.cmd_flush += 1
         if self.request.exptime <= 0:
             return self.flush()
+        refusal = forbids_like(self, "flushdb", [])
+        if refusal is not None:
+            return self._refuse(refusal)
+        self.shared.flush_user = self.user
         self.shared.flush_due_ms = expires_at(self.keyspace.now_ms, self.request.exptime)
         return self.write_either(b"OK")
 
@@ -615,12 +645,12 @@ cdef class MemcachedSession(Session):
         return self.write_line(b"STORED")
 
     cdef int flush(self) except -1:
-        """Deletes all keys of the database with FLUSHDB, and writes the reply."""
+        """Deletes all keys of the database with FLUSHDB, and writes the reply. If that works, it replaces a delayed flush."""
         cdef Py_ssize_t mark = self.out.used_bytes
-        self.shared.flush_due_ms = 0
         if self.run_arguments([b"flushdb"]) == STALLED:
             return STALLED
         if self.out.used_bytes > mark and self.out.data[mark] == 43:  # '+'
+            self.shared.flush_due_ms = 0
             self.rewind(mark)
             self.write_either(b"OK")
         return 0

@@ -6,6 +6,9 @@
 This lets a router use the same connections, redirections and logins for memcached clients as for Redis clients. Each connection has
 a guest: a memcached session that checks and runs the forwarded requests. The key is repeated as a separate argument, so that code
 that knows only Redis's protocol can find it.
+
+MEMCACHED needs a login like any command. It needs no permission of its own, because the guest admits the request inside it as the
+connection's user.
 """
 
 from libc.stdint cimport uint64_t
@@ -13,7 +16,8 @@ from libc.stdint cimport uint64_t
 from node.engine.memcached.conversation cimport UNDECIDED, Memcached, MemcachedSession
 from node.engine.memory.buf cimport buf_append
 from node.engine.memory.span cimport Span
-from node.engine.requests.registry cimport Registry
+from node.engine.requests.registry cimport FLAG_WRITE, Registry
+from node.engine.requests.replies cimport REPLIES_ON
 from node.engine.requests.resp cimport resp_prefixed
 from node.engine.requests.session cimport Session
 
@@ -25,13 +29,16 @@ cdef str GUEST = "memcached"  # in Session.notes
 
 cdef class Guest(MemcachedSession):
     cdef bytes refused  # the refusal as a Redis error
+    cdef bint wrote  # the reply has to wait until the request's write is committed
 
     cdef int _refuse(self, bytes text) except -1:
         self.refused = text
         return 0
 
     cdef int hold_reply(self, Py_ssize_t mark, uint64_t offset) except -1:
-        return 0  # the router's connection holds the reply instead
+        # The router's connection holds the reply instead.
+        self.wrote |= self.command.flags & FLAG_WRITE != 0
+        return 0
 
 
 cdef Guest _guest_of(Session s):
@@ -52,7 +59,7 @@ cdef Guest _guest_of(Session s):
 cdef int _memcached(Session s) except -1:
     cdef Guest guest = _guest_of(s)
     cdef Span request = s.argv[1]
-    cdef Py_ssize_t taken_bytes = 0
+    cdef Py_ssize_t taken_bytes = 0, mark = s.out.used_bytes
     if guest is None:
         return s.reply_error("ERR this process does not serve memcached requests")
     guest.user = s.user
@@ -60,6 +67,7 @@ cdef int _memcached(Session s) except -1:
     guest.asking = s.asking
     guest.protocol = UNDECIDED  # the connection carries the requests of many clients
     guest.refused = None
+    guest.wrote = False
     guest.stalled = False
     guest.rewind(0)  # discard any output that a failed request has left
     if s.engine.slot_calls != NULL and s.first_key_index > 0:  # undo this count: the guest counts the request itself
@@ -82,7 +90,10 @@ cdef int _memcached(Session s) except -1:
         guest.pinned_bytes = 0
     buf_append(&s.out, guest.out.data, guest.out.used_bytes)
     guest.out.used_bytes = 0
-    return buf_append(&s.out, b"\r\n", 2)
+    buf_append(&s.out, b"\r\n", 2)
+    if guest.wrote and s.reply_mode == REPLIES_ON:  # if the wait fails, the error must say that the request may not be sent again
+        s.hold(mark, s.engine.gate.written, True)
+    return 0
 
 
 def install(Registry registry not None):

@@ -30,7 +30,8 @@ from node.engine.memory.span cimport Span, span_bytes, span_is, span_of, span_to
 from node.engine.proxy.backends cimport Requester, Backend, Pool
 from node.engine.proxy.hot cimport Hot
 from node.engine.proxy.window cimport WINDOW_FIRST, window_answered, window_sent
-from node.engine.requests.authorization cimport forbids
+from node.engine.requests.authorization cimport forbids, must_log_in, permits, unauthenticated_limits
+from node.engine.requests.key_positions cimport KeyPositions, find_keys, listed_keys
 from node.engine.requests.leases cimport with_lease
 from node.engine.requests.registry cimport (
     FLAG_MAY_REPLICATE,
@@ -121,9 +122,22 @@ cdef bytes _forbids(Client client, Command command, bint queued):
         return None
     if client.key_prefix is not None:  # ACL rules apply to the prefixed names
         client.argv = client.key_prefix.put(command, words, client.argc)
-    refusal = forbids(client, command, queued)
+    refusal = forbids(client, command, client.database, queued, client)
     client.argv = words
     return refusal
+
+
+# No node checks a read that the router's cache answers. If this check fails, the node gets the request and decides.
+cdef bint _may_read_cached(Client client, Command command) except -1:
+    cdef Span *words = client.argv
+    cdef bint permitted
+    if not client.user.limited:
+        return True
+    if client.key_prefix is not None:
+        client.argv = client.key_prefix.put(command, words, client.argc)
+    permitted = permits(client, command, client.database)
+    client.argv = words
+    return permitted
 
 
 cdef bint _sets_password(Client client, Command command) except -1:
@@ -219,7 +233,7 @@ cdef class Client(Requester):
         """Takes one request from the front of the input. TAKEN, WAITS or UNFINISHED."""
         cdef Parser *parser = &self.parser
         cdef Py_ssize_t size
-        cdef int outcome = parser_step(parser, input, &self.engine.limits)
+        cdef int outcome = parser_step(parser, input, &unauthenticated_limits if must_log_in(self) else &self.engine.limits)
         if outcome == PARSE_MORE:
             return UNFINISHED
         size = parser.at_bytes
@@ -228,13 +242,12 @@ cdef class Client(Requester):
             parser_restart(parser)
             return TAKEN
         if outcome == PARSE_BROKEN:
-            if self.first != self.next:  # answer its earlier requests first
-                outcome = self._wait_for_replies(0)
-            else:
-                outcome = UNFINISHED
-                self._protocol_error()
             parser_restart(parser)
-            return outcome
+            if self.first != self.next:  # answer its earlier requests first
+                return self._wait_for_replies(0)
+            self.input_at = input.at
+            Session._process(self, input.at, input.len_bytes, taken_bytes, 1)  # finds the same fault, and writes the error
+            return UNFINISHED
         self.argv = parser.argv + parser.argv_base
         self.argc = <int> parser.argc
         outcome = self._take(span_of(input.at, size))
@@ -272,7 +285,7 @@ cdef class Client(Requester):
             or command is None
             or (command.arity > 0 and self.argc != command.arity)
             or self.argc < -command.arity
-            or not (self.authenticated or self.engine.default_user.open or command.flags & FLAG_NO_AUTH)
+            or (must_log_in(self) and not command.flags & FLAG_NO_AUTH)
         ):
             return OWN if self.first == self.next else self._wait_for_replies(0)  # the Session writes the error
         routing = <uint8_t> PyBytes_AS_STRING(self.pool.routings)[command.number]
@@ -308,7 +321,7 @@ cdef class Client(Requester):
             self.pool.scripts.asked_for(self.pool.find(slot, reads, self), command.name, span_bytes(self.argv[1]))
         if self.pool.hot is None or self.pool.tracked or not reads:
             outcome = self._send_one(slot, reads, raw)
-        elif self.pool.hot.keep_ms > 0 and self.argc == 2 and command.name == "get":
+        elif self.pool.hot.keep_ms > 0 and self.argc == 2 and command.name == "get" and _may_read_cached(self, command):
             outcome = self._send_hot(slot, raw)
         elif self.pool.hot.replica_ms > 0 and 0 < command.first_key == command.last_key:
             outcome = self._send_in_turn(slot, self.argv[command.first_key], raw)
@@ -388,36 +401,22 @@ cdef class Client(Requester):
 
     cdef int _slot(self, Command command) except -3:
         """Returns the slot of all keys in argv, or NO_KEYS, or SEVERAL."""
-        cdef int first = command.first_key
-        cdef int last = command.last_key if command.last_key >= 0 else self.argc + command.last_key
-        cdef int step = command.key_step
+        cdef KeyPositions keys
         cdef int index
         cdef int slot
-        cdef int64_t count = 0
         if self.home >= 0 and not command.flags & FLAG_PUBSUB:
             return self.home
-        if step < 0:  # argv[-step] is the number of keys, and the keys follow it
-            index = -step
-            if index >= self.argc or not span_to_int64(self.argv[index], &count) or not 1 <= count < self.argc - index:
-                return NO_KEYS
-            first = index + 1
-            last = index + <int> count
-            step = 1
-        elif command.flags & FLAG_MOVABLEKEYS and command.get_keys is not None:
-            slots = {
-                slot_of_span(self.argv[<int> place])
-                for place in command.get_keys(self.arguments())
-                if 1 <= place < self.argc
-            }
+        if not find_keys(command, self.argv, self.argc, &keys):
+            slots = {slot_of_span(self.argv[<int> place]) for place in listed_keys(command, self.argv, self.argc)}
             return SEVERAL if len(slots) > 1 else slots.pop() if slots else NO_KEYS
-        if first <= 0 or first >= self.argc:
+        if keys.first == 0:
             return NO_KEYS
-        slot = <int> slot_of_span(self.argv[first])
-        index = first + step
-        while index <= last and index < self.argc:
+        slot = <int> slot_of_span(self.argv[keys.first])
+        index = keys.first + keys.step
+        while index <= keys.last:
             if <int> slot_of_span(self.argv[index]) != slot:
                 return SEVERAL
-            index += step
+            index += keys.step
         return slot
 
     cdef Request *_begin(self, int slot, bint reads) except NULL:

@@ -43,6 +43,7 @@ from node.engine.memory.buf cimport buf_append, buf_append_span
 from node.engine.memory.hashing cimport slot_of_span
 from node.engine.memory.span cimport Span, span_bytes, span_of
 from node.engine.proxy.forwarding cimport TAKEN, UNFINISHED, WAITS, ROUTING_VALUES, Client, Request
+from node.engine.requests.authorization cimport must_log_in
 from node.engine.requests.registry cimport Command
 from node.engine.requests.replies cimport REPLIES_ON, REPLIES_SKIP
 from node.engine.requests.resp cimport resp_bulk, resp_prefixed
@@ -83,6 +84,7 @@ cdef class MemcachedClient(Client):
             taken_bytes[0] = min(own.swallow_bytes, input.len_bytes)
             own.swallow_bytes -= taken_bytes[0]
             return TAKEN
+        own.authenticated = self.authenticated  # a certificate may have logged the client in
         own.parser.argv_base = 0
         outcome = own.frame(input, &line)
         if outcome == FRAME_MORE:
@@ -114,7 +116,7 @@ cdef class MemcachedClient(Client):
             or line.verb == VERB_REFUSED
             or (line.refusal != NULL and line.swallow_bytes == 0)
             or VERB_VERSION <= line.verb <= VERB_QUIT
-            or not (own.authenticated or self.engine.default_user.open)
+            or must_log_in(own)
         ):
             return self._answer(line, raw)
         if VERB_META_GET <= line.verb <= VERB_META_DEBUG:

@@ -147,7 +147,8 @@ cdef struct Lane:
     void *user  # NULL: the lane is empty
     KeyPattern *patterns  # one of these must match the key in argv[1]
     int pattern_count
-    int number  # Command.number
+    void *command  # rows with one name share their number, but not their key positions: memcached's `get` is not GET
+    int number  # Command.number, in case a later row has the same address
     int database  # only while this one is selected; ANY_DATABASE
     int argc  # the lane applies only to this argument count; 0: to any
     int access  # the access to the key; NO_KEY: the command has no key, or all keys are allowed
@@ -344,7 +345,7 @@ cdef inline bint _names_foreign_key(Selector selector, Span key) noexcept:
 
 cdef int _open_lane(User user, Selector selector, Command command, int argc, int database) except -1:
     cdef Lane lane = Lane(
-        <void *> user, selector._patterns, selector._pattern_count, command.number, ANY_DATABASE, 0, NO_KEY
+        <void *> user, selector._patterns, selector._pattern_count, <void *> command, command.number, ANY_DATABASE, 0, NO_KEY
     )
     if not selector.all_databases and command.databases != DATABASES_NONE:
         if command.databases != DATABASES_SELECTED or (selector.guards_prefixes and database == 0):
@@ -398,6 +399,7 @@ cdef class User:
         steps_left = MATCH_STEPS_MAX
         if (
             lane.user == <void *> self
+            and lane.command == <void *> command
             and lane.number == command.number
             and (lane.database == ANY_DATABASE or lane.database == database)
             and (lane.argc == 0 or lane.argc == argc)

@@ -8,23 +8,32 @@ from node.engine.requests.acl cimport DENIED_COMMAND, DENIED_DATABASE, DENIED_KE
 from node.engine.requests.call cimport Call
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.registry cimport FLAG_NO_AUTH, Command
+from node.engine.requests.resp cimport ParserLimits
 
 from node.engine.requests.acl import gave_up
+from node.engine.requests.reply import NO_DATA
 
+cdef bytes NOAUTH = b"NOAUTH Authentication required."
 cdef bytes CHANGED_MEANWHILE = (
     b"NOPERM ACLs rules changed between the moment the transaction was accumulated and the EXEC call."
     b" This command is no longer allowed for the following reason: %b"
 )
 
 
-cdef bytes forbids_in(Call call, Command command, int database, bint queued):
+unauthenticated_limits = ParserLimits(UNAUTHENTICATED_BYTES_MAX, UNAUTHENTICATED_ARGUMENTS_MAX, 65536)
+
+
+cdef bytes denial(Call call, Command command, int database, bint queued, Call client):
     cdef int refusal
     cdef int where = 0
-    if not call.authenticated and not call.engine.default_user.open and not command.flags & FLAG_NO_AUTH:
-        return b"NOAUTH Authentication required."
+    if must_log_in(call) and not command.flags & FLAG_NO_AUTH:
+        return NOAUTH
     refusal = call.user.denies(command, call.argv, call.argc, acl_database(call, command, database), &where)
     if refusal == PERMITTED:
         return None
+    if client is not call:
+        _report_denial(client, command, refusal, "lua", _refused_word(call, refusal, where))
+        return b"ERR ACL failure in script: " + _reason(call, command, refusal)
     if not call.running_script_or_multi:
         call.command = command  # the log describes the client with its last command
     _report_denial(
@@ -41,16 +50,34 @@ cdef bytes forbids_in(Call call, Command command, int database, bint queued):
     return b"NOPERM " + _reason(call, command, refusal)
 
 
-cdef bytes forbids_called(Call call, Command command, Call client):
-    cdef int refusal
-    cdef int where = 0
-    if not call.user.limited:
+cdef bytes disabled(Call call, Command command):
+    cdef Engine engine = call.engine
+    if engine.renamed is None or call.user.name == engine.members_user:
         return None
-    refusal = call.user.denies(command, call.argv, call.argc, acl_database(call, command, call.database), &where)
-    if refusal == PERMITTED:
+    name = command.name.partition("|")[0].encode("ascii")
+    return b"ERR this request counts as the command '%b', which is disabled" % name if name in engine.renamed else None
+
+
+cdef bytes no_data_error():
+    return NO_DATA
+
+
+def forbids_like(Call call not None, str name, list arguments not None):
+    """Checks a request that counts as a Redis command but does not run it, or not yet. Returns the error, or None.
+
+    Args:
+        name: of the command, such as `config|set`.
+        arguments: the command's arguments after its name, as bytes.
+    """
+    cdef Command command = call.engine.registry.get(name)
+    cdef bytes refusal = NOAUTH if must_log_in(call) else disabled(call, command)
+    if refusal is not None:
+        return refusal
+    reason, word = call.user.check(command, [*name.encode("ascii").split(b"|"), *arguments], call.database)
+    if reason == PERMITTED:
         return None
-    _report_denial(client, command, refusal, "lua", _refused_word(call, refusal, where))
-    return b"ERR ACL failure in script: " + _reason(call, command, refusal)
+    _report_denial(call, command, reason, "toplevel", b"" if reason == DENIED_COMMAND else word)
+    return b"NOPERM " + _reason(call, command, reason)
 
 
 def selected_database(Call call not None, Command command not None):

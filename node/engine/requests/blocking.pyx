@@ -12,6 +12,7 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 
 from node.engine.memory.checkpoints cimport begin_work, end_work, progress
 from node.engine.memory.decimals cimport parse_decimal
+from node.engine.requests.admission cimport WOKEN, cannot_serve
 from node.engine.requests.authorization cimport forbids
 from node.engine.requests.engine cimport LEAVING, Engine
 from node.engine.requests.gate cimport EVERYTHING
@@ -146,13 +147,15 @@ cdef class Blocking(Call):
         return True
 
     cdef int retry_call(self, Command command) except -1:
-        """Repeats the checks whose result may have changed during the wait."""
+        """Admits the command again, because users and roles may have changed during the wait."""
         cdef Engine engine = self.engine
-        cdef bytes refusal = forbids(self, command, False) if self.user.limited else None
+        cdef bytes refusal = forbids(self, command, self.database, False, self)
         cdef Py_ssize_t unread_bytes = self.out.used_bytes + self.pinned_bytes
         if refusal is None and engine.cluster and engine.migrating_to[self._slot_of(self.ready_key)] >= 0:
             if not self.keyspace.exists(self.database, self.ready_key):  # MIGRATE has taken it
                 refusal = route_command(self, command, self.route_modes())
+        if refusal is None:
+            refusal = cannot_serve(self, command, command.flags, WOKEN)
         if refusal is not None:
             command.rejected += 1
             return self.reply_error_bytes(refusal)

@@ -25,6 +25,8 @@ from node.engine.data.evictable cimport volatile_refusal
 from node.engine.data.keyspace cimport Key
 from node.engine.requests.key_prefix cimport KeyPrefix
 from node.engine.requests.key_profile cimport Cost, KeyProfile
+from node.engine.requests.held cimport Hold
+from node.engine.requests.key_positions cimport listed_keys
 from node.engine.requests.registry cimport (
     FLAG_DENYOOM, FLAG_MAY_REPLICATE, FLAG_MOVABLEKEYS, FLAG_PUBSUB, FLAG_READONLY, FLAG_WRITE, Command,
 )
@@ -125,7 +127,7 @@ cdef int _profile(Call call, Command command, KeyProfile profile, uint64_t ticks
     if command.first_key == command.last_key < call.argc and command.get_keys is None:
         key = call.key_at(command.first_key)
         return profile.add_key(&key, cost, 1) if profile.add_command(<int> key.slot, cost) else 0
-    positions = [index for index in command.spec.key_positions(call.arguments()) if 0 < index < call.argc]
+    positions = listed_keys(command, call.argv, call.argc)
     if profile.add_command(<int> call.key_at(positions[0]).slot if positions else -1, cost):
         for index in positions:
             key = call.key_at(index)
@@ -493,12 +495,17 @@ cdef class Call(HeldReplies):
     cdef int hold_reply(self, Py_ssize_t mark, uint64_t offset) except -1:
         """Holds the reply from `mark` on, if the command reads or writes keys."""
         cdef Command command = self.command
+        cdef Hold *last
         cdef bint wrote = command.flags & FLAG_WRITE or command.name == "exec"
         cdef bint read = command.flags & FLAG_READONLY or command.first_key > 0 or command.name == "ft._shard"
         if command.flags & FLAG_MOVABLEKEYS and not read:  # scripts
             wrote = True
         if self.out.used_bytes == mark or self.is_replica or not (wrote or read):
             return 0
+        if self.holds.used_bytes > self.hold_at and not wrote:
+            last = <Hold *> (self.holds.data + self.holds.used_bytes) - 1
+            if last.begin_bytes == mark and last.end_bytes == self.out.used_bytes and last.offset == offset:
+                return 0  # the command has held its reply itself: only MEMCACHED knows whether it wrote
         return self.hold(mark, offset, wrote)
 
     # ----------------------------------------------------------------------------------------- effects
@@ -624,7 +631,6 @@ cdef class Call(HeldReplies):
         self.dirty += count
 
     cdef int _touch_keys(self, Command command) except -1:
-        cdef int last
         cdef int index
         if command.first_key <= 0 and not command.flags & FLAG_MOVABLEKEYS:
             return self.engine.waiters.touch_all(-1)  # SWAPDB; its handler has already touched the watched keys
@@ -637,12 +643,7 @@ cdef class Call(HeldReplies):
                 for index in run.among(self.arguments()) if run.moves else run.positions(self.argc):
                     self._touch_at(index)
             return 0
-        if command.get_keys is not None:
-            for index in command.get_keys(self.arguments()):
-                self._touch_at(index)
-            return 0
-        last = command.last_key if command.last_key >= 0 else self.argc + command.last_key
-        for index in range(command.first_key, min(last, self.argc - 1) + 1, command.key_step):
+        for index in listed_keys(command, self.argv, self.argc):
             self._touch_at(index)
         return 0
 

@@ -18,6 +18,7 @@ from node.engine.memory.hashing cimport slot_of_span
 from node.engine.memory.span cimport Span, int64_to_bytes, span_bytes, span_is, span_of, span_to_int64
 from node.engine.requests.call cimport Call
 from node.engine.requests.engine cimport Engine
+from node.engine.requests.key_positions cimport KeyPositions, find_keys
 from node.engine.requests.registry cimport FLAG_MOVABLEKEYS, FLAG_PUBSUB, FLAG_WRITE, Command
 from node.engine.requests.replica_apply cimport Applied
 from node.engine.requests.resp cimport (
@@ -186,12 +187,13 @@ cdef class StreamFilter:
         return self._selected < self._hidden_from and (self._chosen[slot >> 3] >> (slot & 7)) & 1
 
     cdef int _keyed(self, Command command, const Span *words, int count, Span raw) except -1:
-        cdef int last = min(command.last_key if command.last_key >= 0 else count + command.last_key, count - 1)
+        cdef KeyPositions keys
         cdef uint32_t slot = slot_of_span(words[command.first_key])
-        cdef int index = command.first_key + command.key_step
-        while index <= last and slot_of_span(words[index]) == slot:
-            index += command.key_step
-        if index > last:
+        find_keys(command, words, count, &keys)
+        cdef int index = keys.first + keys.step
+        while index <= keys.last and slot_of_span(words[index]) == slot:
+            index += keys.step
+        if index > keys.last:
             return self._copy(raw) if self._takes(slot) else 0
         rule = command.spec.proxy
         if rule == "split_sum":

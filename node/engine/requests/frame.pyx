@@ -17,24 +17,20 @@ from cpython.object cimport PyObject
 from libc.stdint cimport int64_t, uint32_t
 
 from node.engine.memory.buf cimport buf_free
-from node.engine.requests.authorization cimport forbids_called
+from node.engine.requests.admission cimport FROM_SCRIPT, cannot_serve
+from node.engine.requests.authorization cimport forbids
 from node.engine.requests.call cimport EFFECTS_OPEN, EFFECTS_PENDING, EFFECTS_SINGLE
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.registry cimport (
     FLAG_DENYOOM,
     FLAG_MAY_REPLICATE,
-    FLAG_MOVABLEKEYS,
     FLAG_NOSCRIPT,
-    FLAG_STALE,
     FLAG_WRITE,
     Command,
 )
 from node.engine.requests.resp cimport resp_line
 from node.engine.requests.leases cimport with_lease
-from node.engine.requests.routing cimport route_command, route_keyless_write
 from node.engine.memory.span cimport Span, span_bytes, span_of, span_to_int64
-
-from node.engine.requests.reply import NO_DATA
 
 cdef enum:
     NOBODY = -1  # the id of a session without a client
@@ -71,6 +67,7 @@ cdef class Frame:
         session.key_prefix = None if caller.key_prefix is None else caller.key_prefix.for_called()
         session.resp = 2
         session.user = caller.user
+        session.authenticated = True  # the caller has been admitted
         session.no_touch = caller.no_touch
         session.tracking = caller.tracking  # a script's reads are tracked for its client
         session.asking = caller.asking
@@ -177,45 +174,30 @@ cdef class Frame:
         return command
 
     cdef bytes _refusal(self, Command command):
-        """Returns the error that refuses the command, or None. Texts and order follow scriptCall in Redis's script.c."""
+        """Returns the error that refuses the command, or None: the admission of any request, and the script's own limits."""
         cdef Engine engine = self.session.engine
         cdef uint32_t flags = command.flags
         if flags & FLAG_NOSCRIPT:
             return b"ERR This Redis command is not allowed from script"
-        if self.session.user.limited:
-            refusal = forbids_called(self.session, command, self.caller)
-            if refusal is not None:
-                return refusal
-        if engine.stale and not flags & FLAG_STALE:
-            return NO_DATA
+        refusal = forbids(self.session, command, self.session.database, False, self.caller)
+        if refusal is not None:
+            return refusal
         if self.read_only and flags & (FLAG_WRITE | FLAG_MAY_REPLICATE):  # a read-only script may run while writes are paused
             return b"ERR Write commands are not allowed from read-only scripts."
-        if flags & FLAG_WRITE:
-            if engine.read_only or (self.session.keyspace.replica_mode and engine.write_refusal is None):
-                return b"READONLY You can't write against a read only replica."
-            if engine.write_refusal is not None:
-                return engine.write_refusal
+        refusal = cannot_serve(self.session, command, flags, FROM_SCRIPT)
+        if refusal is not None:
+            return refusal
         if self.past_limit and flags & FLAG_DENYOOM and not self.allow_past_limit and not self.wrote:
             return engine.evictor.refusal
-        if engine.cluster and (command.first_key > 0 or flags & FLAG_MOVABLEKEYS):
-            refusal = self._slot_refusal(command)
-            if refusal is not None:
-                return refusal
-        elif engine.cluster and flags & FLAG_WRITE:
-            refusal = route_keyless_write(engine, flags)
-            if refusal is not None:
-                return refusal
+        refusal = self._slot_refusal(command) if engine.cluster else None
+        if refusal is not None:
+            return refusal
         if flags & FLAG_WRITE:
             self.wrote = True
         return None
 
     cdef bytes _slot_refusal(self, Command command):
         cdef Session session = self.session
-        cdef bytes refusal = route_command(session, command, session.route_modes())
-        if refusal is not None:
-            if refusal.startswith(b"CLUSTERDOWN") and refusal != b"CLUSTERDOWN Hash slot not served":
-                return b"ERR Script attempted to execute a command while the cluster is down"
-            return b"ERR Script attempted to access a non local key in a cluster node"
         if session.first_key_index > 0 and not self.any_slots:
             if self.slot == ANY_SLOT:
                 self.slot = <int> session.first_key.slot

@@ -11,12 +11,12 @@ Rejected: adding the prefix in the router. It would have to find key names in re
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from libc.stdint cimport int64_t
 from libc.string cimport memcmp
 
 from node.engine.memory.buf cimport buf_append, buf_free, buf_reserve
 from node.engine.memory.hashing cimport slot_of_span
-from node.engine.memory.span cimport span_bytes, span_is, span_of, span_to_int64
+from node.engine.memory.span cimport span_bytes, span_is, span_of
+from node.engine.requests.key_positions cimport KeyPositions, find_keys, listed_keys
 from node.engine.requests.registry cimport FLAG_MOVABLEKEYS, FLAG_PUBSUB
 
 cdef enum:
@@ -94,23 +94,15 @@ cdef class KeyPrefix:
         return buf_append(&self.places, &index, sizeof(int)) if 0 < index < argc else 0
 
     cdef int _place(self, Command command, Span *argv, int argc) except -1:
-        """Records the key positions, using the same rules as route_command."""
-        cdef int64_t count = 0
-        cdef int index, last
-        if command.key_step < 0:  # argv[-key_step] is the number of keys, and the keys follow it
-            index = -command.key_step
-            if index < argc and span_to_int64(argv[index], &count) and 1 <= count < argc - index:
-                for last in range(index + 1, index + 1 + <int> count):
-                    self._note(last, argc)
-            return 0
-        if command.flags & FLAG_MOVABLEKEYS and command.get_keys is not None:
-            for index in command.get_keys([span_bytes(argv[index]) for index in range(argc)]):
+        """Records the key positions."""
+        cdef KeyPositions keys
+        if not find_keys(command, argv, argc, &keys):
+            for index in listed_keys(command, argv, argc):
                 self._note(index, argc)
             return self._place_patterns(argv, argc) if command.name.startswith("sort") else 0
-        if command.first_key > 0:
-            last = command.last_key if command.last_key >= 0 else argc + command.last_key
-            for index in range(command.first_key, min(last, argc - 1) + 1, command.key_step):
-                self._note(index, argc)
+        while keys.first <= keys.last:
+            self._note(keys.first, argc)
+            keys.first += keys.step
         return 0
 
     cdef int _place_patterns(self, Span *argv, int argc) except -1:

@@ -12,6 +12,7 @@ from node.engine.data.keyspace cimport Key
 from node.engine.memory.hashing cimport slot_of_span
 from node.engine.memory.span cimport span_of, span_to_int64
 from node.engine.requests.hot_keys cimport HotKeys
+from node.engine.requests.key_positions cimport KeyPositions, find_keys, listed_keys
 from node.engine.requests.registry cimport (
     FLAG_ASKING,
     FLAG_MOVABLEKEYS,
@@ -29,43 +30,21 @@ cdef bytes LEASE_ENDED = b"CLUSTERDOWN The primary's lease has ended: it cannot 
 
 
 cdef bytes route_command(Call call, Command command, int modes):
-    cdef int last = 0, step = 1
+    cdef KeyPositions keys
     cdef int index
     cdef int slot
     cdef list indices = None
-    cdef int64_t count = 0
-    cdef int count_index = -command.key_step  # if positive, this argument is the number of keys, and the keys follow it
-    if count_index == 0 and command.name == "msetex":
-        count_index, step = 1, 2
-    if count_index > 0:
-        index = count_index
+    if not find_keys(command, call.argv, call.argc, &keys):
+        indices = listed_keys(command, call.argv, call.argc)
+        keys.first = indices[0] if indices else 0
+    if keys.first == 0:  # no keys, or a malformed command that its handler will refuse
         call.first_key_index = 0
-        if index >= call.argc or not span_to_int64(call.argv[index], &count) or not 1 <= count <= (call.argc - index - 1) // step:
-            return None  # no keys, or a malformed command that its handler will refuse
-        call.first_key = call.keyspace.locate(call.argv[index + 1])
-        call.first_key_index = index + 1
-        last = index + 1 + (<int> count - 1) * step
-    elif command.flags & FLAG_MOVABLEKEYS and command.get_keys is not None:
-        call.first_key_index = 0
-        indices = list(command.get_keys(call.arguments()))
-        if not indices:
-            return None
-        for index in indices:
-            if not 1 <= index < call.argc:
-                return None  # a malformed command, which its handler will refuse
-        call.first_key = call.keyspace.locate(call.argv[<int> indices[0]])
-        call.first_key_index = indices[0]
-    else:
-        if command.first_key >= call.argc:
-            call.first_key_index = 0
-            return None
-        if call.first_key_index != command.first_key:
-            call.first_key = call.keyspace.locate(call.argv[command.first_key])
-            call.first_key_index = command.first_key
-        last = command.last_key if command.last_key >= 0 else call.argc + command.last_key
-        step = command.key_step
+        return None
+    if call.first_key_index != keys.first:
+        call.first_key = call.keyspace.locate(call.argv[keys.first])
+        call.first_key_index = keys.first
     slot = <int> call.first_key.slot
-    if indices is not None or last > call.first_key_index:
+    if indices is not None or keys.last > keys.first:
         if call.engine.slot_owner[slot] < 0:  # before CROSSSLOT, as in Redis
             return b"CLUSTERDOWN Hash slot not served"
         if indices is not None:
@@ -73,15 +52,14 @@ cdef bytes route_command(Call call, Command command, int modes):
                 if <int> slot_of_span(call.argv[index]) != slot:
                     return CROSSSLOT
         else:
-            last = min(last, call.argc - 1)
-            index = call.first_key_index + step
-            while index <= last:
+            index = keys.first + keys.step
+            while index <= keys.last:
                 if <int> slot_of_span(call.argv[index]) != slot:
                     return CROSSSLOT
-                index += step
+                index += keys.step
             indices = []  # route_slot reads them only while the slot moves
             if call.engine.migrating_to[slot] >= 0 or call.engine.importing[slot]:
-                indices = list(range(call.first_key_index, last + 1, step))
+                indices = list(range(keys.first, keys.last + 1, keys.step))
     # MIGRATE runs on a migrating slot even if keys are missing, and reports missing keys itself.
     if command.flags & FLAG_MOVABLEKEYS and command.name == "migrate":
         indices = []

@@ -7,7 +7,8 @@ Its parts are in other files: replies.pyx writes replies, held.pyx holds them ba
 one, routing.pyx checks slot ownership, transaction.pyx has MULTI and WATCH, and replica_apply.pyx applies a primary's stream.
 
 The order of the checks is Redis's (processCommand in its server.c), because clients see which error
-comes first: name, arity, permissions, route, refusals (replicas, role, loading), pause, then the call.
+comes first: name, arity, permissions, route, refusals (replicas, role, loading), pause, then the call. admission.pxd has the
+checks that scripts and woken commands share.
 """
 
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
@@ -16,19 +17,17 @@ from cpython.object cimport PyObject
 from libc.stdint cimport UINT64_MAX, int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy
 
-from node.engine.data.evictable cimport exceeds
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, admits, checkpoint_quietly, finish_halted, progress
-from node.engine.requests.acl cimport PERMITTED
+from node.engine.requests.admission cimport FROM_CLIENT, cannot_serve
 from node.engine.requests.replica_apply cimport Applied
-from node.engine.requests.authorization cimport acl_database, forbids_in
+from node.engine.requests.authorization cimport forbids, must_log_in, unauthenticated_limits
 from node.engine.requests.blocking cimport Blocking
-from node.engine.requests.call cimport NOTHING_RUNS, ROUTE_READONLY, Call
+from node.engine.requests.call cimport NOTHING_RUNS, Call
 from node.engine.memory.buf cimport buf_append, buf_drop_front, buf_free
 from node.engine.requests.engine cimport PAUSE_ALL, PAUSE_NONE, PAUSE_WRITE, PAUSED_BY_FAILOVER, Engine
 from node.engine.requests.leases cimport with_lease
 from node.engine.requests.registry cimport (
     DATABASES_SELECT,
-    FLAG_DENYOOM,
     FLAG_LOADING,
     FLAG_MAY_REPLICATE,
     FLAG_MOVABLEKEYS,
@@ -58,13 +57,13 @@ from node.engine.requests.resp cimport (
     resp_line,
 )
 from node.engine.requests.replies cimport REPLIES_OFF, REPLIES_ON, REPLIES_SKIP
-from node.engine.requests.routing cimport ROUTE_SECURE, route_command, route_keyless_write, route_transaction
+from node.engine.requests.routing cimport ROUTE_SECURE, route_transaction
 from node.engine.memory.span cimport Span, int64_to_bytes, span_bytes, span_of
 from node.engine.structures.effects cimport READER_FEEDS
 from node.engine.requests.transaction cimport Transaction, Watch, is_queued
 from node.engine.memory.value cimport MAPPED_BYTES_MIN, VALUE_BYTES_MIN, Value, value_bytes, value_new, value_resize
 
-from node.engine.requests.reply import NO_DATA, NO_REPLY, NULL_ARRAY, CommandError
+from node.engine.requests.reply import NO_REPLY, NULL_ARRAY, CommandError
 from node.engine.requests.request_limits import ARGUMENTS_ALWAYS_ACCEPTED, ELEMENT_BYTES_PER_MS, size_refusal
 
 # Smaller requests are within the limits of any lease.
@@ -93,10 +92,6 @@ cdef frozenset WHILE_SUBSCRIBED = frozenset(
 cdef enum:
     DISPATCHED = 0
     STALLED = 1
-
-
-# Parser limits for unauthenticated clients, as in Redis.
-cdef ParserLimits unauthenticated_limits = ParserLimits(16384, 10, 65536)
 
 
 # Chooses the error for an unauthenticated client: its input is either malformed, or only exceeds the stricter limits.
@@ -392,7 +387,7 @@ cdef class Session(Blocking):
             outcome = PARSE_MORE
             limits = &self.engine.limits
             most = BATCH_COMMANDS
-            if not self.authenticated and not self.engine.default_user.open and not self.apply_stream:
+            if must_log_in(self) and not self.apply_stream:
                 limits = &unauthenticated_limits
                 most = 1  # the first command may be AUTH, which raises the limits for the following ones
             while count < most and at < len_bytes:
@@ -535,7 +530,9 @@ cdef class Session(Blocking):
         cdef Py_ssize_t mark = self.out.used_bytes
         cdef uint32_t flags
         cdef int pause_mode
-        cdef int where, database
+        cdef int database
+        cdef bint only_listens
+        cdef bytes refusal
         if command is None:
             if is_http(self.argv[0]) and not self.apply_stream:
                 engine.log_http_client(self.address)
@@ -566,13 +563,9 @@ cdef class Session(Blocking):
 
         if self.user.limited or not self.authenticated:
             database = self.database if self.transaction is None or self.transaction.database < 0 else self.transaction.database
-            if (
-                not self.authenticated
-                or self.user.denies(command, self.argv, self.argc, acl_database(self, command, database), &where) != PERMITTED
-            ):
-                refusal = forbids_in(self, command, database, self.transaction is not None)
-                if refusal is not None:
-                    return self._reject(command, refusal)
+            refusal = forbids(self, command, database, self.transaction is not None, self)
+            if refusal is not None:
+                return self._reject(command, refusal)
         if self.keyspace.tier is not None and self.keyspace.tier.parks(self, command):
             return STALLED
         if flags & RUNS_SCRIPT == RUNS_SCRIPT and engine.registry.scripts is not None:
@@ -590,47 +583,20 @@ cdef class Session(Blocking):
                 command.rejected += 1
                 self.discard_transaction()
                 return self._refuse(refusal)
-        if engine.cluster and (command.first_key > 0 or flags & FLAG_MOVABLEKEYS):
-            refusal = route_command(self, command, self.route_modes() & ~(ROUTE_READONLY if flags & FLAG_WRITE else 0))
-            if refusal is not None and not refusal:
-                if not self.running_script_or_multi:
-                    return STALLED
-                refusal = b"TRYAGAIN This script wants a key of a slot that is being given to another shard"
-            if refusal is not None:
-                command.rejected += 1
-                return self._refuse(refusal)
-            if self.transaction is not None and self.first_key_index > 0 and self._queues():
-                self.transaction.note_slot(<int> self.first_key.slot)
-        if engine.read_only:
-            refusal = self.redirection(flags, True)
-            if refusal is not None:
-                return self._reject(command, refusal) if refusal else STALLED
-            if flags & FLAG_WRITE:
-                return self._reject(command, b"READONLY You can't write against a read only replica.")
-        elif flags & FLAG_WRITE:
-            if engine.write_refusal is not None:
-                return self._reject(command, engine.write_refusal)
-            if engine.cluster and self.first_key_index == 0:
-                refusal = route_keyless_write(engine, flags)
-                if refusal is not None:
-                    return self._reject(command, refusal)
-        # Skip this inside EXEC. Eviction ran before it, and a half-done transaction is worse than slightly exceeding the limit.
-        if engine.evictor.limit_bytes > 0 and not self.keyspace.replica_mode and not self.running_script_or_multi:
-            if exceeds(self.keyspace.used_bytes(), engine.evictor.limit_bytes):
-                if not engine.make_room() and flags & FLAG_DENYOOM:
-                    return self._reject(command, engine.evictor.refusal)
-        if self.subscriptions is not None and self.resp == 2 and not self.running_script_or_multi:
-            if command.name not in WHILE_SUBSCRIBED:
-                return self._reject(
-                    command,
-                    b"ERR Can't execute '%b': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed"
-                    b" in this context" % command.name.encode("ascii"),
-                )
-        # PING reveals no data. If it failed, liveness probes would restart the replica before its full sync could finish.
-        if engine.stale and not flags & FLAG_STALE and command.name != "ping":
-            return self._reject(command, NO_DATA)
-        if engine.loading and not flags & FLAG_LOADING:
-            return self._reject(command, b"LOADING Redis is loading the dataset in memory")
+        only_listens = (
+            self.subscriptions is not None and self.resp == 2 and not self.running_script_or_multi
+            and command.name not in WHILE_SUBSCRIBED
+        )
+        # A subscriber's error ranks above those about the state of the data.
+        refusal = cannot_serve(self, command, flags | FLAG_STALE | FLAG_LOADING if only_listens else flags, FROM_CLIENT)
+        if refusal is not None:
+            return self._reject(command, refusal) if refusal else STALLED
+        if only_listens:
+            return self._reject(
+                command,
+                b"ERR Can't execute '%b': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed"
+                b" in this context" % command.name.encode("ascii"),
+            )
         if self.monitors and flags & (FLAG_WRITE | FLAG_READONLY | FLAG_MAY_REPLICATE):
             return self._reject(command, b"ERR Replica can't interact with the keyspace")
         # Never pause inside EXEC. The transaction was admitted as a whole, and its reply has begun.
@@ -649,6 +615,8 @@ cdef class Session(Blocking):
                 if flags & FLAG_NO_MULTI:
                     return self._reject(command, b"ERR Command not allowed inside a transaction")
                 if self._queues():
+                    if engine.cluster and self.first_key_index > 0:
+                        self.transaction.note_slot(<int> self.first_key.slot)
                     self.transaction.queue(self.arguments(), flags)
                 if command.databases == DATABASES_SELECT:
                     self.transaction.note_select(self.argv[1], engine.usable_databases)

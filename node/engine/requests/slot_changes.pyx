@@ -16,6 +16,7 @@ from node.engine.data.items cimport is_note
 from node.engine.memory.buf cimport Buf, buf_append, buf_drop_front, buf_free
 from node.engine.memory.hashing cimport SLOT_COUNT, slot_of_span
 from node.engine.memory.span cimport Span, int64_to_bytes, span_bytes, span_is, span_of, span_to_int64
+from node.engine.requests.key_positions cimport KeyPositions, find_keys, listed_keys
 from node.engine.requests.registry cimport FLAG_PUBSUB, Command, Registry
 from node.engine.requests.resp cimport resp_bulk, resp_prefixed
 
@@ -127,6 +128,7 @@ cdef class SlotChanges:
         cdef int count = <int> (self._words.used_bytes // <Py_ssize_t> sizeof(Span))
         cdef void *found
         cdef Command command
+        cdef KeyPositions keys
         cdef int index
         cdef uint32_t slot
         if count == 0:
@@ -147,13 +149,8 @@ cdef class SlotChanges:
             command = command.children.get(span_bytes(words[1]).lower())
         if command is None or command.flags & FLAG_PUBSUB:
             return False
-        index = command.first_key
-        if index <= 0 and command.key_step < 0:  # the keys follow their count
-            index = 1 - command.key_step
-        elif index <= 0:
-            places = command.spec.key_positions([span_bytes(words[index]) for index in range(count)])
-            index = min(places, default=0)
-        if index <= 0 or index >= count:
+        index = keys.first if find_keys(command, words, count, &keys) else min(listed_keys(command, words, count), default=0)
+        if index == 0:
             return False
         slot = slot_of_span(words[index])
         return (self._chosen[slot >> 3] >> (slot & 7)) & 1

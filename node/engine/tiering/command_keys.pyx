@@ -5,15 +5,16 @@ costs one read.
 """
 
 from cpython.object cimport PyObject
-from libc.stdint cimport int64_t, uint64_t
+from libc.stdint cimport uint64_t
 
 from node.engine.data.contents cimport Contents, Element, contents_count, contents_next, contents_open
 from node.engine.data.keyspace cimport Key
 from node.engine.memory.buf cimport buf_append, buf_free
 from node.engine.memory.entry cimport TYPE_LIST, TYPE_SET, TYPE_ZSET, Entry, entry_type
-from node.engine.memory.span cimport span_bytes, span_is, span_of, span_to_int64
+from node.engine.memory.span cimport span_bytes, span_is, span_of
 from node.engine.memory.table cimport table_find, word_entry, word_is_cold
-from node.engine.requests.registry cimport FLAG_MOVABLEKEYS, FLAG_PUBSUB, FLAG_WRITE
+from node.engine.requests.key_positions cimport KeyPositions, find_keys, listed_keys
+from node.engine.requests.registry cimport FLAG_PUBSUB, FLAG_WRITE
 from node.engine.structures.database cimport Database
 
 cdef enum:
@@ -80,8 +81,8 @@ cdef int _add_pattern_keys(Buf *names, list kept, Entry *entry, const Span *argv
 
 cdef int _add_command(Buf *names, list kept, Session session, Command command, const Span *argv, int argc) except -1:
     cdef Entry *entry
-    cdef int index, first = command.first_key, last = command.last_key, step = max(command.key_step, 1)
-    cdef int64_t count = 0
+    cdef KeyPositions keys
+    cdef int index
     if command.children is not None:
         child = command.children.get(span_bytes(argv[1]).lower()) if argc > 1 else None
         return 0 if child is None else _add_command(names, kept, session, child, argv, argc)
@@ -91,22 +92,12 @@ cdef int _add_command(Buf *names, list kept, Session session, Command command, c
         entry = _sortable(session, argv[1])
         if entry != NULL:
             _add_pattern_keys(names, kept, entry, argv, argc)
-    if first <= 0 and command.key_step < 0:  # the keys follow their count
-        if argc <= -command.key_step or not span_to_int64(argv[-command.key_step], &count):
-            return 0
-        first = 1 - command.key_step
-        last = first - 1 + <int> min(max(count, <int64_t> 0), <int64_t> KEYS_MAX)
-    elif command.flags & FLAG_MOVABLEKEYS and argc <= KEYS_MAX:
-        for index in command.spec.key_positions([span_bytes(argv[index]) for index in range(argc)]):
-            if 0 < index < argc:
-                buf_append(names, &argv[index], sizeof(Span))
-        return 0
-    elif first <= 0:
-        return 0
-    last = min(last if last >= 0 else argc + last, argc - 1)
-    while first <= last and names.used_bytes < KEYS_MAX * <Py_ssize_t> sizeof(Span):
-        buf_append(names, &argv[first], sizeof(Span))
-        first += step
+    if not find_keys(command, argv, argc, &keys) and argc <= KEYS_MAX:
+        for index in listed_keys(command, argv, argc):
+            buf_append(names, &argv[index], sizeof(Span))
+    while keys.first <= keys.last and names.used_bytes < KEYS_MAX * <Py_ssize_t> sizeof(Span):
+        buf_append(names, &argv[keys.first], sizeof(Span))
+        keys.first += keys.step
     return 0
 
 

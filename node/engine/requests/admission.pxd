@@ -1,0 +1,68 @@
+# The admission of a request. Every protocol and route turns a request into a Call with a user, a row of the command table and
+# arguments, and then asks two questions:
+#
+#     forbids (authorization.pxd)    May this user do that? Login and ACL rules.
+#     cannot_serve                   Can this node do it now? Slot, role, memory and the state of its data.
+#
+# The order of the checks is Redis's, because clients see which error comes first. The function is inline, so a caller pays only for
+# the checks of its own origin.
+from libc.stdint cimport uint32_t
+
+from node.engine.data.evictable cimport exceeds
+from node.engine.requests.call cimport ROUTE_READONLY, Call
+from node.engine.requests.registry cimport FLAG_DENYOOM, FLAG_LOADING, FLAG_MOVABLEKEYS, FLAG_STALE, FLAG_WRITE, Command
+from node.engine.requests.authorization cimport no_data_error
+from node.engine.requests.routing cimport route_command, route_keyless_write
+
+cdef enum Origin:
+    FROM_CLIENT  # a request of any protocol, a command of its EXEC, or a delayed job
+    FROM_SCRIPT  # a command that a script calls
+    WOKEN  # a blocked command that runs again. It keeps its slot: Blocking.refusal ends the wait if that moves.
+
+
+# Returns the error, or None if the command may run. An empty result means that it must wait; only a client's request can.
+cdef inline bytes cannot_serve(Call call, Command command, uint32_t flags, Origin origin):
+    cdef bytes refusal
+    if origin == FROM_SCRIPT and flags & FLAG_WRITE and call.keyspace.replica_mode and call.engine.write_refusal is None:
+        return b"READONLY You can't write against a read only replica."
+    if origin != WOKEN and call.engine.cluster and (command.first_key > 0 or flags & FLAG_MOVABLEKEYS):
+        refusal = route_command(call, command, call.route_modes() & ~(ROUTE_READONLY if flags & FLAG_WRITE else 0))
+        if refusal is not None:
+            return _misrouted(call, refusal, origin)
+    if call.engine.read_only:
+        refusal = call.redirection(flags, True) if origin == FROM_CLIENT else None
+        if refusal is not None:
+            return refusal
+        if flags & FLAG_WRITE:
+            return b"READONLY You can't write against a read only replica."
+    elif flags & FLAG_WRITE:
+        if call.engine.write_refusal is not None:
+            return call.engine.write_refusal
+        if origin != WOKEN and call.engine.cluster and call.first_key_index == 0:
+            refusal = route_keyless_write(call.engine, flags)
+            if refusal is not None:
+                return refusal
+    if origin == WOKEN:
+        return None
+    # Skip this inside EXEC and scripts. Eviction ran before them, and half of their work is worse than slightly exceeding the limit.
+    if call.engine.evictor.limit_bytes > 0 and not call.keyspace.replica_mode and not call.running_script_or_multi:
+        if exceeds(call.keyspace.used_bytes(), call.engine.evictor.limit_bytes):
+            if not call.engine.make_room() and flags & FLAG_DENYOOM:
+                return call.engine.evictor.refusal
+    # PING reveals no data. If it failed, liveness probes would restart the replica before its full sync could finish.
+    if call.engine.stale and not flags & FLAG_STALE and command.name != "ping":
+        return no_data_error()
+    if origin == FROM_CLIENT and call.engine.loading and not flags & FLAG_LOADING:
+        return b"LOADING Redis is loading the dataset in memory"
+    return None
+
+
+# A script or a transaction that has begun can neither wait nor go to another node.
+cdef inline bytes _misrouted(Call call, bytes refusal, Origin origin):
+    if origin == FROM_SCRIPT:
+        if refusal.startswith(b"CLUSTERDOWN") and refusal != b"CLUSTERDOWN Hash slot not served":
+            return b"ERR Script attempted to execute a command while the cluster is down"
+        return b"ERR Script attempted to access a non local key in a cluster node"
+    if not refusal and call.running_script_or_multi:
+        return b"TRYAGAIN This script wants a key of a slot that is being given to another shard"
+    return refusal
