@@ -241,11 +241,11 @@ cdef bint _read_tag_meta(Session s, const Beside *beside, int flags, int64_t *ex
 
 # Releases the client's lease, and returns whether it was still valid. The value gets the tag version from the lease's start.
 cdef bint _has_lease(Session s, const Beside *beside, bint inherits_from_nothing, TagMetadata *tag_meta) except -1:
-    cdef Lease lease = leases_of(s.engine).give_back(
-        s.database, span_bytes(s.argv[1]), span_bytes(s.argv[beside.lease_index])
-    )
+    cdef bytes name = span_bytes(s.argv[1])
+    cdef Lease lease = leases_of(s.engine).held.get((s.database, name))
     # If the old value has gone, so have the TTL and the tags that KEEPTTL was to keep. One of those tags may be the reason.
-    if lease is None or (inherits_from_nothing and any(lease.watch.places.values())):
+    cdef bint lost_old_value = inherits_from_nothing and lease is not None and any(lease.watch.places.values())
+    if leases_of(s.engine).give_back(s.database, name, span_bytes(s.argv[beside.lease_index])) is None or lost_old_value:
         return False
     tag_meta.version = lease.version
     return True

@@ -17,16 +17,17 @@ from libc.stdint cimport INT64_MAX, int64_t, uint32_t, uint64_t
 from node.engine.data.evictable cimport exceeds
 from node.engine.memory.alloc cimport Heap
 from node.engine.memory.entry cimport Entry, entry_expiry_ms, entry_key, entry_recency, entry_set_recency
+from node.engine.memory.hashing cimport hash_span
 from node.engine.structures.recency cimport (
     HEAT_CLOCK,
     HEAT_FREQUENCY,
     HEAT_QUEUE,
     HEAT_TURNOVER,
     QUEUE_MAIN,
+    QUEUE_TICKS,
     QUEUE_USE,
     QUEUE_USES,
     Heat,
-    heat_age,
     heat_change,
     heat_end,
     heat_frequency,
@@ -96,10 +97,11 @@ cdef class Evictor:
     def load_limit_bytes(self):
         """The used memory above which data that is being loaded counts as too much; 0: no limit.
 
-        While a tier has room, values may wait in RAM for the disk."""
-        if self.keyspace.tier is None or not self.keyspace.tier.has_room():
-            return self.limit_bytes
-        return self.limit_bytes + self.limit_bytes // 4
+        While a tier has room, values may wait in RAM for the disk. A full cache stands a little above its limit, and its own backup
+        must fit. Eviction takes the excess afterwards."""
+        if self.keyspace.tier is not None and self.keyspace.tier.has_room():
+            return self.limit_bytes + self.limit_bytes // 4
+        return self.limit_bytes + (self.limit_bytes // 16 if self.evicts else 0)
 
     def _choose_limit(self):
         cdef bint by_ceiling = self.ceiling_bytes > 0 and not 0 < self.maxmemory_bytes <= self.ceiling_bytes
@@ -284,16 +286,13 @@ cdef inline int _take_sample(Keyspace keyspace, KeySampler sampler) except -1:
 # Returns the index of the oldest sampled entry in the queue whose turn it is, or -1 if there is none.
 cdef int _first_in_queue(const Heat *heat, bint small_turn, const Sampled *found, int count) noexcept:
     cdef int index, best = -1
-    cdef uint32_t age, oldest = 0
-    cdef Entry *entry
+    cdef uint32_t bits, age, oldest = 0
     for index in range(count):
-        entry = word_entry(found[index].word)
-        if (entry_recency(entry) & QUEUE_MAIN != 0) == small_turn:
-            continue
-        age = heat_age(heat, entry)
-        if best < 0 or age > oldest:
-            oldest = age
-            best = index
+        bits = entry_recency(word_entry(found[index].word))
+        # One more than heat_age, or 0 in the other queue. A branch on the queue could not be predicted.
+        age = (((heat.tick - bits) & QUEUE_TICKS) + 1) * ((bits & QUEUE_MAIN != 0) != small_turn)
+        best = index if age > oldest else best
+        oldest = max(age, oldest)
     if best < 0 and not small_turn:
         # All sampled entries are marked as small, yet few are counted, so the marks come from another policy. Take them in
         # any order. Survivors get a correct mark at their next promotion.
@@ -325,7 +324,7 @@ cdef int _drop(Evictor evictor, const Sampled *victim) except -1:
     cdef Keyspace keyspace = evictor.keyspace
     cdef Entry *entry = word_entry(victim.word)
     cdef Database *database = keyspace.databases[victim.place]
-    cdef Key key = keyspace.locate(entry_key(entry))
+    cdef Key key = Key(entry_key(entry), hash_span(&keyspace.store.hash_key, entry_key(entry)), victim.slot)
     cdef uint64_t *word = table_find(&database.table[key.slot], key.hash, key.name)
     if word == NULL:
         raise RuntimeError(f"slot {key.slot}: a sampled entry is not in its table")

@@ -12,11 +12,13 @@ cdef struct Hand:
     int place  # in Keyspace.databases
     uint32_t slot
     uint32_t position  # of the segment, as for table_segment_at
-    uint32_t index  # of the next word in the segment, eight to a bucket
+    uint32_t bucket
+    uint64_t ways  # a mask of the bucket's ways that it has not passed
 
 cdef struct Sampled:
     uint64_t word  # the entry's word in its table
     int place
+    uint32_t slot
 
 
 @cython.final

@@ -19,15 +19,19 @@ Rejected: neighbouring buckets from a random slot. A shard owns only some slots,
 
 cimport cython
 
-from node.engine.memory.hashing cimport SLOT_COUNT
 from node.engine.memory.entry cimport entry_key
+from node.engine.memory.hashing cimport SLOT_COUNT
 from node.engine.memory.span cimport span_bytes
-from node.engine.memory.table cimport DIRECTORY, Segment, Table, __builtin_prefetch, table_segment_at, word_entry
+from node.engine.memory.table cimport (
+    DIRECTORY, Segment, Table, __builtin_ctzll, __builtin_prefetch, match_tag, table_segment_at, word_entry, word_has_expiry,
+)
 from node.engine.structures.database cimport GROUP_SLOTS, Database
 
 cdef enum:
-    BUCKET_WORDS = 8  # the first is the control word
     DRIFT_PARTS = 8  # a lap ends early when the number of keys has changed by this part, because the hands are uneven then
+
+cdef extern from *:
+    const uint64_t ALL_WAYS "0x0080808080808080ULL"  # as match_tag marks them
 
 
 cdef inline int64_t _in_database(const Database *database, bint expiring_only) noexcept:
@@ -49,25 +53,35 @@ cdef inline Segment *_segment_of(Table *table, const Hand *hand, uint32_t *follo
 
 # Returns the word of the hand's next key in this segment, and moves the hand past it. 0: there is none.
 cdef inline uint64_t _next_in_segment(const Segment *segment, Hand *hand, bint expiring_only) noexcept:
-    cdef const uint64_t *words = <const uint64_t *> segment.line
-    cdef uint64_t wanted_bits = 1 if expiring_only else ~<uint64_t> 0  # a free word is 0
-    cdef uint32_t index = hand.index, end = BUCKET_WORDS * <uint32_t> segment.bucket_count
-    if end == 0:  # `line` is the word of the only entry
-        hand.index = 1
-        return <uint64_t> words if index == 0 and <uint64_t> words & wanted_bits else 0
+    cdef uint32_t bucket = hand.bucket
+    cdef uint64_t ways = hand.ways, word
+    if segment.bucket_count == 0:  # `line` is the word of the only entry, or 0
+        word = <uint64_t> segment.line if ways == ALL_WAYS else 0
+        hand.ways = 0
+        return word if not expiring_only or word_has_expiry(word) else 0
     if expiring_only and segment.next_expiry_ms == 0:
         return 0
-    while index < end:
-        if words[index] & wanted_bits and index % BUCKET_WORDS != 0:
-            hand.index = index + 1
-            __builtin_prefetch(&words[index + BUCKET_WORDS])
-            return words[index]
-        index += 1
+    while bucket < segment.bucket_count:
+        ways &= ~match_tag(segment.line[bucket].control, 0)
+        while ways != 0:
+            word = segment.line[bucket].word[__builtin_ctzll(ways) >> 3]
+            ways &= ways - 1
+            if not expiring_only or word_has_expiry(word):
+                hand.bucket, hand.ways = bucket, ways
+                __builtin_prefetch(&segment.line[bucket + 1])
+                return word
+        bucket += 1
+        ways = ALL_WAYS
     return 0
 
 
+cdef inline void _enter(Hand *hand, uint32_t slot, uint32_t position) noexcept:
+    hand.slot, hand.position, hand.bucket, hand.ways = slot, position, 0, ALL_WAYS
+
+
 cdef inline void _enter_next_place(KeySampler sampler, Hand *hand) noexcept:
-    hand[0] = Hand(hand.place + 1 if hand.place + 1 < sampler._end_place else sampler._first_place, 0, 0, 0)
+    hand.place = hand.place + 1 if hand.place + 1 < sampler._end_place else sampler._first_place
+    _enter(hand, 0, 0)
 
 
 # Moves the hand to the next slot with keys, or else to the next database.
@@ -75,46 +89,54 @@ cdef inline void _enter_next_slot(KeySampler sampler, const Database *database, 
     cdef uint32_t slot = hand.slot + 1
     while slot < SLOT_COUNT:
         if _in_slot(database, slot, expiring_only) > 0:
-            hand.slot, hand.position, hand.index = slot, 0, 0
+            _enter(hand, slot, 0)
+            __builtin_prefetch(database.table[slot].root.line)
             return
         slot = (slot | (GROUP_SLOTS - 1) if _in_group(database, slot, expiring_only) == 0 else slot) + 1
     _enter_next_place(sampler, hand)
 
 
-# Returns the word of the hand's next key, and moves the hand past it. There must be a key.
-cdef inline uint64_t _next(KeySampler sampler, Hand *hand, bint expiring_only) noexcept:
+# Takes the hand's next key, and moves the hand past it. There must be a key.
+cdef inline void _next(KeySampler sampler, Database **databases, Hand *hand, bint expiring_only, Sampled *into) noexcept:
     cdef Database *database
+    cdef Table *table
     cdef Segment *segment
-    cdef uint32_t following, index
+    cdef uint32_t following, bucket
     cdef uint64_t word
     while True:
-        database = sampler._keyspace.databases[hand.place]
+        database = databases[hand.place]
         if _in_database(database, expiring_only) == 0:
             _enter_next_place(sampler, hand)
             continue
-        segment = _segment_of(&database.table[hand.slot], hand, &following)
-        index = hand.index
+        table = &database.table[hand.slot]
+        segment = _segment_of(table, hand, &following)
+        bucket = hand.bucket
         word = _next_in_segment(segment, hand, expiring_only)
         if expiring_only:  # otherwise nearly every bucket has a key
-            sampler.searched_buckets += (hand.index - index) // BUCKET_WORDS if word != 0 else segment.bucket_count
-        if word != 0:
-            return word
+            sampler.searched_buckets += hand.bucket - bucket if word != 0 else segment.bucket_count
+        into.word, into.place, into.slot = word, hand.place, hand.slot
+        # A small shard has one bucket or none in most slots. Leaving it at once saves the next call a round.
+        if word != 0 and (hand.ways != 0 or hand.bucket + 1 < segment.bucket_count or following != 0):
+            return
         if following != 0:
-            hand.position, hand.index = following, 0
+            _enter(hand, hand.slot, following)
         else:
             _enter_next_slot(sampler, database, hand, expiring_only)
+        if word != 0:
+            return
 
 
 # Moves the hand past `count` keys. It passes databases, groups, slots and segments by their counters. There must be a key.
 cdef void _skip(KeySampler sampler, Hand *hand, double count) noexcept:
-    cdef bint expiring_only = sampler._expiring_only, at_start
+    cdef bint expiring_only = sampler._expiring_only, at_segment, at_start
     cdef Database *database
     cdef Segment *segment
     cdef uint32_t following, in_slot
     cdef double in_segment
     while count >= 1:
         database = sampler._keyspace.databases[hand.place]
-        at_start = hand.position == 0 and hand.index == 0
+        at_segment = hand.bucket == 0 and hand.ways == ALL_WAYS
+        at_start = at_segment and hand.position == 0
         if database == NULL or hand.slot == SLOT_COUNT:
             _enter_next_place(sampler, hand)
             continue
@@ -134,22 +156,21 @@ cdef void _skip(KeySampler sampler, Hand *hand, double count) noexcept:
         segment = _segment_of(&database.table[hand.slot], hand, &following)
         # A segment does not count its expiries. The hash spreads them evenly, so it has its share of the slot's.
         in_segment = <double> segment.count * in_slot / database.table[hand.slot].root.count
-        if hand.index == 0 and in_segment <= count:
+        if at_segment and in_segment <= count:
             count -= in_segment
         else:
             while _next_in_segment(segment, hand, expiring_only) != 0:
                 count -= 1
                 if count < 1:
                     return
-        hand.position, hand.index = following, 0
-        hand.slot += following == 0
+        _enter(hand, hand.slot + (following == 0), following)
     if hand.slot == SLOT_COUNT:
         _enter_next_place(sampler, hand)
 
 
 cdef void _begin_lap(KeySampler sampler, int hand_count) noexcept:
     cdef int64_t total = sampler.key_count
-    cdef Hand hand = Hand(sampler._first_place, 0, 0, 0)
+    cdef Hand hand = Hand(sampler._first_place, 0, 0, 0, ALL_WAYS)
     cdef int index
     sampler._random_state = sampler._random_state * 6364136223846793005ULL + 1442695040888963407ULL  # Knuth's MMIX
     _skip(sampler, &hand, <double> ((sampler._random_state >> 24) % <uint64_t> total))
@@ -201,9 +222,10 @@ cdef class KeySampler:
         self._lap_left -= count
         hand = &self._hands[first % <uint32_t> count]
         for index in range(count):
-            # The constants let the compiler make one loop for each case.
-            self.found[index].word = _next(self, hand, True) if expiring_only else _next(self, hand, False)
-            self.found[index].place = hand.place
+            if expiring_only:  # with constants, the compiler makes a loop for each case
+                _next(self, databases, hand, True, &self.found[index])
+            else:
+                _next(self, databases, hand, False, &self.found[index])
             hand = hand + 1 if hand + 1 < &self._hands[count] else &self._hands[0]
         return count
 

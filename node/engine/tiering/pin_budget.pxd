@@ -15,6 +15,7 @@ cdef class PinBudget:
     cdef int64_t _seen_count
     cdef int64_t _movable_bytes
     cdef int64_t _began_ms
+    cdef int64_t _stepped_ms
     # The outcome of the last measurement.
     cdef int64_t _limit_bytes
     cdef int64_t _valid_until_ms

@@ -19,6 +19,7 @@ cdef enum:
     HAND_COUNT = 16
     SAMPLES_PER_STEP = 128
     VALID_MS_MIN = 1000
+    PAUSE_MS_MAX = 5000  # between two steps of one measurement
     RESTS = 10  # a measurement holds this many times as long as it took
 
 
@@ -47,10 +48,11 @@ cdef class PinBudget:
         cdef Keyspace keyspace = self._keyspace
         cdef KeySampler sampler = self._sampler
         cdef int index, count, _step
-        if sampler is None:
+        if sampler is None or monotonic_ms() - self._stepped_ms > PAUSE_MS_MAX:  # or its index was dropped meanwhile
             sampler = self._sampler = KeySampler(keyspace, 0, 2 * keyspace.database_count, False, HAND_COUNT)
             self._seen_count = self._movable_bytes = 0
             self._began_ms = monotonic_ms()
+        self._stepped_ms = monotonic_ms()
         for _step in range(SAMPLES_PER_STEP):
             count = sampler.take(0)
             for index in range(min(<int64_t> count, sampler.key_count - self._seen_count)):
