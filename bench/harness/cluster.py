@@ -12,11 +12,13 @@ from client.ports import free_ports
 from deploy.local.spawn import child_environment, grapevine_argv
 
 START_S: Final = 120.0
-MEMBERS: Final = 6
+MEMBERS: Final = 6  # of the default shape
 
 
 @contextmanager
-def grapevine_cluster(directory: Path, settings: Sequence[str] = ()) -> Iterator[tuple[int, float]]:
+def grapevine_cluster(
+    directory: Path, settings: Sequence[str] = (), *, shards: int = 3, replicas: int = 1
+) -> Iterator[tuple[int, float]]:
     """The port of its first node and how many seconds `grapevine up` took; ended with the block.
 
     Args:
@@ -24,9 +26,10 @@ def grapevine_cluster(directory: Path, settings: Sequence[str] = ()) -> Iterator
     Raises:
         ServerFailed: it does not come up; the text is what the launcher says.
     """
-    ports = free_ports(MEMBERS + 1)  # the last is the router's
+    ports = free_ports(shards * (1 + replicas) + 1)  # the last is the router's
     first, router = ports[0], ports[-1]
     words = ["up", "--detach", "--port", str(first), "--router-port", str(router), "--dir", str(directory)]
+    words += ["--shards", str(shards), "--replicas", str(replicas)]
     words += [word for setting in settings for word in ("--set", setting)]
     began = time.monotonic()
     try:

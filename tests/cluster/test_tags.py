@@ -2,11 +2,18 @@
 
 from __future__ import annotations
 
+from contextlib import ExitStack
+from pathlib import Path
+
 import pytest
+from redis import Redis, RedisError
 from redis.cluster import RedisCluster
 
+from bench.harness.servers import grapevine_kind, running
+from bench.slot_migration import in_cluster
 from chaos.faults.processes import freeze, prove, thaw
 from client.topology import Address
+from gossip.slots import slot_of
 from tests.cluster.local import LocalCluster
 from tests.support.waiting import wait_until
 
@@ -60,3 +67,34 @@ def test_a_primary_that_stood_still_meanwhile(cluster: LocalCluster) -> None:
             "their memory is free",
             within_s=20,
         )
+
+
+def test_a_shard_that_imports_its_first_slot_is_told(tmp_path: Path) -> None:
+    def accepted(client: Redis, *words: object) -> None:
+        def is_accepted() -> bool:
+            try:
+                client.execute_command(*words)
+            except RedisError:
+                return False
+            return True
+
+        wait_until(is_accepted, str(words))
+
+    with ExitStack() as stack:
+        kind = in_cluster(grapevine_kind())
+        ports = [stack.enter_context(running(kind, tmp_path / name)).port for name in "ab"]
+        source, target = (
+            stack.enter_context(Redis(port=port, single_connection_client=True)) for port in ports
+        )
+        accepted(source, "CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+        accepted(target, "CLUSTER", "MEET", "127.0.0.1", ports[0])
+        accepted(source, "SET", "page", "old", "TAGS", 1, "t")
+        source_id, target_id = (each.execute_command("CLUSTER", "MYID") for each in (source, target))
+        accepted(target, "CLUSTER", "SETSLOT", slot_of(b"page"), "IMPORTING", source_id)
+        accepted(source, "CLUSTER", "SETSLOT", slot_of(b"page"), "MIGRATING", target_id)
+        accepted(source, "MIGRATE", "127.0.0.1", ports[1], "page", 0, 30_000)
+        target.execute_command("ASKING")
+        assert target.get("page") == b"old"
+        assert source.execute_command("INVALIDATE", "GONE", "t") == b"OK"
+        target.execute_command("ASKING")
+        assert target.get("page") is None

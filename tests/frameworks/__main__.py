@@ -22,10 +22,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from redis import Redis
-from redis.cluster import RedisCluster
-
-from tests.frameworks.servers import MODES, serving
+from tests.frameworks.servers import MODES, empty, serving
 
 HERE: Final = Path(__file__).resolve().parent
 INSTALLED: Final = HERE.parent.parent / ".frameworks"
@@ -167,24 +164,16 @@ def prepare(name: str) -> Path | None:
     return place
 
 
-def empty(mode: str, port: int) -> None:
-    """No job finds what another one left."""
-    if mode.startswith("memcached") or mode == "secure":
-        return
-    kind = RedisCluster if mode == "cluster" else Redis
-    with kind(host="127.0.0.1", port=port) as client:
-        client.flushall()
-        client.function_flush()
-
-
 def run(job: Job, place: Path, mode: str, port: int) -> str:
     """How it went, in a word or two; what a job that failed had to say is shown."""
     words = [part.replace("{}", str(place)) for part in LANGUAGES[job.language].run]
+    is_full, mode = mode.startswith("full-"), mode.removeprefix("full-")
     environment = {
         **os.environ,
         "REDIS_PORT": str(port),
         "MEMCACHED_PORT": str(port),
         "REDIS_MODE": {"cluster": "cluster", "memcached-peer": "peer"}.get(mode, "single"),
+        "REDIS_FULL": "yes" if is_full else "no",  # ballast counts in DBSIZE
         "REDIS_PROXY": "yes" if mode == "proxy" else "no",
         "REDIS_DATABASE": "1" if mode == "proxy" else "0",  # there any keys go together
         "LANGSMITH_TRACING": "false",
@@ -221,25 +210,26 @@ def main(arguments: Sequence[str] | None = None) -> int:
     unknown = set(options.names) - set(JOBS)
     if unknown:
         parser.error(f"no such job: {', '.join(sorted(unknown))}")
-    modes = options.on or MODES[:7]
+    modes = options.on or MODES[:-2]
     jobs = {name: job for name, job in JOBS.items() if not options.names or name in options.names}
     places = {name: prepare(name) for name in dict.fromkeys(job.language for job in jobs.values())}
     results = {name: dict.fromkeys(modes, "-") for name in jobs}
     for mode in modes:
+        kind = mode.removeprefix("full-")
         with serving(mode) as port:
             for name, job in jobs.items():
                 place = places[job.language]
                 if place is None:
                     results[name][mode] = "missing"
-                elif mode == "cluster" and job.lacks_cluster_client:
+                elif kind == "cluster" and job.lacks_cluster_client:
                     results[name][mode] = "no client"
-                elif job.runs(mode):
+                elif job.runs(kind):
                     empty(mode, port)
                     results[name][mode] = run(job, place, mode, port)
                     print(f"{name} ({mode}): {results[name][mode]}", flush=True)
-    print(f"\n{'':<24}" + "".join(f"{mode:<12}" for mode in modes))
+    print(f"\n{'':<24}" + "".join(f"{mode:<14}" for mode in modes))
     for name, row in results.items():
-        print(f"{name:<24}" + "".join(f"{row[mode]:<12}" for mode in modes))
+        print(f"{name:<24}" + "".join(f"{row[mode]:<14}" for mode in modes))
     return any(word in ("FAILED", "TOO LONG") for row in results.values() for word in row.values())
 
 

@@ -4,6 +4,7 @@ single     a stand-alone node
 group      a primary and its replica without cluster mode, behind the router's port that leads to the primary
 cluster    3 shards with a replica each, in two zones and with two databases
 proxy      the same behind a router that passes requests on, as one server
+full-cluster, full-proxy  those two at maxmemory, with ballast that is evicted while a job runs
 memcached  a stand-alone node, at its port for memcached clients
 memcached-cluster  two cores for one cache, as grapevine up --engine memcached --threads 2 starts them
 secure     3 shards that speak TLS and ask for a password: SSL_CERT_FILE, REDISCLI_AUTH
@@ -20,6 +21,9 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Final
 
+from redis import Redis
+from redis.cluster import RedisCluster
+
 from client.ports import free_ports
 from tests.cluster.group import running_group
 from tests.cluster.local import grapevine, running_cluster, threaded_cache
@@ -28,8 +32,31 @@ from tests.support.oracle import NodeServer, RedisServer
 
 MODES: Final = (
     *("single", "group", "cluster", "proxy", "memcached", "memcached-cluster", "secure"),
+    *("full-cluster", "full-proxy"),
     *("peer", "memcached-peer"),
 )
+
+
+FULL_BYTES: Final = 4 << 20
+# The ballast is older than the keys of a job, so LRU evicts only ballast.
+FULL: Final = (f"maxmemory={FULL_BYTES}", "maxmemory-policy=allkeys-lru", "maxmemory-samples=64")
+
+
+def empty(mode: str, port: int) -> None:
+    """Removes what another job has left. A full cluster then gets new ballast."""
+    if mode.startswith("memcached") or mode == "secure":
+        return
+    kind = RedisCluster if mode.endswith("cluster") else Redis
+    with kind(host="127.0.0.1", port=port) as client:
+        client.flushall()
+        client.function_flush()
+        if mode.startswith("full"):
+            count = 4 * FULL_BYTES // 8_000  # for three shards
+            pipeline = client.pipeline(transaction=False)
+            for number in range(count):
+                pipeline.set(f"ballast:{number}", b"v" * 8_000)
+            pipeline.execute()
+            assert client.exists(*(f"ballast:{number}" for number in range(100))) < 50, "nothing was evicted"
 
 
 @contextmanager
@@ -53,6 +80,7 @@ def _secure(directory: Path) -> Iterator[int]:
 @contextmanager
 def serving(mode: str) -> Iterator[int]:
     """A server of that kind; the port that clients are told."""
+    full, mode = FULL * mode.startswith("full-"), mode.removeprefix("full-")
     with ExitStack() as stack:
         if mode == "single":
             yield stack.enter_context(NodeServer()).port
@@ -69,11 +97,11 @@ def serving(mode: str) -> Iterator[int]:
             elif mode == "memcached-cluster":
                 yield stack.enter_context(threaded_cache(directory, 2))
             elif mode == "proxy":
-                carries = running_cluster(directory, settings=("router-mode=proxy",), secured=False)
+                carries = running_cluster(directory, settings=("router-mode=proxy", *full), secured=False)
                 yield stack.enter_context(carries).router_port
             elif mode == "cluster":
                 cluster = running_cluster(
-                    directory, settings=("cluster-databases=2",), zones=("a", "b"), secured=False
+                    directory, settings=("cluster-databases=2", *full), zones=("a", "b"), secured=False
                 )
                 yield stack.enter_context(cluster).port
             else:

@@ -7,12 +7,14 @@ from redis import Redis
 from redis.cluster import RedisCluster
 
 from tests.frameworks.python.redis_py import JOBS
-from tests.frameworks.servers import serving
+from tests.frameworks.servers import empty, serving
 
 pytestmark = pytest.mark.slow
 
 
-@pytest.fixture(scope="module", params=["single", "cluster"])
+@pytest.fixture(
+    scope="module", params=["single", "cluster", pytest.param("full-cluster", marks=pytest.mark.long)]
+)
 def place(request: pytest.FixtureRequest) -> Iterator[tuple[str, int]]:
     with serving(request.param) as port:
         yield request.param, port
@@ -22,7 +24,7 @@ def place(request: pytest.FixtureRequest) -> Iterator[tuple[str, int]]:
 @pytest.mark.parametrize("job", JOBS)
 def test_what_frameworks_stand_on(place: tuple[str, int], job, protocol: int) -> None:
     mode, port = place
-    kind = RedisCluster if mode == "cluster" else Redis
+    kind = RedisCluster if mode.endswith("cluster") else Redis
+    empty(mode, port)
     with kind(host="127.0.0.1", port=port, protocol=protocol) as client:
-        client.flushall()
         job(client)

@@ -337,6 +337,7 @@ class Ours:
             self.rows(),
             cluster=self.config.flag("cluster-enabled"),
             databases=self.config.integer("databases"),
+            cluster_databases=self.config.integer("cluster-databases"),
             hash_key=hash_key or secrets.token_bytes(16),
             clock_ms=self.clock_us() // 1000,
             on_error=self._keep_error,

@@ -4,13 +4,21 @@ left."""
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import pytest
 
 from client.node_view import NodeView
 from client.topology import Address, NodeLine
-from deploy.local.reshaping import ScaleStep, dead_nodes, foresee, missed_replicas, next_step, nodes_of
+from deploy.local.reshaping import (
+    ScaleStep,
+    dead_nodes,
+    foresee,
+    missed_replicas,
+    next_step,
+    nodes_of,
+    shortages,
+)
 from gossip.shape import Shape
 from gossip.slots import SLOT_COUNT, slot_ranges
 
@@ -169,3 +177,29 @@ def test_slots_do_not_move_to_a_shard_that_misses_a_replica(dead: int, shape: Sh
     views = model.views()
     _, moves = foresee(nodes_of(views, {}), shape)
     assert missed_replicas(views.values(), moves, shape.replicas) == [f"h:{dead}"] * missed
+
+
+@pytest.mark.parametrize(
+    ("used_mb", "policy", "shards", "said"),
+    [
+        (9, "allkeys-lru", 1, ""),
+        (15, "allkeys-lru", 1, "about 30.0 MB do not fit into the 20.0 MB of h:1, so it will evict about 10"),
+        (15, "noeviction", 1, "so it will refuse slots"),
+        (20, "allkeys-lru", 3, ""),
+    ],
+)
+def test_a_shard_that_would_overflow_is_named(used_mb: int, policy: str, shards: int, said: str) -> None:
+    model = Model({1: None, 2: None}, {1: set(range(8192)), 2: set(range(8192, SLOT_COUNT))})
+    facts = {"data_bytes": used_mb << 20, "data_bytes_max": 20 << 20, "info": {"maxmemory_policy": policy}}
+    views = {port: replace(model.view(port), **facts) for port in (1, 2)}
+    nodes, moves = foresee(nodes_of(views, {}), Shape(shards, 0))
+    found = shortages(nodes, moves, views.values(), [1.0] * SLOT_COUNT)
+    assert [said in each for each in found] == [True] * bool(said)
+
+
+def test_large_slots_count_by_their_size() -> None:
+    model = Model({1: None, 2: None}, {1: set(range(8192)), 2: set(range(8192, SLOT_COUNT))})
+    views = {port: replace(model.view(port), data_bytes=15 << 20, data_bytes_max=20 << 20) for port in (1, 2)}
+    nodes, moves = foresee(nodes_of(views, {}), Shape(3, 0))
+    moving = {move.slots[0] for move in moves}
+    assert shortages(nodes, moves, views.values(), [1e9 if at in moving else 1.0 for at in range(SLOT_COUNT)])

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 
+from node.engine.data.evictor import POLICIES
 from node.engine.scripts.scripts import scripts_in
 from tests.support.oracle import Ours
 
@@ -39,3 +42,38 @@ def test_a_small_script_does_not_wait_for_the_garbage_of_another(ours: Ours) -> 
     assert b"not enough memory" in ours.call(b"FUNCTION", b"LOAD", b"#!lua name=big\n" + RUNAWAYS[1])
     assert ours.value(b"EVAL", b"return 1", b"0") == 1
     assert scripts.used_bytes > LIMIT_BYTES * 0.9
+
+
+@pytest.mark.parametrize("kept_count", [0, 20_000])
+@pytest.mark.parametrize("value_bytes", [20_000, 600_000])
+def test_garbage_alone_ends_no_script(ours: Ours, kept_count: int, value_bytes: int) -> None:
+    scripts_in(ours.engine).memory_limit_bytes = LIMIT_BYTES
+    ours.call(b"SET", b"blob", random.Random(1).randbytes(value_bytes + 300))
+    body = b"""local kept = {}
+        for i = 1, ARGV[1] do kept[i] = 'id' .. i end
+        for i = 1, 300 do redis.call('HSET', 'done', i, #redis.call('GETRANGE', 'blob', i, i + ARGV[2])) end
+        return redis.call('HLEN', 'done')"""
+    assert ours.value(b"EVAL", body, b"0", b"%d" % kept_count, b"%d" % value_bytes) == 300
+
+
+INCR = b"return redis.call('INCR', 'n')"
+LIBRARY = b"#!lua name=lib\nredis.register_function('incr', function() %b end)" % INCR
+
+
+@pytest.mark.parametrize("policy", POLICIES)
+@pytest.mark.parametrize("ttl", [(), (b"EX", b"999")])
+def test_a_script_gets_oom_exactly_when_a_plain_write_does(ours: Ours, policy: str, ttl) -> None:
+    ours.call(b"FUNCTION", b"LOAD", b"REPLACE", LIBRARY)
+    ours.pipeline([[b"SET", b"%d" % number, b"v" * 100, *ttl] for number in range(3_000)])
+    ours.engine.evictor.set_policy(policy)
+    ours.engine.evictor.set_limit(100_000)  # eviction takes many commands to catch up
+    is_stuck = policy == "noeviction" or (policy.startswith("volatile") and not ttl)
+    for commands in (
+        [[b"INCR", b"n"]],
+        [[b"EVAL", INCR, b"0"]],
+        [[b"EVAL", b"#!lua\n" + INCR, b"0"]],
+        [[b"FCALL", b"incr", b"0"]],
+        [[b"MULTI"], [b"EVAL", INCR, b"0"], [b"EXEC"]],
+    ):
+        assert (b"OOM" in b"".join(ours.pipeline(commands))) == is_stuck, commands
+    assert ours.engine.keyspace.memory()["used_bytes"] > 100_000

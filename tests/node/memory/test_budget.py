@@ -101,3 +101,15 @@ def test_no_single_limit_lets_the_process_pass_the_whole(usage, has_maxmemory):
 def test_clients_leave_room_for_a_copy_of_their_buffers():
     usage = Usage(keys=200 * MB, clients=SHARE + 148 * MB)  # 100 MB are free
     assert Budget(LIMIT, has_maxmemory=True).next_step(usage, []) == (Step.CLOSE_CLIENTS, 24 * MB)
+
+
+def test_a_little_waste_at_the_ceiling_costs_neither_a_compaction_nor_keys():
+    budget = Budget(LIMIT, has_maxmemory=True)
+    usage = Usage(keys=470 * MB, fragmentation=10 * MB)
+    budget.tidied(usage)
+    usage = replace(usage, fragmentation=12 * MB)
+    assert budget.next_step(usage, [Step.RETURN_PAGES]) is None
+    assert budget.limits(usage).data == 470 * MB
+    assert budget.next_step(replace(usage, fragmentation=15 * MB), [Step.RETURN_PAGES])[0] is Step.COMPACT
+    with_clients = Usage(keys=436 * MB, fragmentation=12 * MB, clients=SHARE + 2 * MB)
+    assert budget.next_step(with_clients, [Step.RETURN_PAGES])[0] is Step.COMPACT

@@ -74,7 +74,7 @@ public final class LettuceJob {
         if (!LettuceFutures.awaitAll(Duration.ofSeconds(20), futures.toArray(new RedisFuture[0]))) throw new AssertionError("too long");
         Check.same("value 999", commands.get("key:999"));
         Check.same(3, commands.mget("key:1", "key:2", "nothing").size());
-        Check.same(1003L, commands.dbsize() + 2);
+        if (!"yes".equals(System.getenv("REDIS_FULL"))) Check.same(1003L, commands.dbsize() + 2);
         String digest = commands.scriptLoad("return {KEYS[1], ARGV[1]}");
         List<Object> reply = commands.evalsha(digest, ScriptOutputType.MULTI, new String[] {"{l}a"}, "x");
         Check.same(List.of("{l}a", "x"), reply);
