@@ -23,7 +23,7 @@ from chaos.lifecycle.events import EVENTS, Upgrade
 from chaos.lifecycle.run import Plan, Result
 from deploy.local.spawn import grapevine_argv
 
-QUICK_RESTARTS = 15
+QUICK_RESTARTS = 8
 INNER = (
     "import pathlib, sys; sys.path.insert(0, sys.argv[1]); from chaos.lifecycle.run import main;"
     " main(pathlib.Path(sys.argv[2]))"

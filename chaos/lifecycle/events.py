@@ -404,13 +404,14 @@ class Interrupted(Event):
     """An operation meets a fault at one of its steps. It must succeed, or finish when it runs again."""
 
     name = "interrupted"
-    STEPS: Final = {"scale": 8, "restart": 10, "down": 2, "backup": 14, "restore": 12, "recover": 3}
+    STEPS: Final = {"scale": 9, "restart": 10, "down": 2, "backup": 14, "restore": 12, "recover": 3}
 
     async def happen(self, world: World, rng: Random) -> None:
         region, command = world.region, rng.choice(list(self.STEPS))
         target = Path(tempfile.mkdtemp(dir=world.directory)) / "backup"
         # A recovery has one copy of each shard left, and no launcher that would restart it.
-        fault = rng.choice(FAULTS[:3] if command == "recover" else FAULTS)
+        # The only step of `down` is a signal, which cannot fail.
+        fault = rng.choice({"recover": FAULTS[:3], "down": FAULTS[2:]}.get(command, FAULTS))
         victim = _process(region, rng.choice(region.primaries)).pid
         region.interruptions[command] = Interruption(fault, rng.randint(1, self.STEPS[command]), victim)
         if command == "scale":
