@@ -9,13 +9,13 @@ import logging
 
 from cpython.bytes cimport PyBytes_AS_STRING
 from cpython.object cimport PyObject
-from libc.math cimport fabs
-from libc.stdint cimport int64_t, uint8_t
-from libc.stdio cimport snprintf
+from libc.math cimport isnan, signbit
+from libc.stdint cimport uint8_t
 from libc.string cimport strlen
 
 from node.engine.memory.buf cimport buf_reserve
-from node.engine.memory.span cimport Span, int64_to_bytes, span_bytes, span_of
+from node.engine.memory.scores cimport DOUBLE_TEXT_BYTES, double_to_bytes
+from node.engine.memory.span cimport Span, span_bytes, span_of
 from node.engine.requests.acl cimport PERMITTED
 from node.engine.requests.authorization cimport acl_database
 from node.engine.requests.frame cimport Frame
@@ -51,7 +51,6 @@ log = logging.getLogger("grapevine.scripts")
 _LOG_LEVELS = (logging.DEBUG, logging.DEBUG, logging.INFO, logging.WARNING)  # Redis's debug, verbose, notice, warning
 
 cdef enum:
-    DIGITS_BYTES = 32  # buffer size for one numeric argument
     LOG_LEVEL_MAX = 3
     NO_SUCH_COMMAND = 2
     WRONG_ARITY = 3
@@ -66,6 +65,7 @@ lua_load(&lua)
 ctypedef int (*perform_fn)(Job *, int) noexcept
 ctypedef int (*digest_fn)(Span, char *) noexcept
 ctypedef int (*register_fn)(Job *, const Span *) noexcept
+ctypedef Py_ssize_t (*format_fn)(double, uint8_t *) noexcept
 ctypedef int (*log_fn)(int, Span) noexcept
 
 
@@ -80,6 +80,7 @@ cdef const char *_take_words(lua_State *L, Job *job, int argc) noexcept:
     cdef size_t len_bytes = 0
     cdef const char *at
     cdef double number
+    cdef Py_ssize_t text_bytes
     cdef Span *words
     cdef char *digits
     cdef int index
@@ -97,12 +98,12 @@ cdef const char *_take_words(lua_State *L, Job *job, int argc) noexcept:
             words[index] = span_of(at, <Py_ssize_t> len_bytes)
         elif type == LUA_TNUMBER:
             number = lua.tonumber(L, index + 1)
-            if fabs(number) < 1e16 and <double> <int64_t> number == number and not (number == 0 and 1 / number < 0):
-                len_bytes = <size_t> int64_to_bytes(<int64_t> number, <uint8_t *> digits)
-            else:  # Lua's own conversion would lose digits
-                len_bytes = <size_t> snprintf(digits, DIGITS_BYTES, b"%.17g", number)
-            words[index] = span_of(digits, <Py_ssize_t> len_bytes)
-            digits += DIGITS_BYTES
+            # Lua's own conversion would lose digits. Adding 0 turns -0 into 0, which commands take as an integer.
+            text_bytes = (<format_fn> double_to_bytes)(number + 0.0, <uint8_t *> digits)
+            if text_bytes == -1:
+                return BROKE
+            words[index] = span_of(b"-nan", 4) if isnan(number) and signbit(number) else span_of(digits, text_bytes)
+            digits += DOUBLE_TEXT_BYTES
         else:
             return b"-ERR Lua redis lib command arguments must be strings or integers"
     return NULL
@@ -344,7 +345,7 @@ cdef int VERSION_NUMBER = int.from_bytes(bytes(int(part) for part in REDIS_VERSI
 
 cdef int _make_room(Job *job, int argc) except -1:
     buf_reserve(&job.called, argc * sizeof(Span))
-    return buf_reserve(&job.digits, argc * DIGITS_BYTES)
+    return buf_reserve(&job.digits, argc * DOUBLE_TEXT_BYTES)
 
 
 cdef int _perform(Job *job, int argc) except -1:

@@ -14,7 +14,8 @@ from node.engine.memory.crc64 import crc64
 from tests.node.persistence.parts import Lasting, LastingRedis, installed
 from tests.support import memcached
 from tests.support.engines import answers, effects_since
-from tests.support.oracle import Ours, Wire, compare
+from tests.support.oracle import Ours, RedisServer, Wire, compare
+from tests.support.peers import peers
 from tests.support.waiting import wait_until
 
 LIBRARY = b"#!lua name=lib\nredis.register_function('one', function() return 1 end)"
@@ -141,3 +142,27 @@ def test_a_malformed_msetex_stores_nothing(ours: Ours, arguments: str, error: st
 
 def test_msetex_keepttl_over_an_expired_key_stores_the_value(ours: Ours) -> None:
     assert answers(ours, "MSETEX 1 a old PXAT 1|MSETEX 1 a new KEEPTTL|TTL a") == [1, 1, -1]
+
+
+# As Redis 8.8 and Valkey 9.1 write them.
+LUA_NUMBERS = {
+    "19.99": "19.99", "0.1 + 0.2": "0.30000000000000004", "-1 / 3": "-0.3333333333333333", "1e-7": "1e-7",
+    "0.00001": "0.00001", "-zero": "0", "math.ceil(-0.5)": "0", "1e17": "100000000000000000",
+    "2^62": "4611686018427387904", "-2^62": "-4611686018427387904", "2^63": "9223372036854776000",
+    "1e300": "1e+300", "1 / zero": "inf", "-1 / zero": "-inf", "2^-1074": "5e-324",
+}  # fmt: skip
+
+
+def passed_numbers(call) -> dict[str, str]:
+    script = "local zero = 0 return redis.call('ECHO', %s)"
+    return {each: call(b"EVAL", (script % each).encode(), b"0").split()[1].decode() for each in LUA_NUMBERS}
+
+
+def test_a_script_passes_numbers_in_their_shortest_form(ours: Ours) -> None:
+    assert passed_numbers(ours.call) == LUA_NUMBERS
+
+
+@pytest.mark.parametrize("peer", peers("redis-8.8", "valkey-9"))
+def test_the_peers_write_those_numbers_alike(peer: str) -> None:
+    with RedisServer(peer=peer) as server, server.connect() as wire:
+        assert passed_numbers(wire.call) == LUA_NUMBERS
