@@ -17,7 +17,8 @@ if TYPE_CHECKING:
     from node.engine.requests.engine import Engine
     from node.search.service import SearchService
 
-SEARCH_LEVEL: Final = 3  # what a member knows. 1 and 2: indexes of that version. 3: also synonyms
+# What a member knows. 1 and 2: indexes of that version. 3: also synonyms. 4: indexes of version 3.
+SEARCH_LEVEL: Final = 4
 CATALOG_FIELD: Final = b"search-indexes"
 GRAPH_FIELD: Final = b"search-graph"
 CATALOG_COMMAND: Final = (b"REPLCONF", b"capa", b"search-1", b"capa")

@@ -43,9 +43,9 @@ from node.replication.settings import ReplicationSettings
 
 VALKEY_READ = b"9.0.0"  # announced to a Valkey primary, which then sends the format of this version
 RDB_13_CAPABILITY = "rdb-13"  # for a Grapevine primary; other servers ignore it
-SEARCH_CAPABILITY = "search-1"  # likewise; this replica maintains search indexes
-RANKING_CAPABILITY = "search-2"  # likewise; also those of version 2
-SYNONYMS_CAPABILITY = "search-3"  # likewise; also their synonyms
+# Ours: the replica keeps search indexes. There is one for each SEARCH_LEVEL.
+SEARCH_CAPABILITIES = ("search-1", "search-2", "search-3", "search-4")
+RANKING_CAPABILITY = SEARCH_CAPABILITIES[1]
 LINE_BYTES_MAX = 8 << 10  # handshake replies have about a hundred bytes, but errors may quote input
 OFFSET_MAX = (1 << 63) - 1
 
@@ -295,7 +295,7 @@ class Link:
         if self._myself.announced_host:
             commands.append((b"REPLCONF", b"ip-address", self._myself.announced_host.encode()))
             self._awaited.append("REPLCONF")
-        names = (RDB_13_CAPABILITY, SEARCH_CAPABILITY, RANKING_CAPABILITY, SYNONYMS_CAPABILITY)
+        names = (RDB_13_CAPABILITY, *SEARCH_CAPABILITIES)
         ours = [word for name in names for word in (b"capa", name.encode())]
         commands.append((b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", *ours))
         self._awaited.append("REPLCONF")

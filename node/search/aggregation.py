@@ -154,7 +154,11 @@ class Apply:
 
     def __call__(self, rows: list[Row], run: Run) -> Steps[list[Row]]:
         for row in rows:
-            row[self.name] = run.keep(self.expression(row))
+            value = row[self.name] = run.keep(self.expression(row))
+            for piece in value if isinstance(value, tuple) else ():  # split makes new strings
+                run.keep(piece)
+                if run.due():
+                    yield
             if run.due():
                 yield
         return rows

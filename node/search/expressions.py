@@ -8,18 +8,21 @@ import operator
 import re
 import time
 from collections.abc import Callable
+from functools import partial
+from itertools import islice
 from typing import Any, Final, TypeAlias
 
 from node.engine.requests.reply import CommandError
 from node.search.words import NUMBER, Parameters, Scanner, quoted, to_number
 
-# None is a missing value; a tuple is the result of TOLIST.
+# None is a missing value; a tuple is the result of TOLIST or split.
 Value: TypeAlias = "float | bytes | tuple[Value, ...] | None"
 Row: TypeAlias = dict[bytes, Value]
 Expression: TypeAlias = Callable[[Row], Value]
 
 OPERANDS_MAX: Final = 512  # in all expressions of a request
 STRING_BYTES_MAX: Final = 65_536
+PIECES_MAX: Final = 1_024  # of split, as in Redis
 _EARTH_RADIUS_M: Final = 6372797.560856  # as in the GEO commands
 _TIME_BYTES_MAX: Final = 64
 _TIME_FORMAT: Final = re.compile(rb"(?:[ -$&-~]|%[A-Za-z%])*")  # without widths, which could be huge
@@ -87,10 +90,49 @@ def _comparison(compare: Callable[[Any, Any], bool]) -> Callable[[Value, Value],
     return call
 
 
+def _check_length(what: str, *texts: bytes) -> None:
+    if sum(map(len, texts)) > STRING_BYTES_MAX:
+        raise CommandError(f"ERR {what} exceeds {STRING_BYTES_MAX} bytes")
+
+
 def _concat(*parts: bytes) -> bytes:
-    if sum(map(len, parts)) > STRING_BYTES_MAX:
-        raise CommandError(f"ERR the result of concat exceeds {STRING_BYTES_MAX} bytes")
+    _check_length("the result of concat", *parts)
     return b"".join(parts)
+
+
+def _format(pattern: Value, *values: Value) -> Value:
+    """Each `%s` takes the next value, and `%%` is a percent sign."""
+    if (text := _as_text(pattern)) is None:
+        return None
+    _check_length("the pattern of format", text)
+    parts, unused = re.split(rb"%(.?)", text, flags=re.DOTALL), list(reversed(values))
+    for at in range(1, len(parts), 2):
+        if parts[at] == b"s":
+            if not unused:
+                raise CommandError("ERR Not enough arguments for format")
+            value = _as_text(unused.pop())
+            parts[at] = b"(null)" if value is None else value
+        elif parts[at] != b"%":
+            raise CommandError(f"ERR Unknown format specifier {quoted(b'%' + parts[at])}: use %s or %%")
+    _check_length("the result of format", *parts)
+    return b"".join(parts)
+
+
+def _split(value: Value, separators: Value = b",", trimmed: Value = b" ") -> Value:
+    """Cuts at each byte of `separators`, strips the bytes of `trimmed`, and leaves out empty pieces."""
+    text, cuts, strips = _as_text(value), _as_text(separators), _as_text(trimmed)
+    if text is None or cuts is None or strips is None:
+        return None
+    _check_length("the text of split", text, cuts, strips)
+    pieces = text.translate(bytes.maketrans(cuts, cuts[:1] * len(cuts))).split(cuts[:1]) if cuts else [text]
+    distinct = bytes(set(strips))
+    return tuple(islice(filter(None, (piece.strip(distinct) for piece in filter(None, pieces))), PIECES_MAX))
+
+
+def _to_number(value: Value) -> Value:
+    if (number := as_number(value)) is None and isinstance(value, bytes):
+        raise CommandError(f"ERR to_number: cannot convert string {quoted(value)}")
+    return number
 
 
 def _substring(text: bytes, offset: float, length: float) -> bytes:
@@ -154,6 +196,11 @@ FUNCTIONS: Final[dict[bytes, tuple[int, int, Callable[..., Value]]]] = {
     b"contains": (2, 2, _typed(bytes.count, _as_text)),
     b"substr": (3, 3, _typed(_substring, _as_text, as_number)),
     b"concat": (1, 50, _typed(_concat, _as_text)),
+    b"format": (1, 50, _format),
+    b"split": (1, 3, _split),
+    b"to_number": (1, 1, _to_number),
+    b"to_str": (1, 1, _as_text),
+    b"case": (3, 3, lambda condition, then, otherwise: (then if condition() else otherwise)()),
     b"geodistance": (2, 4, _geodistance),
     b"timefmt": (1, 2, _typed(_format_time, as_number, _as_text)),
     b"parsetime": (2, 2, _typed(_parse_time, _as_text)),
@@ -267,4 +314,6 @@ class ExpressionParser(Scanner):
         if not least <= len(arguments) <= most:
             expected = least if least == most else f"{least} to {most}"
             raise self.error(f"the number of arguments must be {expected}", start)
+        if name == b"case":  # the branch that is not chosen may fail
+            return lambda row: function(*[partial(argument, row) for argument in arguments])
         return lambda row: function(*[argument(row) for argument in arguments])

@@ -186,7 +186,7 @@ def add_synonyms(session: Session, args: list[bytes]) -> Reply:
     schema = _schema(session, args)
     if schema.version == 1:
         raise CommandError(f"ERR FT.SYNUPDATE {NEEDS_VERSION_2}")
-    return service_of(session).add_synonyms(session, schema.name, *parse_synonyms(args))
+    return service_of(session).add_synonyms(session, schema.name, *parse_synonyms(schema, args))
 
 
 def list_synonyms(session: Session, args: list[bytes]) -> Reply:

@@ -98,7 +98,7 @@ class Marker:
     ) -> Steps[bytes]:
         # The offsets of all words; then the numbers of those that match, and the term that each matches.
         starts, ends, found, terms = array("I"), array("I"), array("I"), array("I")
-        for word in NAME.finditer(text):
+        for word in NAME.finditer(self._marking.schema.blanked(text)):
             if (term := self._known.get((field, word[0]))) is None:
                 term = yield from self._term_of(field, word[0])
             if term >= 0:

@@ -197,6 +197,7 @@ def _fields(schema: Schema) -> tuple[documents.Field, ...]:
         built = _field(field, _reader(field.identifier) if schema.key_type == "JSON" else None, ranks)
         built.indexes_empty, built.marks_presence = field.index_empty, ranks
         built.sortable = field.sortable
+        built.unicode_separators = schema.version >= 3
         built.sorts_folded = ranks and not field.keeps_case and not getattr(field, "case_sensitive", False)
         fields.append(built)
     return tuple(fields)

@@ -25,6 +25,11 @@ PLAIN: Final = re.compile(
 )
 
 
+def plain_query(schema: Schema, text: bytes) -> re.Match[bytes] | None:
+    """The match of PLAIN. To it, a separator outside ASCII would be part of a word."""
+    return PLAIN.fullmatch(text) if schema.blanked(text) == text else None
+
+
 class Wording(msgspec.Struct, frozen=True):
     """How the words of a plain query become its filter. A `language` of None turns stemming off."""
 
@@ -45,7 +50,7 @@ def wording_of(schema: Schema, parser: QueryParser, found: Filter | None) -> Wor
     """None unless the query is plain, and `found`, the request's whole filter, has nothing but its words."""
     operands = found.operands if isinstance(found, (And, Or)) else (found,)
     words = [each for each in operands if isinstance(each, Word)]
-    if not words or len(words) < len(operands) or not PLAIN.fullmatch(parser.text):
+    if not words or len(words) < len(operands) or not plain_query(schema, parser.text):
         return None
     if parser.synonyms or parser.slop >= 0 or parser.in_order:
         return None

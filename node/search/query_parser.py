@@ -57,8 +57,7 @@ VECTOR_RANGES_MAX: Final = 8
 SLOP_MAX: Final = 1_000_000
 UNITS_M: Final = {b"m": 1.0, b"km": 1000.0, b"mi": 1609.34, b"ft": 0.3048}
 
-# Blanks inside a tag belong to it.
-_TAG: Final = re.compile(rb"(?:\s*+(?:[^\s\\|{}*]++|\\.))++", re.DOTALL)
+_TAG_WORD: Final = re.compile(rb"(?:[^\s\\|{}*]++|\\.)++", re.DOTALL)
 _PLAIN_TAGS: Final = re.compile(rb"(?:[-\w]++\s*+\|\s*+){1,%d}" % (TAGS_MAX - 1))
 # Punctuation without a meaning separates words, and so does the hyphen in "covid-19".
 _SEPARATORS: Final = re.compile(rb"(?:[\s,.!#^&+<>/?`\x00-\x1f\x7f]|=(?!>)|(?<=\w)-(?=\d))++")
@@ -153,7 +152,7 @@ class QueryParser(TextParser):
 
     def _skip_separators(self) -> None:
         while self._schema.version > 1:
-            self.match(_SEPARATORS)
+            self._match_words(_SEPARATORS)
             if not self.text.startswith((b"'", b'"'), self.at):
                 return
             # An apostrophe inside a word, or without a partner, is no quotation mark.
@@ -244,7 +243,8 @@ class QueryParser(TextParser):
         operands: list[Filter | None] = [self._text(scope)]
         while self.dialect == 1:
             self._skip_separators()
-            if not NAME.match(self.text, self.at) or _IS_MISSING.match(self.text, self.at):
+            is_word = NAME.match(self._blanked, self.at, len(self.text))
+            if not is_word or _IS_MISSING.match(self.text, self.at):
                 break
             self._count_terms(1)
             operands.append(self._text(scope))
@@ -333,8 +333,8 @@ class QueryParser(TextParser):
             if self.match(WILDCARD):
                 patterns.append(TagPattern(position, self._wildcard(folds=folds)))
             else:
-                suffix, tag = self.accept(b"*"), self.literal()
-                if not (tag == b"" and field.index_empty) and not (tag := tag or unescape(self.match(_TAG))):
+                suffix, is_quoted = self.accept(b"*"), self.text.startswith((b'"', b"'", b"$"), self.at)
+                if not (tag := self._tag()) and not (is_quoted and field.index_empty):
                     raise self.error("expected a tag; an empty one needs quotes and INDEXEMPTY", start)
                 prefix = self.accept(b"*")
                 if suffix:
@@ -351,6 +351,25 @@ class QueryParser(TextParser):
                     )
                 listed = TagMatch(position, tuple(tags), tuple(prefixes))
                 return Or((*[listed] * bool(tags or prefixes), *patterns)) if patterns else listed
+
+    def _tag(self) -> bytes:
+        """Reads a string, or words and parameters. Blanks join them, so `{$a $b}` is one tag."""
+        if self.text.startswith((b'"', b"'"), self.at):
+            return self.literal() or b""
+        tag, start, end = b"", self.at, self.at
+        while word := _TAG_WORD.match(self.text, self.at):
+            tag += self.text[end : self.at]
+            # After the first word, a `$` that names no parameter is text, as in {under $5}.
+            if word[0][:1] == b"$" and (self.at == start or word[0][1:] in self.parameters.positions):
+                begin = self.at
+                tag += self.literal() or b""
+                end = begin + len(self.text[begin : self.at].rstrip())
+                if end < word.end():
+                    raise self.error("expected '}'")
+            else:
+                tag, end = tag + unescape(word[0]), word.end()
+                self.move_to(end)
+        return tag
 
     def _number(self) -> float:
         start = self.at

@@ -27,7 +27,7 @@ from node.search.aggregation import (
 from node.search.cursors import IDLE_MS_MAX
 from node.search.expressions import Expression, ExpressionParser
 from node.search.highlighting import Highlight, Marking, Summary, read_highlight, read_summary
-from node.search.plain_queries import PLAIN, Wording, wording_of
+from node.search.plain_queries import Wording, plain_query, wording_of
 from node.search.query import And, Filter, Keys, Knn, Query
 from node.search.query_parser import SLOP_MAX, QueryParser, between, circle, float32_vector
 from node.search.schema import Field, GeoField, NumericField, Schema, TextField, VectorField
@@ -126,7 +126,7 @@ class PlanCache:
     def plan(self, schema: Schema, args: list[bytes]) -> Plan:
         if len(args[2]) > CACHED_BYTES_MAX:
             return self._parse(schema, args)
-        if plain := PLAIN.fullmatch(args[2]):
+        if plain := plain_query(schema, args[2]):
             shape = args[1], plain["scope"] or b"", *args[3:]
             known = self._worded.get(shape)
             if known is not None and known[0] is schema and (found := known[1].filter(plain["words"])):

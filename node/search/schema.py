@@ -10,6 +10,7 @@ from typing import Final, Literal, TypeAlias
 
 import msgspec
 
+from node.engine.search.documents import blank_separators
 from node.search.languages import STOP_WORDS
 
 
@@ -90,7 +91,8 @@ class Schema(msgspec.Struct, frozen=True, kw_only=True, cache_hash=True, omit_de
         prefixes: at least one; the empty prefix covers every key.
         fields: queries refer to a field by its position here.
         version: 1 matches text without stems, stop words or scores, and sorts by bytes. Members that know
-            only that version ignore the attributes that it lacks.
+            only that version ignore the attributes that it lacks. 3 also separates words at punctuation and
+            spaces outside ASCII.
         stop_words: folded. None selects the default.
         score: multiplies every score.
         highlights: False refuses HIGHLIGHT and SUMMARIZE.
@@ -101,7 +103,7 @@ class Schema(msgspec.Struct, frozen=True, kw_only=True, cache_hash=True, omit_de
     key_type: Literal["HASH", "JSON"] = "HASH"
     prefixes: tuple[bytes, ...] = (b"",)
     fields: tuple[Field, ...]
-    version: Literal[1, 2] = 1
+    version: Literal[1, 2, 3] = 1
     language: str = "english"
     stop_words: tuple[bytes, ...] | None = None
     score: float = 1.0
@@ -113,6 +115,10 @@ class Schema(msgspec.Struct, frozen=True, kw_only=True, cache_hash=True, omit_de
     def ignored_words(self) -> frozenset[bytes]:
         """The stop words that apply."""
         return STOP_WORDS if self.stop_words is None else frozenset(self.stop_words)
+
+    def blanked(self, text: bytes) -> bytes:
+        """The text with blanks in place of the word separators outside ASCII, if the index has those."""
+        return blank_separators(text) if self.version >= 3 else text
 
     @property
     def fits_version_1(self) -> bool:

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from node.engine.search.documents import split_words
+from node.engine.search.documents import blank_separators, split_words
 from node.engine.search.number_types import NUMBER_BYTES
 from node.search.languages import LANGUAGES
 from node.search.schema import Field, GeoField, NumericField, Schema, TagField, TextField, VectorField
@@ -68,7 +68,7 @@ def parse_schema(args: list[bytes]) -> Schema:
             case b"STOPWORDS":
                 listed, stop_words = words.counted("STOPWORDS"), []
                 while listed:
-                    stop_words += split_words(listed.take("a word"))
+                    stop_words += split_words(blank_separators(listed.take("a word")))
                 options["stop_words"] = tuple(stop_words)
             case b"NOSTOPWORDS":
                 options["stop_words"] = ()
@@ -78,7 +78,7 @@ def parse_schema(args: list[bytes]) -> Schema:
                 pass  # hints about memory
             case _:
                 raise words.error("this option is not supported")
-    schema = Schema(name=name, prefixes=tuple(prefixes or [b""]), fields=(), version=2, **options)
+    schema = Schema(name=name, prefixes=tuple(prefixes or [b""]), fields=(), version=3, **options)
     return _with_fields(schema, words)
 
 
@@ -93,13 +93,13 @@ def parse_alteration(schema: Schema, args: list[bytes]) -> Schema:
     return altered
 
 
-def parse_synonyms(args: list[bytes]) -> tuple[bytes, list[bytes]]:
+def parse_synonyms(schema: Schema, args: list[bytes]) -> tuple[bytes, list[bytes]]:
     """The group and the folded words of a whole FT.SYNUPDATE command. Raises CommandError."""
     words, synonyms = Words(args, 2), list[bytes]()
     group = words.take("the group")
     words.accept(b"SKIPINITIALSCAN")  # no key is ever scanned: queries look the synonyms up
     while words or not synonyms:
-        split = split_words(words.take("a word", SYNONYM_BYTES_MAX))
+        split = split_words(schema.blanked(words.take("a word", SYNONYM_BYTES_MAX)))
         if len(split) != 1:
             raise words.error("a synonym must be one word")
         synonyms += split

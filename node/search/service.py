@@ -10,14 +10,15 @@ import functools
 import logging
 import secrets
 from collections.abc import Callable, Iterable, Iterator
-from typing import TYPE_CHECKING, Final
+from itertools import takewhile
+from typing import TYPE_CHECKING, Final, Literal
 
 from msgspec.structs import replace
 
 from gossip.register import ChangeRefused, NoMajority
 from node.context import node_with
 from node.engine.requests.reply import OK, CommandError, Reply
-from node.replication.link import RANKING_CAPABILITY, SEARCH_CAPABILITY, SYNONYMS_CAPABILITY
+from node.replication.link import SEARCH_CAPABILITIES
 from node.search.catalog import (
     Catalog,
     CatalogChange,
@@ -38,7 +39,7 @@ from node.search.local_index import check_schema
 from node.search.node_indexes import NodeIndexes, Steps, within
 from node.search.query import Query
 from node.search.schema import encode_schema
-from node.search_hooks import CATALOG_COMMAND, search_service
+from node.search_hooks import CATALOG_COMMAND, SEARCH_LEVEL, search_service
 
 if TYPE_CHECKING:
     from node.engine.requests.engine import Engine
@@ -56,6 +57,9 @@ def service_of(session: Session) -> SearchService:
     if session.prefix:
         raise CommandError("ERR search indexes need database 0, or a database below cluster-databases")
     return search_service(session.engine)
+
+
+_VERSION_OF_LEVEL: Final[dict[int, Literal[1, 2]]] = {1: 1, 2: 2, 3: 2}  # for members of older versions
 
 
 class SearchService:
@@ -82,13 +86,14 @@ class SearchService:
         return [built[key].schema for key in sorted(built) if key[0] == session.database]
 
     def create(self, session: Session, schema: Schema) -> Reply:
-        """While a member knows only version 1, the index gets that version, if it has all the options."""
+        """The index gets the newest version that all members know, if that has all its options."""
         check_schema(schema)
 
         def change(levels: dict[str, int]) -> CatalogChange:
             if not schema.fits_version_1:
                 _require(levels, 2, "these options")
-            encoded = encode_schema(replace(schema, version=1) if 1 in levels.values() else schema)
+            lowest = min(levels.values(), default=SEARCH_LEVEL)
+            encoded = encode_schema(replace(schema, version=_VERSION_OF_LEVEL.get(lowest, schema.version)))
             return creating(Definition(session.database, schema.name, encoded, secrets.token_bytes(8)))
 
         return self._change(session, change)
@@ -101,7 +106,7 @@ class SearchService:
 
         def change(levels: dict[str, int]) -> CatalogChange:
             if schema.version > 1:
-                _require(levels, 2, "indexes of version 2")
+                _require(levels, 2 if schema.version == 2 else 4, f"indexes of version {schema.version}")
             return altering(old, new)
 
         return self._change(session, change)
@@ -143,15 +148,14 @@ class SearchService:
         """In a replication group, a failover to an older version would lose the index."""
         member, levels = node_with(self._engine).cluster, {}
         for replica in member.replication.feeder.source.attached() if member else ():
-            if replica.member_id and SEARCH_CAPABILITY not in replica.capabilities:
+            if replica.member_id and SEARCH_CAPABILITIES[0] not in replica.capabilities:
                 raise CommandError(
                     f"ERR {replica.address}:{replica.port} runs a version without search indexes: upgrade it"
                     " first"
                 )
             if replica.member_id:
-                known = replica.capabilities
-                level = 1 if RANKING_CAPABILITY not in known else 3 if SYNONYMS_CAPABILITY in known else 2
-                levels[f"{replica.address}:{replica.port}"] = level
+                known = takewhile(replica.capabilities.__contains__, SEARCH_CAPABILITIES)
+                levels[f"{replica.address}:{replica.port}"] = len(list(known))
         return levels
 
     def drop(self, session: Session, name: bytes, delete_keys: bool) -> Reply:

@@ -69,12 +69,21 @@ class TextParser(Scanner):
     def __init__(self, schema: Schema, text: bytes, parameters: Parameters) -> None:
         super().__init__(text, "the query", parameters)
         self._schema, self._fields = schema, schema.fields
+        self._blanked = schema.blanked(text)
         self._terms = self._synonym_count = 0
         self.synonyms = bool(schema.synonyms)
         self.language: str | None = schema.language
         self.stop_words = schema.ignored_words
         self.default_scope: Scope = None
         self.has_words = False
+
+    def _match_words(self, pattern: re.Pattern[bytes]) -> bytes:
+        """As `match`, but the index's word separators outside ASCII read as blanks. In a tag they do not."""
+        found = pattern.match(self._blanked, self.at, len(self.text))
+        if found is None:
+            return b""
+        self.move_to(found.end())
+        return found[0]
 
     def _count_terms(self, count: int) -> None:
         self._terms += count
@@ -154,9 +163,10 @@ class TextParser(Scanner):
         """Reads a word, a string or a parameter. Also returns whether the next token touches it."""
         start = self.at
         text = self.literal(keep_escapes=True)
-        if text is None and not (text := self.match(NAME)):
+        if text is None and not (text := self._match_words(NAME)):
             raise self.error("expected a word" if scope else "expected @field, a word, '(' or '*'")
-        return text, self.text[start : self.at] == text or not self.text[self.at - 1 : self.at].isspace()
+        adjacent = self.text[start : self.at] == text or not self.text[self.at - 1 : self.at].isspace()
+        return self._schema.blanked(text), adjacent
 
     def _wildcard(self, *, folds: bool) -> bytes:
         """Reads the string after `w`, which may name a parameter."""

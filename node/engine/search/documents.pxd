@@ -83,6 +83,7 @@ cdef class Field:
     cdef public bint marks_presence  # a value without terms gives a section of one DELIMITER
     cdef public bint sorts_folded
     cdef public bint stems
+    cdef public bint unicode_separators  # see blank_separators
     cdef public float weight
     cdef public bint sortable
     cdef bint orders_numbers  # of a FIELD_ORDER

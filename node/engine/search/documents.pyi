@@ -5,6 +5,9 @@ EMPTY_TERM: bytes
 def split_words(text: bytes) -> list[bytes]:
     """The words of a text as an index stores them: folded, and without escapes."""
 
+def blank_separators(text: bytes) -> bytes:
+    """Replaces each unescaped space or punctuation mark outside ASCII by blanks of the same length."""
+
 class Field:
     """One field of an index.
 
@@ -19,6 +22,7 @@ class Field:
     sortable: bool
     sorts_folded: bool
     stems: bool
+    unicode_separators: bool
     weight: float
     def __init__(
         self,

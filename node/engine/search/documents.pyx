@@ -131,6 +131,39 @@ cdef int _write_term(Buf *out, Span term, bint folds, bint unescapes) except -1:
     return 0
 
 
+# Stored indexes depend on this list, so it follows no table of Unicode. The joiners U+200C and U+200D belong to words.
+cdef inline bint _is_separator(uint32_t point) noexcept nogil:
+    if point < 0x100:
+        return point in (0x85, 0xA0, 0xA1, 0xAB, 0xBB, 0xBF)
+    return (
+        0x2000 <= point <= 0x200B or 0x2010 <= point <= 0x2029 or 0x202F <= point <= 0x205F  # general punctuation
+        or 0x3000 <= point <= 0x3002 or 0x3008 <= point <= 0x3011  # that of Chinese and Japanese
+        or point in (0xFEFF, 0xFF01, 0xFF08, 0xFF09, 0xFF0C, 0xFF1A, 0xFF1B, 0xFF1F)
+    )
+
+
+def blank_separators(bytes text not None):
+    cdef Span given = span_of(<const char *> text, len(text))
+    cdef Py_ssize_t at = 0, len_bytes
+    cdef uint32_t point
+    cdef bytearray blanked = None
+    while at + 1 < given.len_bytes:
+        point, len_bytes = given.at[at], 1
+        if point == BACKSLASH:
+            len_bytes = 2
+        elif given.at[at + 1] & 0xC0 == 0x80:
+            if point == 0xC2:
+                point, len_bytes = given.at[at + 1], 2
+            elif 0xE2 <= point <= 0xEF and at + 2 < given.len_bytes and given.at[at + 2] & 0xC0 == 0x80:
+                point, len_bytes = (point & 0x0F) << 12 | (given.at[at + 1] & 0x3F) << 6 | given.at[at + 2] & 0x3F, 3
+            if len_bytes > 1 and _is_separator(point):
+                if blanked is None:
+                    blanked = bytearray(text)
+                memset(<char *> blanked + at, c' ', len_bytes)
+        at += len_bytes
+    return text if blanked is None else bytes(blanked)
+
+
 def split_words(bytes text not None):
     cdef Buf terms = Buf(NULL, 0, 0)
     try:
@@ -160,7 +193,10 @@ cdef class Field:
     cdef int write_terms(self, Buf *out, Span value, int separator) except -1:
         cdef Py_ssize_t at = 0, start, end, before_bytes = out.used_bytes
         cdef bint is_text = self.kind != FIELD_TAG, folds = not self.case_sensitive
-        cdef bytes folded
+        cdef bytes folded, blanked
+        if is_text and self.unicode_separators and not _is_ascii(value):
+            blanked = blank_separators(span_bytes(value))
+            value = span_of(<const char *> blanked, len(blanked))
         # One call for the whole value is many times as fast as one for each term.
         if folds and (separator < 0 or not _is_in_word(separator)) and not _is_ascii(value):
             folded, folds = _folded(span_bytes(value)), False

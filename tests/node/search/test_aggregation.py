@@ -98,6 +98,8 @@ EXPRESSIONS = {
     "dayofyear(@n)": b"59", "monthofyear(@n)": b"1", "1" + "+1" * 500: b"501", "1/0": b"nan",
     "floor(-1.5)": b"-2", 'geodistance("13.361389,38.115556",15.087269,37.502669)': b"166274.26",
     "geodistance(1,2,3)": None, 'geodistance("a,b",1,2)': None, "geodistance(0,0,0,inf)": None,
+    'format("%s",@t)': b"(null)", "split(@t)": None, "to_number(@t)": None, "to_str(@t)": None,
+    "case(@t,1,2)": b"2",
 }  # fmt: skip
 
 
@@ -161,3 +163,39 @@ def test_shards_merge_into_one_order(words: str, shards: str, expected: str) -> 
     results = [ShardResult(2, [(key.encode(), *hits[key], ()) for key in keys]) for keys in shards.split()]
     total, *keys = finish(replies.search_reply(plan, False, results))
     assert f"{total}{b''.join(keys).decode()}" == expected
+
+
+@pytest.mark.parametrize(
+    ("expression", "value"),
+    [
+        ('format("%s is 100%% %s, %s", @t, @n / 2, lower(@n + "x"))', b"x, y;;z  is 100% 1.5, (null)"),
+        ('format("none", @t)', b"none"),
+        ("split(@t)", [b"x", b"y;;z"]),
+        ('split(@t, ",;", " z")', [b"x", b"y"]),
+        ('split(@t, "")', [b"x, y;;z"]),
+        ('case(@n > 2, "high", to_number("x"))', b"high"),
+        ('case("", to_number("x"), @n)', b"3"),
+        ('to_number("4.50") + 1', b"5.5"),
+        ('to_str(@n + 7) < "9"', b"1"),
+    ],
+)
+def test_functions_of_text(expression: str, value: object) -> None:
+    (row,) = rows_of(f"APPLY '{expression}' AS out", [("x, y;;z ", 3)])
+    assert (list(row[b"out"]) if isinstance(value, list) else row[b"out"]) == value
+
+
+@pytest.mark.parametrize(
+    ("expression", "problem"),
+    [
+        ('format("%s %s", 1)', "Not enough arguments"),
+        ('format("%d", 1)', "Unknown format specifier"),
+        ('format("50%")', "Unknown format specifier"),
+        ('format("%s%s", @t, @t)', "exceeds"),
+        ("split(@t, @t)", "exceeds"),
+        ("to_number(@t)", "cannot convert"),
+        ("case(1, 2)", "must be 3"),
+    ],
+)
+def test_functions_of_text_refuse(expression: str, problem: str) -> None:
+    with pytest.raises(CommandError, match=problem):
+        rows_of(f"APPLY '{expression}' AS out", [("x" * 40_000, 3)])

@@ -12,6 +12,7 @@ import trio
 from client.connection import Connection
 from client.resp import ErrorReply, encode_command
 from client.topology import Address
+from node.replication.link import SEARCH_CAPABILITIES
 from node.search.catalog import Definition
 from node.search.cursors import CURSORS_MAX
 from node.search.fan_out import UNREADABLE
@@ -242,7 +243,7 @@ async def test_highlights_are_bounded_and_mark_what_matched(nursery, tmp_path) -
 
 @pytest.mark.parametrize("group", [False, True])
 async def test_a_member_without_synonyms_prevents_them(nursery, tmp_path, monkeypatch, group) -> None:
-    monkeypatch.setattr("node.replication.link.SYNONYMS_CAPABILITY", "eof")
+    monkeypatch.setattr("node.replication.link.SEARCH_CAPABILITIES", SEARCH_CAPABILITIES[:2])
     monkeypatch.setattr("node.commands.search_shard.SEARCH_LEVEL", 2)
     address = (await start_ours(nursery, tmp_path, 1, group=group, replica=True)).address
     assert await call(address, "FT.CREATE i SCHEMA title TEXT WEIGHT 2") == b"OK"
@@ -280,7 +281,7 @@ async def test_an_older_member_gets_only_indexes_of_version_1(nursery, tmp_path,
     async def older(*_: object) -> ErrorReply:
         return ErrorReply(UNREADABLE)
 
-    monkeypatch.setattr("node.replication.link.RANKING_CAPABILITY", "eof")
+    monkeypatch.setattr("node.replication.link.SEARCH_CAPABILITIES", SEARCH_CAPABILITIES[:1])
     monkeypatch.setattr("node.search.cluster_catalog.ClusterCatalog._ask", older)
     address = (await start_ours(nursery, tmp_path, 1, group=group, replica=True)).address
     assert await call(address, "FT.CREATE i SCHEMA title TEXT") == b"OK"
@@ -294,3 +295,49 @@ def test_version_1_refuses_a_schema_that_it_would_match_differently() -> None:
         schema = parse_schema([b"i", b"SCHEMA", *fields.split()])
         assert decode_schema(encode_schema(schema)) == schema
         assert isinstance(msgspec.msgpack.decode(encode_schema(schema)), dict) == readable
+
+
+SEPARATORS = "\u00a0\u202f\u3000\u2018\u2019\u201c\u201d\u201e\u00bb\u2013\u2014\u2026\u00bf\u3002\uff0c"
+
+
+async def test_spaces_and_punctuation_outside_ascii_separate_words(nursery, tmp_path) -> None:
+    address = (await start_node(nursery, tmp_path))[1]
+    await send(address, "FT.CREATE i SCHEMA t TEXT NOSTEM g TAG")
+    await send(address, "HSET other t", "red")
+    for mark in SEPARATORS:
+        await send(address, "HSET a t", f"{mark}red{mark}caf\u00e9{mark} x\\{mark}y", "g", f"p{mark}q")
+        for query, total in (
+            *(("caf\u00e9", 1), ("red", 2), (f"caf\u00e9{mark}red", 1), (f"{mark}red{mark}", 2), ("x", 0)),
+            *((f'"red{mark}caf\u00e9"', 1), (f'"caf\u00e9{mark}red"', 0), (f"x\\{mark}y", 1)),
+            *(("none | red", 2), (f"none | red{mark}caf\u00e9", 1), (f"@g:{{p{mark}q}}", 1), ("@g:{p}", 0)),
+        ):
+            assert await send(address, "FT.SEARCH i", query, "LIMIT", 0, 0) == [total], query
+        marked = await send(address, "FT.SEARCH i", "caf\u00e9", "RETURN", 1, "t", "HIGHLIGHT")
+        assert marked[2][1].decode().startswith(f"{mark}red{mark}<b>caf\u00e9</b>{mark}")
+    await send(address, "HSET a t", "mi\u200ckhaham")  # a joiner, as in Persian
+    assert await send(address, "FT.SEARCH i mi LIMIT 0 0") == [0]
+
+
+async def check_version_2(address: Address) -> None:
+    await send(address, "HSET a title", "red\u00a0hat")
+    for query, total in (("red", 0), ("red\u00a0hat", 1)):
+        assert await send(address, "FT.SEARCH i", query, "LIMIT", 0, 0) == [total]
+    assert pairs(await send(address, "FT.INFO i"))[b"index_version"] == 2
+
+
+async def test_a_stored_index_of_version_2_matches_as_it_did(nursery, tmp_path) -> None:
+    node, address = await start_node(nursery, tmp_path)
+    field = {"type": "TEXT", "identifier": b"title", "name": b"title"}
+    stored = msgspec.msgpack.encode([{"name": b"i", "fields": [field], "version": 2}])
+    assert search_service(node.engine).load(msgspec.msgpack.encode([Definition(0, b"i", stored, b"1")])) == []
+    assert await call(address, "FT.ALTER i SCHEMA ADD more TEXT") == b"OK"
+    await check_version_2(address)
+
+
+@pytest.mark.parametrize("group", [False, True])
+async def test_beside_0_6_new_indexes_have_version_2(nursery, tmp_path, monkeypatch, group) -> None:
+    monkeypatch.setattr("node.replication.link.SEARCH_CAPABILITIES", SEARCH_CAPABILITIES[:3])
+    monkeypatch.setattr("node.commands.search_shard.SEARCH_LEVEL", 3)
+    address = (await start_ours(nursery, tmp_path, 1, group=group, replica=True)).address
+    assert await call(address, "FT.CREATE i SCHEMA title TEXT") == b"OK"
+    await check_version_2(address)

@@ -34,6 +34,8 @@ def request(query: str, options: str = "PARAMS 6 q abcd five 5 odd a|b}*") -> li
             TagMatch(0, (b"new york", b"a|b\\", b"x}", "é ".encode()), (b"pre",)),
         ),
         ("@t:{$odd}", TagMatch(0, (b"a|b}*",))),
+        ("@t:{$odd $odd | x $odd y }", TagMatch(0, (b"a|b}* a|b}*", b"x a|b}* y"))),
+        ("@t:{under  $5 | $odd z*}", TagMatch(0, (b"under  $5",), (b"a|b}* z",))),
         ("@n:[(1 $five]", NumericRange(1, nextafter(1, inf), 5)),
         ("@n:[-INF (1e3]", NumericRange(1, -inf, nextafter(1000, 0))),
         ("@n:[(inf +inf]", NumericRange(1, inf, -inf)),

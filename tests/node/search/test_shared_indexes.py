@@ -17,7 +17,6 @@ from gossip.slots import slot_of
 from node.engine.requests.reply import CommandError
 from node.monitoring.metrics import metrics
 from node.search.gathering import ShardRequest
-from node.search.service import SEARCH_CAPABILITY
 from node.search_hooks import search_service
 from node.server import Node
 from tests.node.follow.clusters import Peer, ask, refusal, run, start_ours
@@ -250,8 +249,7 @@ async def test_a_follower_copies_the_definitions_of_its_source(nursery, tmp_path
 
 
 async def test_an_older_replica_prevents_an_index_in_a_group(nursery, tmp_path, monkeypatch) -> None:
-    assert SEARCH_CAPABILITY != "eof"  # what the primary looks for
-    monkeypatch.setattr("node.replication.link.SEARCH_CAPABILITY", "eof")
+    monkeypatch.setattr("node.replication.link.SEARCH_CAPABILITIES", ())
     group = await start_ours(nursery, tmp_path, 1, group=True, replica=True)
     assert f"{group.addresses[1]} runs a version without" in await refusal(group.address, CREATE)
 
