@@ -12,6 +12,7 @@ Each run keeps the secrets and the earlier options, and writes everything else a
 from __future__ import annotations
 
 import json
+import re
 import shlex
 import shutil
 import socket
@@ -23,7 +24,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from deploy.local.certificates import make_authority, write_certificate
-from deploy.local.password import make_password, password_file, read_password
+from deploy.local.password import empty_password_notice, make_password, password_file, read_password
 from deploy.local.plan import PlanError
 from deploy.local.tls_files import ca_file, tls_directory
 from deploy.machines.compose import compose_file
@@ -73,7 +74,8 @@ def setup(options: SetupOptions, reporter: Reporter) -> int:
         _check_wheel(options.wheel, layout)
         if before is not None:
             _check_secrets(directory)
-        read_password(directory)
+        if notice := empty_password_notice(directory, replaced=True):
+            reporter.note(notice)
 
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         directory.chmod(0o700)
@@ -212,7 +214,7 @@ def _keep_wheel(wheel: Path, directory: Path) -> None:
 def _write_all(directory: Path, layout: Layout, members: Sequence[Member], shared: Config) -> None:
     password, seeds = read_password(directory), seeds_of(members)
     typed = directory / ENVIRONMENT_FILE
-    environment = read_typed(typed).replace("\r\n", "\n") if typed.exists() else ""
+    environment = _for_systemd(read_typed(typed)) if typed.exists() else ""
     for host in dict.fromkeys(each.host for each in members):
         here = [each for each in members if each.host == host]
         configs = {each.config_name: member_config(each, seeds, password, shared) for each in here}
@@ -228,6 +230,11 @@ def _write_all(directory: Path, layout: Layout, members: Sequence[Member], share
         else:
             _write_machine(directory, directory / host, here)
             _write_etc(directory, directory / host / "etc", configs, [*addresses, host])
+
+
+def _for_systemd(environment: str) -> str:
+    """systemd ignores a line of a shell's `export NAME=VALUE`, which is how AWS shows its credentials."""
+    return re.sub(r"(?m)^[ \t]*export[ \t]+(?=\w+=)", "", re.sub(r"\r\n?", "\n", environment))
 
 
 def _write_machine(directory: Path, target: Path, members: Sequence[Member]) -> None:

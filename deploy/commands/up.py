@@ -31,7 +31,7 @@ from deploy.local.endpoint_ports import NOWHERE, choose_endpoints
 from deploy.local.fork_server import ForkServer
 from deploy.local.launcher import Launcher, StartFailed
 from deploy.local.logs import LOG_BYTES_MAX
-from deploy.local.password import make_password, own_config
+from deploy.local.password import empty_password_notice, make_password, own_config
 from deploy.local.plan import (
     ENDPOINT_PARAMETERS,
     MEMCACHED,
@@ -294,6 +294,8 @@ def _run(options: UpOptions, reporter: Reporter, stack: contextlib.ExitStack) ->
                 f"--tls: the cluster in {options.directory} still runs without TLS: stop it with"
                 f" grapevine down --dir {options.directory}, then start it with --tls"
             )
+        if notice := empty_password_notice(options.directory, replaced=options.auth):
+            reporter.note(notice)
         _make_secrets(options, config, plan.host)
         enter_own(options.directory, plan.settings)
         trio.run(check_ports, plan, running)

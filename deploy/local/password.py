@@ -39,6 +39,18 @@ def read_password(directory: Path) -> str:
         return ""
 
 
+def empty_password_notice(directory: Path, *, replaced: bool) -> str:
+    """A message if the password file exists but is empty, as a failed command leaves it; else ''.
+
+    Raises:
+        OSError: as `read_password`.
+    """
+    if not password_file(directory).exists() or read_password(directory):
+        return ""
+    then = "it gets a new random password" if replaced else "it sets no password; use --auth for a new one"
+    return f"{password_file(directory)} is empty, so {then}"
+
+
 def make_password(directory: Path) -> None:
     """Generates the password if there is none.
 

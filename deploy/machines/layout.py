@@ -20,6 +20,8 @@ CONTAINERS: Final = "containers"  # in place of a host's name
 SUBNET: Final = "172.30.77.0/24"
 ROUTER_OFFSET: Final = 9  # the router's offset in the subnet; Docker takes the first addresses
 _HOST_NAME: Final = re.compile(r"(?![0-9.]+\Z)[a-z0-9]([a-z0-9-]{0,62}\.)*[a-z0-9-]{0,63}(?<![.-])")
+# `$(cat hosts.txt)` also passes the byte-order mark of UTF-8, or the two bytes of that of UTF-16.
+_BETWEEN_HOSTS: Final = re.compile("[,\ufeff\udcfe\udcff]")
 _ZONE: Final = re.compile(r"[\w.:-]{1,64}", re.ASCII)
 
 
@@ -130,7 +132,7 @@ def parse_hosts(words: Sequence[str]) -> dict[str, str]:
         PlanError: a word is not a host, or a host is repeated.
     """
     zones: dict[str, str] = {}
-    for word in " ".join(words).replace(",", " ").split():
+    for word in _BETWEEN_HOSTS.sub(" ", " ".join(words)).split():
         host, equals, zone = word.partition("=")
         try:
             host = str(ip_address(host.removeprefix("[").removesuffix("]")))
@@ -138,8 +140,8 @@ def parse_hosts(words: Sequence[str]) -> dict[str, str]:
             host = host.lower()
             if not _HOST_NAME.fullmatch(host):
                 raise PlanError(
-                    f"{word}: write a machine as HOST or HOST=ZONE, with a name or an IP address, and"
-                    " without a user or a port"
+                    f"{word if word.isascii() else ascii(word)}: write a machine as HOST or HOST=ZONE, with a"
+                    " name or an IP address, and without a user or a port"
                 ) from None
         if equals and not _ZONE.fullmatch(zone):
             raise PlanError(f"{word}: a zone has 1 to 64 letters, digits, dots and hyphens")

@@ -145,3 +145,24 @@ def test_only_nodes_get_tiering_and_only_in_their_own_directories(tmp_path, caps
     assert setup("tiering-dir=tier", "maxmemory=1gb") == 0
     files = [tmp_path / "cluster/10.0.0.2/etc" / f"{name}.conf" for name in ("router-6379", 7000, 7001)]
     assert [Config.load(each).text("tiering-dir") for each in files] == ["", "tier", "tier"]
+
+
+@pytest.mark.parametrize("mark", ["\ufeff", "\udcff\udcfe"])
+def test_a_list_of_hosts_may_come_from_any_editor(tmp_path, mark):
+    assert main(["setup", f"{mark}10.0.0.1\r", "10.0.0.2\r", "10.0.0.3\r"]) == 0
+    assert (tmp_path / "cluster/10.0.0.1/provision").exists()
+
+
+def test_an_invisible_character_in_a_host_is_shown(capsys):
+    assert main(["setup", "10.0.0.1\u200b"]) == 1
+    assert "\\u200b" in "".join(capsys.readouterr())
+
+
+def test_an_empty_password_is_reported_and_exported_variables_reach_systemd(tmp_path, capsys):
+    place = tmp_path / "cluster"
+    place.mkdir()
+    (place / "password").write_text("\n")
+    (place / "environment").write_bytes(b'export AWS_REGION="a b"\r\n  export B=export c=d\r\nexport=1\r\n')
+    assert main(["setup", *HOSTS]) == 0
+    assert "is empty, so it gets a new random password" in " ".join("".join(capsys.readouterr()).split())
+    assert (place / "10.0.0.1/etc/environment").read_text() == 'AWS_REGION="a b"\nB=export c=d\nexport=1\n'
