@@ -9,7 +9,7 @@ with its disk writes. Clients are released only when the successor leads, so non
 does not know of its promotion. The successor's lease request overlaps with the clients' MOVED round trip.
 
 A primary that cannot write its state file cannot propose. It holds its clients and releases its lease in the
-same way, and then sends the successor CLUSTER FAILOVER FORCE.
+same way, and then sends the successor CLUSTER FAILOVER FORCE RELEASED.
 
 Rejected: redirecting clients as soon as the successor has all data, and holding them there. That would save
 the time of one connection. But a failed vote would send all clients back again, and the successor would have
@@ -46,6 +46,7 @@ RETRY_WITHOUT_DISK_MS: Final = (
     30_000  # such a primary cannot withdraw a nomination, and each try holds clients
 )
 POLL_INTERVAL_MS: Final = 1
+FORCE: Final = (b"GRAPEVINE", b"CLUSTER", b"FAILOVER", b"FORCE")
 QUESTION: Final = encode_command(b"ROLE")  # answered even while clients are held; we read its first word
 
 
@@ -148,7 +149,9 @@ class PlannedFailover:
         try:
             if login := node.replication.settings.login:
                 await line.ask(encode_command(*login), b"\r\n")  # a refusal shows in the next reply
-            answer = await line.ask(encode_command(b"GRAPEVINE", b"CLUSTER", b"FAILOVER", b"FORCE"), b"\r\n")
+            answer = await line.ask(encode_command(*FORCE, b"RELEASED"), b"\r\n")
+            if answer.startswith(b"-ERR syntax"):  # a member of 0.6, which never asks its primary first
+                answer = await line.ask(encode_command(*FORCE), b"\r\n")
         except OSError as error:
             answer = f"-{error}".encode()
         while node.topology.shards[self._shard.id].primary == node.id:

@@ -22,6 +22,7 @@ from __future__ import annotations
 import logging
 import random
 from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -48,7 +49,7 @@ from node.cluster.failover_log import FailoverLog
 from node.cluster.failover_record import UNKNOWN
 from node.cluster.health import ClusterHealth
 from node.cluster.isolated_primary import IsolatedPrimary
-from node.cluster.planned_failover import PlannedFailover
+from node.cluster.planned_failover import PAUSE_MS, POLL_INTERVAL_MS, PlannedFailover
 from node.cluster.replica_migration import ReplicaMigration
 from node.cluster.replies import free_shard_id
 from node.cluster.shard_change import holds_keys
@@ -77,6 +78,7 @@ log = logging.getLogger("grapevine.cluster")
 
 # The interval between probes for copies, and before retrying a change of the in-sync set.
 TICK_MS: Final = 200
+JOIN_SET_MS: Final = 2_000  # a replica that has just caught up is voted into the in-sync set in this time
 TEND_PAUSE_MS: Final = 500
 FIRST_LEASE_MS: Final = 250  # a new primary holds clients this long for its first lease, then refuses them
 LEARN_MS: Final = 250  # how long a new primary holds clients while it fetches missed tag invalidations
@@ -708,13 +710,15 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             log.info("moving to primary %s, which has no replica left", primary)
             self.background_jobs.start_own(partial(self._migrate, primary))
 
-    async def fail_over(self, mode: str) -> None:
+    async def fail_over(self, mode: str, *, asks_first: bool = False) -> None:
         """CLUSTER FAILOVER: an operator requests that this node leads its shard.
 
         Args:
             mode: '' asks the primary to hand over. 'force' and 'takeover' bypass the primary, but still need
                 a majority of the voters. 'takeover' also promotes a node outside the in-sync set, and an
                 empty node if no live member has data. That ends the wait for a copy that is lost for good.
+            asks_first: with a mode, a primary that is still there is first asked to hand over. The voters
+                would refuse to depose it while it renews its lease.
         Raises:
             CommandError: this node is loading or shutting down, or has no complete copy (for 'takeover':
                 while another has).
@@ -729,7 +733,9 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         if not mode:
             await self.service.propose(shard_register(shard.id), nomination(self.id, shard))
             return
-        takeover, floor = mode == "takeover", self.topology.epoch
+        if asks_first and await self._ask_to_hand_over():
+            return
+        shard, takeover, floor = self.election.shard, mode == "takeover", self.topology.epoch
         if not self.replication.complete or not (self.election.has_data or (takeover and holds_keys(self))):
             holders = self._who_has_data(shard.id) if takeover else []
             if holders or not takeover:
@@ -751,6 +757,34 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             self.react(self.election.won(ShardView.from_data(shard.id, decided), self.service.now_ms()))
         finally:
             self.election.forced = False
+
+    async def _ask_to_hand_over(self) -> bool:
+        """Runs a planned failover while the primary seems healthy. Returns whether this node leads now.
+
+        Raises:
+            NoMajority: as `Membership.propose`.
+            CommandError: this node has left its shard, or has begun to shut down.
+        """
+        shard_id = self.election.shard.id
+
+        async def wait_while(condition: Callable[[], bool]) -> None:
+            while self.election.state == "following" and self.replication.link_up and condition():
+                await self.background_jobs.pause(POLL_INTERVAL_MS)
+
+        def lags() -> bool:
+            return self.id not in self.election.shard.in_sync
+
+        await self.background_jobs.within(JOIN_SET_MS, wait_while(lags))
+        shard = self.election.shard
+        if self.election.state == "following" and self.replication.link_up and not lags():
+            with suppress(ChangeRefused):  # the shard has changed meanwhile; the forced promotion follows
+                await self.service.propose(shard_register(shard.id), nomination(self.id, shard))
+                await self.background_jobs.within(
+                    PAUSE_MS, wait_while(lambda: self.election.shard.epoch == shard.epoch)
+                )
+        if self.election.shard.id != shard_id or self.replication.ending:
+            raise CommandError("ERR this node has left its shard meanwhile, or is shutting down")
+        return self.election.leads
 
     def _who_has_data(self, shard_id: str) -> list[str]:
         """The other live members that report a copy of the shard's data."""

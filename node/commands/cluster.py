@@ -391,7 +391,8 @@ def failover(session: Session, args: list[bytes]) -> Reply:
     member = _member(session)  # in the simulator it is the role itself
     node = member if isinstance(member, ShardRole) else _node(session, "FAILOVER").shard_role
     mode = "" if len(args) == 2 else shown(args[2]).lower()
-    if len(args) > 3 or mode not in ("", "force", "takeover"):
+    released = [word.lower() for word in args[3:]] == [b"released"]  # by the primary, which gave up its lease
+    if (len(args) > 3 and not released) or mode not in ("", "force", "takeover"):
         raise CommandError("ERR syntax error")
     if node.election.leads or not node.election.shard.id:
         raise CommandError("ERR You should send CLUSTER FAILOVER to a replica")
@@ -401,7 +402,7 @@ def failover(session: Session, args: list[bytes]) -> Reply:
         raise CommandError("ERR Master is down or failed, please use CLUSTER FAILOVER FORCE")
 
     async def job() -> Reply:
-        await node.fail_over(mode)
+        await node.fail_over(mode, asks_first=not released)
         return OK
 
     return node.background_jobs.start(session, job)

@@ -157,6 +157,19 @@ async def test_planned_failover_loses_nothing_and_shows_no_error(tmp_path: Path)
         await until(lambda: old.node.replication.link_up)  # type: ignore[union-attr]
 
 
+async def test_a_forced_failover_with_a_healthy_primary_loses_nothing(tmp_path: Path) -> None:
+    async with members(tmp_path) as cluster:
+        old, new, _ = await cluster.shard(2)
+        for count, mode in enumerate(("FORCE", "TAKEOVER", "FORCE"), start=1):
+            await until(lambda old=old: old.cluster.health.ok)
+            await until(lambda new=new: new.node.replication.link_up)
+            assert await old.call("INCR", "k") == count
+            assert await new.call("CLUSTER", "FAILOVER", mode) == b"OK"
+            assert new.cluster.election.leads
+            await until(lambda old=old: not old.cluster.election.leads)
+            old, new = new, old
+
+
 async def test_forced_failover_needs_the_voters(tmp_path: Path) -> None:
     async with members(tmp_path) as cluster:
         old, successor, _ = await cluster.shard(2)
@@ -168,7 +181,7 @@ async def test_forced_failover_needs_the_voters(tmp_path: Path) -> None:
 
         async def declined() -> bool:
             """For the primary lives and has a lease; a vote that takes too long does not say so."""
-            refused = error(await successor.call("CLUSTER", "FAILOVER", "FORCE"))
+            refused = error(await successor.call("CLUSTER", "FAILOVER", "FORCE", "RELEASED"))
             assert refused.startswith("CLUSTERDOWN register 'shard/")
             return "lease" in refused
 
@@ -201,7 +214,7 @@ async def test_a_forced_failover_of_which_nobody_told_in_time_changes_nothing_th
             raise NoMajority(register, service.topology.voter_set, (), {}, unknown=True)
 
         monkeypatch.setattr(service, "propose", unanswered)
-        reply = error(await replica.call("CLUSTER", "FAILOVER", "TAKEOVER"))
+        reply = error(await replica.call("CLUSTER", "FAILOVER", "TAKEOVER", "RELEASED"))
         assert "unknown whether applied" in reply
         monkeypatch.undo()
         assert replica.node is not None
