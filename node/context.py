@@ -103,6 +103,15 @@ class ProcessContext(Protocol):
         """Begins the orderly shutdown and returns at once. With `now`, it does not wait for replicas."""
         ...
 
+    @property
+    def stops_in_ms(self) -> int | None:
+        """The longest time that a shutdown still waits for replicas; None unless one waits."""
+        ...
+
+    def abort_stop(self) -> bool:
+        """SHUTDOWN ABORT. Returns False unless a shutdown still waits for replicas."""
+        ...
+
 
 class NodeContext(ProcessContext, Protocol):
     """One running node. A router lacks these members, and refuses the commands that need them."""

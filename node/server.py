@@ -194,6 +194,8 @@ class Node:
         self.searches = False  # the node discovers its cluster itself, as a pod does; set before `run`
         self._stop = trio.Event()
         self._drain_scope = trio.CancelScope()  # limits the wait for replicas at shutdown
+        self._waits_to_stop = False  # inside `_drain_scope`, and not aborted
+        self._aborted = False  # since the last signal
         self._leaving = trio.CancelScope()
         self.before_end: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
         """Awaited after a stop request, while the process still serves normally."""
@@ -226,11 +228,33 @@ class Node:
         self._loading.cancel("told to end")
         self._stop.set()
 
+    @property
+    def stops_in_ms(self) -> int | None:
+        """The longest time that the shutdown still waits for replicas; None unless it waits."""
+        if not self._waits_to_stop:
+            return None
+        return max(0, int((self._drain_scope.deadline - trio.current_time()) * 1000))
+
+    def abort_stop(self) -> bool:
+        """SHUTDOWN ABORT. Returns False unless the shutdown still waits for replicas."""
+        if not self._waits_to_stop or self._drain_scope.cancel_called or not self.loaded.is_set():
+            return False
+        log.warning("the shutdown is aborted")
+        self._waits_to_stop, self._aborted = False, True
+        self._drain_scope.cancel("aborted")
+        # At once, so that a SHUTDOWN in the same turn begins anew.
+        self._stop, self._drain_scope = trio.Event(), trio.CancelScope()
+        self.persistence.stay()
+        self.replication.stay()
+        return True
+
     def stop_at_signal(self, name: str, hurry: bool) -> None:
         """Stops with the options in `shutdown-on-sigterm` or `shutdown-on-sigint`.
 
         As in Redis, only a second SIGINT gives the last save up. A tool that runs again repeats its SIGTERM.
         """
+        if self._aborted:  # the signals before SHUTDOWN ABORT do not count
+            hurry = self._aborted = False
         parameter = f"shutdown-on-{name.lower()}"
         options = self.config.text(parameter).split()
         if "safe" in options and "force" not in options and not self.is_replica and self.engine.own_slots():
@@ -442,10 +466,14 @@ class Node:
         await cluster_users.wait_confirmed()
 
     async def _shut_down(self) -> bool:
-        """Returns False if the data cannot be saved. The process then keeps running."""
+        """Returns False if it is aborted, or the data cannot be saved. The process then keeps running."""
+        self._waits_to_stop = True
         self._drain_scope.deadline = trio.current_time() + self.config.integer("shutdown-timeout")
         with self._drain_scope:
             await depart(self.replication, None if self.cluster is None else self.cluster.shard_role)
+        if not self._waits_to_stop:
+            return False
+        self._waits_to_stop = False
         if not await self.persistence.finish():
             self._stop, self._drain_scope = trio.Event(), trio.CancelScope()
             self.replication.stay()

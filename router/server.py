@@ -172,6 +172,13 @@ class Router:
         del now  # there is nothing to wait for in either case
         self._stop.set()
 
+    @property
+    def stops_in_ms(self) -> None:
+        return None
+
+    def abort_stop(self) -> bool:
+        return False
+
     def _check_proxy_mode(self, _value: object) -> None:
         config = self.config
         if config.text("router-mode") != "proxy":

@@ -78,7 +78,9 @@ def shutdown(session: Session, args: list[bytes]) -> Reply:
     """
     words = [word.lower() for word in args[1:]]
     if words == [b"abort"]:
-        raise CommandError("ERR No shutdown in progress.")
+        if not process_of(session).abort_stop():
+            raise CommandError("ERR No shutdown in progress.")
+        return OK
     if not set(words) <= _SHUTDOWN_OPTIONS or {b"nosave", b"save"} <= set(words):
         raise CommandError(SYNTAX_ERROR)
     node = process_of(session)

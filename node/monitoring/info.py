@@ -181,6 +181,8 @@ def _server(node: ProcessContext) -> Fields:
     yield "lru_clock", now_us // 1_000_000 % (1 << 24)  # as Redis defines it
     yield "executable", sys.executable
     yield "io_threads_active", 0
+    if (stops_in_ms := node.stops_in_ms) is not None:
+        yield "shutdown_in_milliseconds", stops_in_ms
     yield "config_file", "" if node.config.file is None else _real_path(node.config.file)
     yield from _listeners(node)
     yield "zone", node.config.text("zone")

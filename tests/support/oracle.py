@@ -373,6 +373,11 @@ class Ours:
     def stop(self, *, now: bool = False) -> None:
         self.stopped = now
 
+    stops_in_ms = None
+
+    def abort_stop(self) -> bool:
+        return False
+
     def call(self, *words: bytes) -> bytes:
         return self.pipeline([words])[0]
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import socket
 import subprocess
 import sys
 import time
@@ -202,3 +203,29 @@ def test_told_twice_a_primary_waits_for_nobody(tmp_path: Path) -> None:
         primary.process.terminate()
         assert primary.process.wait(10) == 0
         assert time.monotonic() - began < 2, "five seconds is the limit for one who is told once"
+
+
+@pytest.mark.parametrize("begin", ["SHUTDOWN NOSAVE", "SIGTERM"])
+def test_a_shutdown_that_waits_for_a_replica_can_be_aborted(tmp_path: Path, begin: str) -> None:
+    with processes(tmp_path, "primary", "replica") as (primary, replica):
+        replicate(replica, primary)
+        primary.client.config_set("shutdown-timeout", 600, "save", "3600 1")
+        replica.process.send_signal(signal.SIGSTOP)
+        for value in range(2):  # the second time must wait like the first
+            primary.client.set("k", value)
+            with socket.create_connection(("127.0.0.1", primary.port), 20) as asking:
+                if begin == "SIGTERM":
+                    primary.process.terminate()
+                else:
+                    asking.sendall(f"{begin}\r\n".encode())
+                wait_until(lambda: primary.client.info("server").get("shutdown_in_milliseconds", 0) > 0)
+                assert primary.client.execute_command("SHUTDOWN", "ABORT")
+                assert begin == "SIGTERM" or asking.recv(99).startswith(b"-ERR Errors trying to SHUTDOWN")
+            assert "shutdown_in_milliseconds" not in primary.client.info("server")
+        with pytest.raises(redis.ResponseError, match="No shutdown in progress"):
+            primary.client.execute_command("SHUTDOWN", "ABORT")
+        replica.process.send_signal(signal.SIGCONT)
+        primary.process.terminate()
+        assert primary.process.wait(60) == 0
+        assert (primary.directory / "dump.rdb").exists(), "the aborted NOSAVE does not count"
+        assert replica.client.get("k") == b"1"
