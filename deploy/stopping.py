@@ -32,7 +32,7 @@ class Unsaved(Enum):
 
 def saves_data(values: Mapping[str, str]) -> bool:
     """Whether a node with these parameters writes its data to disk. A missing one has Grapevine's default."""
-    return values.get("appendonly") == "yes" or bool(values.get("save"))
+    return values.get("appendonly") == "yes" or bool(values.get("save") and values.get("dbfilename") != "")
 
 
 def is_last_copy(view: NodeView, views: Collection[NodeView]) -> bool:

@@ -105,7 +105,7 @@ async def _renew_files(address: Address) -> None:
 
     try:
         async with connect(address) as connection:
-            if await trio.Path(await parameter("dir"), await parameter("dbfilename")).exists():
+            if await trio.Path(await parameter("dir"), await parameter("dbfilename")).is_file():
                 await ask("SAVE")
             if await parameter("appendonly") == "yes":
                 await ask("BGREWRITEAOF")

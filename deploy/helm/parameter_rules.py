@@ -101,7 +101,8 @@ def rule_of(kind: Kind) -> dict[str, object]:
         case SaveRules():
             return _rule(_repeated("0*[1-9][0-9]* [0-9]+"), "seconds and changes, such as 60 1")
         case FileName():
-            return _rule(r"[^/.][^/]*|\.[^/.][^/]*|\.\.[^/]+", "a file name without a directory")
+            name = r"[^/.][^/]*|\.[^/.][^/]*|\.\.[^/]+"
+            return _rule(f"|{name}" if kind.optional else name, "a file name without a directory")
         case Networks():
             return _rule(_repeated(_NETWORK), "networks such as 10.1.0.0/16 or fd00:1::/32")
         case EventClasses():

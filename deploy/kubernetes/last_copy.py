@@ -82,7 +82,7 @@ class LastCopy:
     def _delete_snapshot(self) -> None:
         """Deletes the temporary snapshot, which would otherwise bring back old values at a later restart."""
         try:
-            if not self._is_persistent:
+            if not self._is_persistent and self._node.persistence.has_file:
                 self._node.files.remove(self._node.persistence.path)
             self._node.files.remove(self._marker)
         except OSError as error:

@@ -17,7 +17,7 @@ import glob
 import logging
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Final, TypeAlias, cast
+from typing import Final, TypeAlias
 
 from node.config.config_file import ConfigFile, UnreadableFile, needs_quotes, quote, split_words
 from node.config.parameter_kinds import (
@@ -48,10 +48,9 @@ _REWRITE_MARK: Final = "# Set while running"
 _INCLUDES_DEEP: Final = 8  # the depth limit, which also stops circular includes
 _PROBLEMS_SHOWN: Final = 20
 MUST_EXCEED: Final = (
-    # (longer, shorter, minimum ratio)
+    # (longer, shorter, minimum ratio), of parameters that need a restart
     ("probe-interval-ms", "probe-timeout-ms", 1),
     ("lease-ms", "probe-interval-ms", 2),
-    ("repl-timeout", "repl-ping-replica-period", 1),
 )
 
 
@@ -214,6 +213,7 @@ class Config:
 
     def ignored(self) -> list[str]:
         """A warning for each setting that is accepted but has no effect."""
+        saves_nowhere = self.text("save") and not self.text("dbfilename")
         return [
             *(
                 f"{each.name} is ignored. {group.why}"
@@ -221,6 +221,7 @@ class Config:
                 for each in group.parameters
                 if self._values[each.name] != each.default
             ),
+            *(["save is ignored, because dbfilename is empty."] if saves_nowhere else []),
             *(
                 f"loadmodule {path} is ignored, with its arguments. The built-in commands take its place"
                 " (docs/reference/compatibility.md)."
@@ -283,7 +284,6 @@ class Config:
             except BadValue as reason:
                 raise SetError(name, str(reason)) from None
             spelled[parameter.name] = name
-        self._check_pairs(wanted, spelled)
         before = {name: self._values[name] for name in wanted}
         acted: list[tuple[str, Apply]] = []
         self._values.update(wanted)  # before any callback: a certificate and its key change together
@@ -365,15 +365,6 @@ class Config:
             except ValueError as reason:  # the system can no longer provide the old value
                 log.warning("cannot restore the previous value of %s: %s", name, reason)
 
-    def _check_pairs(self, wanted: Mapping[str, Value], spelled: Mapping[str, str]) -> None:
-        values = {**self._values, **wanted}
-        for longer, shorter, times in MUST_EXCEED:
-            if (longer in wanted or shorter in wanted) and cast(int, values[longer]) < times * cast(
-                int, values[shorter]
-            ):
-                culprit = longer if longer in wanted else shorter
-                raise SetError(spelled[culprit], f"{longer} must be at least {times} x {shorter}")
-
     def _load_file(self, file: Path, problems: dict[str, str], depth: int = 0) -> None:
         """Loads a file, and adds its errors to `problems`, keyed by place or parameter."""
         try:
@@ -402,7 +393,7 @@ class Config:
             self._modules.append(values[0])
         elif name in DIRECTIVES:
             problems[where] = f"{where}: {_unknown(words[0])}"
-        elif not values:
+        elif not values and name != "save":  # a bare `save` removes the rules, as in Redis
             problems[where] = f"{where}: '{words[0]}' has no value"
         elif name == "user":
             self.user_lines.append(" ".join(values))

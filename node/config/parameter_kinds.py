@@ -108,6 +108,9 @@ class Memory(Integer):
         return self.check(parse_memory(text))
 
 
+ANY_MEMORY = Memory(0, 2**64 - 1, taken=(0, INT64_MAX))  # Redis keeps some sizes unsigned
+
+
 @dataclass(frozen=True, slots=True)
 class MemoryOrPercent(Kind):
     """Bytes, or `10%`. A percentage is kept as a negative number."""

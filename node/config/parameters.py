@@ -10,6 +10,7 @@ import logging
 from collections.abc import Mapping
 
 from node.config.parameter_kinds import (
+    ANY_MEMORY,
     INT32_MAX,
     INT64_DIGITS,
     INT64_MAX,
@@ -146,7 +147,7 @@ PROCESS_PARAMETERS = (
 
 CLIENT_PARAMETERS = (
     Parameter(
-        "maxclients", Integer(1, 4294967295), 10000, unit="connections",
+        "maxclients", Integer(1, 4294967295, taken=(1, INT32_MAX)), 10000, unit="connections",
         doc="Maximum number of connections. Further clients get an error and are disconnected. An idle"
         " connection costs a file descriptor and a few KB.",
     ),
@@ -198,7 +199,7 @@ CLIENT_PARAMETERS = (
 
 MEMORY_PARAMETERS = (
     Parameter(
-        "maxmemory", Memory(0), 0, unit="bytes",
+        "maxmemory", ANY_MEMORY, 0, unit="bytes",
         doc="Memory limit for keys, values and search indexes. At the limit the node follows"
         " `maxmemory-policy`. 0: no limit.",
     ),
@@ -399,12 +400,12 @@ REPLICATION_PARAMETERS = (
     ),
     Parameter(
         "repl-timeout", Integer(1), 60, unit="s",
-        doc="A replication link times out after this long without traffic. Keep it well above"
-        " `repl-ping-replica-period`.",
+        doc="A replication link times out after this long without traffic.",
     ),
     Parameter(
         "repl-ping-replica-period", Integer(1), 10, unit="s", alias="repl-ping-slave-period",
-        doc="Interval at which a primary pings its replicas in the replication stream.",
+        doc="Interval at which a primary pings its replicas in the replication stream. If it is not below"
+        " `repl-timeout`, a third of that applies.",
     ),
     Parameter(
         "replica-serve-stale-data", _YES_NO, True, alias="slave-serve-stale-data",

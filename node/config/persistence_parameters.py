@@ -29,10 +29,12 @@ class SaveRules(Kind):
 
 @dataclass(frozen=True, slots=True)
 class FileName(Kind):
-    """A name in `dir`."""
+    """A name in `dir`. With `optional`, an empty one stands for no file."""
+
+    optional: bool = False
 
     def parse(self, text: str, _before: Value, /) -> Value:
-        if not text or "/" in text or "\0" in text or text in (".", ".."):
+        if not (text or self.optional) or "/" in text or "\0" in text or text in (".", ".."):
             raise BadValue("it can't be a path, just a filename")
         return text
 
@@ -46,8 +48,9 @@ PERSISTENCE_PARAMETERS: Final = (
         " BGSAVE.",
     ),
     Parameter(
-        "dbfilename", FileName(), "dump.rdb", runtime=False,
-        doc="Name of the snapshot file in `dir`. The node loads it at the start.",
+        "dbfilename", FileName(optional=True), "dump.rdb", runtime=False,
+        doc="Name of the snapshot file in `dir`. The node loads it at the start. Empty: the node loads no"
+        " snapshot, ignores `save`, and SAVE fails.",
     ),
     Parameter(
         "stop-writes-on-bgsave-error", _YES_NO, True,

@@ -23,6 +23,7 @@ from node.config.compaction_parameters import COMPACTION_PARAMETERS
 from node.config.message_parameters import MESSAGE_PARAMETERS
 from node.config.module_parameters import MODULE_PARAMETERS
 from node.config.parameter_kinds import (
+    ANY_MEMORY,
     INT32_MAX,
     INT64_MAX,
     Choice,
@@ -210,7 +211,7 @@ MOOT: Final = (
         ("active-expire-effort", Integer(1, 10), 1),
         ("dynamic-hz", _YES_NO, True),
         ("maxmemory-eviction-tenacity", Integer(0, 100), 10),
-        ("io-threads", Integer(1, 128), 1),
+        ("io-threads", Integer(1, 256), 1),
         ("io-threads-do-reads", _YES_NO, False),
         fixed=("io-threads", "io-threads-do-reads"),
     ),
@@ -225,7 +226,7 @@ MOOT: Final = (
         " and address.",
         ("cluster-config-file", _TEXT, "nodes.conf"),
         ("cluster-announce-human-nodename", _TEXT, ""),
-        ("cluster-link-sendbuf-limit", _MEMORY, 0),
+        ("cluster-link-sendbuf-limit", ANY_MEMORY, 0),
         fixed=("cluster-config-file",),
     ),
     _moot(

@@ -142,7 +142,7 @@ class Persistence(DataFiles):
         self._clock_ms = clock_ms
         self._now_s = now_s
         self._work_us = work_us
-        self._rules = parse_rules(config.text("save"))
+        self._rules = parse_rules(config.text("save") if self.has_file else "")
         self.found: StreamPosition | None = None
         self._manifest: LogManifest | None = None  # the manifest of the AOF to load
         self._single: Path | None = None  # or a single-file AOF from before Redis 7
@@ -187,6 +187,11 @@ class Persistence(DataFiles):
     def path(self) -> Path:
         """The snapshot file."""
         return Path(self._config.text("dir")) / self._config.text("dbfilename")
+
+    @property
+    def has_file(self) -> bool:
+        """False if `dbfilename` is empty. `path` then names the directory."""
+        return bool(self._config.text("dbfilename"))
 
     def _judge_writes(self) -> None:
         self._refusals.note(Reason.DISK, self._write_refusal)
@@ -392,7 +397,7 @@ class Persistence(DataFiles):
             if await self._size(single):
                 self._single = single
                 return True
-        if await self._size(self.path) is None:
+        if not self.has_file or await self._size(self.path) is None:
             self._loading = None
             return False
         with self._saying_how_to_go_without(log=False):
@@ -532,11 +537,16 @@ class Persistence(DataFiles):
         log.error(
             "cannot shut down: the data would be lost. Free disk space, or discard the data: SHUTDOWN NOSAVE"
         )
-        self._ending, self._refused_to_end, self._save_at_end = False, True, None
+        self._refused_to_end = True
+        self.stay()
+        return False
+
+    def stay(self) -> None:
+        """The shutdown has failed or was aborted. Its client gets an error, and its options end."""
+        self._ending, self._ends_anyway, self._save_at_end = False, False, None
         if self._ender is not None and self._ender.blocked:
             self._ender.unblock(NOT_ENDED)
         self._ender = None
-        return False
 
     def give_up(self) -> None:
         """On a second SIGINT or SHUTDOWN NOSAVE: stops saving, and loses the data that is not on disk."""
@@ -550,7 +560,7 @@ class Persistence(DataFiles):
         return max(0, self._engine.keyspace.changes - self._saved_changes)
 
     def _rules_changed(self, _value: object) -> None:
-        self._rules = parse_rules(self._config.text("save"))
+        self._rules = parse_rules(self._config.text("save") if self.has_file else "")
         if not self._rules:
             self._save_due_ms = None
         self._judge_writes()
@@ -573,6 +583,8 @@ class Persistence(DataFiles):
         status.tried_ms = self._clock_ms()
         trouble, written = "", None
         try:
+            if not self.has_file:
+                raise SnapshotError("dbfilename is empty")
             while written is None:
                 written = await self._write_once(save)
         except SaveCancelled:

@@ -770,9 +770,13 @@ class ReplicationManager:
 def _settings_of(config: Config, window_bytes_max: int = 0) -> ReplicationSettings:
     backlog_bytes = max(16 << 10, config.integer("repl-backlog-size"))
     limit_bytes = config.output_limits()["slave"].hard_bytes or 1 << 30
+    timeout_ms = config.integer("repl-timeout") * 1000
+    ping_period_ms = config.integer("repl-ping-replica-period") * 1000
+    # Redis accepts any pair, and then drops idle links. Here both sides speak often enough to keep them.
     return ReplicationSettings(
-        timeout_ms=config.integer("repl-timeout") * 1000,
-        ping_period_ms=config.integer("repl-ping-replica-period") * 1000,
+        timeout_ms=timeout_ms,
+        ping_period_ms=ping_period_ms if ping_period_ms < timeout_ms else timeout_ms // 3,
+        ack_period_ms=min(1_000, timeout_ms // 2),
         cut_timeout_ms=config.integer("lease-ms"),
         user=config.text("masteruser"),
         password=config.text("masterauth"),

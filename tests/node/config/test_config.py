@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.config.config import Config, ConfigError, SetError
+from node.config.config import MUST_EXCEED, Config, ConfigError, SetError
 from node.config.config_file import quote, split_bytes, split_words
 from node.config.parameter_kinds import BadValue, Integer, OutputLimit, parse_memory
 from node.config.parameters_doc import manual
@@ -90,11 +90,7 @@ def test_refusals_of_the_command_line_and_of_files(tmp_path: Path) -> None:
 def test_related_parameters_are_checked_together() -> None:
     with pytest.raises(ConfigError, match=r"lease-ms \(300\) must be at least 2 x probe-interval-ms \(400\)"):
         Config.load(None, ["lease-ms=300"])
-    config = Config.load(None)
-    with pytest.raises(SetError, match="repl-timeout must be at least 1 x repl-ping-replica-period"):
-        config.set_many([("repl-timeout", "5")])
-    config.set_many([("repl-timeout", "5"), ("repl-ping-slave-period", "1")])
-    assert config.integer("repl-ping-replica-period") == 1
+    assert not any(BY_ANY_NAME[name].runtime for *pair, _ in MUST_EXCEED for name in pair)
 
 
 @pytest.mark.parametrize(
