@@ -10,8 +10,9 @@ import trio
 
 from client.call import connect
 from client.connection import NoAnswer
-from client.resp import encode_command
+from client.resp import ErrorReply, encode_command
 from client.topology import Address
+from console.authentication import HttpRefusal
 from console.members import INTERNAL_COMMANDS
 from console.text import plain
 
@@ -56,8 +57,13 @@ def add_clients(kinds: dict[tuple[str, ...], ClientGroup], node: str, text: str,
 
 
 async def clients(addresses: Iterable[Address]) -> list[dict[str, Any]]:
-    """The groups with the most connections, from all nodes that answer."""
+    """The groups with the most connections, from all nodes that answer.
+
+    Raises:
+        HttpRefusal: a node refuses to list its clients.
+    """
     kinds: dict[tuple[str, ...], ClientGroup] = {}
+    refusals: list[str] = []
 
     async def ask(address: Address) -> None:
         try:
@@ -67,13 +73,17 @@ async def clients(addresses: Iterable[Address]) -> list[dict[str, Any]]:
                 )
         except NoAnswer:
             return  # the map shows that it is silent
-        if isinstance(reply, bytes):
+        if isinstance(reply, ErrorReply) and reply.code == "NOPERM":
+            refusals.append(reply.text)
+        elif isinstance(reply, bytes):
             asker = own_id if isinstance(own_id, int) else 0
             add_clients(kinds, str(address), reply.decode("utf-8", "replace"), asker)
 
     async with trio.open_nursery() as nursery:
         for address in addresses:
             nursery.start_soon(ask, address)
+    if refusals:
+        raise HttpRefusal(403, refusals[0])
     most = sorted(kinds.items(), key=lambda item: (-item[1].connections, item[0]))[:ROWS_MAX]
     return [
         {

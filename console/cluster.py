@@ -25,7 +25,7 @@ from console.jobs import Jobs
 from console.key_changes import plan_change
 from console.key_search import search_keys
 from console.key_viewer import view_key
-from console.members import Sample, between, refusals_of, sample_of
+from console.members import Sample, between, denied_commands, refusals_of, sample_of
 from console.page_state import build_state
 from console.sessions import LoginSession
 from console.survey import Survey, survey
@@ -134,7 +134,7 @@ class ClusterPages:
                     str(at): sample_of(each) for at, each in found.items() if isinstance(each, NodeView)
                 }
                 rates = {at: between(cached.samples.get(each.run_id), each) for at, each in samples.items()}
-                cached.state = build_state(found, rates)
+                cached.state = build_state(found, rates) | {"denied": await denied_commands(found)}
                 cached.members = found
                 cached.samples = {each.run_id: each for each in samples.values()}
                 cached.at_s = trio.current_time()

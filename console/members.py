@@ -8,10 +8,12 @@ from dataclasses import dataclass, field
 from functools import cache
 from typing import Final
 
+from client.call import call
+from client.connection import NoAnswer
 from client.failover_history import ElectionReport, parse_accounts
-from client.node_view import QUESTIONS, NodeView, observe_all
+from client.node_view import QUESTIONS, NodeView, Views, observe_all
 from client.resp import ErrorReply, Reply
-from client.topology import Address
+from client.topology import Address, BadView, parse_info
 from node.commands import all_commands
 from router.commands import has_keys
 
@@ -227,3 +229,17 @@ def slow_log_of(view: NodeView) -> Iterable[SlowLogRow]:
                 ):
                     continue  # the console's own polling
                 yield SlowLogRow(unix_s, duration_us, arguments, client.decode("utf-8", "replace"))
+
+
+async def denied_commands(members: Views) -> list[str]:
+    """The commands that the logged-in user may not run. Empty if no node can tell."""
+    for address, view in members.items():
+        if isinstance(view, NodeView) and view.role != "router":
+            try:
+                info = parse_info(
+                    await call(address, "INFO", "permissions", timeout_ms=PAGE_TIMEOUT_MS), address
+                )
+            except (NoAnswer, BadView):
+                break  # the next poll asks again, and the node refuses what the page offers in vain
+            return [name for name in info.get("denied_commands", "").split(",") if name]
+    return []

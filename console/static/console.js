@@ -20,6 +20,9 @@ function make(tag, attributes, ...children) {
   return made;
 }
 
+// Whether the user may run all these commands. A button that the nodes would refuse is left out.
+const may = (...names) => !names.some((name) => state?.denied?.includes(name));
+
 // Replaces an element's children, and restores the focus.
 function replace(place, children) {
   const focused = place.contains(document.activeElement) ? document.activeElement.dataset.key : null;
@@ -155,7 +158,7 @@ function member(each) {
     each.zone ? make("span", {}, `zone ${each.zone}`) : null,
     make("span", {}, `up ${age(each.uptime_s)}`),
   ];
-  const take = each.role === "replica" && well
+  const take = each.role === "replica" && well && may("cluster|failover")
     ? make("button", { class: "small", "data-key": `take ${each.address}`, onclick: () => act({ name: "failover", node: each.address }) }, "make primary")
     : null;
   const room = each.memory_max_bytes + each.disk_max_bytes;
@@ -189,11 +192,11 @@ function map({ members, slots, shape, single }) {
     }
     return make("div", { class: "card" }, title, copies.map(member));
   });
-  const even = slots && (owners.length > 1 || shards.has(0))
+  const even = slots && may("cluster|migrateslots") && (owners.length > 1 || shards.has(0))
     ? make("button", { class: "small", "data-key": "even", onclick: () => act({ name: "rebalance" }) }, "rebalance") : null;
   const copies = members.filter((each) => each.role === "replica").length;
   const primaries = members.filter((each) => each.role === "primary");
-  const scale = single || primaries.some((each) => each.state !== "stand-alone")
+  const scale = may("cluster|shape") && (single || primaries.some((each) => each.state !== "stand-alone"))
     ? make("button", { class: "small", "data-key": "scale", onclick: () => propose({ name: "scale" }, "Shards add capacity for keys and writes. Replicas provide failover and can serve reads.", [
       { name: "shards", label: "Shards", type: "number", min: 1, max: 500, required: true, value: owners.length || primaries.length },
       { name: "replicas", label: "Replicas per shard", type: "number", min: 0, max: 5, required: true, value: Math.round(copies / Math.max(1, owners.length)) },
@@ -258,6 +261,8 @@ function table(heads, rows, empty) {
     make("tbody", {}, rows.map((row) => make("tr", {}, row.map((cell, at) => make("td", kind(at), cell)))))));
 }
 
+const notAllowed = (command) => make("p", { class: "warn" }, `Your user may not run ${command}.`);
+
 const health = ({ level, headline, advice }) => make("div", { class: `card ${level}` }, make("h1", {}, headline),
   advice.length ? make("ul", {}, advice.map((each) => make("li", {}, make("b", { class: each.level }, each.what), " ", each.do))) : null);
 
@@ -293,7 +298,7 @@ function parameters({ parameters: data }) {
   return table(["parameter", "value", "description"], found.map((each) => {
     const values = Object.keys(each.values);
     const text = values.length === 1 ? values[0] || "(empty)" : Object.entries(each.values).map(([value, places]) => `${value || "(empty)"} on ${many(places.length, "member")}`).join(", ");
-    const change = each.runtime ? make("button", { class: "small", onclick: () => propose({ name: "parameter", parameter: each.name }, each.doc, [
+    const change = each.runtime && may("config|set") ? make("button", { class: "small", onclick: () => propose({ name: "parameter", parameter: each.name }, each.doc, [
       { name: "value", label: `${each.name}${each.unit ? ` (${each.unit})` : ""}, by default ${each.default || "empty"}`, value: values[0] },
     ]) }, "change") : null;
     return [make("code", {}, each.name), make("span", { class: text === each.default ? "dim" : "" }, text, " ", change), each.doc];
@@ -418,9 +423,10 @@ function show(data) {
   if (!entered) return enter();
   if (!rendered.map) requestAnimationFrame(() => performance.mark("first picture"));
   views[entered]?.poll?.(route().wanted);
-  draw($("map"), { members: data.members, slots: data.slots, shape: data.shape, single: (data.clusters || []).some((each) => each.id === chosen && each.engine.startsWith("memcached")) }, map);
-  draw($("failover-list"), data.failovers, failovers);
-  draw($("slow-list"), data.slow, slow);
+  draw($("map"), { members: data.members, slots: data.slots, shape: data.shape, denied: data.denied, single: (data.clusters || []).some((each) => each.id === chosen && each.engine.startsWith("memcached")) }, map);
+  draw($("failover-list"), { found: data.failovers, allowed: may("cluster|failover-log") }, ({ found, allowed }) => allowed ? failovers(found) : notAllowed("CLUSTER FAILOVER-LOG"));
+  draw($("slow-list"), { calls: data.slow, allowed: may("slowlog|get") }, ({ calls, allowed }) => allowed ? slow(calls) : notAllowed("SLOWLOG GET"));
+  $("back-up").hidden = !may("backup|prepare", "backup|keep");
   const places = ["", "primaries", ...data.members.filter((each) => each.requests_s !== undefined).map((each) => each.address)];
   const before = $("where").value;
   draw($("where"), places, () => places.map((place) => make("option", { value: place }, place === "" ? "by key" : place === "primaries" ? "every primary" : place)));

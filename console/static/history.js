@@ -75,7 +75,8 @@ function plot({ format, lines, top, optional }, place) {
     cursor: { sync: { key: "history" }, y: false, drag: { x: false } },
     scales: {
       x: { range: (_, first, last) => [Math.min(first, last - 60), last] },
-      y: { range: (_, __, most) => [0, top || Math.max(1, 1.1 * most)] },
+      // Sizes are shown in whole bytes, so a shorter axis would repeat its labels.
+      y: { range: (_, __, most) => [0, top || Math.max(format === size ? 100 : 1, 1.1 * most)] },
     },
     axes: [
       { ...axis, size: 28, gap: 9, space: 75, values: (_, ticks, __, ___, step) => ticks.map((each) => minute(each, step < 60)) },

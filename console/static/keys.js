@@ -50,6 +50,10 @@ function markOpenKey() {
 
 // ----------------------------------------------------------------------------------------------- changes
 
+// The commands of console/key_changes.py.
+const EDITS = { string: "set", hash: "hsetex", zset: "zadd", list: "lset" };
+const REMOVALS = { hash: "hdel", set: "srem", zset: "zrem", stream: "xdel", vectorset: "vrem" };
+
 async function change(head, what, fields, text) {
   const { key, db, ...others } = route().wanted;
   const action = { name: "key", key, db, type: head.type, ...what };
@@ -64,10 +68,10 @@ const edit = (head, item, old, label) => change(head, { change: "edit", item, ol
   head.type === "zset" ? `Change the score of ${item}.` : "Write a backslash as \\\\, and any byte as \\xff.");
 
 function rowButtons(head, { item, value }) {
-  const editable = item.whole && value?.whole;
+  const editable = item.whole && value?.whole && may(EDITS[head.type]);
   return make("span", { class: "buttons" },
     editable ? small("edit", `edit ${item.text}`, () => edit(head, item.text, value.text, head.type === "zset" ? "Score" : "Value"), `edit ${item.text}`) : null,
-    item.whole && head.type !== "list" ? small("delete", `remove ${item.text}`, () => change(head, { change: "remove", item: item.text }), `delete ${item.text}`) : null);
+    item.whole && head.type !== "list" && may(REMOVALS[head.type]) ? small("delete", `remove ${item.text}`, () => change(head, { change: "remove", item: item.text }), `delete ${item.text}`) : null);
 }
 
 // ----------------------------------------------------------------------------------------------- viewers
@@ -109,7 +113,7 @@ function stringViewer(head) {
   const tabs = Object.keys(forms).filter((name) => forms[name] !== null).map((name) => small(name, `as ${name}`, () => choose(name)));
   choose(forms.JSON ? "JSON" : head.text.split("\\x").length > 1 + bytes.length / 8 ? "hex" : "text");
   const part = `bytes ${exact(head.start)} to ${exact(head.start + bytes.length - 1)}`;
-  return [make("p", { class: "buttons" }, tabs, head.whole ? small("edit", "edit", () => edit(head, "", head.text, "Value")) : bytes.length ? make("span", { class: "dim" }, part) : null), shown];
+  return [make("p", { class: "buttons" }, tabs, head.whole ? (may(EDITS.string) ? small("edit", "edit", () => edit(head, "", head.text, "Value")) : null) : bytes.length ? make("span", { class: "dim" }, part) : null), shown];
 }
 
 function jsonLevel(head, path, page) {
@@ -130,7 +134,7 @@ function jsonLevel(head, path, page) {
     const name = make("code", { class: "data dim" }, `${row.name}:`);
     if (row.kind !== "object" && row.kind !== "array") {
       return make("li", { class: "leaf" }, name, " ", shownText(row.value || { text: "", bytes: row.bytes, whole: false }), " ",
-        row.value?.whole ? small("edit", `edit ${row.path}`, () => edit(head, row.path, row.value.text, "Value, as JSON"), `edit ${row.path}`) : null);
+        row.value?.whole && may("json.set") ? small("edit", `edit ${row.path}`, () => edit(head, row.path, row.value.text, "Value, as JSON"), `edit ${row.path}`) : null);
     }
     const branch = make("details", { open: openPaths.has(row.path) && "", ontoggle: () => {
       openPaths[branch.open ? "add" : "delete"](row.path);
@@ -205,8 +209,8 @@ function openKey(pages) {
     return [
       close, make("h3", { tabindex: -1 }, shownText(head.key)), make("p", { class: "dim" }, facts.filter(Boolean).join(" · ")),
       make("p", { class: "buttons" }, small("reload", "reload", () => openKey(pages)),
-        small("set TTL", "expire", () => change(head, { change: "expire" }, seconds, `Set when ${key} expires.`)),
-        small("delete key", "delete", () => change(head, { change: "delete" }))),
+        may("expire") ? small("set TTL", "expire", () => change(head, { change: "expire" }, seconds, `Set when ${key} expires.`)) : null,
+        may("unlink") ? small("delete key", "delete", () => change(head, { change: "delete" })) : null),
       finder(head, pages),
       head.refused ? make("p", { class: "warn" }, head.refused) : viewer(head),
       head.type === "ReJSON-RL" ? null : pager(pages, head.next && { ...pages[0], at: head.next }, openKey, "items"),

@@ -203,11 +203,7 @@ class Permissions:
         everything = self.all_commands and not self.denied
         allowed = bytearray()
         for name in () if everything else names:
-            if (
-                name in self.commands
-                or name in catalogue.wrappers
-                or (self.all_commands and name not in self.denied)
-            ):
+            if self.has_command(name) or name in catalogue.wrappers:
                 number = catalogue.number_of(name)
                 allowed.extend(bytes(max(0, number // 8 + 1 - len(allowed))))
                 allowed[number // 8] |= 1 << number % 8
@@ -225,6 +221,15 @@ class Permissions:
             database_count=database_count,
             prefix_databases=in_cluster,
         )
+
+    def has_command(self, name: str) -> bool:
+        """Whether the command is allowed, whatever its first word."""
+        return name in self.commands or (self.all_commands and name not in self.denied)
+
+    @property
+    def writes_keys(self) -> bool:
+        """Whether some key may be written."""
+        return self.all_keys or any(access & _WRITE for access in self.keys.values())
 
     @property
     def key_rules(self) -> str:

@@ -94,6 +94,24 @@ class Users:
         config.after_change("requirepass", self._set_requirepass)  # a refused CONFIG SET must change no user
         config.before_rewrite(self._save_requirepass)
 
+    def has_logins(self) -> bool:
+        """False while there is only `default`, and it needs no password."""
+        return len(self.accounts) > 1 or not self._users[DEFAULT].open
+
+    def denied_commands(self, user: User) -> list[str]:
+        """The commands that the user may not run with any arguments."""
+        account = self.accounts.get(user.name.decode(errors="surrogateescape"))
+        if account is None or not user.limited:
+            return []
+        writing = [each for each in account.permissions if each.writes_keys]
+        denied = []
+        for command in self._engine.registry.commands():
+            for row in (command.spec, *command.spec.subcommands):
+                fitting = writing if "write" in row.flags and row.key_specs else account.permissions
+                if not any(each.has_command(row.name) for each in fitting):
+                    denied.append(row.name)
+        return denied
+
     def _number_of(self, name: str) -> int:
         command = self._engine.registry.get(name)
         assert command is not None, name
@@ -364,7 +382,7 @@ class Users:
         problems: list[str] = []
         for number, line in enumerate(lines, start=1):
             words = self.without_absent(line).split()
-            if not words:
+            if not words or words[0].startswith("#"):
                 continue
             if len(words) < 2 or words[0] != "user":
                 problems.append(f"{where}:{number} should start with user keyword followed by the username.")

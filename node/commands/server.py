@@ -59,7 +59,11 @@ _DEBUG_HELP: Final = (
 
 
 def info(session: Session, args: list[bytes]) -> Reply:
-    text = render(process_of(session), [shown(word) for word in with_checkpoints(args[1:])])
+    node, sections = process_of(session), [shown(word) for word in with_checkpoints(args[1:])]
+    if [each.lower() for each in sections] == ["permissions"]:  # about the client, so no part of `everything`
+        text = f"# Permissions\r\ndenied_commands:{','.join(node.users.denied_commands(session.user))}\r\n"
+    else:
+        text = render(node, sections)
     return Verbatim(b"txt", text.encode("utf-8", "surrogateescape"))
 
 

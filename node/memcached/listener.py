@@ -103,6 +103,7 @@ class MemcachedPort:
             self._memcached = memcached = make_memcached(node.engine)
             memcached.ask = Answers(node, memcached)
             memcached.log_in = self._log_in
+            memcached.has_logins = node.users.has_logins
             node.config.on_change(
                 "item-size-max",
                 lambda _: setattr(memcached, "item_size_max", node.config.integer("item-size-max")),

@@ -41,6 +41,7 @@ class MemcachedProxyPort:
         self._proxy = proxy
         self._memcached = memcached = make_memcached(engine)
         memcached.log_in = users.authenticate
+        memcached.has_logins = users.has_logins
         config.on_change(
             "item-size-max",
             lambda _: setattr(memcached, "item_size_max", config.integer("item-size-max")),

@@ -416,6 +416,32 @@ def test_destructive_commands_need_confirmation(cluster: LocalCluster, page: Bro
         assert client.get("precious") is None
 
 
+def test_a_viewer_gets_no_button_that_it_may_not_press(cluster: LocalCluster, page: BrowserPage) -> None:
+    rules = ("on", ">word", "%R~*", "+@all", "-@admin", "+cluster|failover-log")
+    cluster.node(cluster.router_port).execute_command("ACL", "SETUSER", "viewer", *rules)
+    wait_until(lambda: all("viewer" in cluster.node(port).acl_users() for port in cluster.ports))
+    with cluster.client() as client:
+        client.hset("seen", "field", "value")
+    page.wait("#map button", "make primary")
+    log_in = "ask('login', {user: 'viewer', password: 'word'}).then(arguments[0])"
+    page.browser.execute_async_script(log_in)
+    try:
+        page.browser.refresh()
+        page.wait("#who", "viewer")
+        page.wait("#map", "Shard 1")
+        assert page.find("#map button") == []
+        page.go("keys?key=seen")
+        page.wait("[data-view=keys]", "field")
+        assert not {"edit", "delete", "set TTL", "delete key"} & set(page.text("button").splitlines())
+        page.go("clients")
+        page.wait("#clients", "NOPERM")
+        page.go("backups")
+        assert page.find("#back-up[hidden]")
+    finally:
+        page.browser.delete_all_cookies()
+        cluster.node(cluster.router_port).execute_command("ACL", "DELUSER", "viewer")
+
+
 def test_a_new_backup_is_listed(page: BrowserPage) -> None:
     page.go("backups")
     page.press("#back-up")

@@ -242,6 +242,7 @@ def locked() -> Iterator[Page]:
     with NodeServer("--set", "masterauth=word") as server:
         with server.connect() as wire:
             wire.call(b"ACL", b"SETUSER", b"ada", b"on", b">word", b"+@all", b"-config", b"~*")
+            wire.call(b"ACL", b"SETUSER", b"reader", b"on", b">word", b"+@all", b"-client|list", b"%R~*")
             wire.call(b"CONFIG", b"SET", b"requirepass", b"word")
         words = [sys.executable, "-u", "-m", "deploy.cli", "console", "--port", str(server.port)]
         with subprocess.Popen(words, cwd=HERE, stdout=subprocess.PIPE, text=True) as process:
@@ -262,8 +263,14 @@ def test_a_cluster_with_users_requires_a_login(locked: Page) -> None:
     assert (body["user"], body["level"]) == ("ada", "good")
     assert "stand-alone" in body["headline"]
     assert "NOPERM" in locked.ask("run", {"line": "config get port"})["replies"][0]["text"]
+    assert {name.partition("|")[0] for name in body["denied"]} == {"config"}
     locked.ask("logout", {})
     locked.ask("state", status=401)
+
+    locked.ask("login", {"user": "reader", "password": "word"})
+    denied = set(locked.state()["denied"])
+    assert denied & {"get", "info", "set", "unlink", "client|list"} == {"set", "unlink", "client|list"}
+    assert "NOPERM" in locked.ask("clients", status=403)["error"]
 
 
 def test_the_address_of_a_routers_console_is_printed(cluster: LocalCluster, page: Page) -> None:

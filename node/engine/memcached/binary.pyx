@@ -308,13 +308,15 @@ cdef tuple plain_login(Span mechanism, Span payload):
 # --- requests without a key --------------------------------------------------------------------------------
 
 cdef int _log_in(MemcachedSession s) except -1:
+    # A memcached without SASL does not know these commands. Clients that have credentials then go on without a login.
+    cdef bint offered = s.shared.has_logins is None or s.shared.has_logins()
     if s.header[1] == SASL_LIST_MECHANISMS:
-        return _packet(&s.out, s.header, SUCCESS, b"", b"PLAIN")
+        return _packet(&s.out, s.header, SUCCESS, b"", b"PLAIN") if offered else _fail(s, UNKNOWN_COMMAND)
     s.shared.counters.auth_cmds += 1
     login = plain_login(s.argv[1], s.argv[2])
     if login is None or s.shared.log_in is None or not s.shared.log_in(s, *login):
         s.shared.counters.auth_errors += 1
-        return _fail(s, AUTH_FAILURE)
+        return _fail(s, AUTH_FAILURE if offered else UNKNOWN_COMMAND)
     return _packet(&s.out, s.header, SUCCESS, b"", b"Authenticated")
 
 

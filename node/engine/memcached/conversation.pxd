@@ -167,6 +167,7 @@ cdef class Memcached:
     cdef public int64_t item_size_max
     cdef public bytes version
     cdef public object ask  # callable(session, words) -> the whole reply, for VERB_ASK and the cluster discovery key
+    cdef public object has_logins  # callable() -> bool: a login can change the user, or is needed
     cdef public object log_in  # callable(session, name, password) -> bool
     cdef public object details  # counts by prefix (details.pyx); None until `stats detail` is used
     cdef Statistics counters

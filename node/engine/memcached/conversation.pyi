@@ -12,6 +12,7 @@ class Memcached:
     item_size_max: int
     version: bytes
     ask: Callable[[Session, list[bytes]], bytes] | None
+    has_logins: Callable[[], bool] | None
     log_in: Callable[[Session, bytes, bytes], bool] | None
     def __init__(self, engine: Engine, counts_as: Mapping[str, object], *, version: bytes) -> None: ...
     def __call__(self, engine: Engine, *, address: str = "", local_address: str = "") -> MemcachedSession: ...

@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from node.acl.users import Users
 from node.config.config import Config, StartError
 from node.engine.memory.glob import matches
 from node.engine.requests.acl import Selector, User
@@ -197,3 +198,10 @@ def test_a_password_of_migrate_is_no_key() -> None:
     words = [b"MIGRATE", b"host", b"1", b"", b"0", b"5000", b"AUTH2", b"keys", b"KEYS", b"KEYS", b"mine"]
     assert ours.call(b"ACL", b"DRYRUN", b"app", *words) == OK
     assert b"'other'" in ours.call(b"ACL", b"DRYRUN", b"app", *words[:-1], b"other")
+
+
+def test_an_aclfile_may_have_comments(tmp_path: Path) -> None:
+    (tmp_path / "users.acl").write_text("# the shop\n  #user off\nuser shop on >secret ~shop:* +@all\n")
+    ours = Ours()
+    config = Config.load(None, [f"aclfile={tmp_path / 'users.acl'}"])
+    assert set(Users(ours.engine, ours.pump, config, ours.users.log).accounts) == {"default", "shop"}

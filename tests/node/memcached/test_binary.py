@@ -17,6 +17,7 @@ from tests.cluster.local import running_cluster
 from tests.support import memcached_packets as m
 from tests.support.memcached import Cold, Ours, Routed, Wire, needs_memcached, node, real_memcached
 from tests.support.memcached_packets import packet, packets, store
+from tests.support.oracle import NodeServer
 
 pytestmark = pytest.mark.slow
 
@@ -207,3 +208,14 @@ def test_sasl_logs_in_as_a_user_with_its_rules(tmp_path, through_router):
             admin.execute_command(f"ACL SETUSER {ann}")
             admin.config_set("requirepass", "two words")
             check(server.port)
+
+
+def test_without_a_password_sasl_is_unknown_and_the_client_goes_on():
+    port = free_port()
+    with NodeServer("--set", f"memcached-port={port}") as node:
+        talk = packet(m.SASL_LIST) + log_in(b"app", b"secret") + store(b"k", b"v")
+        with connect(port) as client:
+            assert [each.status for each in ask(client, talk)][:3] == [0x81, 0x81, 0]
+        with node.connect() as wire, connect(port) as client:
+            wire.call(b"ACL", b"SETUSER", b"app", b"on", b">other")
+            assert [each.status for each in ask(client, talk)][:2] == [0, 0x20]
