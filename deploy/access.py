@@ -158,6 +158,7 @@ def enter_own(directory: Path, settings: Sequence[str] = ()) -> None:
     """
     from client.login import Login, log_in_as
     from deploy.local.password import own_config, read_password
+    from deploy.local.shared_settings import MEMBER_USER
     from deploy.local.tls_files import speak_as_in
     from node.config.config import Config, ConfigError
 
@@ -167,7 +168,7 @@ def enter_own(directory: Path, settings: Sequence[str] = ()) -> None:
         speak_as_in(directory, config.text("tls-ca-cert-file"))
     except ValueError as error:
         raise ConfigError(str(error)) from None
-    if password := read_password(directory):
+    if (password := read_password(directory)) and config.text("masteruser") != MEMBER_USER:
         log_in_as(Login(password=password))
     elif config.text("masterauth"):
         log_in_as(Login(config.text("masteruser"), config.text("masterauth")))

@@ -26,7 +26,7 @@ from deploy.local.password import own_config
 from deploy.local.plan import MEMCACHED, OWN_TO_EACH, ProcessPlan
 from deploy.local.processes import ProcessKey, command_line, is_alive, send_signal
 from deploy.local.record import ClusterRecord, RecordError, WantedNodes, read_record, write_wanted
-from deploy.local.shared_settings import settings_of, with_changes
+from deploy.local.shared_settings import settings_of, with_changes, without_default_user
 from deploy.local.spawn import last_line
 from deploy.rolling import (
     END_S,
@@ -60,19 +60,24 @@ def restart(
     try:
         rolling = RollingRestart(directory, reporter)
         with scaling_alone(directory):
-            wanted = _merged(rolling.record.settings, file, settings)
+            wanted = _merged(rolling.record.settings, file, settings, reporter)
             return trio.run(until_interrupted, partial(rolling.run, wanted, force=force))
     except (Failed, RecordError, ConfigError, OSError) as error:
         reporter.failed(str(error))
         return 1
 
 
-def _merged(before: Sequence[str], file: Path | None, settings: Sequence[str]) -> tuple[str, ...]:
+def _merged(
+    before: Sequence[str], file: Path | None, settings: Sequence[str], reporter: Reporter
+) -> tuple[str, ...]:
     """The cluster's settings with these changes. Raises ConfigError."""
     changes = (*(settings_of(Config.load(file, settings)) if file else ()), *settings)
     for setting in changes:
         if setting.partition("=")[0].strip().lower() in OWN_TO_EACH:
             raise ConfigError(f"{setting}: each process has its own, so it cannot be set for all")
+    changes, left_out = without_default_user(changes, before)
+    if left_out:
+        reporter.note(left_out)
     return with_changes(before, changes)
 
 

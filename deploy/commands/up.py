@@ -51,7 +51,12 @@ from deploy.local.record import (
 )
 from deploy.local.report import PipeReporter, Reporter, relay
 from deploy.local.secret_settings import hide_typed_secrets
-from deploy.local.shared_settings import with_changes, with_member_login, without_member_login
+from deploy.local.shared_settings import (
+    with_changes,
+    with_member_login,
+    without_default_user,
+    without_member_login,
+)
 from deploy.local.tls_files import ca_file
 from gossip.state import STATE_FILE
 from node.cluster.announcement import announced
@@ -267,6 +272,11 @@ def _run(options: UpOptions, reporter: Reporter, stack: contextlib.ExitStack) ->
             await fill(plan.address_of(plan.node_ports[0]), source, reporter)
             stack.close()
 
+        if known is not None:
+            changes, left_out = without_default_user(options.settings, known.settings)
+            options = replace(options, settings=changes)
+            if left_out:
+                reporter.note(left_out)
         if options.port == ANY_PORT:
             options = with_free_ports(options) if known is None else replace(options, port=None)
         if known is not None and running:

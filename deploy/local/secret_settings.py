@@ -33,6 +33,9 @@ def move_secrets_to_file(words: Sequence[str], directory: Path) -> list[str]:
             kept.append(word)
             continue
         kept.pop()
+        if name == "user":
+            lines.append(f"user {' '.join(map(quote, value.split()))}\n")
+            continue
         parameter = BY_ANY_NAME[name.strip().lower()]
         if parameter.kind.adds_up:  # in a file it would add to the earlier value, which --set replaces
             lines.append(f'{parameter.name} ""\n')
@@ -61,4 +64,4 @@ def hide_typed_secrets() -> None:
 
 def _is_secret(name: str) -> bool:
     parameter = BY_ANY_NAME.get(name.strip().lower())
-    return parameter is not None and parameter.secret
+    return name == "user" or (parameter is not None and parameter.secret)

@@ -70,7 +70,7 @@ _INTROSPECTION_FLAGS = "pubsub loading stale"
 
 COMMANDS = (
     _pubsub(
-        "subscribe", -2, f"denyoom {_LISTEN}",
+        "subscribe", -2, _LISTEN,
         handler=_subscribing(CHANNELS), since="2.0.0", arguments="channel:string...",
         complexity="O(N) in the number of channels named",
         console="terminal", internal_flags="channels",
@@ -84,7 +84,7 @@ COMMANDS = (
         summary="Ends subscriptions to the channels named, or to all.",
     ),
     _pubsub(
-        "psubscribe", -2, f"denyoom {_LISTEN}",
+        "psubscribe", -2, _LISTEN,
         handler=_subscribing(PATTERNS), since="2.0.0", arguments="pattern=(pattern:pattern)...",
         complexity="O(N) in the number of patterns named",
         console="terminal", internal_flags="channel_patterns",
@@ -98,7 +98,7 @@ COMMANDS = (
         summary="Ends subscriptions to the patterns named, or to all.",
     ),
     _pubsub(
-        "ssubscribe", -2, f"denyoom {_LISTEN}",
+        "ssubscribe", -2, _LISTEN,
         keys=(KeySpec("not_key", last=-1),),
         handler=_subscribing(SHARD_CHANNELS), since="7.0.0", arguments="shardchannel:string...",
         complexity="O(N) in the number of channels named",

@@ -129,7 +129,7 @@ class Config:
         An unsupported value is no error if a later line overrides it with a supported one.
 
         Args:
-            settings: `name=value`; these come last.
+            settings: `name=value`, or `user=NAME RULES`; these come last.
             piped: more lines, from standard input.
             directives: more lines, as the words of each `--name value ...`.
             defaults: a key of DEFAULTS.
@@ -144,16 +144,23 @@ class Config:
         if file is not None:
             config._load_file(file, problems)
         config._load_lines(piped.splitlines(), "standard input", problems, 0)
+        in_files, config.user_lines = config.user_lines, []
         for words in directives:
             config._load_words(words, f"--{words[0]}", problems, 0)
             if (parameter := BY_ANY_NAME.get(words[0])) is not None:
                 config.on_command_line.add(parameter.name)
         for setting in settings:
             name, equals, value = setting.partition("=")
-            if equals:
+            if name == "user" and value.split():
+                config.user_lines.append(value)
+            elif equals:
                 config._load_value(name.strip(), value, f"--set {setting}", problems)
             else:
                 problems[setting] = f"--set {setting}: write it as name=value"
+        # The command line's last definition of a user wins.
+        given = {line.split()[0]: line for line in config.user_lines if line.split()}
+        config.user_lines = [line for line in in_files if line.partition(" ")[0] not in given]
+        config.user_lines += given.values()
         if problems:
             shown = list(problems.values())[:_PROBLEMS_SHOWN]
             more = len(problems) - len(shown)

@@ -17,7 +17,7 @@ from client.topology import parse_address
 from gossip.slots import slot_of
 from node.engine.proxy.backends import SILENT, UNKNOWN
 from node.engine.requests.reply import CommandError
-from router.proxy.databases import prefix_of
+from router.proxy.databases import are_others_used, prefix_of
 from router.proxy.fan_out import fewest
 from router.proxy.node_connections import BROKEN, Identity, LoginRefused, NodeConnections, send_and_wait
 from router.proxy.retries import (
@@ -142,9 +142,10 @@ class Watch:
 class DedicatedConnections:
     """Lends node connections to single clients, for blocking commands and transactions with WATCH."""
 
-    def __init__(self, pump: Pump, retries: Retries) -> None:
+    def __init__(self, pump: Pump, retries: Retries, database_count: int) -> None:
         self._pump = pump
         self._retries = retries
+        self._database_count = database_count
         self._watches: dict[Client, Watch] = {}
 
     async def wait(
@@ -255,6 +256,18 @@ class DedicatedConnections:
         if watch is not None:
             self._pump.close(watch.backend, "nothing is watched any more")
 
+    async def _check_flush(self, links: NodeConnections, queued: list[list[bytes]]) -> None:
+        """At a node, FLUSHDB of database 0 would empty the prefix databases too."""
+        if links.identity.database or links.identity.node_database:
+            return
+        if any(words[0].lower() == b"flushdb" for words in queued) and await are_others_used(
+            self._retries, links, self._database_count
+        ):
+            raise CommandError(
+                "EXECABORT Transaction discarded because of: FLUSHDB inside MULTI would also empty the other"
+                " databases; send it on its own"
+            )
+
     async def execute(self, client: Client, links: NodeConnections) -> bytes:
         """EXEC."""
         watch = self._watches.get(client)
@@ -267,6 +280,7 @@ class DedicatedConnections:
             if watch is not None:
                 _check_database(watch, links.identity)
             queued = [_without_select(words, links) for words in queued]
+            await self._check_flush(links, queued)
             commands = [encode_command(*words) for words in ([b"MULTI"], *queued, [b"EXEC"])]
             for name, *arguments in queued:
                 if name.lower() in RUN_TEXTS:

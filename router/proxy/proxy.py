@@ -107,7 +107,7 @@ class Proxy:
         self._retries = Retries(
             pump, self._begin_task, self._wait_changed, lambda: config.integer("router-timeout-ms")
         )
-        self._dedicated = DedicatedConnections(pump, self._retries)
+        self._dedicated = DedicatedConnections(pump, self._retries, config.integer("databases"))
         self._memcached = WholeCluster(config, self._ask_all)
         self._subscriptions: dict[Client, Subscription | Monitors] = {}
         pump.on_close = self._gone

@@ -8,6 +8,7 @@ import signal
 import socket
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from pathlib import Path
 
 import pytest
 import redis
@@ -146,3 +147,15 @@ def test_status_reports_crossslot_errors_with_the_remedy(cluster: LocalCluster) 
     (warning,) = json.loads(shown.stdout)["warnings"]
     assert "4 requests with CROSSSLOT, last RENAME" in warning
     assert "router-database" in warning
+
+
+def test_with_one_shard_a_transaction_may_flush_unless_other_databases_would_go(tmp_path: Path) -> None:
+    shape = {"shards": 1, "replicas": 0, "settings": ("router-mode=proxy", "appendonly=no")}
+    with running_cluster(tmp_path, **shape) as small, talking(small.router_port) as say:
+        flush = ("MULTI", "FLUSHDB", "SET b 1", "EXEC")
+        assert [say(line) for line in ("SET a 1", *flush)][-1] == b"*2\r\n+OK\r\n+OK\r\n"
+        assert say("KEYS *") == b"*1\r\n$1\r\nb\r\n"
+        assert [say(line) for line in ("SELECT 1", "SET c 1", "SELECT 0", *flush)][-1].startswith(
+            b"-EXECABORT"
+        )
+        assert say("DBSIZE") == b":2\r\n"

@@ -151,8 +151,6 @@ cdef bint _sets_password(Client client, Command command) except -1:
 
 # Whether the one node that runs a transaction would give this command a wrong result.
 cdef bint _needs_the_router(Client client, str name) except -1:
-    if name == "flushdb" and client.home < 0 and client.database == 0:  # it would empty the prefix databases too
-        return True
     return len(client.pool.backends) > 1 and (name == "flushall" or (client.home < 0 and name in WHOLE_DATABASE))
 
 

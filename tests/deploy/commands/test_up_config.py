@@ -7,9 +7,9 @@ import redis
 
 from client.ports import free_ports
 from deploy.cli import main
-from deploy.local.shared_settings import settings_of, with_member_login
+from deploy.local.shared_settings import MEMBER_USER, settings_of, with_member_login, without_default_user
 from node.acl.rules import password_digest
-from node.config.config import Config, ConfigError
+from node.config.config import Config
 from tests.cluster.local import grapevine
 
 
@@ -26,13 +26,13 @@ def test_up_applies_a_config_file_to_all_processes(
     assert f"{file}:1: rdma-port: " in capsys.readouterr().err
     assert main(["up", "--config", str(file), "--set", "rdma-port=0"]) == 0
     assert seen == [("timeout=5", "rdma-port=0", "rdma-port=0")]
-    file.write_text("user app on >secret ~* +@all\n")
+    file.write_text("user app on >secret ~* +nonsense\n")
     assert main(["up", "--config", str(file)]) == 1
-    assert "takes no user lines (app)" in capsys.readouterr().err
+    assert "user app: " in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
-    ("text", "refused"),
+    ("text", "kept"),
     [
         ("user default on nopass ~* &* +@all", False),
         (f"requirepass x\nuser default on sanitize-payload #{password_digest(b'x')} ~* &* +@all", False),
@@ -44,13 +44,42 @@ def test_up_applies_a_config_file_to_all_processes(
         ("user app on nopass ~* &* +@all", True),
     ],
 )
-def test_a_user_line_is_refused_unless_it_changes_nothing(text: str, refused: bool) -> None:
+def test_a_user_line_is_kept_unless_it_changes_nothing(text: str, kept: bool) -> None:
     config = Config.load(None, piped=text)
-    if refused:
-        with pytest.raises(ConfigError, match="ACL SETUSER"):
-            settings_of(config)
-    else:
-        assert settings_of(config) == config.shared()
+    users = settings_of(config)[len(config.shared()) :]
+    assert len(Config.load(None, users).user_lines) == kept
+    assert ">" not in "".join(users)
+    login = Config.load(None, with_member_login(users)).text("masteruser")
+    assert (login == MEMBER_USER) == (kept and "user default" in text)
+
+
+def test_the_last_definition_of_a_user_wins_and_a_cluster_keeps_its_default() -> None:
+    config = Config.load(None, ["user=a on", "user=a off"], piped="user a nopass\nuser b on")
+    assert config.user_lines == ["b on", "a off"]
+    changes, message = without_default_user(["user=default off", "user=a on"], [])
+    assert (changes, "ACL SETUSER" in message) == (("user=a on",), True)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("default", ["on nopass ~* +@all", pytest.param("off", marks=pytest.mark.long)])
+def test_the_users_of_the_file_become_the_clusters(tmp_path: Path, default: str) -> None:
+    (tmp_path / "conf").write_text(f"user default {default}\nuser app on >secret ~app:* +@all (%R~x* +get)\n")
+    port, directory = free_ports(2).start, ("--dir", str(tmp_path / "cluster"))
+    shape = ("--shards", "1", "--replicas", "1", "--no-router", "--port", str(port), "--fork")
+    for password in ("secret", "newer"):  # the second start must not undo the change
+        try:
+            started = grapevine("up", "--detach", "--config", str(tmp_path / "conf"), *shape, *directory)
+            assert started.returncode == 0, started.stderr
+            with redis.Redis(port=port + 1, username="app", password=password) as member:
+                assert member.acl_users() == ["app", "default", MEMBER_USER]
+                with pytest.raises(redis.exceptions.NoPermissionError):
+                    member.execute_command("SET", "x", 1)
+                member.execute_command("ACL", "SETUSER", "app", "resetpass", ">newer")
+        finally:
+            ended = grapevine("down", *directory)
+        assert ended.returncode == 0, ended.stderr
+        if default != "off":
+            break
 
 
 def test_a_given_masterauth_stays() -> None:

@@ -88,12 +88,12 @@ def test_the_acl_log_names_the_refused_command(ours: Ours) -> None:
 
 
 @pytest.mark.parametrize("command", [b"SUBSCRIBE", b"PSUBSCRIBE", b"SSUBSCRIBE"])
-def test_subscriptions_are_refused_above_maxmemory(ours: Ours, command: bytes) -> None:
+def test_subscriptions_are_accepted_above_maxmemory(ours: Ours, command: bytes) -> None:
     subscriber = ours.connect()
     subscriber.feed(command + b" old\r\n")
     ours.engine.evictor.set_limit(1)
-    assert subscriber.feed(command + b" new\r\n").startswith(b"-OOM command not allowed")
-    assert subscriber.feed(command.replace(b"SUBSCRIBE", b"UNSUBSCRIBE") + b" old\r\n").endswith(b":0\r\n")
+    assert subscriber.feed(command + b" new\r\n").endswith(b":2\r\n")
+    assert subscriber.feed(command.replace(b"SUBSCRIBE", b"UNSUBSCRIBE") + b" old\r\n").endswith(b":1\r\n")
 
 
 @pytest.mark.parametrize("policy", ["noeviction", "allkeys-lru"])

@@ -31,7 +31,6 @@ RESHAPED = {"bgsave", "bitop", "client|kill", "cluster|replicate", "geosearch", 
 LONGER = {"cluster|replicate", "zrank", "zrevrank"}
 # Redis 7.2 answers these while it loads; 7.0 did not yet.
 NEWER_FLAGS = {"cluster|shards": "loading", "cluster|slots": "loading"}
-NEWER_FLAGS |= dict.fromkeys(("subscribe", "psubscribe", "ssubscribe"), "denyoom")  # as in Redis 8.6
 NEWER_FLAGS["cluster|failover"] = "loading"  # ours: TAKEOVER ends a restarted primary's wait
 # Redis 7.2 lets scripts call these, which answer at once there; 7.0 does not.
 IN_SCRIPTS = {"blpop", "brpop", "blmove", "brpoplpush", "bzpopmin", "bzpopmax", "wait"}
