@@ -243,10 +243,14 @@ class Node:
         self._waits_to_stop, self._aborted = False, True
         self._drain_scope.cancel("aborted")
         # At once, so that a SHUTDOWN in the same turn begins anew.
-        self._stop, self._drain_scope = trio.Event(), trio.CancelScope()
         self.persistence.stay()
-        self.replication.stay()
+        self._stay()
         return True
+
+    def _stay(self) -> None:
+        """Serves on after a shutdown that has failed or was aborted. The next one takes every step again."""
+        self._stop, self._leaving, self._drain_scope = trio.Event(), trio.CancelScope(), trio.CancelScope()
+        self.replication.stay()
 
     def stop_at_signal(self, name: str, hurry: bool) -> None:
         """Stops with the options in `shutdown-on-sigterm` or `shutdown-on-sigint`.
@@ -367,11 +371,12 @@ class Node:
             self.memcached.open()
             nursery.start_soon(self._scheduler.run)
             task_status.started(port)
-            await self._stop.wait()
-            with self._leaving:
-                await self.before_end()
-            while not await self._shut_down():
+            while True:
                 await self._stop.wait()
+                with self._leaving:
+                    await self.before_end()
+                if await self._shut_down():
+                    break
             nursery.cancel_scope.cancel()
 
     def _own_address(self) -> Address:
@@ -475,8 +480,7 @@ class Node:
             return False
         self._waits_to_stop = False
         if not await self.persistence.finish():
-            self._stop, self._drain_scope = trio.Event(), trio.CancelScope()
-            self.replication.stay()
+            self._stay()
             return False
         report_stopping(self.config)
         self.ports.close()

@@ -18,7 +18,12 @@ def takes_moving_slots(version: str) -> bool:
     Args:
         version: as the member reports it. A malformed version counts as a newer one.
     """
-    numbers = version.split(".")[: len(SLOTS_MOVE_SINCE)]
+    return is_at_least(version, SLOTS_MOVE_SINCE)
+
+
+def is_at_least(version: str, oldest: tuple[int, int]) -> bool:
+    """Whether a member's version is `oldest` or newer. A malformed version counts as a newer one."""
+    numbers = version.split(".")[: len(oldest)]
     if not all(number.isdecimal() for number in numbers):
         return True
-    return tuple(map(int, numbers)) >= SLOTS_MOVE_SINCE
+    return tuple(map(int, numbers)) >= oldest

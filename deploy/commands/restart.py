@@ -26,7 +26,7 @@ from deploy.local.password import own_config
 from deploy.local.plan import MEMCACHED, OWN_TO_EACH, ProcessPlan
 from deploy.local.processes import ProcessKey, command_line, is_alive, send_signal
 from deploy.local.record import ClusterRecord, RecordError, WantedNodes, read_record, write_wanted
-from deploy.local.shared_settings import settings_of, with_changes, without_default_user
+from deploy.local.shared_settings import for_existing_cluster, settings_of, with_changes
 from deploy.local.spawn import last_line
 from deploy.rolling import (
     END_S,
@@ -75,7 +75,7 @@ def _merged(
     for setting in changes:
         if setting.partition("=")[0].strip().lower() in OWN_TO_EACH:
             raise ConfigError(f"{setting}: each process has its own, so it cannot be set for all")
-    changes, left_out = without_default_user(changes, before)
+    changes, left_out = for_existing_cluster(changes, before)
     if left_out:
         reporter.note(left_out)
     return with_changes(before, changes)

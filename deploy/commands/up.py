@@ -52,9 +52,9 @@ from deploy.local.record import (
 from deploy.local.report import PipeReporter, Reporter, relay
 from deploy.local.secret_settings import hide_typed_secrets
 from deploy.local.shared_settings import (
+    for_existing_cluster,
     with_changes,
     with_member_login,
-    without_default_user,
     without_member_login,
 )
 from deploy.local.tls_files import ca_file
@@ -273,7 +273,7 @@ def _run(options: UpOptions, reporter: Reporter, stack: contextlib.ExitStack) ->
             stack.close()
 
         if known is not None:
-            changes, left_out = without_default_user(options.settings, known.settings)
+            changes, left_out = for_existing_cluster(options.settings, known.settings)
             options = replace(options, settings=changes)
             if left_out:
                 reporter.note(left_out)

@@ -104,7 +104,8 @@ class LastCopy:
             if self._expects_copies():
                 await self._wait(limit.deadline)
                 return
-        if self._node.persistence.shutdown_requested or self._is_persistent:
+        persistence = self._node.persistence
+        if persistence.shutdown_requested or self._is_persistent or not persistence.has_file:
             return
         text = "Stops with the last copy of its shard, and saves it to its volume if there is room"
         log.warning("this pod has the last copy of its shard: saving it to the volume")

@@ -46,6 +46,7 @@ class LastSave:
         if (
             then is not None
             and then["save"]
+            and then["dbfilename"]
             and then["appendonly"] != "yes"
             and "nosave" not in then["shutdown-on-sigterm"]
         ):

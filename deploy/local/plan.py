@@ -133,7 +133,7 @@ def describe_data(settings: Sequence[str]) -> str:
     last = last_settings(settings)
     if last.get("appendonly", "no").lower() == "yes":
         return "data     in memory, and on disk in a log (appendonly yes)"
-    if last.get("save", "").strip('"'):
+    if last.get("save", "").strip('"') and last.get("dbfilename") != "":
         return f"data     in memory, and in periodic snapshots (save {last['save']})"
     if last.get("tiering-dir"):
         return "data     in memory and tiering-dir, until a node stops; --set appendonly=yes keeps it"

@@ -8,34 +8,37 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from deploy.local.plan import last_settings
-from node.config.config import ConfigError
 
 if TYPE_CHECKING:
     from node.config.config import Config
 
 
 MEMBER_USER: Final = "grapevine-member"
+_LOGIN: Final = frozenset({"masteruser", "masterauth", "primaryuser", "primaryauth"})
 _DEFAULT_USER: Final = "user=default "
 
 
 def settings_of(config: Config) -> tuple[str, ...]:
     """The file's shared parameters as `name=value`, and its users as `user=NAME RULES` with hashed passwords.
 
-    Raises:
-        ConfigError: a user's rules are wrong.
+    The processes check the rules when they start.
     """
-    users = (_described(line, config) for line in config.user_lines)
-    return (*config.shared(), *(f"user={each}" for each in users if each))
+    users = (line for line in config.user_lines if not _changes_nothing(line, config))
+    return (*config.shared(), *(f"user={_with_hashes(line)}" for line in users))
 
 
-def without_default_user(changes: Sequence[str], before: Sequence[str]) -> tuple[tuple[str, ...], str]:
-    """The changes for a cluster that exists, and a message if one is left out.
+def for_existing_cluster(changes: Sequence[str], before: Sequence[str]) -> tuple[tuple[str, ...], str]:
+    """The changes that a cluster can take once it exists, and a message if the user should know of the rest.
 
-    Such a cluster has its user `default` already, and its members may log in as that.
+    Such a cluster has its user `default` already, and its members may log in as that. A login that was
+    generated for them stays.
     """
-    kept = tuple(each for each in changes if not each.startswith(_DEFAULT_USER) or each in before)
+    kept = [each for each in changes if not each.startswith(_DEFAULT_USER) or each in before]
     left_out = "the line for the user default is ignored, because the cluster has that user: use ACL SETUSER"
-    return kept, left_out if len(kept) < len(changes) else ""
+    message = left_out if len(kept) < len(changes) else ""
+    if last_settings(before).get("masteruser") == MEMBER_USER:
+        kept = [each for each in kept if _LOGIN.isdisjoint(last_settings([each]))]
+    return tuple(kept), message
 
 
 def with_changes(before: Sequence[str], changes: Sequence[str]) -> tuple[str, ...]:
@@ -59,9 +62,9 @@ def with_member_login(settings: Sequence[str]) -> tuple[str, ...]:
     get a user of their own instead.
     """
     last = last_settings(settings)
-    if not last.get("masteruser") and any(each.startswith(_DEFAULT_USER) for each in settings):
+    if last.get("masteruser") != MEMBER_USER and any(each.startswith(_DEFAULT_USER) for each in settings):
         password = secrets.token_hex(32)
-        rules = f"on #{hashlib.sha256(password.encode()).hexdigest()} ~* &* +@all"
+        rules = f"on #{_digest(password)} ~* &* +@all"
         return (
             *settings,
             f"user={MEMBER_USER} {rules}",
@@ -73,18 +76,29 @@ def with_member_login(settings: Sequence[str]) -> tuple[str, ...]:
     return tuple(settings)
 
 
-def _described(line: str, config: Config) -> str:
-    """The user as ACL LIST shows it; '' for the usual `default`, which Redis's CONFIG REWRITE writes."""
-    from node.acl.rules import Account, CommandCatalogue, RuleError, joined_selectors  # noqa: PLC0415  slow
-    from node.commands import all_commands  # noqa: PLC0415
+def _with_hashes(line: str) -> str:
+    """A user's line with `#HASH` for each `>PASSWORD`, and `!HASH` for each `<PASSWORD`."""
+    name, *rules = line.split() or [""]
+    marks = {">": "#", "<": "!"}
+    return " ".join(
+        [name, *(marks[rule[0]] + _digest(rule[1:]) if rule[0] in marks else rule for rule in rules)]
+    )
+
+
+def _digest(password: str) -> str:
+    return hashlib.sha256(password.encode(errors="surrogateescape")).hexdigest()
+
+
+def _changes_nothing(line: str, config: Config) -> bool:
+    """Whether the line describes `default` as it is anyway. Redis's CONFIG REWRITE writes such a line."""
+    from node.acl.rules import Account, CommandCatalogue, RuleError  # noqa: PLC0415  loads the engine
 
     name, *rules = line.split()
-    catalogue, usual = CommandCatalogue(all_commands(), lambda _: 0), Account.default()
+    catalogue, usual = CommandCatalogue((), lambda _: 0), Account.default()
     try:
-        described = Account(name).changed(joined_selectors(rules), catalogue).describe()
-    except RuleError as reason:
-        raise ConfigError(f"{config.file}: user {name}: {reason}") from None
+        described = Account(name).changed(rules, catalogue).describe()
+    except RuleError:  # also for any single command, which the empty catalogue lacks
+        return False
     password = config.text("requirepass")
     protected = usual.changed([f">{password}"], catalogue) if password else usual
-    unchanged = name == usual.name and described in (usual.describe(), protected.describe())
-    return "" if unchanged else f"{name} {described}"
+    return name == usual.name and described in (usual.describe(), protected.describe())

@@ -95,8 +95,9 @@ class Users:
         config.before_rewrite(self._save_requirepass)
 
     def has_logins(self) -> bool:
-        """False while there is only `default`, and it needs no password."""
-        return len(self.accounts) > 1 or not self._users[DEFAULT].open
+        """False while clients have only the user `default`, and it needs no password."""
+        others = self.accounts.keys() - {DEFAULT, self._config.text("masteruser")}
+        return bool(others) or not self._users[DEFAULT].open
 
     def denied_commands(self, user: User) -> list[str]:
         """The commands that the user may not run with any arguments."""
@@ -108,7 +109,9 @@ class Users:
         for command in self._engine.registry.commands():
             for row in (command.spec, *command.spec.subcommands):
                 fitting = writing if "write" in row.flags and row.key_specs else account.permissions
-                if not any(each.has_command(row.name) for each in fitting):
+                if row.name not in self.catalogue.wrappers and not any(
+                    each.has_command(row.name) for each in fitting
+                ):
                     denied.append(row.name)
         return denied
 

@@ -41,6 +41,7 @@ CATCH_UP_MS: Final = 500  # the limit for each catch-up: one before clients are 
 VOTES_MS: Final = 5000
 SUCCESSOR_LEADS_MS: Final = 250  # after this we redirect clients even if the successor does not lead yet
 PAUSE_MS: Final = VOTES_MS + SUCCESSOR_LEADS_MS  # the longest pause for clients; 20 - 30 ms is typical
+SEEN_MS: Final = 500  # the limit for a decided nomination to show in the local topology
 DISK_MS: Final = 500  # a proposal that outlasts its own timeout by this much is waiting for our disk
 RETRY_WITHOUT_DISK_MS: Final = (
     30_000  # such a primary cannot withdraw a nomination, and each try holds clients

@@ -49,7 +49,7 @@ from node.cluster.failover_log import FailoverLog
 from node.cluster.failover_record import UNKNOWN
 from node.cluster.health import ClusterHealth
 from node.cluster.isolated_primary import IsolatedPrimary
-from node.cluster.planned_failover import PAUSE_MS, POLL_INTERVAL_MS, PlannedFailover
+from node.cluster.planned_failover import PAUSE_MS, POLL_INTERVAL_MS, SEEN_MS, PlannedFailover
 from node.cluster.replica_migration import ReplicaMigration
 from node.cluster.replies import free_shard_id
 from node.cluster.shard_change import holds_keys
@@ -69,6 +69,7 @@ from node.slots.routes import Routes
 from node.slots.setslot import ManualMoves
 from node.slots.slot_migrations import SlotMigrations
 from node.slots.slot_register import founding, in_sync_set, nomination
+from node.version import is_at_least
 from node.write_refusals import WriteRefusals
 
 if TYPE_CHECKING:
@@ -78,6 +79,7 @@ log = logging.getLogger("grapevine.cluster")
 
 # The interval between probes for copies, and before retrying a change of the in-sync set.
 TICK_MS: Final = 200
+SAYS_RELEASED_SINCE: Final = (0, 7)
 JOIN_SET_MS: Final = 2_000  # a replica that has just caught up is voted into the in-sync set in this time
 TEND_PAUSE_MS: Final = 500
 FIRST_LEASE_MS: Final = 250  # a new primary holds clients this long for its first lease, then refuses them
@@ -765,7 +767,10 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             NoMajority: as `Membership.propose`.
             CommandError: this node has left its shard, or has begun to shut down.
         """
-        shard_id = self.election.shard.id
+        shard_id, primary = self.election.shard.id, self.topology.members.get(self.election.shard.primary)
+        # An older primary sends FORCE itself, without RELEASED, and then waits for us.
+        if primary is None or not is_at_least(primary.version, SAYS_RELEASED_SINCE):
+            return False
 
         async def wait_while(condition: Callable[[], bool]) -> None:
             while self.election.state == "following" and self.replication.link_up and condition():
@@ -774,14 +779,17 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         def lags() -> bool:
             return self.id not in self.election.shard.in_sync
 
+        def nominated() -> bool:
+            return self.election.shard.successor == self.id
+
         await self.background_jobs.within(JOIN_SET_MS, wait_while(lags))
         shard = self.election.shard
         if self.election.state == "following" and self.replication.link_up and not lags():
             with suppress(ChangeRefused):  # the shard has changed meanwhile; the forced promotion follows
                 await self.service.propose(shard_register(shard.id), nomination(self.id, shard))
-                await self.background_jobs.within(
-                    PAUSE_MS, wait_while(lambda: self.election.shard.epoch == shard.epoch)
-                )
+                # The topology shows the nomination a moment later. The primary withdraws it if it gives up.
+                await self.background_jobs.within(SEEN_MS, wait_while(lambda: not nominated()))
+                await self.background_jobs.within(PAUSE_MS, wait_while(nominated))
         if self.election.shard.id != shard_id or self.replication.ending:
             raise CommandError("ERR this node has left its shard meanwhile, or is shutting down")
         return self.election.leads

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Final
 
 from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import ShardView
+from node.cluster.planned_failover import SEEN_MS
 from node.replication.source import SyncStage
 
 if TYPE_CHECKING:
@@ -28,7 +29,6 @@ log = logging.getLogger("grapevine.cluster")
 
 POLL_INTERVAL_MS: Final = 2
 GIVE_AWAY_MS: Final = 3000  # after that, replicas only catch up, and elect a primary once we have exited
-SEEN_MS: Final = 500
 # Time for active clients to get MOVED. The others find their connection closed, and lose nothing.
 REDIRECT_MS: Final = 100
 

@@ -154,7 +154,7 @@ class Persistence(DataFiles):
         self._refused_to_end = False
         self._save_at_end: bool | None = None  # SHUTDOWN's SAVE or NOSAVE; None: the rules decide
         self._ends_anyway = False
-        self._ender: Session | None = None  # the client that sent SHUTDOWN
+        self._enders: list[Session] = []  # the clients that sent SHUTDOWN
         self._saved_changes = 0
         self._save_due_ms: int | None = None  # set while the snapshot file must be replaced, see `save_soon`
         self._flushes = 0  # counts FLUSHALL, which outdates a running save
@@ -352,12 +352,13 @@ class Persistence(DataFiles):
         elif not self._ending:  # otherwise the running save goes on as it was asked for
             self._save_at_end = save
         self._ends_anyway = force or (self._ending and self._ends_anyway)
-        self._ender = session or self._ender
+        if session is not None:
+            self._enders.append(session)
 
     @property
     def shutdown_requested(self) -> bool:
         """Whether a client has sent SHUTDOWN."""
-        return self._ender is not None
+        return bool(self._enders)
 
     def save_at_end(self) -> None:
         """Requests a last snapshot even without save rules. The process exits even if that fails."""
@@ -544,9 +545,10 @@ class Persistence(DataFiles):
     def stay(self) -> None:
         """The shutdown has failed or was aborted. Its client gets an error, and its options end."""
         self._ending, self._ends_anyway, self._save_at_end = False, False, None
-        if self._ender is not None and self._ender.blocked:
-            self._ender.unblock(NOT_ENDED)
-        self._ender = None
+        enders, self._enders = self._enders, []
+        for session in enders:
+            if session.blocked:
+                session.unblock(NOT_ENDED)
 
     def give_up(self) -> None:
         """On a second SIGINT or SHUTDOWN NOSAVE: stops saving, and loses the data that is not on disk."""

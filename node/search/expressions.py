@@ -9,7 +9,6 @@ import re
 import time
 from collections.abc import Callable
 from functools import partial
-from itertools import islice
 from typing import Any, Final, TypeAlias
 
 from node.engine.requests.reply import CommandError
@@ -22,7 +21,7 @@ Expression: TypeAlias = Callable[[Row], Value]
 
 OPERANDS_MAX: Final = 512  # in all expressions of a request
 STRING_BYTES_MAX: Final = 65_536
-PIECES_MAX: Final = 1_024  # of split, as in Redis
+PIECES_MAX: Final = 1_024  # of split and format, which run in one step
 _EARTH_RADIUS_M: Final = 6372797.560856  # as in the GEO commands
 _TIME_BYTES_MAX: Final = 64
 _TIME_FORMAT: Final = re.compile(rb"(?:[ -$&-~]|%[A-Za-z%])*")  # without widths, which could be huge
@@ -105,6 +104,8 @@ def _format(pattern: Value, *values: Value) -> Value:
     if (text := _as_text(pattern)) is None:
         return None
     _check_length("the pattern of format", text)
+    if text.count(b"%") > PIECES_MAX:
+        raise CommandError(f"ERR the pattern of format has more than {PIECES_MAX} percent signs")
     parts, unused = re.split(rb"%(.?)", text, flags=re.DOTALL), list(reversed(values))
     for at in range(1, len(parts), 2):
         if parts[at] == b"s":
@@ -124,9 +125,9 @@ def _split(value: Value, separators: Value = b",", trimmed: Value = b" ") -> Val
     if text is None or cuts is None or strips is None:
         return None
     _check_length("the text of split", text, cuts, strips)
-    pieces = text.translate(bytes.maketrans(cuts, cuts[:1] * len(cuts))).split(cuts[:1]) if cuts else [text]
-    distinct = bytes(set(strips))
-    return tuple(islice(filter(None, (piece.strip(distinct) for piece in filter(None, pieces))), PIECES_MAX))
+    cut, strips = cuts[:1], bytes(set(strips))
+    pieces = text.translate(bytes.maketrans(cuts, cut * len(cuts))).split(cut, PIECES_MAX) if cut else [text]
+    return tuple(filter(None, (piece.strip(strips) for piece in pieces[:PIECES_MAX])))
 
 
 def _to_number(value: Value) -> Value:

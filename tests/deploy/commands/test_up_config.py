@@ -7,7 +7,14 @@ import redis
 
 from client.ports import free_ports
 from deploy.cli import main
-from deploy.local.shared_settings import MEMBER_USER, settings_of, with_member_login, without_default_user
+from deploy.local.plan import last_settings
+from deploy.local.shared_settings import (
+    MEMBER_USER,
+    for_existing_cluster,
+    settings_of,
+    with_changes,
+    with_member_login,
+)
 from node.acl.rules import password_digest
 from node.config.config import Config
 from tests.cluster.local import grapevine
@@ -26,9 +33,6 @@ def test_up_applies_a_config_file_to_all_processes(
     assert f"{file}:1: rdma-port: " in capsys.readouterr().err
     assert main(["up", "--config", str(file), "--set", "rdma-port=0"]) == 0
     assert seen == [("timeout=5", "rdma-port=0", "rdma-port=0")]
-    file.write_text("user app on >secret ~* +nonsense\n")
-    assert main(["up", "--config", str(file)]) == 1
-    assert "user app: " in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
@@ -53,17 +57,27 @@ def test_a_user_line_is_kept_unless_it_changes_nothing(text: str, kept: bool) ->
     assert (login == MEMBER_USER) == (kept and "user default" in text)
 
 
+def test_the_members_keep_a_generated_login_beside_the_files_own() -> None:
+    file = settings_of(Config.load(None, piped="masteruser repl\nmasterauth p\nuser default off"))
+    first = with_member_login(file)
+    later = with_member_login(with_changes(first, for_existing_cluster(file, first)[0]))
+    assert last_settings(first)["masteruser"] == MEMBER_USER
+    assert sorted(later) == sorted(first)
+
+
 def test_the_last_definition_of_a_user_wins_and_a_cluster_keeps_its_default() -> None:
     config = Config.load(None, ["user=a on", "user=a off"], piped="user a nopass\nuser b on")
     assert config.user_lines == ["b on", "a off"]
-    changes, message = without_default_user(["user=default off", "user=a on"], [])
+    changes, message = for_existing_cluster(["user=default off", "user=a on"], [])
     assert (changes, "ACL SETUSER" in message) == (("user=a on",), True)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("default", ["on nopass ~* +@all", pytest.param("off", marks=pytest.mark.long)])
 def test_the_users_of_the_file_become_the_clusters(tmp_path: Path, default: str) -> None:
-    (tmp_path / "conf").write_text(f"user default {default}\nuser app on >secret ~app:* +@all (%R~x* +get)\n")
+    (tmp_path / "conf").write_text(
+        f"user default {default}\nuser app on >secret ~app:* +@all -module|load (%R~x* +get)\n"
+    )
     port, directory = free_ports(2).start, ("--dir", str(tmp_path / "cluster"))
     shape = ("--shards", "1", "--replicas", "1", "--no-router", "--port", str(port), "--fork")
     for password in ("secret", "newer"):  # the second start must not undo the change

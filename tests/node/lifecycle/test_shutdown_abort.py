@@ -1,0 +1,39 @@
+"""SHUTDOWN ABORT leaves the node as it was before the shutdown."""
+
+import trio
+
+from client.resp import ErrorReply
+from tests.support.in_process import call, start_node
+
+
+async def test_all_clients_are_answered_and_the_next_shutdown_is_whole(nursery, tmp_path, monkeypatch):
+    node, address = await start_node(nursery, tmp_path, "shutdown-timeout=600")
+    steps, replies = [], []
+    monkeypatch.setattr(type(node.replication.feeder.source), "behind", lambda *_: [Replica()])
+
+    async def before_end() -> None:
+        steps.append("protect the last copy")
+
+    async def shut_down() -> None:
+        replies.append(await call(address, "SHUTDOWN"))
+
+    async def until(condition) -> None:
+        with trio.fail_after(30):
+            while not condition():
+                await trio.lowlevel.checkpoint()
+
+    node.before_end, sessions = before_end, node.pump.sessions
+    for count in (1, 2):
+        async with trio.open_nursery() as clients:
+            clients.start_soon(shut_down)
+            clients.start_soon(shut_down)
+            await until(lambda: node.stops_in_ms and sum(each.blocked for each in sessions.values()) == 2)
+            assert await call(address, "SHUTDOWN ABORT") == b"OK"
+        assert (len(steps), [type(each) for each in replies]) == (count, [ErrorReply] * 2 * count)
+        assert await call(address, "SET k 1") == b"OK"
+
+
+class Replica:
+    """One that never catches up."""
+
+    address, port, ack_offset = "127.0.0.1", 0, 0
