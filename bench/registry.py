@@ -56,7 +56,7 @@ BENCHMARKS: Final = {
     "memory": _section("resident bytes per entry", 110, sections.bytes_per_entry, "bench.memory"),
     "peers": _section("Redis, memcached and Grapevine under one client loop", 25, sections.peer_costs),
     "memcached": _section("the memcached port beside memcached", 60, sections.memcached_port),
-    "eviction": _section("hit ratios of eviction policies", 130, sections.hit_ratios, "bench.eviction"),
+    "eviction": _section("hit ratios of full clusters on traces", 160, sections.hit_ratios, "bench.eviction"),
     "timing": _section("cost of command timing", 50, sections.timing_cost),
     "proxies": _section("the proxy beside twemproxy", 110, sections.proxy_costs),
     "moves": _section("slot migration beside redis-cli --cluster reshard", 80, sections.slot_moves),

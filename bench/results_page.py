@@ -9,6 +9,7 @@ import json
 import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
+from statistics import mean
 from typing import Any, Final
 
 from bench.harness import plots
@@ -19,6 +20,15 @@ Data = dict[str, Any]
 # Text of a section, and its plots by file name.
 Part = tuple[list[str], dict[str, str]]
 SERVERS: Final = ("grapevine", "redis", "valkey")
+TRACE_CREDITS: Final = {
+    (
+        "web07",
+        "web12",
+        "orm-busy",
+        "orm-night",
+    ): "The web and orm traces are by headissue GmbH (cache2k, CC BY 4.0).",
+    ("scarab-recs",): "scarab-recs is by Scarab Research.",
+}
 PERCENTILES: Final = ("50", "75", "90", "95", "99", "99.5", "99.9", "99.95", "99.99", "100")
 
 
@@ -305,22 +315,49 @@ def peers_part(data: Data) -> Part:
     return text, {"peers.svg": picture}
 
 
+def _ratio_table(rows: Data, *, with_mean: bool = True) -> list[str]:
+    titles = list(next(iter(rows.values())))
+    if with_mean:
+        rows = {**rows, "**mean**": {title: mean(row[title] for row in rows.values()) for title in titles}}
+    return table(
+        ["", *titles], [[name, *(f"{row[title]:.1%}" for title in titles)] for name, row in rows.items()]
+    )
+
+
 def eviction_part(data: Data) -> Part:
-    titles = list(data["means"])
-    measured = [title for title in titles if not title.startswith("exact")]
-    found = {**data["hit_ratios"], "**mean**": data["means"]}
-    rows = [[name, *(f"{row[title]:.1%}" for title in measured)] for name, row in found.items()]
-    shown = [title for title in titles if "lru" not in title or title == "redis lru"]
-    groups = [
-        (name, {title: row[title] * 100 for title in shown}) for name, row in data["hit_ratios"].items()
-    ]
+    traces, held = data["traces"], data["keys_held"].values()
+    sizes = "; ".join(f"{name} {each['requests']:,} for {each['objects']:,}" for name, each in traces.items())
+    authors = [text for names, text in TRACE_CREDITS.items() if not traces.keys().isdisjoint(names)]
+    ours, *peers = next(iter(held))
+    shares = [row[peer] / row[ours] for row in held for peer in peers]
     text = [
-        f"{data['objects']:,} objects, {data['requests']:,} requests of a cache-aside client. The cache holds"
-        " 1 % or 10 % of the objects. *Exact* in the plot is libcachesim with as many entries.",
+        "A cache-aside client replays traces against three shards with a replica each. Every cluster has the"
+        " same memory beyond what it uses when empty, for about 1/50 or 1/5 of the objects."
+        + (f" The peers hold {min(shares):.0%} to {max(shares):.0%} as many keys." if shares else ""),
+        "The peers' LRU counts seconds, which is coarse for a replay at full speed. So *exact lru* is a model"
+        " with a perfect order, and as many keys as the cluster that holds the most.",
         "",
-        *table(["", *measured], rows),
+        *_ratio_table(data["hit_ratios"]),
         "![hit ratios](results/eviction.svg)",
         "",
+        " ".join([f"Requests for objects: {sizes}.", *authors]),
+        "",
+        f"Other shapes with equal memory, without replicas, on the first {data['shape_requests']:,} requests."
+        " The last is one shard with half of its keys under one hash tag.",
+        "",
+        *_ratio_table(data["shapes"]),
+        "With tiering, the share of all reads that RAM answers. Cold keys take a part of that RAM.",
+        "",
+        *_ratio_table(data["tiering"]),
+        f"After an event, on {data['events']['case']}. A turnover lasts until the run without an event has"
+        " missed as many keys as the cache holds. A successor has seen no reads, so it does not know the hot"
+        " keys at first. The four shards share the memory of the three.",
+        "",
+        *_ratio_table(data["events"]["hit_ratios"], with_mean=False),
+    ]
+    groups = [
+        (name, {title: ratio * 100 for title, ratio in row.items()})
+        for name, row in data["hit_ratios"].items()
     ]
     return text, {"eviction.svg": plots.bars("Hit ratio, %", groups)}
 

@@ -30,6 +30,7 @@ from bench.harness.servers import (
     ServerFailed,
     floor_kind,
     memcached_kind,
+    newest_kinds,
     running,
 )
 
@@ -45,11 +46,13 @@ class Workspace:
         directory: for servers and built programs; a section takes folders of its own name in it.
         kinds: ours, and redis-server and valkey-server if installed; a section may add others.
         quick: one short run, too noisy to quote.
+        traces: for the hit ratios, as `grapevine bench eviction` takes them.
     """
 
     directory: Path
     kinds: list[Kind]
     quick: bool
+    traces: Sequence[str] = ()
 
     def servers(self, stack: ExitStack, kinds: Sequence[Kind], name: str) -> list[Server]:
         return [stack.enter_context(running(kind, self.directory / name / kind.name)) for kind in kinds]
@@ -215,14 +218,9 @@ def memcached_port(place: Workspace) -> Figures:
 
 
 def hit_ratios(place: Workspace) -> Figures:
-    requests = 1_000 if place.quick else eviction.REQUESTS
-    say(eviction.head())
-    rows: dict[str, dict[str, float]] = {}
-    for name, row in eviction.measure(place.directory / "eviction", requests, eviction.SEED):
-        rows[name] = row
-        say(eviction.line(name, row))
-    say(eviction.line("mean", eviction.means(rows)))
-    return eviction.as_json(rows, requests)
+    requests = eviction.REQUESTS if place.traces else eviction.SHAPE_REQUESTS
+    traces = eviction.traces_of(place.traces, 3_000 if place.quick else requests)
+    return eviction.measure(place.directory / "eviction", traces, newest_kinds()[1:])
 
 
 def timing_cost(place: Workspace) -> Figures:

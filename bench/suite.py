@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from bench.eviction import TRACE_HELP
 from bench.harness.client import CommandRefused
 from bench.harness.load import PROGRAM, LoadFailed
 from bench.harness.measure import commit, machine
@@ -21,13 +22,15 @@ from bench.harness.servers import (
     ServerFailed,
     grapevine_kind,
     memcached_kind,
+    newest_kinds,
     redis_kind,
     valkey_kind,
 )
+from bench.harness.traces import BadTrace
 from bench.registry import SECTIONS
 from bench.sections import Workspace, say
 
-WITHOUT_VALKEY: Final = ("memcached", "eviction", "timing", "proxies", "outages")
+WITHOUT_VALKEY: Final = ("memcached", "timing", "proxies", "outages")
 
 
 def build_parser() -> argparse.ArgumentParser:
@@ -44,6 +47,9 @@ def build_parser() -> argparse.ArgumentParser:
         "--out", type=Path, default=Path("bench/results/all"), metavar="DIR",
         help="where to write the figures, a JSON file for each section (default: %(default)s)",
     )  # fmt: skip
+    parser.add_argument(
+        "--trace", action="append", default=[], help=f"for eviction, repeatable. {TRACE_HELP}"
+    )
     parser.add_argument("--quick", action="store_true", help="one short run of each, too noisy to quote")
     return parser
 
@@ -72,7 +78,7 @@ def main(words: Sequence[str] | None = None) -> int:
     )
     status = 0
     with tempfile.TemporaryDirectory(prefix="grapevine-bench-") as name:
-        place = Workspace(Path(name), kinds, options.quick)
+        place = Workspace(Path(name), kinds, options.quick, options.trace)
         for chosen in options.sections or SECTIONS:
             benchmark, began = SECTIONS[chosen], time.monotonic()
             assert benchmark.section is not None
@@ -80,10 +86,12 @@ def main(words: Sequence[str] | None = None) -> int:
             try:
                 figures = benchmark.section(place)
                 used = [kind for kind in kinds if kind.name != "valkey" or chosen not in WITHOUT_VALKEY]
+                if chosen == "eviction":
+                    used = newest_kinds()
                 if chosen in ("peers", "memcached"):
                     used += filter(None, [memcached_kind()])
                 write_figures(options.out / f"{chosen}.json", {"quick": options.quick, **figures}, used)
-            except (LoadFailed, ServerFailed, CommandRefused) as error:
+            except (LoadFailed, ServerFailed, CommandRefused, BadTrace) as error:
                 status = _failed(f"{chosen}: {error}")
             except OSError as error:
                 status = _failed(f"{chosen}: {error.filename or options.out}: {error.strerror}")
