@@ -248,7 +248,7 @@ def _members_of_user_groups(state: ManagerState, group: Group) -> list[User]:
 
 def _rules(group: Group, users: Sequence[User]) -> dict[str, str]:
     """By name. Without user groups there is `default`, with the passwords that were asked for."""
-    confined = partial(without_reserved, members=group.engine != MEMCACHED)
+    confined = partial(without_reserved, cluster_mode=group.cluster_mode)
     if group.user_groups:
         found = {
             user.name: f"{_passwords(user.passwords, nopass=user.nopass)} {confined(user.rules)}"

@@ -44,19 +44,19 @@ def _reserved_names() -> Iterator[str]:
 
 
 _DENIALS: Final = " ".join(f"-{name}" for name in sorted(_reserved_names()))
-# A node adds these rows to its table when it is a member.
+# A node adds these rows to its table in cluster mode.
 _MEMBERS_DENIALS: Final = " ".join(f"-{each.name}" for each in (INVALIDATED, RELAY, SEARCH_SHARD))
 
 
-def without_reserved(rules: str, *, members: bool = False) -> str:
+def without_reserved(rules: str, *, cluster_mode: bool = False) -> str:
     """ACL rules with the reserved commands denied: to the user, and in each of its selectors.
 
     Args:
-        members: the rules are for the members of a cluster or a replication group.
+        cluster_mode: the group's nodes have the commands that only shards send each other.
 
     Raises:
         RuleError: a parenthesis is not closed.
     """
     words = joined_selectors(rules.split())
-    denials = f"{_MEMBERS_DENIALS} {_DENIALS}" if members else _DENIALS
+    denials = f"{_MEMBERS_DENIALS} {_DENIALS}" if cluster_mode else _DENIALS
     return " ".join([*(f"{each[:-1]} {denials})" if each[0] == "(" else each for each in words), denials])

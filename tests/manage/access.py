@@ -49,7 +49,7 @@ class Managed(Driver):
         self.settle()
         node = Ours()
         for name, rules in sorted(self.world.clusters["prod"].config.users.items()):
-            node.users.set_user(name, ["reset", *node.users.without_absent(rules).split()])
+            node.users.set_user(name, ["reset", *rules.split()])
 
         def reads(password):
             login = request([b"AUTH", user.encode(), password.encode()]) if password else b""

@@ -16,6 +16,7 @@ from node.acl.rules import Account, CommandCatalogue
 from node.commands import all_commands
 from router.commands import router_commands
 from tests.manage.access import FIRST, SECOND, Managed
+from tests.support.in_process import call, start_node
 from tests.support.oracle import Ours
 
 ROWS = [each for spec in all_commands() for each in spec.subcommands or (spec,)]
@@ -34,6 +35,16 @@ def test_no_access_string_allows_a_reserved_command(rules):
     assert denied == {row.name for row in ROWS if is_reserved(row)}
     assert {"config|get", "cluster|shape", "cluster|migrateslots", "follow|start", "migrate"} <= denied
     assert denied.isdisjoint({"client|list", "slowlog|get", "cluster|slots", "flushall"})
+
+
+@pytest.mark.parametrize("cluster_mode", [False, True])
+async def test_a_node_accepts_the_denials(nursery, tmp_path, cluster_mode):
+    mode = "cluster-enabled" if cluster_mode else "replication-group"
+    _, address = await start_node(nursery, tmp_path, f"{mode}=yes")
+    rules = without_reserved("on ~a +@all (~b +@all)", cluster_mode=cluster_mode)
+    assert await call(address, f"ACL SETUSER app {rules}") == b"OK"
+    if cluster_mode:
+        assert b"no permissions" in await call(address, "ACL DRYRUN app RELAY")
 
 
 def test_a_router_can_read_the_denials():
