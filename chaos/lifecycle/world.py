@@ -18,9 +18,10 @@ from gossip.slots import slot_of
 
 MAXMEMORY: Final = "1gb"  # only the events that lower it reach it
 TIERING: Final = ("tiering-dir=tier", "tiering-max-bytes=64mb", f"maxmemory={MAXMEMORY}")
-FULL_BYTES: Final = 8 << 20
+FULL_BYTES: Final = 4 << 20
 FULL_POLICY: Final = "volatile-s3fifo"  # the ballast has a TTL, and most keys of the model have none
-FULL: Final = (f"maxmemory={FULL_BYTES}", f"maxmemory-policy={FULL_POLICY}")
+# Without early rewrites, the ballast of a few events would fill the small disk.
+FULL: Final = (f"maxmemory={FULL_BYTES}", f"maxmemory-policy={FULL_POLICY}", "auto-aof-rewrite-min-size=4mb")
 
 
 @dataclass(slots=True)
