@@ -46,6 +46,7 @@ class World:
     """The member `a` of the shard `s`, its node, the Kubernetes API and DNS. Each case changes attributes."""
 
     id, namespace, reaches_majority, shutdown_requested = "a", "caches", True, False
+    has_file = True
     primary, in_sync, successor, dead, slots = "a", "a", "", "", True
     replicas, promotable, complete, link, settings = 1, True, "1", "down", ()
     wanted, api_status, api_grace_s, dns_errno, grace_s = 2, 200, 0, 0, 3600
