@@ -47,9 +47,12 @@ def encode_array(items: Sequence[bytes]) -> bytes:
 
 def encode_command(*words: bytes | str | int) -> bytes:
     """One command as an array of bulk strings."""
-    return encode_array(
-        [encode_bulk(word if isinstance(word, bytes) else str(word).encode()) for word in words]
-    )
+    return encode_array([encode_bulk(word if isinstance(word, bytes) else as_bytes(word)) for word in words])
+
+
+def as_bytes(word: str | int) -> bytes:
+    """A word for the wire. One that came from a client gets its bytes back, even if they are not UTF-8."""
+    return str(word).encode("utf-8", "surrogateescape")
 
 
 class _Incomplete(Exception):

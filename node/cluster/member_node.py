@@ -323,7 +323,7 @@ async def _has_any(host: str, port: int, slots: Sequence[int], login: tuple[str,
     """
     question, text = b"CLUSTER NODES\r\n", b""
     if login[1]:
-        question = encode_command(b"AUTH", *(word.encode() for word in login if word)) + question
+        question = encode_command(b"AUTH", *(word for word in login if word)) + question
     with trio.move_on_after(SEEN_TIMEOUT_S):
         try:
             async with await open_stream(host, port) as stream:

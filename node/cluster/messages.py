@@ -106,7 +106,7 @@ class MessageLinks:
         user, password = self._config.text("masteruser"), self._config.text("masterauth")
         if not password:
             return _GREETING
-        return encode_command(b"AUTH", *([user.encode()] if user else []), password.encode()) + _GREETING
+        return encode_command(b"AUTH", *([user] if user else []), password) + _GREETING
 
     async def _watch_topology(self) -> None:
         topology = self._service.topology

@@ -9,6 +9,8 @@ import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
+from client.resp import as_bytes
+
 if TYPE_CHECKING:
     from node.config.config import Config
     from node.engine.requests.session import Session
@@ -45,4 +47,4 @@ class ConfigurationEndpoint:
         for address in addresses:
             host, _, port = address.rpartition(":")
             nodes.append(f"{host.strip('[]')}|{host.strip('[]')}|{port}")
-        return f"{self._version}\n{' '.join(nodes)}\n".encode()
+        return as_bytes(f"{self._version}\n{' '.join(nodes)}\n")

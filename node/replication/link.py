@@ -24,7 +24,7 @@ import random
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 
-from client.resp import encode_command
+from client.resp import as_bytes, encode_command
 from node.replication.actions import (
     Action,
     Cause,
@@ -293,7 +293,7 @@ class Link:
         commands.append((b"REPLCONF", b"listening-port", b"%d" % self._myself.port))
         self._awaited.append("REPLCONF")
         if self._myself.announced_host:
-            commands.append((b"REPLCONF", b"ip-address", self._myself.announced_host.encode()))
+            commands.append((b"REPLCONF", b"ip-address", as_bytes(self._myself.announced_host)))
             self._awaited.append("REPLCONF")
         names = (RDB_13_CAPABILITY, *SEARCH_CAPABILITIES)
         ours = [word for name in names for word in (b"capa", name.encode())]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
+from client.resp import as_bytes
 from node.engine.requests.reply import Reply
 from node.replication.history import NO_ID
 from node.replication.link import LinkState
@@ -84,9 +85,9 @@ def role(manager: ReplicationManager) -> Reply:
     target = manager.target
     if target is not None:
         state = manager.link_state.label.encode()
-        return [b"slave", target.host.encode(), target.port, state, manager.offset]
+        return [b"slave", as_bytes(target.host), target.port, state, manager.offset]
     online = [r for r in manager.feeder.source.attached() if r.stage is SyncStage.ONLINE]
     replicas: list[Reply] = [
-        [replica.address.encode(), b"%d" % replica.port, b"%d" % replica.ack_offset] for replica in online
+        [as_bytes(replica.address), b"%d" % replica.port, b"%d" % replica.ack_offset] for replica in online
     ]
     return [b"master", manager.offset, replicas]

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from client.resp import as_bytes
+
 
 @dataclass(frozen=True, slots=True)
 class ReplicationSettings:
@@ -61,8 +63,8 @@ class ReplicationSettings:
     @property
     def login(self) -> tuple[bytes, ...]:
         """The AUTH command for other members; empty without credentials."""
-        user = (self.user.encode(),) if self.user else ()
-        return (b"AUTH", *user, self.password.encode()) if self.password else ()
+        user = (as_bytes(self.user),) if self.user else ()
+        return (b"AUTH", *user, as_bytes(self.password)) if self.password else ()
 
     def __post_init__(self) -> None:
         if not 0 < self.ping_period_ms < self.timeout_ms:

@@ -9,6 +9,7 @@ from node.config.redis_conf import EVERY_PARAMETER
 from tests.cluster.doors import DOORS, PORTS, Door, running_site
 from tests.console.visit import Page
 from tests.support.sample_requests import samples
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
 
@@ -114,3 +115,16 @@ def test_in_memcacheds_requests(site, door):
             assert reply
             assert b"internal error" not in reply, text
     assert_sound(site)
+
+
+def test_in_parameters_that_a_process_sends_to_others(site):
+    assert site.ask("member", [b"ACL", b"SETUSER", b"members", b">" + ODD]) == b"+OK\r\n"
+    odd = [b"masterauth", ODD, b"replica-announce-ip", ODD, b"memcached-nodes", ODD + b":1"]
+    for name in PORTS:
+        assert site.ask(name, [b"CONFIG", b"SET", *odd]) == b"+OK\r\n", name
+    assert site.ask("alone", f"REPLICAOF 127.0.0.1 {site.ports['member']['port']}") == b"+OK\r\n"
+    wait_until(lambda: site.says("member", "ROLE", ODD), "it replicates", within_s=60, describe=site.logs)
+    with site.connect(Door("router", "memcached-port")) as line:
+        assert ODD in line.text("config get cluster")
+    assert_sound(site)
+    site.ask("alone", "REPLICAOF NO ONE")
