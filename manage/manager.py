@@ -38,6 +38,7 @@ from manage.steps import Stop
 from manage.topics import TopicDelivery
 from manage.wire.faults import Fault
 from manage.wire.model import Values
+from node.network.boundary import boundary
 
 log = logging.getLogger("grapevine.manage")
 T = TypeVar("T")
@@ -262,11 +263,12 @@ class Manager:
         while True:
             now_s = time.time()
             await trio.sleep(PERIOD_S - now_s % PERIOD_S)
-            await self._meter.measure(self.reconciler, int(now_s // PERIOD_S))
-            try:
-                await self._change(partial(self._judge, time.time()))
-            except Fault as fault:
-                log.warning("%s", fault.message)
+            with boundary("this minute's metrics and alarms"):
+                await self._meter.measure(self.reconciler, int(now_s // PERIOD_S))
+                try:
+                    await self._change(partial(self._judge, time.time()))
+                except Fault as fault:
+                    log.warning("%s", fault.message)
 
     def _judge(self, now_s: float) -> None:
         ring(Request(self.reconciler, {}, now_s))
@@ -277,11 +279,12 @@ class Manager:
             changed = self._changed
             for message in list(self.reconciler.state.messages):
                 topic = self.reconciler.state.topics.get(message.topic)
-                try:
-                    if await trio.to_thread.run_sync(self.courier.deliver, message, topic):
-                        await self._change(partial(self._delivered, message.id))
-                except (OSError, Fault) as error:
-                    log.warning("topic %s: %s", message.topic, error)
+                with boundary(f"a delivery for topic {message.topic}"):
+                    try:
+                        if await trio.to_thread.run_sync(self.courier.deliver, message, topic):
+                            await self._change(partial(self._delivered, message.id))
+                    except (OSError, Fault) as error:
+                        log.warning("topic %s: %s", message.topic, error)
             if self.reconciler.state.messages:
                 await trio.sleep(RETRY_S)
             else:

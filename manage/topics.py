@@ -160,7 +160,7 @@ class TopicDelivery:
         self._tries[message.id, url] = tried + 1
         try:
             status = _send(subscription, self._signed(message, topic, subscription))
-        except (OSError, http.client.HTTPException, BadEndpoint) as error:
+        except (OSError, UnicodeError, http.client.HTTPException, BadEndpoint) as error:
             log.warning("topic %s: delivery to %s failed: %s", message.topic, url, error)
             return tried + 1 >= TRIES
         if status >= 300:

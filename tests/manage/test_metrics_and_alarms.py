@@ -4,15 +4,20 @@ from __future__ import annotations
 
 import http.server
 import json
+import sqlite3
 import threading
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
+import trio
+import trio.testing
 
 from manage.alarms import by_period, judge, statistic
 from manage.cloudwatch_metrics import node_metrics
+from manage.manager import Manager
 from manage.memcached import COUNTERS, LEVELS, memcached_metrics
 from manage.metrics_store import KEPT_S, PERIOD_S, MetricsStore
 from manage.state import ManagerState, Topic, TopicMessage, TopicSubscription
@@ -149,11 +154,23 @@ def test_a_message_reaches_the_file_once_and_the_endpoint_in_the_end(
     assert received[0]["TopicArn"] == ARN + "alerts"
 
 
-def test_an_endpoint_that_is_not_there_is_given_up(tmp_path: Path) -> None:
-    topic = Topic("t", [TopicSubscription("1", "http", "http://127.0.0.1:1/")])
+@pytest.mark.parametrize("url", ["http://127.0.0.1:1/", "http://127.0.0.1:1/\u00e4", "http://no..name/"])
+def test_an_endpoint_that_is_not_there_is_given_up(tmp_path: Path, url: str) -> None:
+    topic = Topic("t", [TopicSubscription("1", "http", url)])
     courier = TopicDelivery(tmp_path, ARN, "")
     message = TopicMessage("id", "t", "", "", 0.0)
     assert [courier.deliver(message, topic) for _ in range(TRIES)] == [False, False, True]
+
+
+async def test_metrics_that_cannot_be_stored_do_not_end_the_manager(
+    autojump_clock: trio.testing.MockClock, caplog: pytest.LogCaptureFixture
+) -> None:
+    del autojump_clock
+    manager = AsyncMock()
+    manager._meter.measure.side_effect = sqlite3.OperationalError("database or disk is full")
+    with trio.move_on_after(3 * PERIOD_S):
+        await Manager._monitor(manager)
+    assert caplog.text.count("an internal error has ended") >= 2
 
 
 def test_messages_stay_in_private_networks() -> None:
