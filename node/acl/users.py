@@ -84,6 +84,7 @@ class Users:
             config.after_change(name, self._guard)
         engine.acl_log = log
         config.on_change("acllog-max-len", lambda _: log.limit(config.integer("acllog-max-len")))
+        self._first_password = config.text("requirepass")
         self._load_configured()
         self._requirepass_changed = False
         if config.text("requirepass") and self.accounts[DEFAULT].nopass:
@@ -367,11 +368,29 @@ class Users:
         """
         file = self._file
         assert file is not None
-        replace_file(file, _bytes("".join(f"{line}\n" for line in self.lines())))
+        replace_file(file, _bytes("".join(f"{self._for_file(line)}\n" for line in self.lines())))
 
     def lines(self) -> list[str]:
         """One line `user NAME RULES...` for each user, sorted by name."""
         return [f"user {name} {self.accounts[name].describe()}" for name in sorted(self.accounts)]
+
+    def _for_file(self, line: str) -> str:
+        """Adds `resetpass` to the line of `default`, so that `requirepass` brings no old password back."""
+        default, start = self.accounts[DEFAULT], f"user {DEFAULT} "
+        first = self._first_password
+        is_first = default.passwords == [password_digest(_bytes(first))]
+        if default.nopass or is_first or not (first or self._config.text("requirepass")):
+            return line
+        return f"{start}resetpass {line.removeprefix(start)}" if line.startswith(start) else line
+
+    def _leaves_password_to_requirepass(self, default: Account, rules: Sequence[str]) -> bool:
+        """Whether `requirepass` decides in spite of this line for `default`."""
+        config = self._config
+        if not config.text("requirepass") or "resetpass" in map(str.lower, rules):
+            return False
+        # The command line overrides the configuration file, whose line may only repeat an earlier start's.
+        is_typed = "requirepass" in config.on_command_line and not config.like_redis and self._file is None
+        return is_typed or not default.passwords
 
     def without_absent(self, rules: str) -> str:
         """Removes the rules for commands that Redis has, or other kinds of process, and this one lacks."""
@@ -398,6 +417,9 @@ class Users:
                     )
                 except RuleError as reason:
                     problems.append(f"{where}:{number}: {reason}.")
+                    continue
+                if words[1] == DEFAULT and self._leaves_password_to_requirepass(found[DEFAULT], words[2:]):
+                    found[DEFAULT] = found[DEFAULT].changed(["nopass"], self.catalogue)  # see `replace`
         if problems:
             raise RuleError(
                 f"{' '.join(problems)} WARNING: ACL errors detected, no change to the previously active ACL"
@@ -415,7 +437,7 @@ class Users:
             # A line that only repeats the file's `requirepass` would override a later edit of that.
             plain = Account.default().changed([f">{password}"], self.catalogue)
             lines = [line for line in lines if line != f"user {DEFAULT} {plain.describe()}"]
-        self._config.keep_users([line.removeprefix("user ") for line in lines])
+        self._config.keep_users([self._for_file(line).removeprefix("user ") for line in lines])
 
     # --- requirepass ---------------------------------------------------------------------------------
 
@@ -447,7 +469,7 @@ class Users:
             lines = ConfigFile.read(file).lines
         except UnreadableFile as reason:
             raise ConfigError(str(reason)) from None
-        own = f"user {DEFAULT} {self.accounts[DEFAULT].describe()}"
+        own = self._for_file(f"user {DEFAULT} {self.accounts[DEFAULT].describe()}")
         wanted = [own if line.split()[:2] == ["user", DEFAULT] else line for line in lines]
         if wanted != list(lines):
             replace_file(file, _bytes("".join(f"{line}\n" for line in wanted)))

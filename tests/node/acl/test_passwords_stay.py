@@ -12,12 +12,12 @@ from tests.node.acl.parts import NOAUTH, OK, Member, say, valid_passwords
 from tests.support.oracle import Ours
 
 
-def started(monkeypatch, file):
+def started(monkeypatch, file, *settings):
     """A node that has read this configuration file, and whose session has logged in."""
     load = Config.load
     with monkeypatch.context() as patch:
         patch.setattr(Config, "load", lambda _file, settings: load(file, settings))
-        node = Ours()
+        node = Ours(*settings)
     node.session.authenticated = True
     return node
 
@@ -49,6 +49,55 @@ def test_an_edit_of_requirepass_counts_after_a_rewrite(monkeypatch, tmp_path):
     assert node.call(b"ACL", b"SETUSER", b"app") == node.call(b"CONFIG", b"REWRITE") == OK
     file.write_text(file.read_text().replace("requirepass a", "requirepass b"))
     assert valid_passwords(started(monkeypatch, file)) == "b"
+
+
+@pytest.mark.parametrize("in_aclfile", [False, True])
+def test_requirepass_fills_a_line_without_passwords_unless_they_were_removed(
+    monkeypatch, tmp_path, in_aclfile
+):
+    file, acl, line = tmp_path / "node.conf", tmp_path / "users.acl", "user default on ~* +@all -flushall\n"
+    acl.write_text(line)
+    file.write_text("requirepass a\n" + (f"aclfile {acl}\n" if in_aclfile else line))
+    node = started(monkeypatch, file)
+    if in_aclfile:
+        assert node.call(b"ACL", b"LOAD") == OK
+    assert valid_passwords(node) == "a"
+    assert node.call(b"ACL", b"SETUSER", b"default", b"<a") == OK
+    assert node.call(*([b"ACL", b"SAVE"] if in_aclfile else [b"CONFIG", b"REWRITE"])) == OK
+    assert valid_passwords(started(monkeypatch, file)) == ""
+
+
+def test_a_password_that_was_set_and_removed_while_running_stays_removed(monkeypatch, tmp_path):
+    file = tmp_path / "node.conf"
+    file.touch()
+    node = started(monkeypatch, file)
+    for command in (b"CONFIG SET requirepass a", b"ACL SETUSER default <a", b"CONFIG REWRITE"):
+        assert node.call(*command.split()) == OK
+    assert valid_passwords(started(monkeypatch, file)) == ""
+
+
+@pytest.mark.parametrize(
+    ("change", "typed", "valid"),
+    [
+        ("PING", "c", "c"),
+        ("ACL SETUSER default -flushall", "c", "c"),
+        ("PING", "", "a"),
+        ("ACL SETUSER default >b <a", "a", "b"),
+        ("CONFIG SET requirepass b", "a", "b"),
+    ],
+)
+def test_a_password_on_the_command_line_yields_only_to_a_saved_rotation(
+    monkeypatch, tmp_path, change, typed, valid
+):
+    file = tmp_path / "node.conf"
+    file.touch()
+    node = started(monkeypatch, file, "requirepass=a")
+    assert not node.call(*change.encode().split()).startswith(b"-")
+    assert node.call(b"CONFIG", b"REWRITE") == OK
+    for _ in range(2):
+        node = started(monkeypatch, file, *([f"requirepass={typed}"] if typed else []))
+        assert valid_passwords(node) == valid
+        assert node.call(b"ACL", b"SETUSER", b"app") == node.call(b"CONFIG", b"REWRITE") == OK
 
 
 def test_a_file_without_the_default_user_does_not_open_it(tmp_path):
