@@ -9,6 +9,7 @@ A node that cannot be asked is unknown, never harmless.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from enum import Enum
 from typing import Final
 
@@ -19,12 +20,13 @@ from client.node_view import NodeView
 from client.topology import Address, BadView, parse_info
 
 DATA_FILES: Final = ("appendonly", "appenddirname", "appendfilename", "dbfilename")
-PARAMETERS: Final = ("save", *DATA_FILES)
+AT_SIGTERM: Final = "shutdown-on-sigterm"
 
 
 class Unsaved(Enum):
-    """Why a node has not exited. The first two values are those of `grapevine_shutdown` in INFO."""
+    """Why a node has not exited. The first three values are those of `grapevine_shutdown` in INFO."""
 
+    SERVING = "no"  # it has not begun to save, as with `shutdown-on-sigterm safe`
     SAVING = "saving"
     REFUSED = "refused"
     UNKNOWN = "unknown"
@@ -33,6 +35,13 @@ class Unsaved(Enum):
 def saves_data(values: Mapping[str, str]) -> bool:
     """Whether a node with these parameters writes its data to disk. A missing one has Grapevine's default."""
     return values.get("appendonly") == "yes" or bool(values.get("save") and values.get("dbfilename") != "")
+
+
+def saves_at_sigterm(values: Mapping[str, str]) -> bool:
+    """As `saves_data`, for a stop by SIGTERM. Its options override the `save` rules."""
+    options = values.get(AT_SIGTERM, "").split()
+    rules = "" if "nosave" in options else "always" if "save" in options else values.get("save", "")
+    return saves_data({**values, "save": rules})
 
 
 def is_last_copy(view: NodeView, views: Collection[NodeView]) -> bool:
@@ -45,15 +54,22 @@ async def finds_data_again(address: Address, then: Mapping[str, str] | None = No
     """Whether the node saves its data, and its next process loads those files.
 
     Args:
-        then: the parameters of the next process; None if they are the present ones.
+        then: the parameters of the next process, which a launcher starts after SIGTERM. None: the node gets
+            SHUTDOWN, and starts with its present parameters.
     Raises:
         Failed: the node cannot be asked.
     """
-    reply = await call_ok(address, "CONFIG", "GET", *PARAMETERS)
+    now = await _parameters(address, "save", AT_SIGTERM, *DATA_FILES)
+    if then is None:
+        return saves_data(now)
+    return saves_at_sigterm(now) and all(now.get(name) == then[name] for name in DATA_FILES)
+
+
+async def _parameters(address: Address, *names: str) -> dict[str, str]:
+    reply = await call_ok(address, "CONFIG", "GET", *names)
     assert isinstance(reply, list)
     words = [word.decode(errors="replace") for word in reply if isinstance(word, bytes)]
-    now = dict(zip(words[::2], words[1::2], strict=True))
-    return saves_data(now) and (then is None or all(now.get(name) == then[name] for name in DATA_FILES))
+    return dict(zip(words[::2], words[1::2], strict=True))
 
 
 async def refuse_data_loss(
@@ -67,7 +83,7 @@ async def refuse_data_loss(
         )
 
 
-async def find_unsaved(address: Address, *, may_save: bool = True) -> Unsaved | None:
+async def find_unsaved(address: Address, *, may_save: bool = True, is_orphan: bool = False) -> Unsaved | None:
     """Why a node that was told to stop has not exited. None if a kill loses nothing that it could still save.
 
     That holds for a replica, whose primary has the data.
@@ -75,12 +91,26 @@ async def find_unsaved(address: Address, *, may_save: bool = True) -> Unsaved | 
     Args:
         may_save: False if the node is known to have nothing to save. It then need not answer, unless it
             merely refuses our login: a node that still serves is saving, or has failed to.
+        is_orphan: it is a replica whose primary is gone.
     """
     try:
         info = parse_info(await call(address, "INFO", "persistence", "replication"), address)
     except (NoAnswer, BadView) as error:
         is_serving = isinstance(error, BadView) or "WRONGPASS" in str(error)
         return Unsaved.UNKNOWN if may_save or is_serving else None
-    if info.get("role") != "master":
+    if info.get("role") != "master" and not is_orphan:
         return None
-    return next((each for each in Unsaved if each.value == info.get("grapevine_shutdown")), None)
+    found = next((each for each in Unsaved if each.value == info.get("grapevine_shutdown")), None)
+    return None if found is Unsaved.SERVING and not may_save else found
+
+
+async def stop_again(address: Address) -> None:
+    """Repeats the stop of a node that has not obeyed SIGTERM, and asks for the same last save.
+
+    A second SIGTERM could arrive during that save, and a node of 0.6.0 would then cancel it.
+    """
+    options = ""
+    with suppress(Failed):  # CONFIG may be disabled
+        options = (await _parameters(address, AT_SIGTERM)).get(AT_SIGTERM, "")
+    with suppress(NoAnswer):  # it exits without a reply
+        await call(address, "SHUTDOWN", *(["SAVE"] if "save" in options.split() else []))

@@ -159,7 +159,9 @@ def _merge_keys(source: Path, target: Path) -> None:
 def _plan_groups(state: ManagerState, settings: ManagerSettings) -> Iterator[str]:
     for group in state.groups.values():
         if state.namespace or settings.group_directory(group.id).exists():
-            yield f"{group.id}: keeps its nodes and data"
+            # Its final snapshot may have failed since, or a newer group may have its name.
+            called_off, group.deleting = "; its deletion is called off" if group.deleting else "", False
+            yield f"{group.id}: keeps its nodes and data{called_off}"
             continue
         own = [
             each

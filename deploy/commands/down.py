@@ -25,7 +25,7 @@ from deploy.local.record import DirectoryLock, RecordError, read_record
 from deploy.local.report import Reporter
 from deploy.local.stop_mark import is_stopping
 from deploy.local.supervision import TERMINATE_MS
-from deploy.stopping import Unsaved
+from deploy.stopping import Unsaved, stop_again
 from node.config.config import ConfigError
 
 # The launcher stops three groups in turn, and each may take TERMINATE_MS before it is killed.
@@ -126,9 +126,9 @@ class _SaveWatch:
         address, last_save = self._plan.address_of(process.port), self._last_save
         unsaved = await last_save.unsaved(process)
         if unsaved is Unsaved.REFUSED:  # the disk may have free space by now
-            with contextlib.suppress(NoAnswer):
-                await call(address, "SHUTDOWN")
+            await stop_again(address)
             unsaved = await last_save.unsaved(process)
+        is_stuck = unsaved is Unsaved.UNKNOWN or (unsaved is Unsaved.SERVING and self._force)
         if unsaved is Unsaved.SAVING:
             limit.deadline = trio.current_time() + LAUNCHER_MS / 1000
         elif unsaved is Unsaved.REFUSED and self._force:
@@ -138,7 +138,7 @@ class _SaveWatch:
         elif unsaved is Unsaved.REFUSED:
             self.refusal = last_save.describe_wait(process, unsaved)
             limit.cancel("a primary cannot save")
-        elif unsaved is Unsaved.UNKNOWN and limit.deadline - trio.current_time() < LAST_MS / 1000:
+        elif is_stuck and limit.deadline - trio.current_time() < LAST_MS / 1000:
             self._give_up_on(process, limit)
 
     def _give_up_on(self, process: ProcessPlan, limit: trio.CancelScope) -> None:

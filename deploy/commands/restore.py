@@ -49,12 +49,16 @@ class _Filled:
     slot: int
     keys: int
 
+    def serving(self, views: Sequence[NodeView]) -> list[NodeView]:
+        """The nodes that serve this part."""
+        owners = (view for view in views if any(first <= self.slot <= last for first, last in view.owned))
+        return [view for view in owners if not view.loading]
+
     def check(self, views: Sequence[NodeView]) -> None:
         """Raises PartlyRestored if the shard serves in a new epoch, and has fewer keys than it was given."""
-        for view in views:
-            serves = not view.loading and any(first <= self.slot <= last for first, last in view.owned)
+        for view in self.serving(views):
             gone = view.keys + view.number("expired_keys") + view.number("evicted_keys") < self.keys
-            if serves and gone and view.number("grapevine_shard_epoch") > self.epoch:
+            if gone and view.number("grapevine_shard_epoch") > self.epoch:
                 raise PartlyRestored(
                     f"the shard of {view.address} failed over before a second copy had its part: it has"
                     f" {view.keys} of {self.keys} keys. To repeat the restore, {RETRY}"
@@ -237,27 +241,46 @@ async def _commit_one(primary: Primary) -> None:
 async def _until_whole(
     members: Members, filled: Sequence[_Filled], source: BackupSource, reporter: Reporter
 ) -> None:
-    """Waits until the replicas have the restored data. Until then, each shard has only one copy.
+    """Waits until the replicas and the files have the restored data. Until then, it is in one memory only.
 
     Raises:
-        PartlyRestored: a shard has lost that copy.
+        PartlyRestored: a shard has lost that copy, or cannot write it to disk.
     """
     total_bytes = sum(part.size_bytes for part in source.parts)
     troubles: list[str] = []
+    primaries: list[NodeView] | None = None
     with trio.move_on_after(SYNC_S + total_bytes / SYNC_BYTES):
         while True:
             view, seen = await discover(await members.answering())
             if not isinstance(view, str) and not view.cluster:
-                return  # a stand-alone node has no replicas to wait for
-            troubles = find_troubles(seen, SPARES_ALLOWED)
-            views = [each for each in seen.values() if isinstance(each, NodeView)]
-            for each in filled:
-                each.check(views)
+                troubles, primaries = [], [view]  # a stand-alone node has no replicas to wait for
+            else:
+                troubles = find_troubles(seen, SPARES_ALLOWED)
+                views = [each for each in seen.values() if isinstance(each, NodeView)]
+                for each in filled:
+                    each.check(views)
+                primaries = [primary for each in filled for primary in each.serving(views)]
+            troubles += [f"{each.address} is writing its files" for each in primaries if _is_writing(each)]
             if not troubles:
                 return
-            reporter.progress(f"waiting for the replicas: {troubles[0]}")
+            reporter.progress(f"waiting for the replicas and the files: {troubles[0]}")
             await trio.sleep(POLL_INTERVAL_S)
-    reporter.note(f"not every replica has the data yet: {'; '.join(troubles)}")
+    if primaries is not None and len(primaries) < len(filled):
+        raise PartlyRestored(
+            f"a primary failed before a second copy had its part ({'; '.join(troubles)}). To repeat the"
+            f" restore, {RETRY}"
+        )
+    for node in filter(_is_writing, primaries or ()):
+        if "err" in (node.info.get("aof_last_bgrewrite_status"), node.info.get("rdb_last_bgsave_status")):
+            raise PartlyRestored(f"{node.address} serves its part, but cannot write it to disk: see its log")
+    reporter.note(f"not every copy has the data yet: {'; '.join(troubles)}")
+
+
+def _is_writing(view: NodeView) -> bool:
+    """Whether a restart would not find the restored data yet."""
+    if view.number("aof_enabled"):
+        return view.info.get("grapevine_aof_complete") == "0"
+    return bool(view.number("grapevine_rdb_save_due"))
 
 
 class _Progress:

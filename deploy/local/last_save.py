@@ -13,7 +13,7 @@ from client.errors import Failed
 from client.node_view import NodeView, observe_all
 from deploy.local.password import own_config
 from deploy.local.plan import MEMCACHED, ClusterPlan, ProcessPlan
-from deploy.stopping import Unsaved, find_unsaved, finds_data_again, saves_data
+from deploy.stopping import Unsaved, find_unsaved, finds_data_again, saves_at_sigterm
 from node.config.config import Config, ConfigError
 from node.slots.shape_planner import some
 
@@ -34,6 +34,7 @@ class LastSave:
     discarded: set[str] = field(default_factory=set)
     _has_asked: bool = False
     _savers: set[int] = field(default_factory=set)  # ports of the nodes whose last save may be the only copy
+    _orphans: set[int] = field(default_factory=set)  # ports of the replicas whose primary did not answer
     _in_memory: list[str] = field(default_factory=list)  # primaries whose data the next start does not find
     _snapshots: dict[Path, int | None] = field(default_factory=dict)  # that must be replaced; their mtime_ns
 
@@ -43,13 +44,7 @@ class LastSave:
         found, then = cls(plan, _has_asked=True), _next_parameters(plan)
         nodes = {plan.address_of(each.port): each for each in plan.nodes()}
         dumps = {}
-        if (
-            then is not None
-            and then["save"]
-            and then["dbfilename"]
-            and then["appendonly"] != "yes"
-            and "nosave" not in then["shutdown-on-sigterm"]
-        ):
+        if then is not None and then["appendonly"] != "yes" and then["dbfilename"]:
             dumps = {at: plan.process_directory(node) / then["dbfilename"] for at, node in nodes.items()}
         written = {path: _written_ns(path) for path in dumps.values()}
         views: list[NodeView] = []
@@ -57,7 +52,7 @@ class LastSave:
             views = [
                 each for each in (await observe_all(nodes, ASK_MS)).values() if isinstance(each, NodeView)
             ]
-        configured = plan.engine != MEMCACHED and (then is None or saves_data(then))
+        configured = plan.engine != MEMCACHED and (then is None or saves_at_sigterm(then))
         keeps = dict.fromkeys(nodes, configured)
 
         async def ask_one(view: NodeView) -> None:
@@ -71,6 +66,9 @@ class LastSave:
         lines = [line for view in views for line in view.lines]
         slotless = {line.address for line in lines} - {line.address for line in lines if line.slots}
         found.primaries = {nodes[view.address].port for view in views if view.role == "primary"}
+        answering = {"", *(view.id for view in views)}
+        found._orphans = {nodes[each.address].port for each in views if each.primary_id not in answering}
+        slotless -= {each.address for each in views if nodes[each.address].port in found._orphans}
         found._savers = {node.port for at, node in nodes.items() if keeps[at] and at not in slotless}
         kept = {view.primary_id or view.id for view in views if keeps[view.address]}
         found._in_memory = [nodes[each.address].name for each in views if each.owned and each.id not in kept]
@@ -88,7 +86,8 @@ class LastSave:
         """See `find_unsaved`."""
         if process.kind == "router" or self.plan.engine == MEMCACHED:
             return None
-        return await find_unsaved(self.plan.address_of(process.port), may_save=self.may_save(process))
+        address, is_orphan = self.plan.address_of(process.port), process.port in self._orphans
+        return await find_unsaved(address, may_save=self.may_save(process), is_orphan=is_orphan)
 
     def missing_snapshots(self) -> list[str]:
         """Once all processes have ended: the primaries that did so without their last snapshot."""

@@ -20,7 +20,6 @@ The processes hold the data, so no launcher failure stops a formed cluster. The 
 disk, and a new launcher adopts the processes of a dead one.
 """
 
-import contextlib
 import math
 import os
 import shutil
@@ -83,7 +82,7 @@ from deploy.local.supervision import (
     Supervision,
 )
 from deploy.local.tls_files import process_settings
-from deploy.stopping import Unsaved
+from deploy.stopping import Unsaved, stop_again
 from gossip.pacing import pause_ms
 from gossip.state import STATE_FILE
 from node.cluster.announcement import announced
@@ -530,12 +529,10 @@ class Launcher:
         process.kill()
 
     async def _wait_for_save(self, child: Child, process: Running) -> None:
-        reported: set[Unsaved] = {Unsaved.SAVING}
+        reported: set[Unsaved] = {Unsaved.SAVING, Unsaved.SERVING}
         while (unsaved := await self._last_save.unsaved(child.plan)) is not None:
-            if unsaved is Unsaved.REFUSED:
-                # A second SIGTERM could arrive during the save, and a node of 0.6.0 would cancel it.
-                with contextlib.suppress(NoAnswer):
-                    await call(self.plan.address_of(child.plan.port), "SHUTDOWN")
+            if unsaved in (Unsaved.REFUSED, Unsaved.SERVING):
+                await stop_again(self.plan.address_of(child.plan.port))
             with trio.move_on_after(SAVE_RETRY_S):
                 await process.wait()
                 return

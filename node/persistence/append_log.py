@@ -277,7 +277,7 @@ class AppendLog:
             yield "aof_buffer_length", writer.queued_bytes
             yield "aof_pending_bio_fsync", int(writer.synced < writer.written)
             yield "aof_delayed_fsync", writer.delayed
-            yield "grapevine_aof_complete", self._complete
+            yield "grapevine_aof_complete", self.has_all
 
     # --- starting, rewriting and stopping -----------------------------------------------------------------
     def loaded(self, manifest: LogManifest, total_bytes: int) -> None:
@@ -399,8 +399,9 @@ class AppendLog:
             self._flush_to = -1
             self._set_policy()
         self._watch_disk(writer, now_ms)
-        has_new_gap = self._complete and (writer.lost or writer.broken)
-        if self._rewrite is not None or not self._whole() or (now_ms < self._retry_ms and not has_new_gap):
+        if self._complete and (writer.lost or writer.broken):
+            self._retry_ms = 0  # the long delays apply only while the files hold all data
+        if self._rewrite is not None or not self._whole() or now_ms < self._retry_ms:
             return
         if self._postponed is not None and self._postponed.position == self._position:
             resume = self._rewrite = _Rewrite(now_ms)
@@ -472,6 +473,8 @@ class AppendLog:
 
     def _watch_disk(self, writer: EffectsWriter, now_ms: int) -> None:
         """Detects a failed or stalled disk, and sets what replies wait for, so that none waits for ever."""
+        if self._stream_restarted:  # the writer notices only when it is fed, and an idle node feeds none
+            writer.caught_up(self._engine.effects)
         strict = self._awaited != "written"
         done = writer.synced if strict else writer.written
         if done != self._progress[0] or done >= writer.taken or not self._complete:

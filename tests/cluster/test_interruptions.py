@@ -9,6 +9,7 @@ import signal
 import subprocess
 import time
 from itertools import count
+from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
@@ -27,6 +28,8 @@ from deploy.commands.verify import read_source
 from deploy.local.processes import send_signal
 from deploy.local.record import read_record
 from deploy.local.spawn import grapevine_argv
+from node.persistence.disk import Files
+from node.persistence.manifest import LogManifest
 from tests.cluster.access import connect, logged_in
 from tests.cluster.local import HERE, grapevine, kill_leftovers, running_cluster
 from tests.support.waiting import wait_until
@@ -150,6 +153,27 @@ def test_a_restore_changes_no_file_before_its_commit(cluster, monkeypatch, tmp_p
     assert steps == {"RESTORE", "FILE", "WRITE", "FINISH", "COMMIT"}
 
 
+@pytest.mark.long
+def test_a_restore_fails_if_a_primary_cannot_write_its_part(cluster, monkeypatch, tmp_path):
+    fill(cluster)
+    assert interrupted(cluster, monkeypatch, "", 0, saving(cluster, tmp_path / "backup"))[1]
+    each_primary(cluster, "FLUSHALL")
+    settled(cluster)
+    node = cluster.node(cluster.port)
+    (path,) = Path(node.config_get("dir")["dir"]).glob("*/*.manifest")
+    obstacle = path.with_name(LogManifest.read(Files(), path).next_base("appendonly.aof").name + ".new")
+    obstacle.mkdir()
+    monkeypatch.setattr(restore, "SYNC_S", 10)
+    words = (Address("127.0.0.1", cluster.port), [tmp_path / "backup"], None, reporter := Mock())
+    try:
+        with logged_in(cluster.port):
+            assert restore.restore(*words) == 1
+    finally:
+        obstacle.rmdir()
+    assert "cannot write" in reporter.failed.call_args[0][0]
+    assert settled(cluster)[0] == KEYS
+
+
 class Group:
     """One primary without cluster mode and without a replica, which has one key."""
 
@@ -213,6 +237,14 @@ def test_down_fails_if_a_primary_dies_before_its_last_snapshot(group, tmp_path):
     words = [*Interruption("failover", 1, key.pid).program(), "down", "--dir", alone.directory]
     done = subprocess.run(words, cwd=HERE, capture_output=True, text=True, check=False)
     assert (done.returncode, f"data of node-{alone.port} is lost" in done.stderr) == (1, True), done.stderr
+
+
+@pytest.mark.long
+def test_down_lets_a_primary_save_that_ignores_sigterm(group, tmp_path):
+    alone = group("save=3600 1000", "shutdown-on-sigterm=safe")
+    assert down.down(tmp_path, Mock()) == 0
+    alone.up()
+    assert alone.call("GET", "k") == b"precious"
 
 
 @pytest.mark.long

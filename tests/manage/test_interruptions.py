@@ -10,7 +10,7 @@ import pytest
 from manage.backup import back_up, restore
 from manage.settings import ManagerSettings
 from manage.snapshots import DAY_S, RETRY_S, removable_folders
-from manage.state import ManagerState, encode, save
+from manage.state import ManagerState, encode, load, save
 from manage.steps import Erase, Save, StepOutcome, Stop
 from manage.wire.faults import Fault
 from tests.manage.groups import DELETE, MORE, PAIR, TYPE, Prod
@@ -142,3 +142,14 @@ def test_a_restore_of_the_manager_keeps_every_newer_file(tmp_path):
         restore(tmp_path / "monday", ManagerSettings(own, "secret"))
         assert (own / "encryption.key").read_text().split() == [new_key, old_key]
         assert [each.read_text() for each in sorted(own.glob("prices.json*"))] == ["old", "new"]
+
+
+def test_a_restore_of_the_manager_erases_no_group_that_was_being_deleted(tmp_path):
+    prod, settings = Prod(PAIR), ManagerSettings(tmp_path / "own", "secret")
+    prod.call(DELETE, **PROD, FinalSnapshotIdentifier="last")
+    settings.group_directory("prod").mkdir(parents=True)
+    save(settings.directory, encode(prod.reconciler.state))
+    back_up(settings.directory, tmp_path / "monday")
+    (settings.directory / "state.json").unlink()
+    assert "its deletion is called off" in restore(tmp_path / "monday", settings)[0]
+    assert not load(settings.directory).groups["prod"].deleting

@@ -18,6 +18,7 @@ from node.persistence import manager
 from node.persistence.disk import Files
 from node.persistence.loading import LoadError
 from node.persistence.manifest import LogFile, LogManifest
+from node.persistence.saving import SaveCancelled
 from tests.support.in_process import TIMEOUT_MS, call, pipeline, start_node
 from tests.support.waiting import LIMIT_S, until
 
@@ -110,6 +111,39 @@ async def test_failing_rewrites_add_one_increment_however_often_they_fail(nurser
         *(f.name for f in log.manifest.files()),
     }
     assert (len(log.manifest.increments), info(node, "aof_last_bgrewrite_status")) == (1, "ok")
+
+
+@pytest.mark.parametrize("then", ["runs on", "stops"])
+async def test_an_idle_node_deletes_a_discarded_copy_from_its_log(nursery, tmp_path, then):
+    node, _ = await with_log(nursery, tmp_path)
+    await until(lambda: not node.pump.sessions)
+    node.replication.discard_data()
+    if then == "stops":
+        assert await node.persistence.finish()
+    else:
+        await until(lambda: node.persistence.log.has_all)
+    assert await call((await restarted(nursery, tmp_path, node, "appendonly=yes"))[1], "DBSIZE") == 0
+
+
+async def test_a_gap_ends_the_long_delay_after_failed_rewrites(nursery, tmp_path, monkeypatch):
+    node, address = await with_log(nursery, tmp_path)
+    log = node.persistence.log
+    with monkeypatch.context() as patch:
+        fail_bases(patch, node)
+        for _ in range(7):
+            await call(address, "BGREWRITEAOF")
+            await until(lambda: not log.rewriting)
+    create, created = node.files.create, []
+
+    def cancelling_once(path):  # as a second full sync does
+        created.append(path)
+        if len(created) == 1:
+            raise SaveCancelled
+        return create(path)
+
+    monkeypatch.setattr(node.files, "create", cancelling_once)
+    node.replication.discard_data()
+    await until(lambda: log.has_all)
 
 
 @pytest.mark.parametrize("name", ["plain", "two words", "büro\x85", 'a"b#'])

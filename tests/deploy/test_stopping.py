@@ -1,0 +1,35 @@
+"""The answers of deploy/stopping.py agree with what a node does when it is stopped."""
+
+import pytest
+
+from deploy.stopping import Unsaved, find_unsaved, finds_data_again, stop_again
+from tests.support.in_process import call, start_node
+from tests.support.waiting import until
+
+
+@pytest.mark.parametrize("rules", ["", "3600 1000"])
+@pytest.mark.parametrize("options", ["default", "save", "nosave"])
+async def test_the_data_is_found_again_if_sigterm_saves_it(nursery, tmp_path, rules, options):
+    node, address = await start_node(nursery, tmp_path, f"save={rules}", f"shutdown-on-sigterm={options}")
+    is_promised = await finds_data_again(address, node.config.shown())
+    node.stop_at_signal("SIGTERM", False)
+    await until(lambda: node.replication.ending and node.stops_in_ms is None)
+    await until(lambda: not dict(node.persistence.info_fields())["rdb_bgsave_in_progress"])
+    assert node.persistence.path.exists() == is_promised
+
+
+@pytest.mark.parametrize("setting", ["save=3600 1000", "shutdown-on-sigterm=save"])
+async def test_a_primary_that_has_not_begun_to_save_is_told_to(nursery, tmp_path, setting):
+    node, address = await start_node(nursery, tmp_path, setting)
+    await call(address, "SET k v")
+    assert await find_unsaved(address) is Unsaved.SERVING
+    assert await find_unsaved(address, may_save=False) is None
+    await stop_again(address)
+    await until(node.persistence.path.exists)
+
+
+async def test_a_replica_counts_only_without_its_primary(nursery, tmp_path):
+    (_, primary), (_, replica) = [await start_node(nursery, tmp_path) for _ in range(2)]
+    await call(replica, f"REPLICAOF {primary.host} {primary.port}")
+    assert await find_unsaved(replica) is None
+    assert await find_unsaved(replica, is_orphan=True) is Unsaved.SERVING
