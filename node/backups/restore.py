@@ -78,12 +78,14 @@ class ShardRestore:
             raise BadBackup(f"{self._name}: {error}") from None
         if rest:
             raise BadBackup(f"{self._name}: something follows its end at byte {decoder.offset}")
-        limit_bytes = self._engine.evictor.load_limit_bytes
+        # A full node stands a little above its limit, under every policy, and its own backup must fit.
+        evictor = self._engine.evictor
+        limit_bytes = max(evictor.load_limit_bytes, evictor.limit_bytes + evictor.limit_bytes // 16)
         used_bytes = self._engine.keyspace.memory()["used_bytes"]
         if 0 < limit_bytes < used_bytes:
             raise BadBackup(
                 f"the data does not fit: {used_bytes} bytes are used, maxmemory is"
-                f" {self._engine.evictor.limit_bytes}: raise it or restore into more shards"
+                f" {evictor.limit_bytes}: raise it or restore into more shards"
             )
 
     def end_file(self) -> None:

@@ -97,11 +97,10 @@ cdef class Evictor:
     def load_limit_bytes(self):
         """The used memory above which data that is being loaded counts as too much; 0: no limit.
 
-        While a tier has room, values may wait in RAM for the disk. A full cache stands a little above its limit, and its own backup
-        must fit. Eviction takes the excess afterwards."""
-        if self.keyspace.tier is not None and self.keyspace.tier.has_room():
-            return self.limit_bytes + self.limit_bytes // 4
-        return self.limit_bytes + (self.limit_bytes // 16 if self.evicts else 0)
+        While a tier has room, values may wait in RAM for the disk."""
+        if self.keyspace.tier is None or not self.keyspace.tier.has_room():
+            return self.limit_bytes
+        return self.limit_bytes + self.limit_bytes // 4
 
     def _choose_limit(self):
         cdef bint by_ceiling = self.ceiling_bytes > 0 and not 0 < self.maxmemory_bytes <= self.ceiling_bytes
