@@ -13,7 +13,7 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 
 from node.engine.data.tag_metadata cimport renew_as_swept
 from node.engine.memory.alloc cimport DIRTY_ARENAS_KEPT, heap_trim
-from node.engine.memory.checkpoints cimport finish_halted, is_held
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly, finish_halted, is_held
 from node.engine.structures.database cimport (
     SWEEP_SOON,
     database_count_expiries,
@@ -234,6 +234,8 @@ cdef class Keyspace(Collections):
                 continue
             key = self.locate(entry_key(entry))
             self.find_key(database, &key)
+            checkpoint_quietly(4 * LOOKUP_WORK)  # millions of keys may have expired or been invalidated together
+            opened = self.databases[database]
         return NULL
 
     cpdef bint snapshot_ready(self) except -1:

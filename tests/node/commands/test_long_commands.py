@@ -9,6 +9,8 @@ from contextlib import contextmanager
 import pytest
 import redis
 
+from chaos.faults.processes import freeze, prove, thaw
+from client.topology import Address
 from node.commands import commands_by_name, find_command
 from tests.cluster.long_requests import ADMINISTRATIVE, BOUNDED, REQUESTS, encode, lines
 from tests.cluster.stall_figures import exchange
@@ -75,6 +77,24 @@ def test_a_key_that_expires_stays_until_its_halted_command_has_ended(server, cli
             assert client.info("keyspace")["db0"]["keys"] == 2
         client.client_kill_filter(_id=slow_id)
     assert client.exists("long", "second") == 1
+
+
+def test_randomkey_halts_among_many_dead_keys(server, client):
+    script = "for i = 1, 150000 do redis.call('SET', i, 1, 'TAGS', 1, 't') end"
+    client.eval(script, 0)
+    client.delete("long")
+    with sent(server, [b"ping"]) as slow, sent(server, [b"select", b"1"]) as other:
+        assert (slow.recv(100), other.recv(100)) == (b"+PONG\r\n", b"+OK\r\n")
+        target = prove(Address("127.0.0.1", server.port), server.pid)
+        freeze(target)  # so that the node finds both requests at once, in this order
+        try:
+            slow.sendall(b"invalidate gone t\r\nrandomkey\r\nselect 1\r\nget during\r\n")
+            other.sendall(b"set during 1\r\n")
+        finally:
+            thaw(target)
+        assert other.recv(100) == b"+OK\r\n"
+        with slow.makefile("rb") as file:
+            assert [file.readline() for _ in range(4)] == [b"+OK\r\n", b"$-1\r\n", b"+OK\r\n", b"$1\r\n"]
 
 
 def test_two_commands_can_be_halted(server, client):
