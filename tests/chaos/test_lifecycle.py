@@ -108,12 +108,15 @@ def test_bad_options_start_nothing(words):
 
 @pytest.mark.slow
 @pytest.mark.long
-def test_a_restarted_replica_with_a_cut_link_keeps_every_kind_of_state():
+@pytest.mark.parametrize(
+    "events", ["kill-replica,cut-links", "failover,scale-in --full"], ids=["a cut link", "full shards"]
+)
+def test_a_short_run_keeps_every_kind_of_state(events):
     try:
         machine.check_available()
     except machine.Unavailable as reason:
         pytest.skip(str(reason))
-    words = "chaos lifecycle --seed 1 --events kill-replica,cut-links --restarts 0 --shrink-minutes 0"
+    words = f"chaos lifecycle --seed 1 --events {events} --restarts 0 --shrink-minutes 0"
     done = subprocess.run(grapevine_argv(words.split()), capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     assert "2 events in" in done.stdout
