@@ -432,6 +432,8 @@ class ReplicationManager:
     def _update_replica_mode(self) -> None:
         """The only place that decides whether this node may expire and evict keys by itself."""
         self._engine.keyspace.replica_mode = self.is_replica or self._replaying or self._has_source
+        if self.is_replica and self._engine.leases is not None:
+            self._engine.leases.end_all(-1)  # no primary tells us that it has deleted a missing key
 
     def _update_loading(self) -> None:
         self._engine.loading = self.loading or self._withheld or self._syncing or self._restoring

@@ -418,8 +418,7 @@ cdef int _bitop_over(Session s, int how, Operand *operands, int count) except -1
     # This lookup may delete an expired target. That cannot be one of the operands, which were just found to be live.
     old = s.keyspace.find(s.database, &target)
     if longest == 0:
-        if old != NULL:
-            s.keyspace.remove(s.database, &target)
+        if s.keyspace.remove(s.database, &target):
             s.changed(1)
             if how >= OP_ONE:
                 s.effect(2)

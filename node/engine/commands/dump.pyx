@@ -218,8 +218,7 @@ cdef int _restore(Session s) except -1:
         if not absolute:
             expire_ms = ttl_ms + s.keyspace.now_ms if ttl_ms <= INT64_MAX - s.keyspace.now_ms else INT64_MAX
         if expire_ms <= s.keyspace.now_ms and not s.keyspace.replica_mode and not s.keyspace.keeps_expired:
-            if entry != NULL:
-                s.keyspace.remove(s.database, &key)
+            if s.keyspace.remove(s.database, &key):
                 s.changed(1)
                 s.effect(2)
                 s.effect_arg_word("DEL")

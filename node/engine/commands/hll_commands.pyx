@@ -92,6 +92,28 @@ cdef int _pfadd(Session s) except -1:
     return s.reply_int64(updated > 0)
 
 
+# Merges the sketch at argv[index] into the registers, and sets `dense` if it is. 0: the error is written.
+cdef bint _merge_key(Session s, int index, bint touches, uint8_t *registers, bint *dense) except -1:
+    cdef uint8_t scratch[24]
+    cdef Key key = s.key_at(index)
+    cdef Entry *entry
+    cdef Entry *copy
+    checkpoint(HLL_REGISTERS)
+    entry = s.keyspace.read_briefly(s.database, &key, touches, &copy)
+    try:
+        if not _is_sketch(s, entry):
+            return False
+        if entry != NULL:
+            dense[0] = dense[0] or hll_is_dense(entry_string(entry, scratch))
+            if not hll_merge(registers, entry_string(entry, scratch)):
+                _damaged(s)
+                return False
+        return True
+    finally:
+        if copy != NULL:
+            s.keyspace.free_copy(copy)
+
+
 cdef int _pfcount(Session s) except -1:
     cdef uint8_t registers[HLL_REGISTERS]
     cdef uint8_t scratch[24]
@@ -99,26 +121,27 @@ cdef int _pfcount(Session s) except -1:
     cdef Entry *entry
     cdef Span value
     cdef uint64_t cardinality
-    cdef bint valid = False
+    cdef bint valid = False, dense = False
     cdef int index
     memset(registers, 0, HLL_REGISTERS)
-    for index in range(1, s.argc):
-        checkpoint(HLL_REGISTERS)
-        key = s.key_at(index)
-        entry = s.keyspace.peek(s.database, &key) if s.no_touch else s.keyspace.read(s.database, &key)
-        if not _is_sketch(s, entry):
-            return 0
-        if entry == NULL:
-            continue
-        value = entry_string(entry, scratch)
-        if s.argc == 2:
-            cardinality = hll_cached(value, &valid)
-            if valid:
-                return s.reply_int64(<int64_t> cardinality)
-        if not hll_merge(registers, value):
-            return _damaged(s)
-    if s.argc > 2 or entry == NULL:
-        return s.reply_int64(<int64_t> hll_estimate(registers) if s.argc > 2 else 0)
+    if s.argc > 2:
+        for index in range(1, s.argc):
+            if not _merge_key(s, index, not s.no_touch, registers, &dense):
+                return 0
+        return s.reply_int64(<int64_t> hll_estimate(registers))
+    checkpoint(HLL_REGISTERS)
+    key = s.key_at(1)
+    entry = s.keyspace.peek(s.database, &key) if s.no_touch else s.keyspace.read(s.database, &key)
+    if not _is_sketch(s, entry):
+        return 0
+    if entry == NULL:
+        return s.reply_int64(0)
+    value = entry_string(entry, scratch)
+    cardinality = hll_cached(value, &valid)
+    if valid:
+        return s.reply_int64(<int64_t> cardinality)
+    if not hll_merge(registers, value):
+        return _damaged(s)
     cardinality = hll_estimate(registers)
     if s.keyspace.replica_mode and not s.keyspace.applying:
         return s.reply_int64(<int64_t> cardinality)
@@ -150,30 +173,16 @@ cdef bint _raise_all(Sketch *sketch, const uint8_t *registers, int64_t sparse_by
 
 cdef int _pfmerge(Session s) except -1:
     cdef uint8_t registers[HLL_REGISTERS]
-    cdef uint8_t scratch[24]
     cdef Key key
     cdef Entry *entry
     cdef Sketch sketch
-    cdef Span value
     cdef bint dense = False
     cdef int index
     memset(registers, 0, HLL_REGISTERS)
     for index in range(1, s.argc):
-        checkpoint(HLL_REGISTERS)
-        key = s.key_at(index)
         # Only peek at the target: the write below counts as its access.
-        if index == 1 or s.no_touch:
-            entry = s.keyspace.peek(s.database, &key)
-        else:
-            entry = s.keyspace.read(s.database, &key)
-        if not _is_sketch(s, entry):
+        if not _merge_key(s, index, index > 1 and not s.no_touch, registers, &dense):
             return 0
-        if entry == NULL:
-            continue
-        value = entry_string(entry, scratch)
-        dense = dense or hll_is_dense(value)
-        if not hll_merge(registers, value):
-            return _damaged(s)
     key = s.key_at(1)
     entry = s.keyspace.find(s.database, &key)
     if not _begin(&sketch, entry):

@@ -251,13 +251,16 @@ cdef bint _has_lease(Session s, const Beside *beside, bint inherits_from_nothing
     return True
 
 
-# For SET ... KEEPTTL: the new value gets the old one's tags, and its time of freshness if that is not over.
-cdef void _inherit_tags(Session s, Key *key, TagMetadata *tag_meta) noexcept:
+# For KEEPTTL: the new value gets the old one's tags, and its time of freshness if that is not over. 0: there is nothing to write.
+cdef bint _inherits_tags(Session s, Key *key, const Entry *old, TagMetadata *tag_meta) noexcept:
     cdef uint64_t version = tag_meta.version
+    if old == NULL or not old.flags & ENTRY_TAGGED or s.apply_stream:  # a primary sends the outcome after the SET
+        return False
     tag_meta_find(&s.keyspace.store, s.keyspace.databases[s.database], key.name, tag_meta)
     tag_meta.version = version
     if tag_meta.fresh_until_ms < s.keyspace.now_ms:
         tag_meta.fresh_until_ms = -1
+    return True
 
 
 cdef int _set(Session s) except -1:
@@ -303,10 +306,8 @@ cdef int _set(Session s) except -1:
         expire_ms = EXPIRY_KEEP
     if beside.lease_index > 0 and not _has_lease(s, &beside, flags & KEEP_EXPIRY and entry == NULL, &tag_meta):
         return 0 if flags & WANT_OLD else s.reply_null()
-    # A primary sends the outcome after the SET.
-    if flags & KEEP_EXPIRY and not tagged and entry != NULL and entry.flags & ENTRY_TAGGED and not s.apply_stream:
-        _inherit_tags(s, &key, &tag_meta)
-        tagged = True
+    if flags & KEEP_EXPIRY and not tagged:
+        tagged = _inherits_tags(s, &key, entry, &tag_meta)
     _put(s, &key, 2, expire_ms)
     s.changed(1)
     begun = tagged and begin_effects(s)
@@ -501,7 +502,8 @@ cdef int _msetex(Session s) except -1:
     cdef Key key
     cdef int64_t count = 0, expire_ms = EXPIRY_NONE
     cdef int flags = 0, time_index = 0, index, end
-    cdef bint begun
+    cdef TagMetadata tag_meta
+    cdef bint begun, tagged
     if not span_to_int64(s.argv[1], &count) or not 1 <= count <= INT32_MAX:
         return s.reply_error("ERR invalid numkeys value")
     if 2 * count > s.argc - 2:
@@ -523,11 +525,15 @@ cdef int _msetex(Session s) except -1:
     try:
         for index in range(2, end, 2):
             key = s.key_at(index)
-            if flags & KEEP_EXPIRY:  # deletes an expired key, whose expiry the new value must not inherit
-                s.keyspace.find_key(s.database, &key)
+            tag_meta.version = s.keyspace.tags.version
+            # The lookup deletes an expired key, whose expiry the new value must not inherit.
+            tagged = flags & KEEP_EXPIRY and _inherits_tags(s, &key, s.keyspace.find_key(s.database, &key), &tag_meta)
             _put(s, &key, index + 1, expire_ms)
             s.changed(1)
+            begun = begun or (tagged and begin_effects(s))
             _effect_set(s, &key, s.argv[index + 1], expire_ms)
+            if tagged:
+                write_tag_meta(s, &key, &tag_meta)
     finally:
         end_effects(s, begun)
     return s.reply_int64(1)

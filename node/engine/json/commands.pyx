@@ -435,6 +435,7 @@ cdef int _delete(Session s, Request r) except -1:
     cdef Py_ssize_t index, count = 0
     _check_arity(s, s.argc <= 3)
     if not _find(s, r, 1, DELETE):
+        s.keyspace.remove(s.database, &r.key)  # ends a lease
         return s.reply_int64(0)
     _compile(s, r, 2)
     _select(r, DELETE)

@@ -421,6 +421,7 @@ cdef int _touch(MemcachedSession s) except -1:
     s.shared.counters.cmd_touch += 1
     if entry == NULL:
         s.shared.counters.touch_misses += 1
+        touch(s, &key, NULL)
         return _miss(s, key.name)
     s.shared.counters.touch_hits += 1
     _hit(s, &key, &entry, s.request.verb == VERB_GAT)

@@ -12,6 +12,7 @@ from libc.string cimport memcpy, memmove
 
 from node.engine.data.items cimport (
     NOTE_BYTES_MAX,
+    cas_of,
     client_flags_of,
     next_cas,
     put_item,
@@ -125,11 +126,16 @@ cdef Entry *expire(MemcachedSession s, Key *key, Entry *entry, int64_t expire_ms
     return entry
 
 
+# `entry` is NULL after a miss.
 cdef int touch(MemcachedSession s, Key *key, Entry *entry) except -1:
     cdef int64_t expire_ms = expires_at(s.keyspace.now_ms, s.request.exptime)
-    if expire_ms != EXPIRY_NONE and expire_ms <= s.keyspace.now_ms:
-        return remove(s, key)
-    expire(s, key, entry, expire_ms)
+    cdef bint deletes = expire_ms != EXPIRY_NONE and expire_ms <= s.keyspace.now_ms
+    if entry != NULL:
+        if deletes:
+            return remove(s, key)
+        expire(s, key, entry, expire_ms)
+    elif deletes and s.keyspace.find_key(s.database, key) == NULL:  # a key of another type stays
+        s.keyspace.remove(s.database, key)  # ends a lease
     return 0
 
 
@@ -194,25 +200,36 @@ cdef int _write_item(MemcachedSession s, Span name, const Entry *entry, bint wit
 
 cdef int _get(MemcachedSession s) except -1:
     cdef bint with_cas = s.request.verb == VERB_GETS
-    cdef uint64_t cas = 0
     cdef Entry *entry
+    cdef Entry *copy
     cdef Key key
     cdef int index
     for index in range(1, s.argc):
         key = s.key_at(index)
-        entry = read(s, &key)
-        s.shared.counters.cmd_get += 1
-        if entry == NULL:
-            s.shared.counters.get_misses += 1
-            if word_is(key.name, b"AmazonElastiCache:cluster", 25) and s.shared.ask is not None:
-                _write_endpoint(s)
-            continue
-        s.shared.counters.get_hits += 1
-        if with_cas:
-            cas = settle_cas(s.keyspace, s.database, &key, &entry)
-        note_fetched(entry)
-        _write_item(s, key.name, entry, with_cas, cas)
+        entry = s.keyspace.read_briefly(s.database, &key, True, &copy)
+        try:
+            if copy != NULL and with_cas and entry_type(copy) == TYPE_STRING and cas_of(copy) == 0:
+                entry = s.keyspace.find(s.database, &key)  # its first cas value must be stored with it
+            _answer_get(s, &key, entry, with_cas)
+        finally:
+            if copy != NULL:
+                s.keyspace.free_copy(copy)
     return buf_append(&s.out, b"END\r\n", 5)
+
+
+cdef inline int _answer_get(MemcachedSession s, Key *key, Entry *entry, bint with_cas) except -1:
+    cdef uint64_t cas = 0
+    s.shared.counters.cmd_get += 1
+    if entry == NULL or entry_type(entry) != TYPE_STRING:
+        s.shared.counters.get_misses += 1
+        if word_is(key.name, b"AmazonElastiCache:cluster", 25) and s.shared.ask is not None:
+            _write_endpoint(s)
+        return 0
+    s.shared.counters.get_hits += 1
+    if with_cas:
+        cas = settle_cas(s.keyspace, s.database, key, &entry)
+    note_fetched(entry)
+    return _write_item(s, key.name, entry, with_cas, cas)
 
 
 # Clients older than `config get cluster` discover the nodes with a `get` of a special key.
@@ -229,7 +246,7 @@ cdef int _gat(MemcachedSession s) except -1:
     s.shared.counters.cmd_touch += 1
     if entry == NULL:
         s.shared.counters.touch_misses += 1
-        return 0
+        return touch(s, &key, NULL)
     s.shared.counters.touch_hits += 1
     if with_cas:
         cas = settle_cas(s.keyspace, s.database, &key, &entry)
@@ -247,7 +264,8 @@ cdef int _set_whole(
     if expire_ms != EXPIRY_NONE and expire_ms != EXPIRY_KEEP and expire_ms <= s.keyspace.now_ms:
         stored[0] = NULL  # the value has already expired
         if s.keyspace.find_key(s.database, key) != NULL:
-            remove(s, key)
+            return remove(s, key)
+        s.keyspace.remove(s.database, key)  # ends a lease
         return 0
     if s.parser.arrived.used_bytes > 0:
         value = s.argument_value(value_at)
@@ -382,6 +400,7 @@ cdef int _touch(MemcachedSession s) except -1:
     s.shared.counters.cmd_touch += 1
     if entry == NULL:
         s.shared.counters.touch_misses += 1
+        touch(s, &key, NULL)
         return s.write_line(b"NOT_FOUND")
     s.shared.counters.touch_hits += 1
     touch(s, &key, entry)

@@ -292,6 +292,8 @@ cdef int _mget(MemcachedSession s) except -1:
         )
     if entry == NULL or entry_type(entry) != TYPE_STRING:
         s.shared.counters.get_misses += 1
+        if entry == NULL and meta.has_exptime and EXPIRY_NONE != expires_at(now_ms, meta.exptime) <= now_ms:
+            s.keyspace.remove(s.database, &key)  # ends a lease
         return 0 if s.meta_quiet else _write_code(s, b"EN")
     s.shared.counters.get_hits += 1
     state = entry.flags & ENTRY_ITEM_STATE

@@ -27,6 +27,7 @@ class Engine:
     acl_log: Any  # receives the denials: node.acl.log.AclLog
     context: ProcessContext  # after bind_context
     search: Any
+    leases: Any  # Leases, or None until the first one
     serving: bool
     not_serving_reason: bytes
     reads_when_down: bool

@@ -87,6 +87,18 @@ async def test_two_nodes_change_places_without_a_full_sync() -> None:
         await caught_up(new, third)
 
 
+async def test_a_lease_does_not_outlive_a_time_as_replica() -> None:
+    async with running(2) as (first, second), clients(first, second) as (to_first, to_second):
+        await second.replicate(first)
+        await until(lambda: len(first.pump.feeds) == 1)
+        *_, lease = await to_first(b"GET", b"k", b"LEASE", b"600000")
+        assert await to_first(b"FAILOVER") == b"OK"
+        await until(lambda: first.is_replica and first.replication.link_up and not second.is_replica)
+        assert await to_second(b"DEL", b"k") == 0
+        assert await to_first(b"REPLICAOF", b"NO", b"ONE") == b"OK"
+        assert await to_first(b"SET", b"k", b"outdated", b"LEASE", lease) is None
+
+
 async def test_a_handover_that_nobody_takes_ends_in_time_and_writes_go_on() -> None:
     async with running(1) as (node,), clients(node, node, node) as (client, stuck, other):
         await stuck(b"REPLCONF", b"listening-port", b"1", b"capa", b"eof")

@@ -1,8 +1,11 @@
 """On a tiered node, no single command empties the cache or overfills the RAM, and hot values stay in it."""
 
+import socket
+
 import pytest
 import redis
 
+from client.ports import free_port
 from tests.support.tiering import MB, fill, is_cold, tiered_node, tiering
 from tests.support.waiting import wait_until
 
@@ -14,7 +17,10 @@ IDS = range(COUNT)
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
-    with tiered_node(tmp_path_factory.mktemp("tiering"), "tiering-max-bytes=400mb") as client:
+    port = free_port()
+    settings = ("tiering-max-bytes=400mb", f"memcached-port={port}")
+    with tiered_node(tmp_path_factory.mktemp("tiering"), *settings) as client:
+        client.memcached_port = port
         pipeline = client.pipeline(transaction=False)
         for number in IDS:
             pipeline.hset(f"hash:{number}", mapping={"weight": -number, "tag": "a", "pad": PAD})
@@ -44,6 +50,44 @@ def test_a_command_over_many_cold_values_does_not_bring_them_all_in(node, words,
     assert (len(reply), reply[-1]) == (COUNT, last)
     assert tiering(node)["fetched_values"] * len(PAD) < 8 * MB  # of 20 MB; reads ahead take 1 MB at a time
     assert node.info("stats")["evicted_keys"] == 0
+
+
+@pytest.mark.parametrize("command", ["PFCOUNT", "PFMERGE"])
+def test_nor_does_one_over_many_sketches(node, command):
+    node.pfadd("sketch", *range(9_000))
+    sketch, names = node.get("sketch"), [f"sketch:{number}" for number in range(2 * COUNT)]
+    pipeline = node.pipeline(transaction=False)
+    for name in names:
+        pipeline.set(name, sketch)
+    pipeline.execute()
+    node.config_resetstat()
+    reply = node.execute_command(command, "merged", *names)
+    assert tiering(node)["fetched_values"] * len(sketch) < 8 * MB  # of 24 MB
+    assert (reply if command == "PFCOUNT" else node.pfcount("merged")) == node.pfcount("sketch")
+    node.delete("merged", *names)
+
+
+def test_nor_does_memcacheds_get(node):
+    with (
+        socket.create_connection(("127.0.0.1", node.memcached_port), 60) as connection,
+        connection.makefile("rb") as file,
+    ):
+
+        def heads(verb):
+            connection.sendall(b"%b %b ids\r\n" % (verb, b" ".join(b"text:%d" % number for number in IDS)))
+            found = []
+            for head in iter(file.readline, b"END\r\n"):
+                assert file.read(len(PAD) + 2) == PAD.encode() + b"\r\n"
+                found.append(head)
+            return found
+
+        with_cas = heads(b"gets")  # this one stores their first cas values
+        for verb in (b"get", b"gets"):
+            node.config_resetstat()
+            found = heads(verb)
+            assert len(found) == COUNT
+            assert tiering(node)["fetched_values"] * len(PAD) < 8 * MB
+        assert found == with_cas
 
 
 def test_an_index_that_does_not_fit_evicts_nothing_and_completes_with_more_memory(node):

@@ -8,7 +8,9 @@ import pytest
 
 from node.engine.data.tag_metadata import invalidate, invalidated, learn_invalidated, tag_meta_of
 from node.engine.requests.reply import NULL_ARRAY
+from tests.support import memcached
 from tests.support.engines import BEGAN_MS, Clocked, answers
+from tests.support.oracle import decoded
 from tests.support.protocol import request
 
 GENERATION_TAGS = 131_072
@@ -103,6 +105,8 @@ ENDINGS = [
     "DEL k", "SET other v|DEL other k", "UNLINK k", "GETDEL k", "DELEX k", "DELEX k IFNE x", "DELIFEQ k old",
     "EXPIRE k 0", "PEXPIRE k -1", "EXPIREAT k 1", "PEXPIREAT k 1", "GETEX k EXAT 1", "GETEX k PXAT 1",
     "SUNIONSTORE k none", "FLUSHDB", "FLUSHALL", "FLUSHALL ASYNC", "SWAPDB 0 1", "SWAPDB 1 0",
+    "ZUNIONSTORE k 1 none", "ZRANGESTORE k none 0 -1", "SORT none STORE k", "BITOP OR k none",
+    "GEORADIUS none 0 0 1 m STORE k", "SET k v PXAT 1",
     "MULTI|GETDEL k|EXEC", "EVAL \"return redis.call('GETDEL', 'k')\" 0",
 ]  # fmt: skip
 HARMLESS = [
@@ -128,6 +132,27 @@ def test_every_deletion_ends_a_lease_even_if_the_key_is_missing(clocked: Clocked
     assert not stores_after(clocked, before, ending)
 
 
+@pytest.mark.parametrize("ending", ["JSON.DEL k", "JSON.FORGET k $", "RESTORE k 1 DUMPED ABSTTL REPLACE"])
+def test_so_do_those_that_take_a_type_or_a_payload(clocked: Clocked, ending: str) -> None:
+    *_, dumped, (_, _, lease) = answers(clocked, "FLUSHALL|SET other v|DUMP other|GET k LEASE 10000")
+    clocked.value(*(dumped if word == b"DUMPED" else word for word in ending.encode().split()))
+    assert answers(clocked, f"SET k new LEASE {lease.decode()}") == [None]
+
+
+@pytest.mark.parametrize(
+    ("line", "ends"),
+    [("delete k", True), ("md k", True), ("flush_all", True), ("set k 0 -1 1|x", True),
+     ("ms k 1 T-1|x", True), ("touch k -1", True), ("gat -1 k", True), ("mg k T-1", True),
+     ("touch k 60", False), ("gat 0 k", False), ("mg k T60", False), ("mg k v", False), ("get k", False)],
+)  # fmt: skip
+def test_so_do_those_of_memcached(line: str, ends: bool) -> None:
+    ours = memcached.Ours()
+    client = ours.redis()
+    lease = decoded(client.feed(b"GET k LEASE 10000\r\n"))[2]
+    assert b"ERROR" not in ours.connect().feed(line.replace("|", "\r\n").encode() + b"\r\n")
+    assert (client.feed(b"SET k new LEASE %b\r\n" % lease) != b"+OK\r\n") == ends
+
+
 @pytest.mark.parametrize("meanwhile", HARMLESS)
 def test_other_commands_leave_the_lease_of_a_missing_key(clocked: Clocked, meanwhile: str) -> None:
     assert stores_after(clocked, "PING", meanwhile)
@@ -151,6 +176,19 @@ def test_keepttl_stores_a_fresh_value_with_the_old_tags(clocked: Clocked, staled
     answers(clocked, "SET k new KEEPTTL" + f" LEASE {lease.decode()}" * leased)
     assert answers(clocked, "GET k LEASE 1|TTL k") == [[b"new", b"fresh", None], 600]
     assert answers(clocked, "INVALIDATE GONE t|EXISTS k")[1] == 0
+
+
+@pytest.mark.parametrize("write", ["SET k new", "MSETEX 1 k new", "MSETEX 2 other v k new"])
+def test_every_keepttl_stores_a_fresh_value_on_the_replica_too(write: str) -> None:
+    ours, replica = Clocked(), Clocked()
+    ours.engine.effects.activate()
+    offset, stream = ours.engine.effects.offset, replica.connect()
+    stream.start_applying(0)
+    answers(ours, f"SET k old EX 600 TAGS 1 t|INVALIDATE STALE t|{write} KEEPTTL")
+    stream.feed(ours.engine.effects.read(offset, 1 << 20))
+    for each in (ours, replica):
+        assert answers(each, "GET k LEASE 1|TTL k") == [[b"new", b"fresh", None], 600]
+        assert answers(each, "INVALIDATE GONE t|EXISTS k")[1] == 0
 
 
 def test_keepttl_hides_no_invalidation_during_the_lease(clocked: Clocked) -> None:
