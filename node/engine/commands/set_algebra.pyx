@@ -31,10 +31,10 @@ from node.engine.data.sets cimport (
 )
 from node.engine.memory.span cimport Span, span_is, span_to_int64
 
-# An operand. entry NULL: no such key.
 cdef struct Operand:
-    Entry *entry
+    Entry *entry  # NULL: no such key, or `cold_index` is set
     int64_t count
+    int cold_index  # in argv, of a value that stays on disk until its turn; 0: none
 
 
 cdef enum:
@@ -61,9 +61,12 @@ cdef int _add(Session s, Results *results, Span member) except -1:
 # --- operands ------------------------------------------------------------------------------------------
 
 # Looks up the `count` sets from argv[first] on. The caller frees the array. NULL: wrong type, and the error is written.
-cdef Operand *_operands(Session s, int first, int count) except? NULL:
+# `in_turn`: the caller needs one at a time, so values that do not fit into RAM stay on disk.
+cdef Operand *_operands(Session s, int first, int count, bint in_turn) except? NULL:
     cdef Operand *operands = <Operand *> malloc(<size_t> count * sizeof(Operand))
     cdef Entry *entry
+    cdef Entry *copy = NULL
+    cdef bint is_set
     cdef Key key
     cdef int index
     if operands == NULL:
@@ -72,13 +75,19 @@ cdef Operand *_operands(Session s, int first, int count) except? NULL:
         for index in range(count):
             key = s.key_at(first + index)
             # A lookup may delete an expired key, but never an entry that an earlier lookup has returned.
-            entry = s.keyspace.peek(s.database, &key) if s.no_touch else s.keyspace.read(s.database, &key)
-            if entry != NULL and entry_type(entry) != TYPE_SET:
+            if in_turn:
+                entry = s.keyspace.read_briefly(s.database, &key, not s.no_touch, &copy)
+            else:
+                entry = s.keyspace.peek(s.database, &key) if s.no_touch else s.keyspace.read(s.database, &key)
+            is_set = entry == NULL or entry_type(entry) == TYPE_SET
+            operands[index] = Operand(entry, set_count(entry) if is_set and entry != NULL else 0, 0)
+            if copy != NULL:
+                s.keyspace.free_copy(copy)
+                operands[index].entry, operands[index].cold_index = NULL, first + index
+            if not is_set:
                 s.reply_wrong_type()
                 free(operands)
                 return NULL
-            operands[index].entry = entry
-            operands[index].count = 0 if entry == NULL else set_count(entry)
     except BaseException:
         free(operands)
         raise
@@ -123,6 +132,32 @@ cdef int _intersect(Session s, Operand *operands, int count, Results *results) e
     return 0
 
 
+# Adds the operand's members to `members`, or to the results if that is NULL.
+cdef int _add_operand(Session s, const Operand *operand, Members *members, Results *results) except -1:
+    cdef Entry *entry = operand.entry
+    cdef Entry *copy = NULL
+    cdef Elements elements
+    cdef Span member
+    cdef Key key
+    if operand.cold_index > 0:
+        key = s.key_at(operand.cold_index)
+        entry = s.keyspace.tier.fetch(s.keyspace, s.database, &key, &copy)
+    if entry == NULL:
+        return 0
+    try:
+        elements_begin(entry, &elements)
+        while elements_next(&elements, &member):
+            checkpoint(LOOKUP_WORK)
+            if members != NULL:
+                set_put(s.keyspace, members, member)
+            else:
+                _add(s, results, member)
+    finally:
+        if copy != NULL:
+            s.keyspace.free_copy(copy)
+    return 0
+
+
 # A single operand has no duplicates, so a temporary set is needed only for two or more.
 cdef int _unite(Session s, Operand *operands, int count, Results *results) except -1:
     cdef Elements elements
@@ -130,20 +165,12 @@ cdef int _unite(Session s, Operand *operands, int count, Results *results) excep
     cdef Span member
     cdef int index, present = 0
     for index in range(count):
-        present += operands[index].entry != NULL
+        present += operands[index].count > 0
     if members == NULL and present > 1:
         members = set_begin(s.keyspace)
     try:
         for index in range(count):
-            if operands[index].entry == NULL:
-                continue
-            elements_begin(operands[index].entry, &elements)
-            while elements_next(&elements, &member):
-                checkpoint(LOOKUP_WORK)
-                if members != NULL:
-                    set_put(s.keyspace, members, member)
-                else:
-                    _add(s, results, member)
+            _add_operand(s, &operands[index], members, results)
         if members != NULL and members != results.members:
             elements_begin_members(members, &elements)
             while elements_next(&elements, &member):
@@ -207,7 +234,7 @@ ctypedef int (*algebra_fn)(Session s, Operand *operands, int count, Results *res
 # --- commands ------------------------------------------------------------------------------------------
 
 cdef int _answer(Session s, algebra_fn function) except -1:
-    cdef Operand *operands = _operands(s, 1, s.argc - 1)
+    cdef Operand *operands = _operands(s, 1, s.argc - 1, function == _unite)
     cdef Buf buf = Buf(NULL, 0, 0)
     cdef Results results = Results(0, INT64_MAX, &buf, NULL)
     cdef Py_ssize_t at
@@ -227,7 +254,7 @@ cdef int _answer(Session s, algebra_fn function) except -1:
 
 cdef int _store(Session s, algebra_fn function) except -1:
     cdef Key key = s.key_at(1)
-    cdef Operand *operands = _operands(s, 2, s.argc - 2)
+    cdef Operand *operands = _operands(s, 2, s.argc - 2, function == _unite)
     cdef Results results = Results(0, INT64_MAX, NULL, NULL)
     cdef Members *members
     cdef int64_t count
@@ -291,7 +318,7 @@ cdef int _sintercard(Session s) except -1:
         if not span_to_int64(s.argv[index + 1], &limit) or limit < 0:
             return s.reply_error("ERR LIMIT can't be negative")
         index += 2
-    operands = _operands(s, 2, <int> key_count)
+    operands = _operands(s, 2, <int> key_count, False)
     if operands == NULL:
         return 0
     results = Results(0, limit if limit > 0 else INT64_MAX, NULL, NULL)

@@ -73,7 +73,8 @@ cdef enum:
 
 # One input.
 cdef struct Source:
-    Entry *entry  # NULL: a missing key
+    Entry *entry  # NULL: a missing key, or `cold_index` is set
+    int cold_index  # in argv, of a union's input that stays on disk until its turn; 0: none
     int64_t count
     double weight
     int place  # position among the arguments, to keep the sort stable
@@ -104,6 +105,8 @@ cdef bint _read_merge(Session s, Merge *merge, int count_index, bint storing, bi
     cdef int index
     cdef Key key
     cdef Entry *entry
+    cdef Entry *copy = NULL
+    cdef bint has_members
     if not s.int64_at(count_index, &source_count):
         return False
     if source_count < 1:
@@ -119,13 +122,21 @@ cdef bint _read_merge(Session s, Merge *merge, int count_index, bint storing, bi
     # A lookup may delete an expired entry, but never a live one that an earlier lookup has returned.
     for index in range(merge.source_count):
         key = s.key_at(count_index + 1 + index)
-        entry = s.keyspace.peek(s.database, &key) if s.no_touch else s.keyspace.read(s.database, &key)
-        if entry != NULL:
-            if entry_type(entry) != TYPE_ZSET and entry_type(entry) != TYPE_SET:
-                s.reply_wrong_type()
-                return False
+        if merge.kind == UNION:
+            entry = s.keyspace.read_briefly(s.database, &key, not s.no_touch, &copy)
+        else:
+            entry = s.keyspace.peek(s.database, &key) if s.no_touch else s.keyspace.read(s.database, &key)
+        has_members = entry != NULL and (entry_type(entry) == TYPE_ZSET or entry_type(entry) == TYPE_SET)
+        if has_members:
             merge.source[index].count = contents_count(entry)
-        merge.source[index].entry = entry
+        if copy != NULL:
+            s.keyspace.free_copy(copy)
+            merge.source[index].cold_index = count_index + 1 + index
+        else:
+            merge.source[index].entry = entry
+        if entry != NULL and not has_members:
+            s.reply_wrong_type()
+            return False
         merge.source[index].weight = 1
         merge.source[index].place = index
     return _read_options(s, merge, count_index + 1 + merge.source_count, storing, counting)
@@ -216,28 +227,44 @@ cdef inline void _open(Contents *contents, const Source *source, Element *elemen
     element.score = 1
 
 
-cdef int _unite(Session s, const Merge *merge, Zset *result) except -1:
+cdef int _add_source(Session s, const Merge *merge, int index, Entry *entry, Zset *result) except -1:
     cdef Contents contents
     cdef Element element
     cdef Entry *there
     cdef double score
+    contents_open(&contents, entry)
+    element.score = 1
+    while contents_next(&contents, &element):
+        checkpoint(LOOKUP_WORK)
+        if contents.found_at == 1:  # the first member of a bucket
+            members_prefetch(&s.keyspace.store, &result.members, contents.found, contents.found_count)
+        score = _without_nan(_weighed(merge, index, element.score))
+        there = members_find(&s.keyspace.store, &result.members, element.name)
+        if there == NULL:
+            _keep(s, result, element.name, score)
+        else:
+            score = _aggregate(merge.aggregate, member_score(there), score)
+            entry_set_int64(there, double_bits(score))
+    return 0
+
+
+cdef int _unite(Session s, const Merge *merge, Zset *result) except -1:
+    cdef Entry *entry
+    cdef Entry *copy
+    cdef Key key
     cdef int index
     members_reserve(&s.keyspace.store, &result.members, merge.source[merge.source_count - 1].count)  # the largest input
     for index in range(merge.source_count):
-        if merge.source[index].entry == NULL:
-            continue
-        _open(&contents, &merge.source[index], &element)
-        while contents_next(&contents, &element):
-            checkpoint(LOOKUP_WORK)
-            if contents.found_at == 1:  # the first member of a bucket
-                members_prefetch(&s.keyspace.store, &result.members, contents.found, contents.found_count)
-            score = _without_nan(_weighed(merge, index, element.score))
-            there = members_find(&s.keyspace.store, &result.members, element.name)
-            if there == NULL:
-                _keep(s, result, element.name, score)
-            else:
-                score = _aggregate(merge.aggregate, member_score(there), score)
-                entry_set_int64(there, double_bits(score))
+        entry, copy = merge.source[index].entry, NULL
+        if merge.source[index].cold_index > 0:
+            key = s.key_at(merge.source[index].cold_index)
+            entry = s.keyspace.tier.fetch(s.keyspace, s.database, &key, &copy)
+        try:
+            if entry != NULL:
+                _add_source(s, merge, index, entry, result)
+        finally:
+            if copy != NULL:
+                s.keyspace.free_copy(copy)
     return 0
 
 

@@ -67,6 +67,30 @@ def test_nor_does_one_over_many_sketches(node, command):
     node.delete("merged", *names)
 
 
+@pytest.mark.parametrize("kind", ["S", "Z"])
+def test_nor_does_a_union(node, kind):
+    shared, names = [b"%d" % number * 100 for number in range(100, 150)], [f"part:{number}" for number in IDS]
+    pipeline = node.pipeline(transaction=False)
+    for name in names:
+        if kind == "S":
+            pipeline.sadd(name, name, *shared)
+        else:
+            pipeline.zadd(name, dict.fromkeys([name, *shared], 1))
+    pipeline.execute()
+    node.config_resetstat()
+    if kind == "S":
+        assert node.sunion(names) == {*shared, *map(str.encode, names)}
+    else:
+        wanted = dict.fromkeys(shared, COUNT) | dict.fromkeys(map(str.encode, names), 1)
+        assert dict(node.zunion(names, withscores=True)) == wanted
+    assert tiering(node)["fetched_values"] * 15_000 < 8 * MB  # of 15 MB
+    unite = node.sunionstore if kind == "S" else node.zunionstore
+    with pytest.raises(redis.ResponseError, match="WRONGTYPE"):
+        unite(names[0], [*names, "text:1"])
+    assert unite(names[0], [*names, "none", *names[:9]]) == COUNT + len(shared)
+    node.delete(*names)
+
+
 def test_nor_does_memcacheds_get(node):
     with (
         socket.create_connection(("127.0.0.1", node.memcached_port), 60) as connection,
