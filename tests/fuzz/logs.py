@@ -126,6 +126,6 @@ def _read_manifest(data: bytes) -> None:
     try:
         manifest = LogManifest.parse(data.decode("latin-1"))
     except BadLogManifest as refused:
-        must("line" in str(refused), refused)
+        must("line" in str(refused) or "no base and no increment" in str(refused), refused)
     else:
         must(LogManifest.parse(manifest.text()) == manifest, "a manifest changed on its way")

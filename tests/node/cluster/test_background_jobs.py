@@ -12,7 +12,7 @@ from node.engine.requests.reply import BLOCKED, OK, CommandError, Failure, Reply
 
 
 class Waiting:
-    """The two things that jobs need of a session."""
+    """What jobs need of a session."""
 
     def __init__(self, *, may_block: bool = True) -> None:
         self.may_block = may_block
@@ -22,6 +22,9 @@ class Waiting:
     def unblock(self, reply: Reply) -> None:
         self.reply = reply
         self.answered.set()
+
+    def close_after_reply(self, reason: str) -> None:
+        raise AssertionError(f"no job of these tests may close its client: {reason}")
 
 
 def no_majority() -> NoMajority:

@@ -30,7 +30,7 @@ there is no parameter {{ $name }}: see docs/reference/parameters.md
 {{- end }}
 {{- if not (regexMatch (printf `^%s(\s+%s)*$` $word $word) .) }}
 {{ $name }}: a quote is not closed, or text follows it
-{{- else if or (not (trim .)) (and (ne $name "user") (regexMatch `\S\s+#` (regexReplaceAll $quoted . "x"))) }}
+{{- else if or (and (not (trim .)) (ne $name "save")) (and (ne $name "user") (regexMatch `\S\s+#` (regexReplaceAll $quoted . "x"))) }}
 {{ $name }}: write a value without a comment, or quote it
 {{- else if not $valid }}
 {{ $name }} cannot be '{{ $text }}': it must be {{ $rule.expected }}
