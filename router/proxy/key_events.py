@@ -111,10 +111,9 @@ class KeyEvents:
                 await self._changed.wait()
 
     def _on_message(self, subscriber: Backend, message: bytes) -> None:
-        if message.startswith(b"-OOM"):  # the client would wait for this node's events in vain
+        if message.startswith(b"-"):  # the client would wait for this node's events in vain
             self._miss()
-        word = b"" if message.startswith(b"-") else message.split(b"\r\n", 3)[2]
-        if word.endswith(b"message"):
+        elif message.split(b"\r\n", 3)[2].endswith(b"message"):
             self._pass_on(message)
             return
         self._owed[subscriber] = self._owed.get(subscriber, 0) - 1

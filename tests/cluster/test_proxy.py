@@ -90,16 +90,15 @@ def test_the_commands_and_field_events_of_redis_8_8(client: redis.Redis) -> None
     client.config_set("notify-keyspace-events", "")
 
 
-def test_a_subscriber_of_key_events_is_disconnected_if_a_node_refuses_it(
-    cluster: LocalCluster, client: redis.Redis
-) -> None:
-    client.config_set("maxmemory", 1)
+def test_a_subscriber_of_key_events_is_disconnected_if_a_node_refuses_it(cluster: LocalCluster) -> None:
+    node = cluster.node(cluster.primaries()[0][1])
+    node.config_set("rename-commands", "SUBSCRIBE LISTEN")
     try:
         with wire(cluster.router_port) as subscriber:
             subscriber.send(b"SUBSCRIBE __keyevent@0__:expired\r\n")
             assert subscriber.ended()
     finally:
-        client.config_set("maxmemory", 0)
+        node.config_set("rename-commands", "")
 
 
 def test_hotkeys_and_the_command_log_cover_all_primaries(client: redis.Redis) -> None:
