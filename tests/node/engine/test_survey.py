@@ -36,8 +36,11 @@ def test_the_mean_of_many_is_near(keyspace: Keyspace) -> None:
     chance = random.Random(7)
     for number in range(30_000):
         keyspace.set(3, b"%d" % number, b"v", NOW_MS + chance.randrange(1, 2_000_000))
-    readings = [average_ttl_ms(keyspace, 3) for _ in range(20)]
-    assert len(set(readings)) > 10
+    readings = []
+    for passed_ms in range(20):  # the clock chooses the sample
+        keyspace.set_clock_ms(NOW_MS + passed_ms)
+        readings.append(average_ttl_ms(keyspace, 3))
+    assert max(readings) - min(readings) > 1000
     assert sum(readings) / 20 == pytest.approx(1_000_000, rel=0.05)
     assert average_ttl_ms(keyspace, 0) == 0
     with pytest.raises((IndexError, ValueError)):
