@@ -14,12 +14,8 @@ from importlib.metadata import packages_distributions
 from pathlib import Path
 
 import pytest
-import redis
-from redis.backoff import ConstantBackoff
-from redis.retry import Retry
 
 import grapevine
-from bench.harness.servers import free_port
 from tests.support.import_graph import IMPORT
 
 ROOT = Path(__file__).resolve().parents[1]
@@ -166,21 +162,6 @@ def test_the_wheel_takes_no_name_from_other_projects(installed: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_node_that_an_installed_grapevine_spawns_answers(installed: Path) -> None:
-    code = "import grapevine, deploy.local.spawn as s; print(*s.grapevine_argv(['node']), sep='\\n')"
-    port = free_port()
-    words = [*run(installed, "python", "-c", code).splitlines(), "--port", str(port)]
-    with subprocess.Popen(words, cwd=installed, env={"PATH": ""}) as node:
-        try:
-            with redis.Redis("127.0.0.1", port, retry=Retry(ConstantBackoff(0.1), 600)) as client:
-                client.set("fruit", "grape")
-                assert client.get("fruit") == b"grape"
-            assert "site-packages/grapevine/node/engine/" in Path(f"/proc/{node.pid}/maps").read_text()
-        finally:
-            node.kill()
-
-
-@pytest.mark.slow
 @pytest.mark.parametrize("command", ["grapevine bench all", "grapevine -m node"])
 def test_commands_start_without_a_checkout(installed: Path, command: str) -> None:
     assert "usage:" in run(installed, *command.split(), "--help")
@@ -199,7 +180,8 @@ def test_the_installed_plugin_runs_a_node(installed: Path, tmp_path: Path) -> No
         "import pytest_grapevine, redis\n"
         "def test_node(grapevine_node):\n"
         f"    assert pytest_grapevine.__file__.startswith({str(installed)!r})\n"
-        "    assert redis.Redis.from_url(grapevine_node.url).ping()\n"
+        "    pid = redis.Redis.from_url(grapevine_node.url).info()['process_id']\n"
+        "    assert 'site-packages/grapevine/node/engine/' in open(f'/proc/{pid}/maps').read()\n"
     )
     assert "1 passed" in run(installed, "python", "-m", "pytest", "-p", "no:cacheprovider", str(tmp_path))
 

@@ -192,7 +192,12 @@ def test_own_modules(grapevine_node):
 
 
 @pytest.mark.parametrize(
-    ("number", "moment"), [(signal.SIGINT, "frozen"), (signal.SIGINT, "starting"), (signal.SIGKILL, "frozen")]
+    ("number", "moment"),
+    [
+        (signal.SIGINT, "frozen"),
+        pytest.param(signal.SIGINT, "starting", marks=pytest.mark.long),
+        pytest.param(signal.SIGKILL, "frozen", marks=pytest.mark.long),
+    ],
 )
 def test_no_process_outlives_an_interrupted_pytest(tmp_path, number, moment):
     source = """

@@ -66,7 +66,7 @@ def test_every_form_of_import_is_followed(tmp_path: Path, monkeypatch: pytest.Mo
     assert Sources().dependencies(room / "a.pyx") == {room / name for name in files}
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_cython_finds_no_dependency_of_the_engine_that_we_miss(monkeypatch: pytest.MonkeyPatch) -> None:
     from Cython.Build.Dependencies import DependencyTree
     from Cython.Compiler.Main import CompilationOptions, Context, default_options

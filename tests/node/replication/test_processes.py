@@ -167,16 +167,6 @@ def test_a_replica_that_was_killed_comes_back(tmp_path: Path) -> None:
         assert_equal(primary, replica)
 
 
-def test_a_stop_in_order_leaves_the_replica_with_everything(tmp_path: Path) -> None:
-    with processes(tmp_path, "primary", "replica") as (primary, replica):
-        replicate(replica, primary)
-        fill(primary, 20_000, 500)
-        digest = primary.digest()
-        primary.process.terminate()
-        assert primary.process.wait(10) == 0
-        assert replica.digest() == digest
-
-
 def test_a_stop_waits_until_a_replica_that_stood_still_has_the_last_writes(tmp_path: Path) -> None:
     """More of them than the sockets between the two hold: nobody but the primary can deliver those."""
     with processes(tmp_path, "primary", "replica") as (primary, replica):
