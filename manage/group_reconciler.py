@@ -155,7 +155,7 @@ class GroupReconciler:
                 else Start(plan, group.told or wanted_of(self.state, group), tls=group.tls)
             )
         if observed.running or observed.launched:
-            return Stop(plan)
+            return Stop(plan, discards=True)
         return Erase(plan)
 
     def unsaved(self, group: Group) -> Snapshot | None:

@@ -189,9 +189,10 @@ class LocalPlatform:
         if launcher is not None:
             send_signal(launcher, signal.SIGKILL)
 
-    async def stop(self, plan: ClusterPlan) -> StepOutcome:
+    async def stop(self, plan: ClusterPlan, *, discards: bool = False) -> StepOutcome:
         reporter = LogReporter()
-        await trio.to_thread.run_sync(down, plan.directory, reporter, abandon_on_cancel=True)
+        stopping = partial(down, plan.directory, reporter, force=discards)
+        await trio.to_thread.run_sync(stopping, abandon_on_cancel=True)
         return StepOutcome(reporter.failure)
 
     async def erase(self, plan: ClusterPlan) -> None:

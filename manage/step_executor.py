@@ -134,7 +134,7 @@ class StepExecutor:
                 case Scale():
                     return await platform.scale(step, partial(self.observe, step.plan))
                 case Stop():
-                    return await platform.stop(step.plan)
+                    return await platform.stop(step.plan, discards=step.discards)
                 case Erase():
                     await platform.erase(step.plan)
                     remove_secret(self._settings.directory, step.plan.directory.name)

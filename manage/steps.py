@@ -81,9 +81,10 @@ class Save:
 
 @dataclass(frozen=True, slots=True)
 class Stop:
-    """Stop all processes."""
+    """Stop all processes. With `discards` the data is erased next, so a node that cannot save stops too."""
 
     plan: ClusterPlan
+    discards: bool = False
 
 
 @dataclass(frozen=True, slots=True)

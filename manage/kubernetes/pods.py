@@ -340,7 +340,8 @@ class Pods:
         del observe
         raise Refused(f"{step.plan.directory.name}: in Kubernetes, TLS can only be enabled at creation")
 
-    async def stop(self, plan: ClusterPlan) -> StepOutcome:
+    async def stop(self, plan: ClusterPlan, *, discards: bool = False) -> StepOutcome:
+        del discards  # a pod is killed after its grace period
         labels = labels_of(plan.directory.name)
         for item in await self._api.list("StatefulSet", labels):
             await self._api.delete("StatefulSet", item)

@@ -34,6 +34,7 @@ class Failing(World):
             return StepOutcome("it failed", final=self.final and isinstance(step, Save))
         if isinstance(step, Stop | Erase):
             assert "last" in self.snapshots, "the data goes before its final snapshot exists"
+        assert not isinstance(step, Stop) or step.discards, "a node that cannot save would never stop"
         return super().perform(step, half=half)
 
 
