@@ -217,6 +217,9 @@ class MountedDisk(Files):
         if self._alive():
             self.disk.flush_names(directory)
 
+    def names(self, directory: Path) -> list[str]:
+        return sorted(path.name for path in self.disk.names if path.parent == directory)
+
     def size(self, path: Path) -> int | None:
         inode = self.disk.names.get(path)
         return None if inode is None else len(inode.content)

@@ -153,6 +153,13 @@ class Files:
         finally:
             os.close(fd)
 
+    def names(self, directory: Path) -> list[str]:
+        """The names in a directory, sorted; none if it is missing or unreadable."""
+        try:
+            return sorted(each.name for each in directory.iterdir())
+        except (FileNotFoundError, NotADirectoryError, PermissionError):
+            return []
+
     def size(self, path: Path) -> int | None:
         """The file's size in bytes; None if it does not exist."""
         try:

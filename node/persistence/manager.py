@@ -395,9 +395,20 @@ class Persistence(DataFiles):
                 if not self._manifest.increments:  # written while the log was off: later changes are missing
                     self.found = lacking(self.found)
                 return True
-            if await self._size(single):
+            try:
+                paths = await self._blocking(self._log_files, single)
+            except OSError as error:
+                raise LoadError(f"cannot load {error.filename}: {error.strerror}") from error
+            if single in paths:
                 self._single = single
                 return True
+            if paths:  # Redis starts without them too
+                log.warning(
+                    "%s is missing, so the data in %s is not loaded. The files are kept: to load them, stop"
+                    " the node and list them in the manifest",
+                    self.log.manifest_path,
+                    ", ".join(path.name for path in paths),
+                )
         if not self.has_file or await self._size(self.path) is None:
             self._loading = None
             return False
@@ -453,6 +464,14 @@ class Persistence(DataFiles):
         except OSError as error:
             why = error.strerror or error
             raise LoadError(f"cannot write the log in {self.log.directory}: {why}") from error
+
+    def _log_files(self, single: Path) -> list[Path]:
+        """The AOF files that hold data: the single file, or else those in the log's directory. Blocks."""
+        if self._files.size(single):
+            return [single]
+        names = [name for name in self._files.names(self.log.directory) if name.startswith(f"{single.name}.")]
+        paths = [self.log.directory / name for name in names if name.endswith((".aof", ".rdb"))]
+        return list(filter(self._files.size, paths))
 
     def _as_log(self, stream_position: StreamPosition | None) -> StreamPosition | None:
         """A snapshot file's position. If it stands in for a missing AOF, it may lack flushed writes."""

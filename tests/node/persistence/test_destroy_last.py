@@ -68,7 +68,7 @@ async def test_a_manifest_without_files_stops_the_start(nursery, tmp_path, text)
 
 
 @pytest.mark.parametrize("kept_lines", [None, 1])
-async def test_files_that_the_manifest_has_lost_are_not_overwritten(nursery, tmp_path, kept_lines):
+async def test_files_that_the_manifest_has_lost_are_not_overwritten(nursery, tmp_path, caplog, kept_lines):
     node, _ = await with_log(nursery, tmp_path)
     path = node.persistence.log.manifest_path
     lines = path.read_text().splitlines(keepends=True)
@@ -77,6 +77,7 @@ async def test_files_that_the_manifest_has_lost_are_not_overwritten(nursery, tmp
     if kept_lines:
         path.write_text("".join(lines[:kept_lines]))
     second, address = await restarted(nursery, tmp_path, node, "appendonly=yes")
+    assert caplog.text.count(f"{MANIFEST} is missing, so the data in appendonly.aof.") == (not kept_lines)
     for count in (1, 2, 3):
         await call(address, "BGREWRITEAOF")
         await until(lambda: info(second, "aof_rewrites") == count and not second.persistence.log.rewriting)  # noqa: B023
