@@ -1,7 +1,7 @@
 # Every target prepares .venv first (deploy/prepare.sh: quick when nothing changed).
 # Options for a target's command go into ARGS: make test ARGS="-k router -x"
 .DEFAULT_GOAL := help
-.PHONY: help up manage test long quick peers lowest pythons machines frameworks awsclients console sanitize mutants kubernetes partitions lifecycle site image build wheel bench lint clean
+.PHONY: help up manage test long quick peers lowest pythons machines frameworks awsclients console sanitize mutants kubernetes partitions lifecycle interruptions site image build wheel bench lint clean
 ARGS ?=
 BIN := .venv/bin
 export PATH := $(PATH):$(CURDIR)/.venv/peers/bin
@@ -12,7 +12,7 @@ PREPARE := @PYTHON='$(PYTHON)' sh deploy/prepare.sh
 help: ## this list
 	@echo "Grapevine: a cache cluster that Redis clients use unmodified."
 	@echo
-	@sed -n 's/^\([a-z]*\):.*## \(.*\)/  make \1|\2/p' Makefile | awk -F'|' '{ printf "%-17s %s\n", $$1, $$2 }'
+	@sed -n 's/^\([a-z]*\):.*## \(.*\)/  make \1|\2/p' Makefile | awk -F'|' '{ printf "%-20s %s\n", $$1, $$2 }'
 	@echo
 	@echo 'Options for the command go into ARGS: make test ARGS="-k router -x"'
 
@@ -88,6 +88,12 @@ partitions: ## cut the network between real processes in namespaces, and time th
 lifecycle: ## take every kind of data through every event, from an upgrade of the last release on
 	$(PREPARE) run
 	@released="$$(sh tests/build_released.sh)" && $(BIN)/grapevine chaos lifecycle $${released:+--released "$$released"} $(ARGS)
+
+# It needs what lifecycle needs, and takes hours. ARGS goes to grapevine chaos lifecycle.
+interruptions: ## interrupt every operation at every step with every fault, on real processes
+	$(PREPARE) test
+	@$(BIN)/python -m pytest tests/cluster/walk_enable_cluster.py
+	@$(BIN)/grapevine chaos lifecycle --walk --shrink-minutes 0 $(ARGS)
 
 site: ## build the documentation as a searchable site in build/site
 	@sh deploy/prepare.sh site

@@ -19,7 +19,7 @@ from dataclasses import asdict, replace
 from pathlib import Path
 
 from chaos.lifecycle import machine
-from chaos.lifecycle.events import EVENTS, Upgrade
+from chaos.lifecycle.events import EVENTS, WALKS, Upgrade
 from chaos.lifecycle.run import Plan, Result
 from deploy.local.spawn import grapevine_argv
 
@@ -33,8 +33,8 @@ INNER = (
 def _events(text: str) -> list[str]:
     events = [each.strip() for each in text.split(",")]
     for event in events:
-        if event.partition(":")[0] not in EVENTS:
-            raise argparse.ArgumentTypeError(f"{event!r} is none of {', '.join(EVENTS)}")
+        if event.partition(":")[0] not in EVENTS | WALKS:
+            raise argparse.ArgumentTypeError(f"{event!r} is none of {', '.join(EVENTS | WALKS)}")
     return events
 
 
@@ -66,6 +66,13 @@ def build_parser() -> argparse.ArgumentParser:
     length = parser.add_mutually_exclusive_group().add_argument
     length("--minutes", type=float, metavar="M", help="run for this long (default: every event once)")
     length("--events", type=_events, metavar="A,B,...", help=f"run these events: {', '.join(EVENTS)}")
+    length(
+        "--walk",
+        dest="events",
+        action="store_const",
+        const=[f"{name}:{at}" for at, name in enumerate(WALKS)],
+        help="interrupt every operation at every step with every fault (one pair: --events down/failover)",
+    )
     add(
         "--released",
         type=_program,

@@ -9,6 +9,8 @@ import shutil
 import signal
 import tempfile
 from abc import ABC, abstractmethod
+from dataclasses import replace
+from itertools import count
 from pathlib import Path
 from random import Random
 from typing import ClassVar, Final
@@ -17,7 +19,7 @@ import trio
 
 from chaos.lifecycle import machine
 from chaos.lifecycle.check import check, replicated
-from chaos.lifecycle.interruption import FAULTS, Interruption
+from chaos.lifecycle.interruption import Interruption, faults_of
 from chaos.lifecycle.kinds import (
     HOURS_MS,
     KINDS,
@@ -37,12 +39,14 @@ from client.node_view import NodeView
 from client.ports import BUS_OFFSET
 from client.survivors import survey_members
 from client.topology import parse_info
-from deploy.local.processes import ProcessKey, is_alive, send_signal
+from deploy.local.adoption import Adopted
+from deploy.local.processes import ProcessKey, command_line, is_alive, send_signal
 from deploy.local.tls_files import ca_file
 from gossip.recovery_plan import find_survivors
 from gossip.slots import slot_of
 
 PORTS: Final = 20  # the size of the port range of a region's nodes
+OPERATIONS: Final = ("scale-out", "scale-in", "restart", "down", "backup", "restore", "recover")
 
 
 class Event(ABC):
@@ -79,6 +83,15 @@ async def _kill(*keys: ProcessKey | None, number: signal.Signals = signal.SIGKIL
 
 def _process(region: Region, node: NodeView) -> ProcessKey:
     return next(each.key for each in region.record.started if each.port == node.address.port)
+
+
+async def _supervise(region: Region, node: NodeView) -> None:
+    """Starts a node again when it dies, as its machine would. The next launcher adopts it."""
+    key = _process(region, node)
+    words, directory = command_line(key.pid), await trio.Path(f"/proc/{key.pid}/cwd").readlink()
+    await Adopted(key).wait()
+    with (region.directory_of(node) / "node.log").open("ab") as log:
+        await trio.lowlevel.open_process(words, cwd=directory, stdout=log, stderr=log, start_new_session=True)
 
 
 def _replica(region: Region, rng: Random) -> NodeView:
@@ -159,6 +172,10 @@ class Recover(Event):
         copies = [[primary, *region.replicas_of(primary)] for primary in region.primaries]
         survivors = [rng.choice(each) for each in copies]
         ports = {each.address.port for each in survivors}
+        if interruption := region.interruptions.get("recover"):  # only a survivor can meet a fault
+            victim = _process(region, rng.choice(survivors)).pid
+            region.interruptions["recover"] = replace(interruption, victim=victim)
+            await region.send_to(survivors, "CONFIG", "SET", "appendfsync", "always")  # as for KillAll
         lost = [each for each in region.record.started if each.port not in ports]
         async with world.writers.held():  # with write-quorum 1, a slow replica may lack acknowledged writes
             await replicated(region)
@@ -171,7 +188,11 @@ class Recover(Event):
                 shutil.rmtree(region.directory / each.name)
             # Commands contact the first node.
             region.nodes.sort(key=lambda each: each.address.port not in ports)
-            await region.command("recover", *region.access, "--yes")
+            async with trio.open_nursery() as nursery:
+                for node in survivors if interruption else ():
+                    nursery.start_soon(_supervise, region, node)
+                await region.command("recover", *region.access, "--yes")
+                nursery.cancel_scope.cancel()
         await region.up()
 
 
@@ -293,12 +314,12 @@ class ScaleOut(Event):
     async def happen(self, world: World, _rng: Random) -> None:
         await self.scale(world.region, "--shards", min(4, len(world.region.primaries) + 1))
 
-    async def scale(self, region: Region, option: str, count: int) -> None:
+    async def scale(self, region: Region, option: str, number: int) -> None:
         """Runs grapevine scale."""
-        await region.command("scale", "--dir", region.directory, option, count)
+        await region.command("scale", "--dir", region.directory, option, number)
         await region.healthy()
-        if option == "--shards" and len(region.primaries) != count:
-            raise Failure(f"grapevine scale has succeeded with {len(region.primaries)} shards, not {count}")
+        if option == "--shards" and len(region.primaries) != number:
+            raise Failure(f"grapevine scale has succeeded with {len(region.primaries)} shards, not {number}")
 
 
 class ScaleIn(ScaleOut):
@@ -408,16 +429,18 @@ class Interrupted(Event):
 
     async def happen(self, world: World, rng: Random) -> None:
         region, command = world.region, rng.choice(list(self.STEPS))
-        target = Path(tempfile.mkdtemp(dir=world.directory)) / "backup"
-        # A recovery has one copy of each shard left, and no launcher that would restart it.
-        # The only step of `down` is a signal, which cannot fail.
-        fault = rng.choice({"recover": FAULTS[:3], "down": FAULTS[2:]}.get(command, FAULTS))
-        victim = _process(region, rng.choice(region.primaries)).pid
-        region.interruptions[command] = Interruption(fault, rng.randint(1, self.STEPS[command]), victim)
+        fault, victim = rng.choice(faults_of(command)), _process(region, rng.choice(region.primaries)).pid
+        interruption = Interruption(fault, rng.randint(1, self.STEPS[command]), victim)
         if command == "scale":
-            await (ScaleIn() if len(region.primaries) > 2 or rng.random() < 0.5 else ScaleOut()).happen(
-                world, rng
-            )
+            command = "scale-in" if len(region.primaries) > 2 or rng.random() < 0.5 else "scale-out"
+        await self.operate(world, rng, command, interruption)
+
+    async def operate(self, world: World, rng: Random, command: str, interruption: Interruption) -> None:
+        """Carries out one of OPERATIONS, whose first run meets the fault."""
+        region, target = world.region, Path(tempfile.mkdtemp(dir=world.directory)) / "backup"
+        region.interruptions[command.partition("-")[0]] = interruption
+        if command.startswith("scale"):
+            await EVENTS[command].happen(world, rng)
         elif command == "restart":
             await region.command("restart", "--dir", region.directory)
         elif command == "down":
@@ -433,6 +456,29 @@ class Interrupted(Event):
                 await world.restore(dict(world.model.states), target)
                 await world.check()
         region.interruptions.clear()
+
+
+class Walk(Interrupted):
+    """An operation meets one fault at its first step, then at its second, until it has no more."""
+
+    def __init__(self, operation: str, fault: str) -> None:
+        self._operation, self._fault = operation, fault
+
+    async def happen(self, world: World, rng: Random) -> None:
+        region = world.region
+        for step in count(1):
+            if len(region.primaries) != 2:  # every step starts from the same shape
+                await ScaleOut().scale(region, "--shards", 2)
+            hits, victim = region.hits, _process(region, rng.choice(region.primaries)).pid
+            await self.operate(world, rng, self._operation, Interruption(self._fault, step, victim))
+            if region.hits == hits:
+                break
+            await region.healthy()
+            await world.check()
+            await RestartFromLog().happen(world, rng)
+            await world.check()
+        if step == 1:
+            raise Failure(f"{self._operation} has no step that {self._fault} could meet")
 
 
 class RestoreFromLogs(Event):
@@ -608,3 +654,8 @@ EVENTS: Final[dict[str, Event]] = {
         Recover(), Tiering(), StopSeveral(), ChangePersistence(), Refused(), Interrupted(),
     )
 }  # fmt: skip
+WALKS: Final[dict[str, Event]] = {
+    f"{operation}/{fault}": Walk(operation, fault)
+    for operation in OPERATIONS
+    for fault in faults_of(operation)
+}

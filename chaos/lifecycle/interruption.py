@@ -35,6 +35,11 @@ _MAIN: Final = (
 )
 
 
+def faults_of(operation: str) -> tuple[str, ...]:
+    """The faults that an operation can meet. The only step of `down` is a signal, which cannot fail."""
+    return FAULTS[2:] if operation == "down" else FAULTS
+
+
 @dataclass(frozen=True, slots=True)
 class Interruption:
     """One fault of FAULTS.

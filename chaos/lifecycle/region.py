@@ -55,6 +55,7 @@ class Region:
     program: the command line that operates it.
     nodes: the views of the last `healthy`.
     interruptions: by command, the fault that its next run meets.
+    hits: how many of those faults have happened.
     """
 
     def __init__(self, directory: Path, port: int, program: Sequence[str], settings: Sequence[str]) -> None:
@@ -62,6 +63,7 @@ class Region:
         self.memcached = Address("127.0.0.1", port - 2)
         self.nodes: list[NodeView] = []
         self.interruptions: dict[str, Interruption] = {}
+        self.hits = 0
         self._tls: ssl.SSLContext | None = None
 
     @property
@@ -135,6 +137,7 @@ class Region:
             raise Failure(f"grapevine {words[0]} does not end")
         lines = done.stdout.decode(errors="replace").strip().splitlines()
         for hit in (each for each in lines if interruption and each.startswith(HIT)):
+            self.hits += 1
             os.write(1, f"    grapevine {words[0]}, {interruption and interruption.fault}: {hit}\n".encode())
         if b"Traceback" in done.stdout:
             raise Failure(f"grapevine {words[0]} has crashed:\n{done.stdout.decode(errors='replace')}")

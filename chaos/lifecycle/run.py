@@ -15,7 +15,7 @@ import trio
 
 from chaos.lifecycle import machine
 from chaos.lifecycle.clients import Writers
-from chaos.lifecycle.events import EVENTS, RestartFromLog, Upgrade
+from chaos.lifecycle.events import EVENTS, WALKS, RestartFromLog, Upgrade
 from chaos.lifecycle.kinds import items_of
 from chaos.lifecycle.model import Failure, Model
 from chaos.lifecycle.region import Region
@@ -86,7 +86,7 @@ async def _live(world: World, plan: Plan, result: Result) -> None:
             await world.writers.progress(100)
             if Random(f"{plan.seed} {number} cold").random() < COLD_SHARE:
                 await world.move_to_disk()
-            await EVENTS[name].happen(world, rng)
+            await (EVENTS | WALKS)[name].happen(world, rng)
             await world.region.healthy()
             await world.check()
             if Random(f"{plan.seed} {number} restart").random() < plan.restart_share:

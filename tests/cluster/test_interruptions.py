@@ -8,6 +8,7 @@ import shlex
 import signal
 import subprocess
 import time
+from functools import partial
 from itertools import count
 from pathlib import Path
 from unittest.mock import Mock
@@ -23,11 +24,14 @@ from client.ports import free_ports
 from client.resp import ErrorReply
 from client.topology import Address
 from deploy.backups.log_source import open_source
-from deploy.commands import backup, down, restore, scale
+from deploy.commands import backup, down, recover, restore, scale
 from deploy.commands.verify import read_source
+from deploy.local.adoption import find_running
 from deploy.local.processes import send_signal
 from deploy.local.record import read_record
 from deploy.local.spawn import grapevine_argv
+from manage.local_platform import LocalPlatform
+from manage.steps import StepOutcome
 from node.persistence.disk import Files
 from node.persistence.manifest import LogManifest
 from tests.cluster.access import connect, logged_in
@@ -174,14 +178,22 @@ def test_a_restore_fails_if_a_primary_cannot_write_its_part(cluster, monkeypatch
     assert settled(cluster)[0] == KEYS
 
 
-class Group:
-    """One primary without cluster mode and without a replica, which has one key."""
+@pytest.mark.parametrize("alive", [0, 1])
+def test_recover_fails_if_a_new_primary_has_died(cluster, monkeypatch, alive):
+    monkeypatch.setattr(recover, "SERVING_S", 0)
+    addresses = [Address("127.0.0.1", port) for port in (*cluster.ports[:alive], *free_ports(1))]
+    with logged_in(cluster.port), pytest.raises(Failed, match="does not serve"):
+        trio.run(recover._until_serving, addresses, Mock())
 
-    def __init__(self, directory, *settings):
-        self.directory, ports = str(directory), free_ports(5)
-        self.port = ports[0]
-        words = ["--cluster-mode", "disabled", "--replicas", "0", "--port", str(self.port)]
-        for name, port in zip(("router", "primary", "reader", "sentinel"), ports[1:], strict=True):
+
+class Group:
+    """One primary without cluster mode, which has one key. It may have one replica."""
+
+    def __init__(self, directory, *settings, replicas=0):
+        self.directory, ports = str(directory), free_ports(5 + replicas)
+        self.port, self.primary_port = ports[0], ports[-3]
+        words = ["--cluster-mode", "disabled", "--replicas", str(replicas), "--port", str(self.port)]
+        for name, port in zip(("router", "primary", "reader", "sentinel"), ports[-4:], strict=True):
             words += [f"--{name}-port", str(port)]
         self.up(*words, *(word for each in settings for word in ("--set", each)))
         self.call("SET", "k", "precious")
@@ -237,6 +249,17 @@ def test_down_fails_if_a_primary_dies_before_its_last_snapshot(group, tmp_path):
     words = [*Interruption("failover", 1, key.pid).program(), "down", "--dir", alone.directory]
     done = subprocess.run(words, cwd=HERE, capture_output=True, text=True, check=False)
     assert (done.returncode, f"data of node-{alone.port} is lost" in done.stderr) == (1, True), done.stderr
+
+
+@pytest.mark.long
+def test_the_manager_stops_a_node_that_cannot_save_only_to_erase_it(group, tmp_path):
+    alone = group("save=3600 1000")
+    (tmp_path / f"node-{alone.port}/dump.rdb/x").mkdir(parents=True)
+    record = read_record(tmp_path)
+    stop = partial(LocalPlatform.stop, Mock(), record.plan(tmp_path))
+    assert trio.run(stop) != StepOutcome()
+    assert trio.run(partial(stop, discards=True)) == StepOutcome()
+    assert not find_running(record.plan(tmp_path), record)
 
 
 @pytest.mark.long
