@@ -31,7 +31,7 @@ from node.engine.requests.reply import CommandError, Failure, Verbatim
 from node.engine.sockets.pump import Pump
 from node.monitoring.info import LOCAL, collect, format_sections, section_names
 from node.network.boundary import boundary
-from router.proxy import client_tracking, fan_out, info, search
+from router.proxy import client_tracking, fan_out, info, own_guards, search
 from router.proxy.command_routing import routings_of
 from router.proxy.crossslot import CrossSlotErrors
 from router.proxy.databases import WITHIN, are_others_used, flush, flush_first, home_of, prefix_of, selected
@@ -431,7 +431,10 @@ class Proxy:
             return await split(partial(self._retries.ask, links), client.wrote_to, command.spec, words)
         if name not in self._data_commands:
             links = self._for_no_database(links)
-        return await self._ask_everybody(links, words)
+        reply = await self._ask_everybody(links, words)
+        if words[0].lower() == b"config" and reply == b"+OK\r\n":
+            own_guards.follow(self._config, words)
+        return reply
 
     async def _select(self, client: Client, links: NodeConnections, word: bytes) -> bytes:
         identity = self._in_database(links.identity, selected(word, self._databases))
