@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 import ssl
 import struct
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -19,6 +19,7 @@ from tests.support.protocol import Incomplete, reply_end, request
 from tests.support.waiting import wait_until
 
 DEADLINE_S = 30
+FORGED, EXPIRED = "forged", "expired"  # names of certificates that no process may accept
 # The ports of each process, besides `port`. A router in proxy mode refuses logins by certificate.
 PORTS = {
     "alone": ("tls-port", "memcached-port", "memcached-tls-port", "http-port"),
@@ -26,15 +27,22 @@ PORTS = {
     "proxy": ("tls-port", "router-reader-port", "memcached-port", "http-port"),
     "router": ("router-primary-port", "sentinel-port", "memcached-port", "memcached-tls-port"),
 }
+UNIX_SOCKETS = {
+    "alone": ("unixsocket", "memcached-unixsocket"),
+    "member": ("unixsocket",),
+    "proxy": ("unixsocket", "memcached-unixsocket"),
+    "router": ("unixsocket", "memcached-unixsocket"),
+}
 
 
 @dataclass(frozen=True)
 class Door:
     process: str
     parameter: str
+    over_tls: bool = False  # at a port that has no "tls" in its name
 
     def __str__(self) -> str:
-        return f"{self.process}:{self.parameter}"
+        return f"{self.process}:{self.parameter}{'+tls' * self.over_tls}"
 
     @property
     def is_memcached(self) -> bool:
@@ -42,15 +50,19 @@ class Door:
 
     @property
     def is_tls(self) -> bool:
-        return "tls" in self.parameter
+        return self.over_tls or "tls" in self.parameter
+
+    @property
+    def is_unix(self) -> bool:
+        return self.parameter.endswith("unixsocket")
 
 
-# Where clients reach data. The router's own port only redirects.
+# Where clients reach data. The router's own port and Unix socket only redirect.
 DOORS = [
     Door(name, parameter)
     for name, more in PORTS.items()
-    for parameter in (*(() if name == "router" else ("port",)), *more)
-    if parameter not in ("http-port", "sentinel-port")
+    for parameter in ("port", *more, *UNIX_SOCKETS[name])
+    if parameter not in ("http-port", "sentinel-port", *(("port", "unixsocket") if name == "router" else ()))
 ]
 
 
@@ -138,28 +150,38 @@ def ways_at(door: Door, ways: dict) -> list[str]:
 class Site:
     """The running processes. `member` owns all slots of the cluster that `proxy` and `router` belong to."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, ports: Mapping[str, Sequence[str]]) -> None:
         self.directory = directory
-        free = iter(free_ports(sum(1 + len(each) for each in PORTS.values())))
-        self.ports = {name: {each: next(free) for each in ("port", *more)} for name, more in PORTS.items()}
+        free = iter(free_ports(sum(map(len, ports.values()))))
+        self.ports = {name: {each: next(free) for each in its} for name, its in ports.items()}
         self.authority = Authority(directory, "ca")
         self.children = {}
         self._contexts: dict[str, ssl.SSLContext] = {}
+
+    def path(self, door: Door) -> Path:
+        return self.directory / door.process / door.parameter
 
     def _context(self, certificate: str) -> ssl.SSLContext:
         if certificate not in self._contexts:
             self._contexts[certificate] = context = ssl.create_default_context(cafile=self.authority.file)
             if certificate:
-                context.load_cert_chain(*self.authority.vouch(certificate))
+                signer = Authority(self.directory, "other-ca") if certificate == FORGED else self.authority
+                context.load_cert_chain(*signer.vouch(certificate, days=-1 if certificate == EXPIRED else 1))
         return self._contexts[certificate]
 
     def logs(self) -> str:
         return "".join(each.read_text(errors="replace") for each in self.directory.glob("*.log"))
 
     @contextmanager
-    def connect(self, door: Door, certificate: str = "") -> Iterator[Line]:
+    def connect(self, door: Door, certificate: str = "", host: str = "127.0.0.1") -> Iterator[Line]:
+        if door.is_unix:
+            with socket.socket(socket.AF_UNIX) as connection:
+                connection.settimeout(DEADLINE_S)
+                connection.connect(str(self.path(door)))
+                yield Line(connection)
+            return
         port = self.ports[door.process][door.parameter]
-        connection = socket.create_connection(("127.0.0.1", port), DEADLINE_S)
+        connection = socket.create_connection((host, port), DEADLINE_S)
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if door.is_tls:
             connection = self._context(certificate).wrap_socket(connection, server_hostname="localhost")
@@ -168,7 +190,8 @@ class Site:
 
     def ask(self, name: str, *commands: str | Sequence[bytes]) -> bytes:
         """The replies to an administrator at a process's own port; nothing while that is closed."""
-        with suppress(ConnectionRefusedError), self.connect(Door(name, "port")) as line:
+        door = Door(name, "port" if "port" in self.ports[name] else "tls-port")
+        with suppress(ConnectionRefusedError), self.connect(door, "administrator") as line:
             line.resp("AUTH members members-password")
             return line.resp(*commands)
         return b""
@@ -178,9 +201,16 @@ class Site:
 
 
 @contextmanager
-def running_site(directory: Path, *lines: str) -> Iterator[Site]:
-    """Starts the processes. `lines` go into the configuration file of each."""
-    site = Site(directory)
+def running_site(
+    directory: Path, *lines: str, ports: Mapping[str, Sequence[str]] | None = None
+) -> Iterator[Site]:
+    """Starts the processes.
+
+    Args:
+        lines: go into the configuration file of each.
+        ports: all the ports of each; None: `port` and those of PORTS.
+    """
+    site = Site(directory, ports or {name: ("port", *more) for name, more in PORTS.items()})
     certificate, key = site.authority.vouch("server")
     shared = (
         *(f"tls-cert-file {certificate}", f"tls-key-file {key}", f"tls-ca-cert-file {site.authority.file}"),
@@ -189,6 +219,7 @@ def running_site(directory: Path, *lines: str) -> Iterator[Site]:
             "masteruser members",
             "masterauth members-password",
         ),
+        "unixsocketperm 660",
         *("tls-auth-clients optional", "lease-ms 10000", "router-timeout-ms 30000", *lines),
     )
     join = f"join 127.0.0.1:{site.ports['member']['port']}"
@@ -199,10 +230,12 @@ def running_site(directory: Path, *lines: str) -> Iterator[Site]:
         "router": ("tls-auth-clients-user CN", "router-mode redirect", join),
     }
     with ExitStack() as stack:
-        for name, ports in site.ports.items():
+        for name, numbers in site.ports.items():
             (directory / name).mkdir()
             file = directory / f"{name}.conf"
-            said = (*shared, *own[name], f"dir {directory / name}", *(f"{a} {b}" for a, b in ports.items()))
+            paths = {each: site.path(Door(name, each)) for each in UNIX_SOCKETS[name]}
+            values = {"dir": directory / name, "port": 0, **numbers, **paths}
+            said = (*shared, *own[name], *(f"{a} {b}" for a, b in values.items()))
             file.write_text("\n".join(said) + "\n")
             kind = "node" if name in ("alone", "member") else "router"
             started = process(kind, "--config", str(file), log=directory / f"{name}.log")
@@ -211,6 +244,9 @@ def running_site(directory: Path, *lines: str) -> Iterator[Site]:
             ("member", "CLUSTER ADDSLOTSRANGE 0 16383", b"+OK"),
             ("alone", "PING", b"+PONG"),
             ("router", "CLUSTER INFO", b"cluster_state:ok"),
+            ("member", "INFO cluster", b"grapevine_voters:3\r\n"),  # new voters may interrupt the lease
+            ("member", "INFO cluster", b"grapevine_voters_down:\r\n"),
+            ("member", "DEL none", b":0"),
             ("proxy", "DEL none", b":0"),
         ):
             wait_until(partial(site.says, name, command, wanted), name, within_s=60, describe=site.logs)

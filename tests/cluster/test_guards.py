@@ -1,15 +1,16 @@
 """Every guard holds at every port of every kind of process, in every protocol.
 
-The guards are set at the start in one run, and on running processes with warm caches in the other. Allowed
-networks and protected mode need a second machine: tests/node/network and tests/router have them.
+The guards are set at the start in one run, and on running processes with warm caches in the other. The guards
+that refuse a connection before its first request are in test_connection_guards.py.
 """
 
 import itertools
+import stat
 from contextlib import ExitStack
 
 import pytest
 
-from tests.cluster.doors import DOORS, READS, REMOVALS, Door, running_site, ways_at, wrapped
+from tests.cluster.doors import DOORS, READS, REMOVALS, UNIX_SOCKETS, Door, running_site, ways_at, wrapped
 from tests.console.visit import Page
 from tests.support import memcached_packets as binary
 from tests.support.waiting import wait_until
@@ -122,7 +123,9 @@ def test_a_certificate_names_the_user(site, door):
             assert MINE not in READS[way](line, OWN, OWN), (name, way)
 
 
-@pytest.mark.parametrize("door", [*DOORS, Door("router", "port"), Door("router", "sentinel-port")], ids=str)
+@pytest.mark.parametrize(
+    "door", [*DOORS, *(Door("router", each) for each in ("port", "unixsocket", "sentinel-port"))], ids=str
+)
 def test_a_request_before_the_login_is_small(site, door):
     large = b"x" * 20_000
     if door.is_memcached:
@@ -148,6 +151,12 @@ def test_memcacheds_rare_requests_need_permissions(site, door):
         with site.connect(door) as line:
             line.log_in("text", "shop", "pw")
             assert b"_ERROR" in line.text(text), text
+
+
+def test_unix_sockets_have_the_configured_permissions(site):
+    for name, parameters in UNIX_SOCKETS.items():
+        for door in (Door(name, each) for each in parameters):
+            assert stat.S_IMODE(site.path(door).stat().st_mode) == 0o660, door
 
 
 def test_a_disabled_command_has_no_second_name(site):
