@@ -13,6 +13,7 @@ import logging
 import random
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Final
 
 import trio
@@ -303,16 +304,24 @@ class ClusterNode(ClusterMember):
             return self.election.shard.id
         if self.election.state != "alone":
             raise CommandError("ERR this node is no primary: slots are assigned to primaries only")
-        shard_id = await self.shard_role.found_shard()
-        await self._until(lambda topology: shard_id in topology.shards)
-        self.shard_role.observe()
-        return shard_id
+        while True:
+            cluster_id = self.service.cluster_id
+            shard_id = await self.shard_role.found_shard()
+            await self._until(partial(_has_shard, shard_id))
+            # A node without slots may join another cluster at any time, and its shard then stays behind.
+            if self.service.cluster_id == cluster_id:
+                self.shard_role.observe()
+                return shard_id
 
     async def _change_slots(self, change: Change) -> None:
         await self.service.propose(SLOTS_REGISTER, change)
 
     async def _until(self, seen: Callable[[Topology], bool]) -> None:
         await until_seen(self.shard_role, seen)
+
+
+def _has_shard(shard_id: str, topology: Topology) -> bool:
+    return shard_id in topology.shards
 
 
 async def _has_any(host: str, port: int, slots: Sequence[int], login: tuple[str, str]) -> bool:

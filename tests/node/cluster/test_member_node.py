@@ -576,3 +576,30 @@ async def test_a_replica_that_cannot_apply_the_stream_is_not_electable_until_men
         await until(lambda: not replica.cluster.topology.members[primary.cluster.service.id].usable)
         await until(lambda: "no complete copy" in replica.cluster.election.why_not)
         assert replica.cluster.election.state == "following"
+
+
+@pytest.mark.parametrize("step", ["before the command", "after the founding"])
+async def test_slots_get_a_shard_although_the_node_joins_a_cluster_meanwhile(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, step: str
+) -> None:
+    """A node without slots may join another cluster at any time, and its empty shard stays behind."""
+    async with members(tmp_path / "one") as ours, members(tmp_path / "two") as theirs:
+        host, _, node = await theirs.add(), await theirs.add(), await ours.add()
+        await theirs.acquainted()  # a host that is alone might join the node instead
+        assert await host.call("CLUSTER", "ADDSLOTS", "0") == b"OK"
+        found_shard = node.cluster.shard_role.found_shard
+
+        async def found_and_join() -> str:
+            monkeypatch.undo()
+            shard_id = await found_shard()
+            assert await host.call("CLUSTER", "MEET", "127.0.0.1", str(node.port)) == b"OK"
+            await until(lambda: host.id in node.cluster.topology.members)
+            return shard_id
+
+        if step == "before the command":
+            await found_and_join()
+        else:
+            monkeypatch.setattr(node.cluster.shard_role, "found_shard", found_and_join)
+        assert await node.call("CLUSTER", "ADDSLOTSRANGE", "1", "16383") == b"OK"
+        await until(lambda: node.cluster.health.ok and host.cluster.health.ok)
+        assert await node.call("SET", "k", "v") == b"OK"
