@@ -405,7 +405,8 @@ class Persistence(DataFiles):
             if paths:  # Redis starts without them too
                 log.warning(
                     "%s is missing, so the data in %s is not loaded. The files are kept: to load them, stop"
-                    " the node and list them in the manifest",
+                    " the node, give each file that is then NAME.unlisted-N its old name back, and list"
+                    " them in the manifest",
                     self.log.manifest_path,
                     ", ".join(path.name for path in paths),
                 )

@@ -84,6 +84,21 @@ async def test_files_that_the_manifest_has_lost_are_not_overwritten(nursery, tmp
     assert increment in contents(second.persistence.log.directory)
 
 
+async def test_the_advice_for_a_missing_manifest_brings_the_data_back(nursery, tmp_path):
+    node, address = await start_node(nursery, tmp_path, "appendonly=yes", "appendfsync=always")
+    await call(address, "SET k precious")
+    manifest = node.persistence.log.manifest_path.read_text()
+    node.persistence.log.manifest_path.unlink()
+    second, _ = await restarted(nursery, tmp_path, node, "appendonly=yes")
+    renamed = list(second.persistence.log.directory.glob("*.unlisted-1"))
+    assert renamed
+    for path in renamed:
+        path.replace(path.with_suffix(""))
+    second.persistence.log.manifest_path.write_text(manifest)
+    _, address = await restarted(nursery, tmp_path, second, "appendonly=yes")
+    assert await call(address, "GET k") == b"precious"
+
+
 async def test_an_earlier_log_stays_whole_until_the_new_one_has_its_base(nursery, tmp_path, monkeypatch):
     first, address = await start_node(nursery, tmp_path, "appendonly=yes", "appendfsync=always")
     await call(address, "SET old precious")
