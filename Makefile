@@ -92,7 +92,7 @@ lifecycle: ## take every kind of data through every event, from an upgrade of th
 # It needs what lifecycle needs, and takes hours. ARGS goes to grapevine chaos lifecycle.
 interruptions: ## interrupt every operation at every step with every fault, on real processes
 	$(PREPARE) test
-	@$(BIN)/python -m pytest tests/cluster/walk_enable_cluster.py
+	@$(BIN)/python -m pytest -o faulthandler_timeout=3600 tests/cluster/walk_enable_cluster.py
 	@$(BIN)/grapevine chaos lifecycle --walk --shrink-minutes 0 $(ARGS)
 
 site: ## build the documentation as a searchable site in build/site

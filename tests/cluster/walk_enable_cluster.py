@@ -63,6 +63,7 @@ def interrupt(directory, fault, step):
             assert done.returncode == 0, (step, first.stdout, first.stderr, done.stderr)
         finally:
             ended.set()
+    assert len(written.result()) > 1, "no write was acknowledged"
     check(group, written.result())
     assert grapevine("down", "--dir", group.directory).returncode == 0
     group.up()
