@@ -7,15 +7,11 @@ the router: on the primaries alone they would keep nobody out.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
 
 from node.commands.arguments import shown
 from node.config.config import Config, SetError
+from node.engine.proxy.forwarding import GUARDS
 from node.engine.requests.reply import CommandError
-
-GUARDS: Final = frozenset(
-    {"client-allow", "http-allow", "cluster-allow", "protected-mode", "tls-auth-clients"}
-)
 
 
 def follow(config: Config, words: Sequence[bytes]) -> None:

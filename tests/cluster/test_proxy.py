@@ -101,6 +101,17 @@ def test_a_subscriber_of_key_events_is_disconnected_if_a_node_refuses_it(cluster
         node.config_set("rename-commands", "")
 
 
+@pytest.mark.parametrize(
+    "name", [b"client-allow", b"http-allow", b"cluster-allow", b"Protected-Mode", b"tls-auth-clients"]
+)
+def test_a_guard_cannot_be_set_in_a_transaction(cluster: LocalCluster, name: bytes) -> None:
+    with wire(cluster.router_port) as link:
+        assert link.call(b"MULTI") == b"+OK\r\n"
+        assert link.call(b"CONFIG", b"SET", b"timeout", name) == b"+QUEUED\r\n"
+        assert b"inside MULTI does not work" in link.call(b"CONFIG", b"SET", b"timeout", b"0", name, b"")
+        assert link.call(b"EXEC").startswith(b"-EXECABORT")
+
+
 def test_hotkeys_and_the_command_log_cover_all_primaries(client: redis.Redis) -> None:
     run = client.execute_command
     assert run("HOTKEYS", "GET") is None

@@ -2,6 +2,8 @@ from node.engine.proxy.backends import Pool
 from node.engine.requests.session import Session
 from node.engine.sockets.pump import Pump
 
+GUARDS: frozenset[str]
+
 class Client(Session):
     """A client that sees the whole cluster as one server. See forwarding.pyx."""
 

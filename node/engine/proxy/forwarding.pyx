@@ -84,6 +84,8 @@ cdef bytes NO_PASSWORD = (
     b"ERR requirepass would reach the primaries only, and leave this router and the replicas open:"
     b" use ACL SETUSER default >PASSWORD"
 )
+# The router applies these parameters to itself too (router/proxy/own_guards.py), which it cannot do in a transaction.
+GUARDS = frozenset(("client-allow", "http-allow", "cluster-allow", "protected-mode", "tls-auth-clients"))
 # A transaction runs on a node connection that clients share. These commands would change it for all of them.
 cdef frozenset CHANGES_CONNECTION = frozenset((
     "auth", "hello", "monitor", "asking", "readonly", "readwrite", "replconf",
@@ -145,6 +147,14 @@ cdef bint _sets_password(Client client, Command command) except -1:
     if command.name == "config|set":
         for index in range(2, client.argc, 2):
             if span_is(client.argv[index], "REQUIREPASS"):
+                return True
+    return False
+
+
+cdef bint _sets_a_guard(Client client, Command command) except -1:
+    if command.name == "config|set":
+        for name in client.arguments()[2::2]:
+            if name.lower().decode("latin-1") in GUARDS:
                 return True
     return False
 
@@ -563,7 +573,9 @@ cdef class Client(Requester):
             refusal = NO_PASSWORD
         if refusal is None and <uint8_t> PyBytes_AS_STRING(self.pool.routings)[command.number] == ROUTING_REFUSED:
             refusal = b"ERR '%b' does not work through a router: send it to each primary" % command.name.encode()
-        if refusal is None and (command.name in CHANGES_CONNECTION or _needs_the_router(self, command.name)):
+        if refusal is None and (
+            command.name in CHANGES_CONNECTION or _needs_the_router(self, command.name) or _sets_a_guard(self, command)
+        ):
             refusal = b"ERR '%b' inside MULTI does not work through a router: send it on its own" % command.name.encode()
         if refusal is not None:
             self._reject(command, refusal)
