@@ -3,7 +3,7 @@
 import random
 import socket
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import ExitStack, asynccontextmanager, suppress
 
 import pytest
 import trio
@@ -149,6 +149,24 @@ async def test_the_last_reply_arrives_though_the_next_request_cannot_be_sent() -
         client.sendall(b"PING\r\n")
         server.sendall(b"+OK\r\n")
         server.close()
-        pump.run(0, 0)
+        await until(lambda: pump.run(0, 0) is False and not pump.sessions)
         client.settimeout(5)
-        assert (client.recv(100), client.recv(100), pump.sessions) == (b"+OK\r\n", b"", {})
+        assert (client.recv(100), client.recv(100)) == (b"+OK\r\n", b"")
+
+
+async def test_the_last_reply_arrives_though_it_is_read_a_turn_after_the_failed_send() -> None:
+    """More sockets are ready than one turn reads, and the clients' come first."""
+    async with turn_by_turn() as (pump, *first):
+        with ExitStack() as stack:
+            ends = [first]
+            for _ in range(150):
+                (client, accepted), (dialled, server) = socket.socketpair(), socket.socketpair()
+                TcpRelay(pump).carry(accepted, dialled, "label")
+                ends.append([stack.enter_context(client), stack.enter_context(server)])
+            for client, _ in ends:
+                client.sendall(b"PING\r\n")
+            for _, server in ends:
+                server.sendall(b"+OK\r\n")
+                server.close()
+            await until(lambda: pump.run(0, 0) is False and not pump.sessions)
+            assert {client.recv(100) for client, _ in ends} == {b"+OK\r\n"}

@@ -8,6 +8,7 @@ its sender is not read. A half-close is passed on, and replies still flow in the
 The node's side is a socket, or a channel of a tunnel (sockets/tunnels.pyx), which halves the system calls.
 """
 
+from libc.errno cimport ECONNRESET, EPIPE, errno
 from libc.stdint cimport uint8_t
 
 from node.engine.memory.buf cimport buf_append
@@ -20,12 +21,15 @@ cdef enum:
     UNREAD_BYTES_MAX = 256 * 1024  # above this much unsent output, reading from the sender pauses
 
 
-# Sends from the pump's read buffer, without a copy. Returns the bytes sent. After an error that is 0, and the pump's send fails too.
-cdef Py_ssize_t _send_at_once(Session session, const uint8_t *data, Py_ssize_t len_bytes) except -1:
+# Sends from the pump's read buffer, without a copy. Returns the bytes that need not wait. If that is 0 after an error, the pump's
+# send fails too.
+cdef Py_ssize_t _send_at_once(Carried session, const uint8_t *data, Py_ssize_t len_bytes) except -1:
     cdef ssize_t sent
     if session.out.used_bytes > 0:  # earlier bytes go first
         return 0
     sent = socket_send(session.fd, data, <size_t> len_bytes)
+    if sent < 0 and (errno == EPIPE or errno == ECONNRESET) and not session.input_ended:
+        return len_bytes  # closing now would lose the peer's last reply; the end of its input closes the connection
     if sent <= 0:
         return 0
     session.output_bytes += sent
