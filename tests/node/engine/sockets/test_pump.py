@@ -235,11 +235,11 @@ def test_newcomers_that_wait_for_us_are_not_dropped(
             plain = stack.enter_context(socket.create_connection(listener.getsockname()))
             plain.setblocking(False)
             crowd.append(stack.enter_context(context.wrap_socket(plain, do_handshake_on_connect=False)))
-        waiting = outside(crowd)
-        assert waiting == crowd
         stack.enter_context(socket.create_connection(listener.getsockname()))
         while len(pump.sessions) < 41:
             pump.run(0, 0)
+        waiting = outside(crowd)  # only now, or the turns that accept would answer some of them
+        assert waiting == crowd
         *_, silent = pump.sessions.values()
         time.sleep(0.4)
         pump.run(0, 0)
