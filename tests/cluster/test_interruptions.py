@@ -34,8 +34,9 @@ from manage.local_platform import LocalPlatform
 from manage.steps import StepOutcome
 from node.persistence.disk import Files
 from node.persistence.manifest import LogManifest
-from tests.cluster.access import connect, logged_in
+from tests.cluster.access import logged_in
 from tests.cluster.local import HERE, grapevine, kill_leftovers, running_cluster
+from tests.cluster.local_group import Group
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -184,27 +185,6 @@ def test_recover_fails_if_a_new_primary_has_died(cluster, monkeypatch, alive):
     addresses = [Address("127.0.0.1", port) for port in (*cluster.ports[:alive], *free_ports(1))]
     with logged_in(cluster.port), pytest.raises(Failed, match="does not serve"):
         trio.run(recover._until_serving, addresses, Mock())
-
-
-class Group:
-    """One primary without cluster mode, which has one key. It may have one replica."""
-
-    def __init__(self, directory, *settings, replicas=0):
-        self.directory, ports = str(directory), free_ports(5 + replicas)
-        self.port, self.primary_port = ports[0], ports[-3]
-        words = ["--cluster-mode", "disabled", "--replicas", str(replicas), "--port", str(self.port)]
-        for name, port in zip(("router", "primary", "reader", "sentinel"), ports[-4:], strict=True):
-            words += [f"--{name}-port", str(port)]
-        self.up(*words, *(word for each in settings for word in ("--set", each)))
-        self.call("SET", "k", "precious")
-
-    def up(self, *words):
-        done = grapevine("up", "--detach", "--fork", "--dir", self.directory, *words)
-        assert done.returncode == 0, done.stdout + done.stderr
-
-    def call(self, *words, **options):
-        with connect(self.port, **options) as client:
-            return client.execute_command(*words)
 
 
 @pytest.fixture

@@ -16,7 +16,7 @@ from chaos.lifecycle.interruption import FAULTS, HIT, Interruption
 from deploy.local.record import read_record
 from tests.cluster.access import connect
 from tests.cluster.local import HERE, grapevine, kill_leftovers
-from tests.cluster.test_interruptions import Group
+from tests.cluster.local_group import Group
 from tests.support.waiting import wait_until
 
 
