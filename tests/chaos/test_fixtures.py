@@ -159,6 +159,8 @@ def foreign_pytest(project: Path, source: str, *words: str) -> subprocess.Popen[
         [sys.executable, "-m", "pytest", "-q", "-s", "-p", "grapevine", *words],
         cwd=project, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
         start_new_session=True,
+        # A shell starts its background jobs with SIGINT ignored, and their children inherit that.
+        preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),  # noqa: PLW1509
     )  # fmt: skip
 
 
@@ -214,6 +216,6 @@ def test_waits(grapevine_cluster):
             wait_until(lambda: len(processes_of(tmp_path)) > 5, within_s=60)
         finally:
             os.killpg(run.pid, number)
-        run.communicate()
+        run.communicate(timeout=120)
     wait_until(lambda: processes_of(tmp_path) == [], within_s=60)
     assert list((tmp_path / "tmp").glob("grapevine-*")) == []
