@@ -2,6 +2,7 @@
 
 import gc
 import os
+import signal
 import zlib
 
 import pytest
@@ -31,6 +32,9 @@ if os.environ.get("CI") and hasattr(providers, "_get_local_constants"):
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    # A shell starts its background jobs with SIGINT ignored. Our child processes would inherit that.
+    if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
+        signal.signal(signal.SIGINT, signal.default_int_handler)
     if worker := getattr(config, "workerinput", None):
         count = worker["workercount"]
         use_port_share(int(worker["workerid"].removeprefix("gw")) % count, count)

@@ -159,8 +159,6 @@ def foreign_pytest(project: Path, source: str, *words: str) -> subprocess.Popen[
         [sys.executable, "-m", "pytest", "-q", "-s", "-p", "grapevine", *words],
         cwd=project, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
         start_new_session=True,
-        # A shell starts its background jobs with SIGINT ignored, and their children inherit that.
-        preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),  # noqa: PLW1509
     )  # fmt: skip
 
 

@@ -218,9 +218,7 @@ def _bytes_in(directory: Path) -> int:
 
 @pytest.mark.long
 def test_what_goes_wrong_leaves_nothing_behind(large: LocalCluster, tmp_path: Path) -> None:
-    # Tests that run in the background of a shell inherit that this signal is ignored.
-    heard = partial(signal.signal, signal.SIGINT, signal.SIG_DFL)
-    with saving(large, tmp_path / "interrupted", preexec_fn=heard) as process:
+    with saving(large, tmp_path / "interrupted") as process:
         process.send_signal(signal.SIGINT)
         assert process.wait(30) == 130
         assert process.stderr is not None
