@@ -47,7 +47,8 @@ exec 9>&-
 [ "$1" != python ] || { shift; set -- "$python" "$@"; }
 # Python's own pools would hide what is before and behind a bytes object. Leaks are not looked for: an interpreter
 # that ends leaves much behind; our own memory is audited instead (node/engine/data/audit.pyx).
-LD_PRELOAD="$runtime $copy/build/coverage.so" \
+# greenlet throws C++ exceptions, and the sanitizer looks for the library that does so only when it starts.
+LD_PRELOAD="$runtime libstdc++.so.6 $copy/build/coverage.so" \
     PYTHONMALLOC=malloc \
     ASAN_OPTIONS="detect_leaks=0:allocator_may_return_null=1:detect_stack_use_after_return=0:${ASAN_OPTIONS:-}" \
     UBSAN_OPTIONS="halt_on_error=1:print_stacktrace=1:${UBSAN_OPTIONS:-}" \
