@@ -234,7 +234,7 @@ def test_a_command_is_refused_if_its_users_patterns_take_too_long(server, client
         "acl", "setuser", "u", "reset", "on", "nopass", "+@all", rule + PATTERN[:5000] + b"y"
     )
     rest = ["message"] * (command == "spublish")
-    with redis.Redis(port=server.port, username="u", password="any", protocol=2) as user:
+    with redis.Redis(port=server.port, username="u", password="any", socket_timeout=60, protocol=2) as user:
         with pytest.raises(redis.ResponseError, match="take too long to match"):
             user.execute_command(command, LONG, *rest)
         assert not user.execute_command(command, LONG[:5000] + b"y", *rest)
