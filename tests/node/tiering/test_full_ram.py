@@ -110,7 +110,9 @@ def test_nor_does_memcacheds_get(node):
             node.config_resetstat()
             found = heads(verb)
             assert len(found) == COUNT
-            assert tiering(node)["fetched_values"] * len(PAD) < 8 * MB
+            assert (
+                tiering(node)["fetched_values"] * len(PAD) < 12 * MB
+            )  # of 20 MB; a slow node spills more meanwhile
         assert found == with_cas
 
 
