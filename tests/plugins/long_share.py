@@ -1,7 +1,7 @@
 """`--long-share REV` runs a part of the `long` tests, small enough for every CI run.
 
 One part is drawn by the commit, so that a row of commits runs them all. The other belongs to the folders
-that differ from REV.
+that differ from REV. Both consist of whole files, because the tests of a file may build on one cluster.
 """
 
 import hashlib
@@ -14,7 +14,7 @@ import pytest
 
 DRAWN_ONE_IN = 12
 RUN_IN_CLUSTERS = {"gossip", "node", "router", "client", "deploy"}  # tests/cluster mirrors no folder
-CHANGED_MAX = 24  # tests; a change across many folders would otherwise exceed CI's time
+CHANGED_MAX = 24  # tests after which no further file is added, or a wide change would exceed CI's time
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -23,17 +23,23 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def choose(tests: Sequence[str], commit: str, changed: Iterable[str]) -> set[str]:
     """Chooses among `tests`, given as pytest's node ids. `changed`: the paths of changed files."""
-    drawn = sorted(tests, key=lambda test: hashlib.sha256(f"{commit} {test}".encode()).digest())
-    files = {test: PurePosixPath(test.partition("::")[0]) for test in tests}
+    files: dict[PurePosixPath, list[str]] = {}
+    for test in tests:
+        files.setdefault(PurePosixPath(test.partition("::")[0]), []).append(test)
+    drawn = sorted(files, key=lambda file: hashlib.sha256(f"{commit} {file}".encode()).digest())
     paths = set(map(PurePosixPath, changed))
-    folders = {_test_folder(path, {file.parent for file in files.values()}) for path in paths}
+    folders = {_test_folder(path, {file.parent for file in files}) for path in paths}
     if any(path.parts[0] in RUN_IN_CLUSTERS for path in paths):
         folders.add(PurePosixPath("tests/cluster"))
     count = math.ceil(len(drawn) / DRAWN_ONE_IN)
-    share, others = drawn[:count], drawn[count:]
-    near = [test for test in others if files[test].parent in folders]
-    near.sort(key=lambda test: files[test] not in paths)  # the tests of a changed file first
-    return {*share, *near[:CHANGED_MAX]}
+    near = [file for file in drawn[count:] if file.parent in folders]
+    near.sort(key=lambda file: file not in paths)  # changed files first
+    chosen = {test for file in drawn[:count] for test in files[file]}
+    limit = len(chosen) + CHANGED_MAX
+    for file in near:
+        if len(chosen) < limit:
+            chosen.update(files[file])
+    return chosen
 
 
 def _test_folder(changed: PurePosixPath, folders: set[PurePosixPath]) -> PurePosixPath | None:
