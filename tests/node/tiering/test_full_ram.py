@@ -110,9 +110,7 @@ def test_nor_does_memcacheds_get(node):
             node.config_resetstat()
             found = heads(verb)
             assert len(found) == COUNT
-            assert (
-                tiering(node)["fetched_values"] * len(PAD) < 12 * MB
-            )  # of 20 MB; a slow node spills more meanwhile
+            assert tiering(node)["fetched_values"] * len(PAD) < 12 * MB  # of 20 MB
         assert found == with_cas
 
 
