@@ -1,5 +1,6 @@
 """Starts a long command, and watches the node meanwhile."""
 
+import os
 import re
 import select
 from pathlib import Path
@@ -9,6 +10,8 @@ from tests.support.waiting import wait_until
 LONG = b"x" * 1_000_000
 # Takes hours on LONG, so it is still running whenever a test looks.
 PATTERN = b"*" + b"x" * 500_000 + b"y"
+# The address sanitizer keeps 256 MB of freed blocks, so the size of a process then says nothing.
+SANITIZED = "libasan" in os.environ.get("LD_PRELOAD", "")
 
 
 def is_answered(connection):

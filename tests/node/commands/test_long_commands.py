@@ -14,7 +14,7 @@ from client.topology import Address
 from node.commands import commands_by_name, find_command
 from tests.cluster.long_requests import ADMINISTRATIVE, BOUNDED, REQUESTS, encode, lines
 from tests.cluster.stall_figures import exchange
-from tests.support.long_commands import LONG, PATTERN, is_answered, peak_bytes, running
+from tests.support.long_commands import LONG, PATTERN, SANITIZED, is_answered, peak_bytes, running
 from tests.support.oracle import NodeServer
 from tests.support.protocol import request
 from tests.support.waiting import wait_until
@@ -173,7 +173,7 @@ def test_a_reply_ends_at_the_output_limit_while_it_is_built(server, client, line
     before = client.info()
     before_bytes = peak_bytes(before["process_id"], reset=True)
     exchange(server.port, encode(line, 10), (b"", b"never"))
-    assert peak_bytes(before["process_id"]) - before_bytes < 50 << 20
+    assert SANITIZED or peak_bytes(before["process_id"]) - before_bytes < 50 << 20
     name = "client_output_buffer_limit_disconnections"
     assert client.info()[name] == before[name] + 1
     assert client.exists("{w}last") == line.startswith("multi")
