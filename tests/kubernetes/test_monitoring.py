@@ -44,6 +44,13 @@ def test_alarms_ring_when_they_should(tmp_path: Path) -> None:
     promtool("test", "rules", "alarms_test.yaml", directory=tmp_path)
 
 
+def test_a_real_fault_triggers_each_alarm() -> None:
+    """test_prometheus.py runs with `make kubernetes` only, so it cannot notice a new alarm in time."""
+    calls = re.findall(r"\.expecting\((.*?)\)", (HERE / "test_prometheus.py").read_text(), re.DOTALL)
+    triggered = set(re.findall(r'"(\w+)"', "".join(calls)))
+    assert triggered == set(re.findall(r"alert: Grapevine(\w+)", ALARMS.read_text()))
+
+
 @needs_promtool
 def test_the_dashboard_asks_what_prometheus_understands(tmp_path: Path) -> None:
     rules = [{"record": f"panel:{number}", "expr": expr} for number, expr in enumerate(questions())]

@@ -13,6 +13,7 @@ import shutil
 import signal
 import socket
 import subprocess
+import time
 import urllib.request
 from contextlib import ExitStack, contextmanager
 from urllib.error import HTTPError, URLError
@@ -23,6 +24,7 @@ import redis
 import yaml
 
 from client.ports import free_ports
+from deploy.local.launcher import KEPT_FOLDER
 from node.tiering.file import FILE_NAME
 from tests.cluster.local import running_cluster
 from tests.kubernetes.monitoring import ALARMS, DASHBOARD, TIERING, expand, follow
@@ -110,7 +112,7 @@ def panel(title):
 
 
 def check_dashboard(cluster, prometheus):
-    with cluster.client() as client:
+    with cluster.client(cluster.port) as client:
         for keys in (50, 100):  # a rate needs two samples
             for number in range(keys):
                 client.set(number, "value")
@@ -152,16 +154,25 @@ def check_panels(prometheus):
 
 def overload(cluster, prometheus, directory):
     primary, router = cluster.node(cluster.primaries()[0].port), cluster.node(cluster.router_port)
-    with (
-        prometheus.expecting("MemoryFull", "TierFull", "MissesMostReads"),
-        primary.pipeline(transaction=False) as batch,
-    ):
-        primary.config_set("maxmemory", "2mb")
+    with prometheus.expecting("MemoryFull", "MissesMostReads"), primary.pipeline(transaction=False) as batch:
+        with prometheus.expecting("TierFull"):  # without eviction, which frees whole blocks
+            primary.config_set("maxmemory", "2mb", "maxmemory-policy", "noeviction")
+            for number in range(3_000):
+                batch.set(f"{{b}}{number}", value_of(number, 8000))
+            batch.execute(raise_on_error=False)
+        primary.config_set("maxmemory-policy", "allkeys-lru")
         for number in range(10_000):
             batch.set(f"{{b}}{number}", value_of(number, 8000))
         for number in range(10_000):
             batch.get(f"{{b}}{number}")
         batch.execute()
+    with prometheus.expecting("MemoryLimitReached"):
+        other = cluster.node(cluster.primaries()[1].port)
+        other.setrange("{c}too large for the disk", 30 << 20, "x")
+        other.config_set("maxmemory-policy", "noeviction", "memory-limit", other.info()["used_memory_rss"])
+    other.config_set("memory-limit", "1gb")
+    with prometheus.expecting("RefusesCrossSlot"), pytest.raises(redis.ResponseError, match="same slot"):
+        router.rename("a", "b")
     with prometheus.expecting("RefusesClients"):
         router.config_set("maxclients", 1)
         with socket.create_connection(("127.0.0.1", cluster.router_port), 10) as refused:
@@ -174,6 +185,19 @@ def overload(cluster, prometheus, directory):
             *("tls-cert-file", certificate, "tls-key-file", key, "tls-ca-cert-file", authority.file),
             *("tls-port", free_ports(1).start),
         )
+
+
+def break_backups(cluster, prometheus):
+    port = cluster.primaries()[0].port
+    primary, obstacle = cluster.node(port), cluster.directory / f"node-{port}" / KEPT_FOLDER
+    hour = time.gmtime().tm_hour
+    with prometheus.expecting("BackupFails"):
+        obstacle.write_text("not a folder")
+        window = f"{hour:02}:00-{(hour + 2) % 24:02}:00"
+        primary.config_set("snapshot-window", window, "snapshot-retention-limit", 1)
+    with prometheus.expecting("BackupTooOld"):
+        primary.config_set("snapshot-retention-limit", 0)
+    obstacle.unlink()
 
 
 def fail(cluster, prometheus):
@@ -222,7 +246,7 @@ def test_operators_see_a_cluster_work_and_fail(tmp_path):
         running_cluster(
             tmp_path / "cluster",
             restart=False,
-            settings=(f"http-port={ports[0]}", "memory-limit=1gb", *TIERING),
+            settings=(f"http-port={ports[0]}", "memory-limit=1gb", "router-mode=proxy", *TIERING),
             secured=False,
         ) as cluster,
         scraping(tmp_path, ports) as prometheus,
@@ -230,5 +254,6 @@ def test_operators_see_a_cluster_work_and_fail(tmp_path):
         check_dashboard(cluster, prometheus)
         assert prometheus.firing() == set()
         overload(cluster, prometheus, tmp_path)
+        break_backups(cluster, prometheus)
         fail(cluster, prometheus)
     assert prometheus.expected == set(re.findall(r"alert: Grapevine(\w+)", ALARMS.read_text()))
