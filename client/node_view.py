@@ -212,11 +212,15 @@ async def observe(address: Address, timeout_ms: float = POLL_TIMEOUT_MS, extra: 
         replies = await connection.pipeline([encode_command(*words) for words in (*QUESTIONS, *extra)])
         if isinstance(replies[0], ErrorReply) and replies[0].text.startswith("ERR"):
             replies[0] = await connection.request("INFO")  # before version 7, Redis takes only one section
-        if isinstance(replies[1], ErrorReply) and majority_problem(parse_info(replies[0], address)):
-            # A restarted primary answers LOADING until it has a majority. This way around works meanwhile.
+        if isinstance(replies[1], ErrorReply) and _answers_loading(parse_info(replies[0], address)):
             asked = [encode_command("GRAPEVINE", *words) for words in QUESTIONS[1:]]
             replies[1 : len(QUESTIONS)] = await connection.pipeline(asked)
     return replace(read_view(address, replies), extra=tuple(replies[len(QUESTIONS) :]))
+
+
+def _answers_loading(info: dict[str, str]) -> bool:
+    """A member does that in a full sync, and as a restarted primary until it has a majority."""
+    return bool(majority_problem(info)) or ("grapevine_election_state" in info and is_syncing(info))
 
 
 def read_view(address: Address, replies: Sequence[Reply]) -> NodeView:

@@ -111,7 +111,8 @@ def _home(members: Views) -> tuple[Path, Address] | None:
                 raise ActionFailed(str(error)) from None
             if record is not None:
                 plan = record.plan(Path(directory))
-                if address in [plan.client_address_of(port) for port in plan.node_ports]:
+                own = [plan.client_address_of(port) for port in plan.node_ports]
+                if address in (*own, *plan.listed_addresses([each]).values()):
                     return Path(directory).absolute(), address
     return None
 

@@ -143,9 +143,10 @@ async def forecast(plan: ClusterPlan, record: ClusterRecord, shape: Shape) -> Fo
     if record.plain and shape.shards != 1:
         raise Failed("cluster mode is disabled here, so there is one shard: see grapevine enable-cluster")
     views = await see(plan.address_of(await answering_port(plan)), needs_slots=False, needs_all=False)
-    there = {port: views[at] for port, at in _places(plan).items() if at in views}
+    listed = plan.listed_addresses(views.values())
+    there = {port: views[at] for port, at in listed.items() if at in views}
     dead = {line.address for line in dead_nodes(views.values())}
-    down = [port for port, at in _places(plan).items() if at in dead]
+    down = [port for port, at in listed.items() if at in dead]
     nodes = nodes_of(there, _zones(plan))
     everybody, moves = foresee(nodes, shape)
     targets = {view.shape for view in there.values()} - {None}
@@ -303,7 +304,8 @@ class _Scaling:
                 raise Interrupted
             plan = self._plan()
             views = await self._poll(plan)
-            step = next_step(views, _places(plan), self._shape, _zones(plan), self._down)
+            listed = plan.listed_addresses(views.values())
+            step = next_step(views, listed, self._shape, _zones(plan), self._down)
             if step.done and self._settled(views):
                 await self._resize(plan.node_ports)
                 return
@@ -399,9 +401,10 @@ class _Scaling:
         """
         staying = [port for port in plan.node_ports if port not in going]
         asked = next((port for port in staying if port in views), staying[0])
-        listed = {line.address: line.id for view in views.values() for line in view.lines}
+        ids = {line.address: line.id for view in views.values() for line in view.lines}
+        listed = plan.listed_addresses(views.values())
         for port in going:
-            if member_id := views[port].id if port in views else listed.get(plan.address_of(port)):
+            if member_id := views[port].id if port in views else ids.get(listed[port]):
                 await self._send(Command(asked, ("CLUSTER", "FORGET", member_id)), plan)
             if self._refusal and "Unknown node" not in self._refusal:
                 await trio.sleep(POLL_INTERVAL_S)

@@ -64,12 +64,14 @@ class LastSave:
                 for view in views:
                     nursery.start_soon(ask_one, view)
         lines = [line for view in views for line in view.lines]
-        slotless = {line.address for line in lines} - {line.address for line in lines if line.slots}
+        owners = {line.address for line in lines if line.slots}
+        without_slots = {line.address for line in lines} - owners
+        slotless = {port for port, at in plan.listed_addresses(views).items() if at in without_slots}
         found.primaries = {nodes[view.address].port for view in views if view.role == "primary"}
         answering = {"", *(view.id for view in views)}
         found._orphans = {nodes[each.address].port for each in views if each.primary_id not in answering}
-        slotless -= {each.address for each in views if nodes[each.address].port in found._orphans}
-        found._savers = {node.port for at, node in nodes.items() if keeps[at] and at not in slotless}
+        slotless -= found._orphans
+        found._savers = {node.port for at, node in nodes.items() if keeps[at] and node.port not in slotless}
         kept = {view.primary_id or view.id for view in views if keeps[view.address]}
         found._in_memory = [nodes[each.address].name for each in views if each.owned and each.id not in kept]
         due = (dumps[each.address] for each in views if dumps and each.owned and keeps[each.address])

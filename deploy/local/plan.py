@@ -22,17 +22,20 @@ These roles apply only to the first start. A failover changes them, and the laun
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from ipaddress import AddressValueError, IPv4Address
 from pathlib import Path
-from typing import Final, Literal
+from typing import TYPE_CHECKING, Final, Literal
 
 from client.ports import BUS_OFFSET, LOCAL_HOST
 from client.topology import Address, EndpointPorts
 from deploy.local.client_options import ClientOptions
 from gossip.slots import SLOT_COUNT
 from node.config.service_parameters import UNIX_SOCKETS
+
+if TYPE_CHECKING:
+    from client.node_view import NodeView
 
 PORT_MAX = 65_535
 SHARDS_MAX = 500
@@ -272,6 +275,15 @@ class ClusterPlan:
         if port in self.router_ports:
             return self.router_address(port)
         return Address(str(IPv4Address(self.host) + (port - self.port)), self.port)
+
+    def listed_addresses(self, views: Iterable[NodeView]) -> dict[int, Address]:
+        """Each node's address in CLUSTER NODES, by port. `views`: of any members that answer.
+
+        Nodes that share the loopback address announce another one if `bind` admits other machines.
+        """
+        own = (line.address.host for view in views for line in view.lines if "myself" in line.flags)
+        host = "" if self.host else next(own, "")
+        return {port: Address(host, port) if host else self.address_of(port) for port in self.node_ports}
 
     def router_address(self, port: int) -> Address:
         """Where clients reach one of the router's ports."""

@@ -141,7 +141,7 @@ def next_step(
 
     Args:
         views: by port; a node that does not answer is missing.
-        places, zones: the address and zone of each expected node, by port.
+        places, zones: the announced address and the zone of each expected node, by port.
         down: the ports of nodes that are not waited for, unless they own slots. While they stay silent, new
             nodes take their places. They are removed last, when every shard has its replicas in sync.
     """

@@ -190,3 +190,16 @@ def test_nothing_is_scaled_while_the_only_copy_of_a_shard_is_down(tmp_path: Path
         assert refused.returncode == 1
         assert f"127.0.0.1:{cluster.ports[0]} is down and may have keys" in refused.stderr
         assert (tmp_path / f"node-{cluster.ports[0]}").exists()
+
+
+@pytest.mark.long
+def test_a_cluster_that_announces_another_address_scales(tmp_path: Path) -> None:
+    settings = ("bind=127.0.0.1 127.0.0.9", "cluster-announce-ip=127.0.0.9")
+    with running_cluster(tmp_path, shards=1, replicas=1, settings=settings, secured=False) as cluster:
+        cluster.node(cluster.port).set("key", 1)
+        for shards, replicas in ((1, 0), (2, 0)):
+            done = grapevine("scale", f"--shards={shards}", f"--replicas={replicas}", "--dir", str(tmp_path))
+            assert done.returncode == 0, done.stderr
+            assert len(read_record(tmp_path).ports) == shards
+        with cluster.client() as client:
+            assert client.get("key") == b"1"
