@@ -192,6 +192,7 @@ class Sentinel:
             self._cluster.topology,
             self.config.text("sentinel-master-name"),
             self._cluster.preferred_endpoint,
+            secure=self._ports.only_tls,
             reaches_majority=self._cluster.health.reaches_majority,
             down_after_ms=self.config.integer("lease-ms"),
         )

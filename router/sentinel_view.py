@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from gossip.topology import MemberView, Topology
-from node.cluster.endpoints import endpoint, member_address
+from node.cluster.endpoints import client_port, endpoint
 from router.single_shard import only_shard
 
 ELECTION_LEASES: Final = 5  # an election takes one or two
@@ -56,6 +56,7 @@ def group_of(
     name: str,
     preferred: str = "ip",
     *,
+    secure: bool = False,
     reaches_majority: bool = True,
     down_after_ms: int = 0,
 ) -> MonitoredGroup | None:
@@ -63,6 +64,7 @@ def group_of(
 
     Args:
         preferred: how members are named to clients (node/cluster/endpoints.py).
+        secure: the clients ask over TLS, so they get the TLS ports.
         reaches_majority: if False, this router cannot know the primary, and reports the last one as down.
     """
     shard = only_shard(topology)
@@ -72,7 +74,7 @@ def group_of(
 
     def instance(member: MemberView) -> Instance:
         host = endpoint(member, preferred) or member.host
-        port = member_address(member).port  # clients are assumed to use TLS if the router does
+        port = client_port(member, secure=secure)
         return Instance(member.id, host, port, not member.usable, max(0, member.offset), member.promotable)
 
     described = instance(primary)

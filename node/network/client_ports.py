@@ -94,6 +94,11 @@ class ClientPorts:
         for listener in (*self._plain, *self._local, *self._secure):
             self._pump.unlisten(listener.fileno())
 
+    @property
+    def only_tls(self) -> bool:
+        """Whether the process has no plain port. Its additional listeners then use TLS."""
+        return not self._plain
+
     def open_beside(
         self, pump: Pump, listener: socket.socket, protocol: Any = None, *, secure: bool | None = None
     ) -> None:
@@ -102,7 +107,7 @@ class ClientPorts:
         Args:
             secure: whether its clients use TLS; None: only if the process has no plain port.
         """
-        if secure or (secure is None and not self._plain):
+        if secure or (secure is None and self.only_tls):
             pump.listen(listener.fileno(), self._tls, protocol)
             self._others.append((pump, listener))
         else:

@@ -1,7 +1,10 @@
 """router/sentinel_view.py and single_shard.py: what clients that know no cluster are told of one."""
 
+import ssl
+
 import pytest
 
+from client.tls import speak_tls
 from gossip.topology import SLOT_COUNT, MemberView, Range, ShardView, Topology
 from gossip.votes import VoterSet
 from router.sentinel_view import (
@@ -20,7 +23,9 @@ WHOLE = ((0, SLOT_COUNT - 1, "s"),)
 def topology(primary: str = "a", *, ranges: tuple[Range, ...] = WHOLE, **status: str) -> Topology:
     """Members a, b and c at the ports 1, 2 and 3; c is not in sync. `status`: of those who are not alive."""
     members = {
-        name: MemberView(name, "10.0.0.1", port, 0, shard_id="s", status=status.get(name, "alive"))  # type: ignore[arg-type]
+        name: MemberView(
+            name, "10.0.0.1", port, 0, shard_id="s", status=status.get(name, "alive"), tls_port=100 + port
+        )  # type: ignore[arg-type]
         for port, name in enumerate("abc", 1)
     }
     shards = {"s": ShardView("s", primary, ("a", "b"), "abc".index(primary) + 1)}
@@ -91,3 +96,13 @@ def test_a_primary_counts_as_down_once_no_successor_can_be_expected() -> None:
     assert not expected(5000, a="dead")
     assert not expected(0, a="dead", b="dead", c="dead")
     assert not expected(0)
+
+
+def test_only_a_client_that_asks_over_tls_gets_tls_ports() -> None:
+    speak_tls(ssl.create_default_context())  # as with tls-cluster yes
+    try:
+        found = [group_of(topology(), "shop", secure=secure) for secure in (False, True)]
+    finally:
+        speak_tls(None)
+    ports = [[each.port for each in (seen.primary, *seen.replicas.values())] for seen in found]
+    assert ports == [[1, 2, 3], [101, 102, 103]]
