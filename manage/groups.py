@@ -22,7 +22,7 @@ from manage.parameters import AWS_DEFAULTS, CLUSTER, RESERVED, checked
 from manage.reserved_commands import without_reserved
 from manage.settings import ManagerSettings
 from manage.state import AppliedConfig, Group, ManagerState, User
-from node.config.config_file import quote
+from node.config.config_text import parameter_line, user_line
 
 TOKEN_PARAMETER: Final = "iam-key-file"
 TIER_FOLDER: Final = "tier"  # in a node's directory
@@ -280,7 +280,7 @@ def configuration(config: AppliedConfig, secret: str, token_file: str, more: Map
     """
     lines = [
         "# Written by grapevine manage, which overwrites it on every change.",
-        *(f"{name} {quote(value)}" for name, value in sorted((*config.parameters.items(), *more.items()))),
+        *(parameter_line(*each) for each in sorted((*config.parameters.items(), *more.items()))),
         *access_lines(config, secret, token_file),
     ]
     return "\n".join(lines) + "\n"
@@ -290,11 +290,11 @@ def access_lines(config: AppliedConfig, secret: str, token_file: str) -> list[st
     """The configuration lines for users, and for the credentials of processes."""
     return [
         f"masteruser {PROCESS_USER}",
-        f"masterauth {quote(secret)}",
+        parameter_line("masterauth", secret),
         "cluster-allow-replica-migration no",
-        *([f"{TOKEN_PARAMETER} {quote(token_file)}"] if config.token_users else ()),
-        f"user {PROCESS_USER} on #{password_hash(secret)} ~* &* +@all",
-        *(f"user {name} {rules}" for name, rules in sorted(config.users.items())),
+        *([parameter_line(TOKEN_PARAMETER, token_file)] if config.token_users else ()),
+        user_line(f"{PROCESS_USER} on #{password_hash(secret)} ~* &* +@all"),
+        *(user_line(f"{name} {rules}") for name, rules in sorted(config.users.items())),
     ]
 
 

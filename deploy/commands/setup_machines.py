@@ -198,10 +198,9 @@ def _keep_settings(file: Path, shared: Config) -> None:
     """Puts the values of --set into the user's file. Its other lines stay."""
     if not file.exists():
         replace_file(file, b"# Parameters for all processes. After a change, run grapevine setup again.\n")
-    if shared.on_command_line:
+    if shared.on_command_line or shared.typed_users:
         old = ConfigFile.read(file)
-        lines = [line for line in old.lines if line.lower().partition(" ")[0] not in shared.on_command_line]
-        old.write([*lines, *shared.lines(shared.on_command_line, users=False)])
+        old.write(shared.updated(old.lines, shared.on_command_line, shared.typed_users))
 
 
 def _keep_wheel(wheel: Path, directory: Path) -> None:

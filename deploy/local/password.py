@@ -12,7 +12,8 @@ import secrets
 from pathlib import Path
 from typing import Final
 
-from node.config.config_file import ConfigFile, UnreadableFile, quote, read_password_file, replace_file
+from node.config.config_file import ConfigFile, UnreadableFile, read_password_file, replace_file
+from node.config.config_text import parameter_line
 
 _BITS: Final = 256
 _PARAMETERS: Final = ("masterauth", "requirepass")
@@ -68,7 +69,7 @@ def write_process_config(directory: Path, password: str) -> Path:
         OSError: it could not be written.
     """
     file, typed = directory / "auth.conf", password_file(directory.parent)
-    lines = [f"{name} {quote(password)}" for name in _PARAMETERS]
+    lines = [parameter_line(name, password) for name in _PARAMETERS]
     if not file.exists():
         _write(file, "".join(f"{line}\n" for line in lines))
     elif typed.exists() and typed.stat().st_mtime_ns > file.stat().st_mtime_ns:

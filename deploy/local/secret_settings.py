@@ -10,7 +10,8 @@ from pathlib import Path
 from typing import Final
 
 from deploy.local.processes import overwrite_own_arguments
-from node.config.config_file import quote, replace_file
+from node.config.config_file import replace_file
+from node.config.config_text import parameter_line, user_line
 from node.config.redis_conf import BY_ANY_NAME
 
 SECRETS_FILE: Final = "secrets.conf"
@@ -34,13 +35,13 @@ def move_secrets_to_file(words: Sequence[str], directory: Path) -> list[str]:
             continue
         kept.pop()
         if name == "user":
-            lines.append(f"user {' '.join(map(quote, value.split()))}\n")
+            lines.append(user_line(value))
             continue
         parameter = BY_ANY_NAME[name.strip().lower()]
         if parameter.kind.adds_up:  # in a file it would add to the earlier value, which --set replaces
-            lines.append(f'{parameter.name} ""\n')
-        lines.append(f"{parameter.name} {quote(value)}\n")
-    file, data = directory.absolute() / SECRETS_FILE, "".join(lines).encode("utf-8", "surrogateescape")
+            lines.append(parameter_line(parameter.name, ""))
+        lines.append(parameter_line(parameter.name, value))
+    file, data = directory.absolute() / SECRETS_FILE, "".join(f"{line}\n" for line in lines).encode()
     if not lines:
         file.unlink(missing_ok=True)
         return kept

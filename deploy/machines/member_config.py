@@ -9,8 +9,8 @@ from client.ports import BUS_OFFSET
 from client.topology import Address
 from deploy.local.plan import PORT_MAX, PlanError, is_outside_dir
 from deploy.machines.layout import Member
-from node.config.config import Config
-from node.config.config_file import quote
+from node.config.config import Config, StartError
+from node.config.config_text import parameter_line
 from node.config.tiering_parameters import check_tiering
 
 INSTALLED: Final = "/etc/grapevine"  # where a process finds its files, also in a container
@@ -30,6 +30,8 @@ _MANAGED: Final = {
 }
 _OF_ROUTERS: Final = ("memcached-port", "memcached-tls-port")
 _OF_NODES: Final = ("tiering-dir", "tiering-max-bytes")
+# A node checks these against its commands, or against each other. None of them names a file of its machine.
+_CHECKED_BY_NODES: Final = ("rename-command", "rename-commands", "write-durability", "appendonly")
 _SECURITY: Final = (
     f"tls-cert-file {INSTALLED}/node.crt",
     f"tls-key-file {INSTALLED}/node.key",
@@ -59,6 +61,23 @@ def check_shared(shared: Config, members: Sequence[Member]) -> None:
         taken = {each.address.port + offset for each in members for offset in (0, BUS_OFFSET)}
         if ports & taken or max(ports) > PORT_MAX:
             raise PlanError(f"http-port {first}: the processes need {first} to {max(ports)}; choose others")
+    if shared.integer("router-database") and shared.text("router-mode") != "proxy":
+        raise PlanError("router-database needs router-mode proxy")
+    if shared.user_lines or not shared.given.isdisjoint(_CHECKED_BY_NODES):
+        _check_as_node(shared)
+
+
+def _check_as_node(shared: Config) -> None:
+    """Builds a node, which opens no port and no file until it runs."""
+    from node.server import Node  # noqa: PLC0415  loads the engine
+
+    if shared.user_lines and shared.text("aclfile"):
+        raise PlanError("users are defined in shared.conf and in aclfile: keep them in one of them")
+    lines = ["cluster-enabled yes", *shared.lines(_CHECKED_BY_NODES)]
+    try:
+        Node(Config.load(None, piped="\n".join(lines)))
+    except StartError as error:
+        raise PlanError(f"no node would start with these parameters: {error}") from None
 
 
 def member_config(member: Member, seeds: Sequence[Address], password: str, shared: Config) -> str:
@@ -69,8 +88,8 @@ def member_config(member: Member, seeds: Sequence[Address], password: str, share
         f"tls-port {member.address.port}",
         "cluster-enabled yes",
         f"join {' '.join(map(str, seeds))}",
-        f"requirepass {quote(password)}",
-        f"masterauth {quote(password)}",
+        parameter_line("requirepass", password),
+        parameter_line("masterauth", password),
     ]
     if member.zone:
         own.append(f"zone {member.zone}")

@@ -16,7 +16,7 @@ from manage.kubernetes.kustomization import Object, build, named, set_image
 from manage.kubernetes.plan import NAME, PodPlan
 from manage.settings import USER_ID_FIELDS, Kubernetes
 from manage.state import AppliedConfig
-from node.config.config_file import quote
+from node.config.config_text import parameter_line
 from node.version import GRAPEVINE_VERSION
 
 KEYS: Final = "/etc/grapevine/keys"  # where pods find the Secret
@@ -123,7 +123,7 @@ def _kind_of(plan: PodPlan, config: AppliedConfig) -> str:
 def _configuration(config: AppliedConfig) -> str:
     """The group's configuration, which follows the common one."""
     own = {"maxmemory", "router-mode", "router-reader-port"}  # set by the manifests
-    lines = [f"{name} {quote(value)}" for name, value in sorted(config.parameters.items()) if name not in own]
+    lines = [parameter_line(*each) for each in sorted(config.parameters.items()) if each[0] not in own]
     return "\n".join([*lines, f"include {KEYS}/{USERS}", ""])
 
 

@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from node.config.config_file import split_words
+from node.config.config_text import quote
 from node.engine.requests.acl import Selector
 
 if TYPE_CHECKING:
@@ -365,7 +366,15 @@ class Account:
     def describe(self) -> str:
         """One line from which `changed` makes the same user again."""
         own, *others = self.permissions
-        return " ".join([self.login_rules, own.describe(), *(f"({each.describe()})" for each in others)])
+        return " ".join(
+            [self.login_rules, own.describe(), *(_as_selector(each.describe()) for each in others)]
+        )
+
+
+def _as_selector(rules: str) -> str:
+    """Quotes the rules that `_words_between` would change, or at which `joined_selectors` would stop."""
+    words = (quote(each) if each.endswith(")") or {'"', "'"} & set(each) else each for each in rules.split())
+    return f"({' '.join(words)})"
 
 
 def password_digest(password: bytes) -> str:

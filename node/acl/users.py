@@ -8,6 +8,7 @@ command on.
 
 from __future__ import annotations
 
+import errno
 import hmac
 import logging
 import os
@@ -85,14 +86,20 @@ class Users:
         engine.acl_log = log
         config.on_change("acllog-max-len", lambda _: log.limit(config.integer("acllog-max-len")))
         self._first_password = config.text("requirepass")
+        included, at_start = config.included_users.items(), config.user_lines
         self._load_configured()
         self._requirepass_changed = False
+        self._as_included: set[str] = set()  # the descriptions of the users that included files define
         if config.text("requirepass") and self.accounts[DEFAULT].nopass:
             self._require_password()
         elif self._is_outdated(config.text("requirepass")):
             logger.warning("requirepass is ignored: a `user default` line sets the passwords of that user")
+        self._as_included = {
+            self._describe(name) for name, line in included if line in at_start and name in self.accounts
+        }
         config.on_change("requirepass", self._check_requirepass, now=False)
         config.after_change("requirepass", self._set_requirepass)  # a refused CONFIG SET must change no user
+        config.before_rewrite(self._check_rewrite)
         config.before_rewrite(self._save_requirepass)
 
     def has_logins(self) -> bool:
@@ -364,15 +371,28 @@ class Users:
         """ACL SAVE: replaces the file atomically.
 
         Raises:
-            OSError: it could not be written.
+            OSError: it could not be written, or would not be read back as it is.
         """
         file = self._file
         assert file is not None
-        replace_file(file, _bytes("".join(f"{self._for_file(line)}\n" for line in self.lines())))
+        for name in self.accounts:
+            if not self._fits_a_line(name) or "\ufeff" in self._describe(
+                name
+            ):  # the reader drops these marks
+                raise OSError(errno.EILSEQ, f"an aclfile cannot hold the user {name!r}", str(file))
+        ConfigFile(file, ()).write([self._for_file(line) for line in self.lines()])
 
     def lines(self) -> list[str]:
         """One line `user NAME RULES...` for each user, sorted by name."""
-        return [f"user {name} {self.accounts[name].describe()}" for name in sorted(self.accounts)]
+        return [self._describe(name) for name in sorted(self.accounts)]
+
+    def _describe(self, name: str) -> str:
+        return f"user {name} {self.accounts[name].describe()}"
+
+    def _fits_a_line(self, name: str) -> bool:
+        """False for an empty name, and for blanks in a rule's first argument, as in `+select|a b`."""
+        rules = (rule for each in self.accounts[name].permissions for rule in each.written)
+        return bool(name) and not any(map(has_blanks, rules))
 
     def _for_file(self, line: str) -> str:
         """Adds `resetpass` to the line of `default`, so that `requirepass` brings no old password back."""
@@ -431,13 +451,26 @@ class Users:
         """Stores the users for CONFIG REWRITE, unless an aclfile holds them."""
         if self._config.text("aclfile"):
             return
-        lines = self.lines()
+        # A copy of an included line would override a later edit of that.
+        lines = [line for line in self.lines() if line not in self._as_included]
         password = self._config.text("requirepass")
-        if password and "requirepass" not in self._config.on_command_line:
+        is_included = DEFAULT in self._config.included_users
+        if password and "requirepass" not in self._config.on_command_line and not is_included:
             # A line that only repeats the file's `requirepass` would override a later edit of that.
             plain = Account.default().changed([f">{password}"], self.catalogue)
             lines = [line for line in lines if line != f"user {DEFAULT} {plain.describe()}"]
         self._config.keep_users([self._for_file(line).removeprefix("user ") for line in lines])
+
+    def _check_rewrite(self) -> None:
+        """Refuses CONFIG REWRITE if the next start would have other users."""
+        if self._config.text("aclfile"):
+            return
+        for name in self.accounts:
+            if not self._fits_a_line(name):
+                raise ConfigError(f"a configuration file cannot hold the user {name!r}: change or delete it")
+        deleted = self._config.included_users.keys() - self.accounts.keys() - self.decided
+        if deleted and (returning := deleted & self._config.users_included_now()):
+            raise ConfigError(f"the deleted user '{min(returning)}' would return: remove its included line")
 
     # --- requirepass ---------------------------------------------------------------------------------
 

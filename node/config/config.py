@@ -14,18 +14,20 @@ from __future__ import annotations
 
 import difflib
 import glob
+import hashlib
 import logging
+import re
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final, TypeAlias
 
-from node.config.config_file import ConfigFile, UnreadableFile, needs_quotes, quote, split_words
+from node.config.config_file import ConfigFile, UnreadableFile, split_words
+from node.config.config_text import parameter_line, user_line
 from node.config.parameter_kinds import (
     BadSize,
     BadValue,
     HostAndPort,
     Kind,
-    Limits,
     OutputLimits,
     Parameter,
     Unsupported,
@@ -47,6 +49,7 @@ Apply: TypeAlias = Callable[[Value], None]
 _REWRITE_MARK: Final = "# Set while running"
 _INCLUDES_DEEP: Final = 8  # the depth limit, which also stops circular includes
 _PROBLEMS_SHOWN: Final = 20
+_NOT_TEXT: Final = re.compile("[\udc80-\udcff]")
 MUST_EXCEED: Final = (
     # (longer, shorter, minimum ratio), of parameters that need a restart
     ("probe-interval-ms", "probe-timeout-ms", 1),
@@ -110,6 +113,8 @@ class Config:
         self._watchers: dict[str, list[Callable[[], None]]] = {}
         self._before_rewrite: list[Callable[[], None]] = []
         self.user_lines: list[str] = []  # `NAME RULES...`, from lines that begin with `user`
+        self.typed_users: dict[str, str] = {}  # those of the command line, by name
+        self.included_users: dict[str, str] = {}  # those of the files that `file` includes, by name
         self._users_changed = False
         self.like_redis = False  # uses Redis's defaults, and paths are relative to `dir`
         self._modules: list[str] = []  # the paths in `loadmodule` lines
@@ -145,6 +150,7 @@ class Config:
             config._load_file(file, problems)
         config._load_lines(piped.splitlines(), "standard input", problems, 0)
         in_files, config.user_lines = config.user_lines, []
+        included, config.included_users = config.included_users, {}
         for words in directives:
             config._load_words(words, f"--{words[0]}", problems, 0)
             if (parameter := BY_ANY_NAME.get(words[0])) is not None:
@@ -161,6 +167,7 @@ class Config:
         given = {line.split()[0]: line for line in config.user_lines if line.split()}
         config.user_lines = [line for line in in_files if line.partition(" ")[0] not in given]
         config.user_lines += given.values()
+        config.typed_users, config.included_users = given, included
         if problems:
             shown = list(problems.values())[:_PROBLEMS_SHOWN]
             more = len(problems) - len(shown)
@@ -246,10 +253,22 @@ class Config:
             if parameter.name in self.given - _OWN
         )
 
-    def lines(self, names: Collection[str], *, users: bool = True) -> list[str]:
-        """These parameters, and the users, as lines of a configuration file."""
+    def lines(self, names: Collection[str]) -> list[str]:
+        """These parameters, and the users, as lines of a configuration file.
+
+        Raises:
+            ConfigError: a value would not be read back as it is.
+        """
         found = [self._line(parameter) for parameter in EVERY_PARAMETER if parameter.name in names]
-        return found + [f"user {line}" for line in self.user_lines if users]
+        return found + [user_line(each) for each in self.user_lines]
+
+    def users_included_now(self) -> set[str]:
+        """The names of the users in the files that `file` includes, read anew."""
+        assert self.file is not None
+        reader = Config()
+        reader.like_redis = self.like_redis
+        reader._load_file(self.file, {})
+        return set(reader.included_users)
 
     # --- changing ------------------------------------------------------------------------------------
 
@@ -328,7 +347,7 @@ class Config:
         The file is replaced atomically: a crash leaves the old one or the new one.
 
         Raises:
-            ConfigError: there is no file.
+            ConfigError: there is no file, or the next start would not read from it what is in force.
             OSError: it could not be written.
         """
         if self.file is None:
@@ -339,27 +358,51 @@ class Config:
             raise ConfigError(str(reason)) from reason
         for prepare in self._before_rewrite:
             prepare()
-        missing = set(self._changed)
-        includes = any(line.lower().split()[:1] == ["include"] for line in file.lines)
+        users: dict[str, str] = {}
+        if self._users_changed:
+            # Each `user` line of the file goes, unless the user still exists.
+            users = {name: "" for line in file.lines if (name := _user_of(line))}
+            users |= {line.split()[0]: line for line in self.user_lines}
+        file.write(self.updated(file.lines, self._changed, users, mark=_REWRITE_MARK))
+        self._changed.clear()
+
+    def updated(
+        self, old: Sequence[str], names: Collection[str], users: Mapping[str, str], *, mark: str = ""
+    ) -> list[str]:
+        """The lines of a file, with the present values of these parameters. Its other lines stay.
+
+        Args:
+            users: `NAME RULES...` by name; '' removes a user's line.
+            mark: a comment above the lines that are appended.
+
+        Raises:
+            ConfigError: a value would not be read back as it is.
+        """
+        missing = set(names)
+        includes = any(line.lower().split()[:1] == ["include"] for line in old)
         if not self._values["replicaof"] and not includes:  # a primary has no such line, as with Redis
             missing.discard("replicaof")
         lines: list[str] = []
-        for line in file.lines:
+        for line in old:
             words = _words_or_none(line)
-            if self._users_changed and words and words[0].lower() == "user":
+            if _user_of(line) in users:
                 continue
             parameter = BY_ANY_NAME.get(words[0].lower()) if words else None
-            if parameter is None or parameter.name not in self._changed:
+            if parameter is None or parameter.name not in names:
                 lines.append(line)
             elif parameter.name in missing and not includes:  # with includes, append it so that it wins
                 missing.discard(parameter.name)
                 lines.append(self._line(parameter))
-        users = [f"user {line}" for line in self.user_lines] if self._users_changed else []
-        if (missing or users) and _REWRITE_MARK not in lines:
-            lines += ["", _REWRITE_MARK]
-        lines += [self._line(parameter) for parameter in EVERY_PARAMETER if parameter.name in missing]
-        file.write([*lines, *users])
-        self._changed.clear()
+        appended: list[str] = []
+        for parameter in EVERY_PARAMETER:
+            if parameter.name in missing:
+                if includes and parameter.kind.adds_up and self._values[parameter.name]:
+                    appended.append(parameter_line(parameter.name, ""))  # or it would add to an included one
+                appended.append(self._line(parameter))
+        appended += [user_line(each) for each in users.values() if each]
+        if appended and mark and mark not in lines:
+            lines += ["", mark]
+        return lines + appended
 
     # --- inside --------------------------------------------------------------------------------------
 
@@ -403,7 +446,7 @@ class Config:
         elif not values and name != "save":  # a bare `save` removes the rules, as in Redis
             problems[where] = f"{where}: '{words[0]}' has no value"
         elif name == "user":
-            self.user_lines.append(" ".join(values))
+            self._load_user(values, depth)
         elif name != "include":
             kind = BY_ANY_NAME[name].kind if name in BY_ANY_NAME else Kind()
             self._load_value(words[0], kind.join(values), where, problems, in_file=True)
@@ -414,6 +457,15 @@ class Config:
                 pattern = str(Path(self.text("dir"), value)) if self.like_redis else value
                 for each in sorted(glob.glob(pattern)) if glob.has_magic(pattern) else [pattern]:
                     self._load_file(Path(each), problems, depth + 1)
+
+    def _load_user(self, words: Sequence[str], depth: int) -> None:
+        """A file's own line for a user replaces that of a file which it has included before."""
+        name, line = words[0], " ".join([words[0], *map(_without_blanks, words[1:])])
+        if depth:
+            self.included_users[name] = line
+        elif self.included_users.get(name) in self.user_lines:
+            self.user_lines.remove(self.included_users[name])
+        self.user_lines.append(line)
 
     def _load_value(
         self, name: str, text: str, where: str, problems: dict[str, str], *, in_file: bool = False
@@ -445,12 +497,15 @@ class Config:
             problems.pop(parameter.name, None)
 
     def _line(self, parameter: Parameter) -> str:
-        text = parameter.kind.show(self._values[parameter.name])
-        if isinstance(parameter.kind, HostAndPort):
-            text = text or "no one"
-        if not isinstance(parameter.kind, Limits) and (text == "" or needs_quotes(text)):
-            text = quote(text)
-        return f"{parameter.name} {text}"
+        """Raises ConfigError if the line would not give the parameter its present value."""
+        kind, value = parameter.kind, self._values[parameter.name]
+        text = kind.show(value) or ("no one" if isinstance(kind, HostAndPort) else "")
+        line = parameter_line(parameter.name, text, one_word=parameter.secret)
+        reader, problems = Config(), dict[str, str]()
+        reader._load_lines([line], "", problems, 0)
+        if problems or reader._values[parameter.name] != value:
+            raise ConfigError(f"a configuration file cannot hold the value of {parameter.name}: change it")
+        return line
 
 
 def _words(line: str) -> list[str]:
@@ -460,7 +515,10 @@ def _words(line: str) -> list[str]:
         ValueError: something is wrong with quotes, characters or a comment.
     """
     words = split_words(line)
-    if any("\udc80" <= char <= "\udcff" for word in words for char in word):
+    parameter = BY_ANY_NAME.get(words[0].lower()) if words else None
+    # Escapes may give any bytes to what clients can set. Raw ones come from an editor with another encoding.
+    takes_bytes = parameter is None or parameter.runtime or parameter.secret
+    if words and _NOT_TEXT.search(line if takes_bytes else " ".join(words)):
         raise ValueError("not UTF-8 text")
     if any(word.startswith("#") for word in words[2:]) and words[0].lower() != "user":
         raise ValueError(
@@ -474,6 +532,20 @@ def _words_or_none(line: str) -> list[str]:
         return split_words(line)
     except ValueError:
         return []  # the line was edited after loading; keep it unchanged
+
+
+def _user_of(line: str) -> str | None:
+    """The name of the user that a line defines."""
+    words = _words_or_none(line)
+    return words[1].partition(" ")[0] if len(words) > 1 and words[0].lower() == "user" else None
+
+
+def _without_blanks(rule: str) -> str:
+    """A password with blanks becomes its hash, because blanks separate the rules of a user."""
+    if rule[:1] not in (">", "<") or rule.split() == [rule]:
+        return rule
+    digest = hashlib.sha256(rule[1:].encode("utf-8", "surrogateescape")).hexdigest()
+    return ("#" if rule[0] == ">" else "!") + digest
 
 
 def _unknown(name: str) -> str:

@@ -1,7 +1,7 @@
 """Splits a configuration file into lines and words, and rewrites it in its original encoding.
 
 A file may have a byte-order mark, UTF-16 encoding (from PowerShell's `>`) or Windows line ends. All of these
-are read alike, and a rewrite preserves them.
+are read alike, and a rewrite preserves them. config_text.py makes the lines.
 """
 
 from __future__ import annotations
@@ -15,6 +15,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
+
+from node.config.system_call_filter import chown
 
 _FILE_BYTES_MAX: Final = 1 << 20  # a configuration file of more than 1 MB is some other file
 _MARKS: Final = (
@@ -65,11 +67,15 @@ class ConfigFile:
         The owner and permissions are kept, and so is a symbolic link to the file.
 
         Raises:
-            OSError: it could not be written.
+            OSError: it could not be written, or would be too long to be read again.
         """
         text = "".join(f"{line}{self.line_end}" for line in lines)
         errors = "surrogateescape" if self.encoding == "utf-8" else "strict"
-        replace_file(self.path.resolve(), self.mark + text.encode(self.encoding, errors))
+        data = self.mark + text.encode(self.encoding, errors)
+        if len(data) > _FILE_BYTES_MAX:
+            reason = f"longer than {_FILE_BYTES_MAX} bytes, so no process would read it"
+            raise OSError(errno.EFBIG, reason, str(self.path))
+        replace_file(self.path.resolve(), data)
 
 
 def read_typed(path: Path) -> str:
@@ -150,7 +156,7 @@ def _dress_as(path: Path, fresh: Path) -> None:
         return
     now = fresh.stat()
     if (was.st_uid, was.st_gid) != (now.st_uid, now.st_gid):
-        os.chown(fresh, was.st_uid, was.st_gid)
+        chown(fresh, was.st_uid, was.st_gid)
     shutil.copymode(path, fresh)
 
 
@@ -164,7 +170,7 @@ def split_words(line: str) -> list[str]:
     Raises:
         ValueError: a quote is not closed, or text follows a closing quote.
     """
-    return _split(line, lambda data: data.decode("utf-8", "surrogateescape").translate(_LONE_BYTES))
+    return _split(line, lambda data: data.decode("utf-8", "surrogateescape").translate(LONE_BYTES))
 
 
 def split_bytes(line: bytes) -> list[bytes]:
@@ -188,33 +194,12 @@ def _split(line: str, decode: Callable[[bytes], str]) -> list[str]:
         words.append(word)
 
 
-def quote(text: str) -> str:
-    """Text as a double-quoted word that `split_words` reads back."""
-    out = ['"']
-    for char in text:
-        if char in '"\\':
-            out.append("\\" + char)
-        elif char in _ESCAPE_OF:
-            out.append("\\" + _ESCAPE_OF[char])
-        elif not char.isprintable() and ord(char) < 256:
-            out += (f"\\x{byte:02x}" for byte in char.encode())
-        else:
-            out.append(char)
-    out.append('"')
-    return "".join(out)
-
-
-def needs_quotes(text: str) -> bool:
-    """Whether the text must be quoted for `split_words` to read it back unchanged."""
-    return any(char in "\"'\\#" or not char.isprintable() for char in text)
-
-
-_ESCAPES: Final = {"n": "\n", "r": "\r", "t": "\t", "b": "\b", "a": "\a"}
-_ESCAPE_OF: Final = {char: letter for letter, char in _ESCAPES.items()}
+ESCAPES: Final = {"n": "\n", "r": "\r", "t": "\t", "b": "\b", "a": "\a"}
 _ESCAPED_BYTES: Final = re.compile(r"(?:\\x[0-9a-fA-F]{2})+")
 # Up to 0.6.0, a rewrite wrote the unprintable characters of Latin-1 as one `\xHH` each. None of those bytes
-# can begin a character of UTF-8, so both spellings can be read.
-_LONE_BYTES: Final = {0xDC00 + byte: byte for byte in range(0x80, 0x100) if not chr(byte).isprintable()}
+# can begin a character of UTF-8, so both spellings can be read. Such a byte itself is written as `\XHH`.
+LONE_BYTES: Final = {0xDC00 + byte: byte for byte in range(0x80, 0x100) if not chr(byte).isprintable()}
+_LONE_BYTE: Final = re.compile(r"\\X([89a][0-9a-f])")
 
 
 def _word(line: str, at: int, decode: Callable[[bytes], str]) -> tuple[str, int]:
@@ -243,8 +228,11 @@ def _quoted(line: str, at: int, out: list[str], decode: Callable[[bytes], str]) 
             if escaped := _ESCAPED_BYTES.match(line, at):
                 out.append(decode(bytes.fromhex(escaped[0].replace("\\x", ""))))
                 at = escaped.end()
+            elif lone := _LONE_BYTE.match(line, at):
+                out.append(chr(0xDC00 + int(lone[1], 16)))
+                at = lone.end()
             else:
-                out.append(_ESCAPES.get(follow, follow))
+                out.append(ESCAPES.get(follow, follow))
                 at += 2
             continue
         out.append(char)

@@ -24,7 +24,9 @@ value and reports where it is. Write memory sizes as `100`, `1k` (1000), `1kb` (
 
 The files of Redis and Valkey work, with `include` and [their other parameters](#the-rest-of-a-redisconf).
 The file may be UTF-8 or UTF-16, with or without a byte-order mark, and with any line endings;
-`CONFIG REWRITE` preserves these.
+`CONFIG REWRITE` preserves these. In double quotes, `\\xHH` is any byte. Outside a UTF-8 character, write the
+bytes 80 to a0 and ad as `\\XHH`. `CONFIG REWRITE` fails if the next start would read something else. It
+writes the users of an included file only if they have changed.
 
 Each entry begins with its default and, in brackets, its allowed values.
 `python -m node.config.parameters_doc` generates this page.

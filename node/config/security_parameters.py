@@ -7,7 +7,8 @@ from dataclasses import dataclass
 from ipaddress import IPv4Network, IPv6Network, ip_network
 from typing import ClassVar, Final, TypeAlias
 
-from node.config.config_file import quote, split_words
+from node.config.config_file import split_words
+from node.config.config_text import quote
 from node.config.parameter_kinds import (
     INT64_MAX,
     BadValue,

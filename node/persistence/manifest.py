@@ -14,7 +14,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from node.config.config_file import needs_quotes, quote, split_words
+from node.config.config_file import split_words
+from node.config.config_text import as_word
 from node.persistence.disk import Files, FreshFile
 
 BYTES_MAX: Final = 64 << 20  # up to 0.6.0, each failed rewrite added a line: 1 MB a day
@@ -101,8 +102,7 @@ class LogManifest:
         rows += [(file, _INCREMENT) for file in self.increments]
         lines = []
         for file, kind in rows:
-            name = quote(file.name) if needs_quotes(file.name) or " " in file.name else file.name
-            lines.append(f"file {name} seq {file.number} type {kind}\n")
+            lines.append(f"file {as_word(file.name)} seq {file.number} type {kind}\n")
         return "".join(lines)
 
     def files(self) -> Iterator[LogFile]:

@@ -328,9 +328,11 @@ def attach_tier(engine: Engine) -> int:
 class Ours:
     """A stand-alone node without sockets: the real engine, table and parameters, and one session."""
 
-    def __init__(self, *settings: str, hash_key: bytes = b"", clock: HeldClock | None = None) -> None:
+    def __init__(
+        self, *settings: str, hash_key: bytes = b"", clock: HeldClock | None = None, file: Path | None = None
+    ) -> None:
         self._clock = clock
-        self.config = Config.load(None, ["enable-debug-command=yes", *_MOVING, *COLD * IS_COLD, *settings])
+        self.config = Config.load(file, ["enable-debug-command=yes", *_MOVING, *COLD * IS_COLD, *settings])
         self.errors: list[BaseException] = []
         self.engine = assemble_engine(
             self,

@@ -95,6 +95,8 @@ def test_the_users_own_password_is_taken(tmp_path, password):
         ("--set maxmemory=2Gi", "write 2gb"),
         ("--set requirepass=secret", "the file `password`"),
         ("--set bind=0.0.0.0", "list of machines"),
+        ("--set write-durability=fsync", "needs appendonly yes"),
+        ("--set router-database=1", "needs router-mode proxy"),
         ("--set http-port=6999", "6999 to 7001"),
         ("--dir new", "name either the machines"),
         ("--dir new 10.0.0.1 --port 60000", "no room for its bus"),
@@ -109,6 +111,37 @@ def test_bad_input_changes_nothing(tmp_path, capsys, words, reason):
     assert main(["setup", *words.split()]) == 1
     assert reason in capsys.readouterr().err
     assert files_of(tmp_path) == before
+
+
+@pytest.mark.parametrize(
+    ("lines", "reason"),
+    [
+        ("user shop on >secret ~shop:* +@raed", "Unknown command or category"),
+        ("user shop on (~a +get", "Unmatched parenthesis"),
+        ("user shop on\nuser shop off", "Duplicate user"),
+        ("user shop on\naclfile users.acl", "keep them in one"),
+        ("rename-command flushal x", "no command 'flushal'"),
+        ("rename-commands get set", "is taken"),
+    ],
+)
+def test_lines_that_no_node_would_start_with_are_refused(tmp_path, capsys, lines, reason):
+    (tmp_path / "cluster").mkdir()
+    (tmp_path / "cluster/shared.conf").write_text(lines)
+    assert main(["setup", *HOSTS]) == 1
+    assert reason in capsys.readouterr().err
+    assert [each.name for each in (tmp_path / "cluster").iterdir()] == ["shared.conf"]
+
+
+def test_what_set_gives_is_still_there_after_the_next_run(tmp_path):
+    (tmp_path / "cluster").mkdir()
+    (tmp_path / "more.conf").write_text("save 1 1\n")
+    (tmp_path / "cluster/shared.conf").write_text("\tlua-time-limit\t7\ninclude more.conf\nuser o off\n")
+    settings = ("user=o on >p ~o'brien:* +get", "save=9 9", "busy-reply-threshold=8", "dbfilename= a  b ")
+    assert main(["setup", *HOSTS, *(f"--set={each}" for each in settings)]) == 0
+    assert main(["setup"]) == 0
+    config = Config.load(tmp_path / "cluster/10.0.0.1/etc/7000.conf")
+    assert [config.show(name) for name in ("save", "lua-time-limit", "dbfilename")] == ["9 9", "8", " a  b "]
+    assert config.user_lines == ["o on >p ~o'brien:* +get"]
 
 
 @pytest.mark.parametrize("name", ["password", "tls/ca.crt", "tls/ca.key", "tls/gossip.keys"])

@@ -7,7 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.config.config import MUST_EXCEED, Config, ConfigError, SetError
-from node.config.config_file import quote, split_bytes, split_words
+from node.config.config_file import split_bytes, split_words
+from node.config.config_text import quote
 from node.config.parameter_kinds import BadValue, Integer, OutputLimit, parse_memory
 from node.config.parameters_doc import manual
 from node.config.redis_conf import BY_ANY_NAME, EFFECTIVE_PARAMETERS
@@ -225,9 +226,9 @@ def test_unprintable_characters_that_an_older_rewrite_escaped_read_back() -> Non
     assert split_words(r'"\x85\xa0ä\xad"') == ["\x85\xa0ä\xad"]
 
 
-def test_escaped_bytes_that_are_no_text_are_refused(tmp_path: Path) -> None:
+def test_escaped_bytes_are_refused_where_no_client_could_set_them(tmp_path: Path) -> None:
     path = tmp_path / "redis.conf"
-    path.write_text(r'dbfilename "b\xfcro.rdb"')
+    path.write_text(r'appendfilename "b\xfcro.aof"')
     with pytest.raises(ConfigError, match="not UTF-8 text"):
         Config.load(path, [])
 
