@@ -84,3 +84,12 @@ def search_info(engine: Engine) -> Iterator[tuple[str, object]]:
     """The section `search` of INFO."""
     if service := used_service(engine):
         yield from service.info_fields()
+
+
+def stemmer_fields(engine: Engine) -> Iterator[tuple[str, object]]:
+    """For the server section of INFO, once the node has a text index."""
+    if used_service(engine):
+        from node.search.languages import loaded_release  # noqa: PLC0415
+
+        if release := loaded_release():
+            yield "grapevine_stemmer", release

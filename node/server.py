@@ -30,12 +30,14 @@ from gossip.service import Service
 from gossip.state import StateDirectory, StateError
 from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms
 from node.acl.cluster_users import ClusterUsers
+from node.acl.users import Users
 from node.apply_config import users_of, watch_config, watch_renames
 from node.backups.backup_commands import BackupCommands
 from node.backups.manager import Backups
 from node.backups.scheduler import Scheduler
 from node.cluster.announcement import announced, parse_seeds, watch_announcement
 from node.cluster.background_jobs import BackgroundJobs
+from node.cluster.endpoints import member_address
 from node.cluster.gossip_config import gossip_config
 from node.cluster.gossip_keys import PARAMETER, reload_on_hangup, watch_gossip_keys
 from node.cluster.hot_keys import HotKeyNews
@@ -51,6 +53,7 @@ from node.config.key_file import load_keyring
 from node.config.parameters import LOG_LEVELS
 from node.config.redis_defaults import DEFAULTS, GRAPEVINE_ONLY, differing_defaults
 from node.config.service_parameters import UNIX_SOCKETS
+from node.config.system_call_filter import is_permitted
 from node.context import InfoSection
 from node.engine.files.log_writer import LogWriter
 from node.engine.memory.alloc import keep_pages
@@ -62,6 +65,7 @@ from node.engine_factory import assemble_engine, observe
 from node.event_loop import drive_pump
 from node.follow.manager import FollowManager
 from node.follow.sockets import SourceSockets
+from node.lifecycle.clock_jumps import ClockJumps
 from node.lifecycle.crash_report import crash_fields
 from node.lifecycle.daemon import log_to_stderr, settled
 from node.lifecycle.graceful_shutdown import depart
@@ -84,7 +88,7 @@ from node.replication.manager import ReplicationManager
 from node.replication.replica_of import ReplicaOf
 from node.replication.spool import Spool
 from node.replication.wire import Sockets
-from node.search_hooks import used_service
+from node.search_hooks import stemmer_fields, used_service
 from node.tiering.manager import Tiering
 from node.version import GRAPEVINE_VERSION, REDIS_VERSION
 from node.write_refusals import Reason, WriteRefusals
@@ -137,6 +141,7 @@ class Node:
         self._file_keys = watch_file_keys(config)
         self.files = SealedFiles(self._file_keys)
         self.tiering = Tiering(config, self.pump, self.replication, self._file_keys)
+        may_bind = is_permitted("sched_setaffinity")
         self.persistence = Persistence(
             self.engine,
             self.pump,
@@ -146,7 +151,7 @@ class Node:
             self._refusals,
             files=self.files,
             blocking=trio.to_thread.run_sync,
-            make_writer=lambda: LogWriter(self.pump.wake_fd),
+            make_writer=lambda: LogWriter(self.pump.wake_fd, may_bind=may_bind),
             attach=lambda writer: setattr(self.pump, "log", writer),
         )
         self.replication.feeder.spool = Spool(
@@ -160,7 +165,6 @@ class Node:
             lambda: self.cluster,
             BackupCommands(config, self.jobs, self.files, trio.to_thread.run_sync),
         )
-        self._scheduler = Scheduler(config, self._own_address, lambda: self.cluster, lambda: self.is_replica)
         self._close_listeners: list[Callable[[Session], None]] = [
             self.replication.on_close,
             self.backups.on_close,
@@ -177,10 +181,25 @@ class Node:
         )
         self._housekeeping_due = trio.Event()
         self.memory = MemoryKeeper(config, self.pump, self.replication)
+        self._scheduler = Scheduler(
+            config,
+            self._own_address,
+            lambda: self.cluster,
+            lambda: self.is_replica,
+            room_for=self.memory.room_for,
+        )
+        self._clock = ClockJumps(
+            self.pump, self._primary_address, self._node_addresses, lambda: self.users.member_login
+        )
         self.info_sections: Mapping[str, InfoSection] = {
             "memory": self.memory.info_fields,
             "tiering": self.tiering.info_fields,
-            "server": lambda: (*self._certificates.info_fields(), *crash_fields()),
+            "server": lambda: (
+                *self._certificates.info_fields(),
+                *crash_fields(),
+                *self._clock.info_fields(),
+                *stemmer_fields(self.engine),
+            ),
             "replication": lambda: report.info_fields(self.replication, boottime_ms()),
             "syncs": lambda: report.sync_fields(self.replication),
             "persistence": lambda: (*self.persistence.info_fields(), *self._scheduler.info_fields()),
@@ -213,7 +232,7 @@ class Node:
             config.on_change("snapshot-retention-limit", self._check_tcp_port)
         except ValueError as error:
             raise StartError(str(error)) from error
-        self.users = users_of(self)
+        self.users: Users = users_of(self)
         watch_renames(config, self.engine)
         self.ports = ClientPorts(config, self.pump)
         self.memcached = MemcachedPort(self, self.ports)
@@ -309,6 +328,17 @@ class Node:
             set() if self.service is None else {each.host for each in self.service.topology.members.values()}
         )
 
+    def _primary_address(self) -> Address | None:
+        target = self.replication.target
+        return None if target is None else Address(target.host, target.port)
+
+    def _node_addresses(self) -> list[Address]:
+        """Of the cluster's other live nodes."""
+        if self.cluster is None:
+            return []
+        others = (each for each in self.cluster.topology.members.values() if each.id != self.cluster.id)
+        return [member_address(each) for each in others if each.kind != "router" and each.usable]
+
     def _count_replicas(self) -> None:
         """Runs on every beat, so min-replicas-to-write takes effect up to 1 / hz seconds late."""
         refusal = quota.refusal(
@@ -341,6 +371,7 @@ class Node:
             await nursery.start(drive_pump, self.pump)
             await nursery.start(self.memory.run)
             nursery.start_soon(self._beat)
+            nursery.start_soon(self._clock.run)
             nursery.start_soon(self._do_housekeeping)
             nursery.start_soon(watch_tls_files, self.config)
             nursery.start_soon(self._certificates.run)
@@ -507,6 +538,7 @@ class Node:
             self.meter.add_step(self.housekeeping.take_longest_us())
             self.meter.add_sleeps(*self.pump.take_sleeps())
             self.slow_commands.on_cycle("turn", turns[2])
+            self._clock.tick()
             self._count_replicas()
             self.persistence.tick()
             self.memcached.tick()

@@ -21,6 +21,8 @@ from node.persistence.file_keys import PARAMETER
 ENTRY: Final = Path(__file__).resolve().parents[2] / "grapevine.py"
 LIMIT_S: Final = 12 * 3_600
 CLEAN_UP_S: Final = 3.0  # time for a cancelled job to clean up; the node's shutdown waits for it
+JOB_BYTES: Final = 56 << 20  # the memory of the backup process, with botocore
+SHARD_BYTES: Final = 8 << 20  # its buffers for each shard
 OUTPUT_BYTES_MAX: Final = 256 << 10
 
 
@@ -45,6 +47,11 @@ class Job:
     key_file: str = ""
     tls: dict[str, str] | None = field(default=None, repr=False)
     verify: bool = True
+
+    @property
+    def memory_bytes(self) -> int:
+        """What the process is expected to need."""
+        return JOB_BYTES + SHARD_BYTES * (len(self.primaries) if self.name else 0)
 
 
 @dataclass(slots=True)

@@ -12,9 +12,12 @@ import os
 import signal
 import ssl
 import sys
+import threading
+import time
 from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
+from typing import Final
 
 import trio
 
@@ -32,7 +35,12 @@ from node.backups.s3_backup import ListedBackup, S3Target, delete_backup, inspec
 from node.backups.schedule import expendable_in_store, is_stored_name, stored_name
 from node.config.key_file import load_keyring
 from node.config.s3_url import S3Url
+from node.memory.cgroup import Cgroup, CgroupLimit
 from node.persistence.file_keys import PARAMETER, FileKeys
+
+MARGIN_PARTS: Final = 128  # of the cgroup's limit; the node itself stays twice as far below it
+MARGIN_BYTES_MAX: Final = 32 << 20
+WATCH_S: Final = 0.005
 
 
 async def perform(job: Job) -> Result:
@@ -125,14 +133,29 @@ async def _until_orphaned(job: Job) -> Result:
     return result
 
 
+def _end_before_the_limit(limit: CgroupLimit) -> None:
+    """Ends this process before the kernel does, which could take the node along."""
+    used_bytes_max = limit.limit_bytes - min(limit.limit_bytes // MARGIN_PARTS, MARGIN_BYTES_MAX)
+    with suppress(OSError):  # the cgroup is gone
+        while limit.used_bytes() < used_bytes_max:
+            time.sleep(WATCH_S)
+        _report(Result(error=f"the memory limit of {limit.limit_bytes >> 20} MB is too low for a backup"))
+        os._exit(1)
+
+
+def _report(result: Result) -> None:
+    with suppress(BrokenPipeError):
+        os.write(sys.stdout.fileno(), json.dumps(asdict(result)).encode() + b"\n")
+
+
 def main() -> None:
     for number in (signal.SIGINT, signal.SIGTERM):  # a supervisor signals the node's whole group
         signal.signal(number, signal.SIG_IGN)
     with suppress(OSError):  # without memory, the kernel should kill this process and not the node
         Path("/proc/self/oom_score_adj").write_text("1000")
-    result = trio.run(_until_orphaned, Job(**json.loads(sys.stdin.readline())))
-    with suppress(BrokenPipeError):
-        os.write(sys.stdout.fileno(), json.dumps(asdict(result)).encode() + b"\n")
+    if (limit := Cgroup().limit()) is not None:
+        threading.Thread(target=_end_before_the_limit, args=(limit,), daemon=True).start()
+    _report(trio.run(_until_orphaned, Job(**json.loads(sys.stdin.readline()))))
 
 
 if __name__ == "__main__":

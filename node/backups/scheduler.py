@@ -11,6 +11,7 @@ import math
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator
+from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
@@ -63,6 +64,7 @@ class Scheduler:
         myself: returns this node's client address.
         cluster: returns this node as a cluster member, once it is one.
         is_replica: returns whether a stand-alone node is a replica.
+        room_for: MemoryKeeper.room_for.
         now_s: Unix time.
     """
 
@@ -73,12 +75,14 @@ class Scheduler:
         cluster: Callable[[], ClusterNode | None],
         is_replica: Callable[[], bool],
         *,
+        room_for: Callable[[int], AbstractAsyncContextManager[bool]] = lambda _size_bytes: nullcontext(True),
         now_s: Callable[[], float] = time.time,
     ) -> None:
         self._config = config
         self._myself = myself
         self._cluster = cluster
         self._is_replica = is_replica
+        self._room_for = room_for
         self._now_s = now_s
         self._changed = trio.Event()
         self._watch: _Watch | None = None
@@ -122,7 +126,10 @@ class Scheduler:
         if target:
             cluster = self._cluster()
             cluster_id = cluster.service.cluster_id if cluster else ""
-            result = await run_job(job_of(config, cluster_id, name, self._primaries()))
+            job = job_of(config, cluster_id, name, self._primaries())
+            async with self._room_for(job.memory_bytes) as has_room:
+                lack = f"the backup process needs {job.memory_bytes >> 20} MB: raise the node's memory limit"
+                result = await run_job(job) if has_room else Result(error=lack)
         else:
             result = await self._keep_on_nodes(name)
         for note in result.notes:

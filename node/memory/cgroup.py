@@ -8,7 +8,10 @@ from pathlib import Path, PurePosixPath
 from typing import Final
 
 LIMIT_BYTES_MAX: Final = 1 << 60  # version 1 shows "no limit" as a huge number
-_LIMIT_FILES: Final = ("memory.max", "memory.limit_in_bytes")  # of versions 2 and 1
+_STAT: Final = "memory.stat"
+_V1_LIMIT: Final = "memory.limit_in_bytes"
+# Above memory.high the kernel slows a process down until it loses its lease, so that is a limit too.
+_LIMIT_FILES: Final = ("memory.max", "memory.high", _V1_LIMIT)
 # The lines of memory.stat that the kernel cannot reclaim. It drops the page cache before it kills.
 _UNRECLAIMABLE_V1: Final = frozenset({b"total_rss", b"total_shmem"})
 _UNRECLAIMABLE_V2: Final = frozenset(
@@ -29,8 +32,7 @@ class CgroupLimit:
         Raises:
             OSError: it cannot be read now.
         """
-        words = (self.directory / "memory.stat").read_bytes().split()
-        counts = dict(zip(words[::2], words[1::2], strict=False))
+        counts = _statistics(self.directory)
         names = _UNRECLAIMABLE_V1 if b"total_rss" in counts else _UNRECLAIMABLE_V2
         return sum(int(counts.get(name, 0)) for name in names)
 
@@ -49,6 +51,9 @@ class Cgroup:
             directories = []
         files = (directory / name for directory in directories for name in _LIMIT_FILES)
         self._files = [file for file in files if file.exists()]
+        # Version 1 reports the limits of ancestors that are not mounted, such as that of an ECS task.
+        of_v1 = [each.parent for each in self._files if each.name == _V1_LIMIT]
+        self._topmost_v1 = of_v1[-1] if of_v1 and (of_v1[-1] / _STAT).exists() else None
 
     def limit(self) -> CgroupLimit | None:
         """The lowest current limit of these cgroups; None if there is none.
@@ -56,12 +61,20 @@ class Cgroup:
         Raises:
             OSError: a limit cannot be read now.
         """
+        found = [(file.read_bytes().strip(), file.parent) for file in self._files]
+        if (top := self._topmost_v1) is not None:
+            found.append((_statistics(top).get(b"hierarchical_memory_limit", b""), top))
         limits = [
-            CgroupLimit(int(text), file.parent)
-            for file in self._files
-            if (text := file.read_text().strip()).isdecimal() and 0 < int(text) <= LIMIT_BYTES_MAX
+            CgroupLimit(int(text), directory)
+            for text, directory in found
+            if text.isdigit() and 0 < int(text) <= LIMIT_BYTES_MAX
         ]
         return min(limits, key=lambda each: each.limit_bytes, default=None)
+
+
+def _statistics(directory: Path) -> dict[bytes, bytes]:
+    words = (directory / _STAT).read_bytes().split()
+    return dict(zip(words[::2], words[1::2], strict=False))
 
 
 def _directories(proc: Path) -> Iterator[Path]:

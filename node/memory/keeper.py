@@ -9,7 +9,8 @@ import logging
 import os
 import resource
 import time
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -36,6 +37,7 @@ QUICK_BEAT_MS: Final = 10  # for snapshots and loading, whose growth the pump do
 CGROUP_BEAT_MS: Final = 5 * IDLE_BEAT_MS  # a container can be resized
 WORK_S: Final = 0.002  # time limit of one step per check; ten times that when the reserve is half used
 TRIM_SHARE: Final = 0.1  # malloc_trim visits every free block, so it may use only this share of the time
+MAKE_ROOM_S: Final = 20.0  # to evict keys for a child process
 SLICE_ELEMENTS: Final = 500
 WARNING_EVERY_MS: Final = 10_000
 _EVENTS: Final = tuple(f"memory_limit_{name}" for name in (*(step.value for step in Step), "queries_refused"))
@@ -65,6 +67,7 @@ class MemoryKeeper:
         self._cgroup_limit: CgroupLimit | None = None
         self._statm = -1  # kept open during `run`, because clients may use up all descriptors
         self._usage = Usage()
+        self._expected_outside_bytes = 0  # while a child process may still grow
         self._is_due = True  # a changed parameter has not been applied to the engine yet
         self._pause, self._planned_beat_ms = trio.CancelScope(), 0  # the sleep of `run`, and its length
         self._next_trim_s = 0.0
@@ -139,6 +142,31 @@ class MemoryKeeper:
         if self._beat_ms() < self._planned_beat_ms:  # a snapshot has begun, for example
             self._pause.cancel()
 
+    @asynccontextmanager
+    async def room_for(self, size_bytes: int) -> AsyncIterator[bool]:
+        """Keeps this much of the cgroup free for one child process. Yields whether that was possible.
+
+        The kernel may kill the node along with a child that exceeds the limit: Kubernetes asks it to, and
+        systemd stops the whole service by default.
+        """
+        budget, usage = self.budget, self._usage
+        if budget is not None and self._cgroup_limit is not None:
+            fixed_bytes = usage.process + usage.outside + budget.share_bytes * 2
+            if fixed_bytes + size_bytes > budget.limit_bytes:  # no key is evicted in vain
+                yield False
+                return
+        self._expected_outside_bytes = usage.outside + size_bytes
+        try:
+            with trio.move_on_after(MAKE_ROOM_S) as waited:
+                while self._cgroup_limit is not None and self.budget is not None:
+                    self.check()
+                    if not self.budget.at_brink(self._usage):
+                        break
+                    await trio.sleep(FULL_BEAT_MS / 1000)
+            yield not waited.cancelled_caught
+        finally:
+            self._expected_outside_bytes = 0
+
     def info_fields(self) -> Iterator[tuple[str, object]]:
         """For the memory section of INFO."""
         budget = self.budget
@@ -209,6 +237,7 @@ class MemoryKeeper:
             except OSError as error:
                 log.debug("cannot read the cgroup's memory use: %s", error)
                 outside_bytes = self._usage.outside
+            outside_bytes = max(outside_bytes, self._expected_outside_bytes)
         return measure(self._pump, resident_bytes, outside_bytes)
 
     def _take(self, step: Step, wanted_bytes: int, budget: Budget, usage: Usage) -> bool:

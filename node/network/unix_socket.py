@@ -11,6 +11,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from node.config.config import Config, StartError
+from node.config.system_call_filter import chown
 
 
 @contextmanager
@@ -63,7 +64,7 @@ def _restrict(config: Config, path: Path) -> None:
     group, mode = config.text("unixsocketgroup"), config.integer("unixsocketperm")
     try:
         if group:
-            os.chown(path, -1, grp.getgrnam(group).gr_gid)
+            chown(path, -1, grp.getgrnam(group).gr_gid)
         if mode:
             path.chmod(mode)
     except KeyError:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable
 from functools import cache
 from typing import Final
@@ -21,6 +22,32 @@ LANGUAGES: Final = frozenset(
 )
 STEM_MARK: Final = b"\xff"  # an index stores it before a stem; no word contains it
 STEMMED_BYTES_MAX: Final = 128
+# Releases differ in their stems, and all nodes must agree on them. pyproject.toml asks for this one.
+STEMMER_RELEASE: Final = "3.1"
+
+log = logging.getLogger("grapevine.search")
+
+
+def loaded_release() -> str:
+    """The release of PyStemmer; '' until it is used."""
+    return _installed_release() if stemmer.cache_info().currsize else ""
+
+
+@cache
+def _installed_release() -> str:
+    """PyStemmer's first two numbers. Its own `version` is wrong in several releases."""
+    from importlib import metadata  # noqa: PLC0415 - only text needs it
+
+    try:
+        release = ".".join(metadata.version("PyStemmer").split(".")[:2])
+    except metadata.PackageNotFoundError:
+        release = "unknown"
+    if release != STEMMER_RELEASE:
+        log.warning(
+            "PyStemmer is %s, not %s: nodes with different releases find different documents. Install"
+            " PyStemmer %s on every node", release, STEMMER_RELEASE, STEMMER_RELEASE,
+        )  # fmt: skip
+    return release
 
 
 @cache
@@ -36,6 +63,7 @@ def stemmer(language: str) -> Callable[[bytes], bytes]:
         stem_word = Stemmer.Stemmer(language, 0).stemWord
     except (ImportError, KeyError) as error:
         raise CommandError(f"ERR cannot stem {language} words ({error}): install PyStemmer") from None
+    _installed_release()
 
     def stem(word: bytes) -> bytes:
         try:

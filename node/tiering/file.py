@@ -27,6 +27,7 @@ class TierFile:
     Attributes:
         align_bytes: the smallest read that the disk accepts.
         is_direct: reads and writes go past the page cache.
+        is_in_memory: the file system keeps its files in RAM.
         free_bytes: what the file system had left when the file was opened.
     """
 
@@ -35,6 +36,7 @@ class TierFile:
     inode: int
     align_bytes: int
     is_direct: bool
+    is_in_memory: bool
     free_bytes: int
 
     def remove(self) -> None:
@@ -63,7 +65,7 @@ def open_tier_file(directory: Path) -> TierFile:
         space = os.fstatvfs(fd)
         return TierFile(
             path, fd, os.fstat(fd).st_ino, align_bytes or SECTOR_BYTES, align_bytes > 0,
-            space.f_bavail * space.f_frsize,
+            _is_in_memory(fd), space.f_bavail * space.f_frsize,
         )  # fmt: skip
     except OSError as error:
         if fd >= 0:
@@ -73,6 +75,17 @@ def open_tier_file(directory: Path) -> TierFile:
                 f"tiering-dir {directory}: another node uses it. Give each node a directory of its own"
             ) from None
         raise StartError(f"tiering-dir {directory}: cannot write {FILE_NAME}: {error.strerror}") from None
+
+
+def _is_in_memory(fd: int) -> bool:
+    device = os.fstat(fd).st_dev
+    numbers = f"{os.major(device)}:{os.minor(device)}"
+    for line in Path("/proc/self/mountinfo").read_text(errors="replace").splitlines():
+        mount, _, source = line.partition(" - ")
+        if mount.split(" ")[2] == numbers:
+            kind, name, *_ = source.split(" ")
+            return kind in ("tmpfs", "ramfs", "devtmpfs") or name.startswith(("/dev/zram", "/dev/ram"))
+    return False
 
 
 def _go_direct(fd: int) -> int:

@@ -105,6 +105,7 @@ class Tiering:
         yield "tiering_problem", tier.problem
         yield "tiering_file_system_full", int(tier.is_file_system_full)
         yield "tiering_direct_io", int(self._file.is_direct)
+        yield "tiering_dir_in_memory", int(self._file.is_in_memory)
         yield "tiering_max_bytes", self._config.integer("tiering-max-bytes")
         for name, value in tier.statistics().items():
             yield f"tiering_{name}", value
@@ -124,7 +125,12 @@ class Tiering:
     def _announce(self, file: TierFile) -> None:
         limit_bytes = self._config.integer("tiering-max-bytes")
         log.info("values that do not fit into maxmemory go to %s, up to %d MB", file.path, limit_bytes >> 20)
-        if not file.is_direct:
+        if file.is_in_memory:
+            log.warning(
+                "tiering-dir is on a file system in RAM, such as tmpfs, so tiering saves no memory and its"
+                " values count towards the memory limit: choose a directory on an SSD"
+            )
+        elif not file.is_direct:
             log.warning(
                 "the file system of tiering-dir lacks direct I/O, so the page cache holds the values too"
             )

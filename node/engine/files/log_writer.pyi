@@ -23,7 +23,7 @@ class LogWriter:
     broken: bool
     """A flush failed, so nothing more is written to this file."""
 
-    def __init__(self, wake_fd: int) -> None:
+    def __init__(self, wake_fd: int, may_bind: bool = True) -> None:
         """
         Args:
             wake_fd: Pump.wake_fd.

@@ -133,6 +133,7 @@ cdef enum:
     STAMP_BYTES_MAX = 32
 
 cdef enum:
+    NEVER_BOUND = -2  # as `bound_to`: a filter of system calls would kill the process for binding a thread
     LENT_BYTES_MAX = 32 << 10  # a larger write is worth a second processor
     LENT_US_MAX = 200  # a longer loan has served other processes too
     LENDING_PAUSE_US = 2000
@@ -518,6 +519,8 @@ cdef bint _bind_writer(LogWriter log, int processor) noexcept:
     cdef cpu_set_t processors
     if processor == log.bound_to:
         return True
+    if log.bound_to == NEVER_BOUND:
+        return False
     CPU_ZERO(&processors)
     if processor != UNBOUND:
         CPU_SET(processor, &processors)
@@ -560,7 +563,7 @@ cdef void _end_loan(LogWriter log, int64_t began_us) noexcept:
 
 
 cdef class LogWriter:
-    def __cinit__(self, int wake_fd):
+    def __cinit__(self, int wake_fd, bint may_bind=True):
         self.context = <WriterState *> calloc(1, sizeof(WriterState))
         if self.context == NULL:
             raise MemoryError("no memory for a log")
@@ -568,7 +571,7 @@ cdef class LogWriter:
         self.context.wake_fd = wake_fd
         self.context.policy = SYNC_EVERY_SECOND
         self.lost = True
-        self.bound_to = UNBOUND
+        self.bound_to = UNBOUND if may_bind else NEVER_BOUND
         sem_init(&self.context.wake, 0, 0)
         sem_init(&self.context.sync_wake, 0, 0)
         if pthread_create(&self.writer, NULL, _writer, self.context) != 0:

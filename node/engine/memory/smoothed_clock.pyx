@@ -9,7 +9,8 @@ gradually, by 1/16 of the elapsed time: one hour takes sixteen. Corrections belo
 apply at once.
 
 TTLs stay correct across a jump. An absolute time from a client (EXPIREAT) is early or late by the remaining offset. Rejected:
-never catching up, which would make such times wrong until the process restarts.
+never catching up, which would make such times wrong until the process restarts. node/lifecycle/clock_jumps.py
+replaces this clock when a jump turns out to be a correction.
 """
 
 from libc.stdint cimport int64_t

@@ -133,6 +133,11 @@ cdef class Pump(Inflow):
             self._steady.now_ms(clock_us(CLOCK_REALTIME) // 1000, monotonic_ms), monotonic_ms
         )
 
+    def follow_wall_clock(self):
+        """Sets the expiry clock to the machine's clock at once, instead of working a jump off."""
+        self._steady = SteadyClock()
+        self._update_time()
+
     def measure_ticks(self):
         """Whether the tick rate is known. Scripts cannot be interrupted without it, so call this until it is true before serving."""
         if self.engine.tick_source == NULL:

@@ -6,6 +6,7 @@ from node.memory.cgroup import Cgroup
 
 V1_FILE, V1_NONE = "memory.limit_in_bytes", "9223372036854771712"
 V1, V2 = "cgroup cgroup rw,memory", "cgroup2 cgroup2 rw,nsdelegate"
+ABOVE = "total_rss 1\nhierarchical_memsw_limit 2\nhierarchical_memory_limit "
 LAYOUTS = {
     "a container of version 2": ("0::/", "/", V2, {"memory.max": "500"}, 500),
     "no limit": ("0::/", "/", V2, {"memory.max": "max"}, None),
@@ -16,6 +17,12 @@ LAYOUTS = {
     "a container of version 1": ("4:memory:/docker/x\n0::/", "/docker/x", V1, {V1_FILE: "8"}, 8),
     "a host of version 1": ("4:memory:/a", "/", V1, {f"a/{V1_FILE}": "6", V1_FILE: V1_NONE}, 6),
     "version 1 without a limit": ("4:memory:/", "/", V1, {V1_FILE: V1_NONE}, None),
+    "memory.high alone": ("0::/a", "/", V2, {"a/memory.max": "max", "a/memory.high": "5"}, 5),
+    "a slice's memory.high": ("0::/a/b", "/", V2, {"a/b/memory.max": "9", "a/memory.high": "7"}, 7),
+    "memory.high above memory.max": ("0::/", "/", V2, {"memory.max": "5", "memory.high": "7"}, 5),
+    "no memory.high": ("0::/", "/", V2, {"memory.max": "5", "memory.high": "max"}, 5),
+    "a task of ECS": ("4:memory:/ecs/t/c", "/ecs/t/c", V1, {V1_FILE: V1_NONE, "memory.stat": ABOVE + "7"}, 7),
+    "no limit above": ("4:memory:/x", "/x", V1, {V1_FILE: V1_NONE, "memory.stat": ABOVE + V1_NONE}, None),
     "another controller": ("3:cpu:/", "/", "cgroup cgroup rw,cpu", {V1_FILE: "6"}, None),
 }  # fmt: skip
 

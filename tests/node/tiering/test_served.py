@@ -1,11 +1,15 @@
 """A real node with more data than memory."""
 
 import socket
+import tempfile
 
 import pytest
 import redis
+import trio
 
 from client.resp import encode_command
+from node.config.config import Config
+from node.server import Node
 from tests.support.tiering import MB, fill, is_cold, tiered_node, tiering, value_of, wrong_values
 from tests.support.waiting import wait_until
 
@@ -146,3 +150,15 @@ def test_a_change_during_a_read_wins_and_nobody_waits_for_the_reader(node, chang
         node.execute_command(*(key if word == "KEY" else word for word in change))
         node.config_set("debug-tiering-delay-ms", 0)
         assert reader.recv(100) == reply
+
+
+def test_a_directory_in_ram_gets_a_warning(caplog):
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as place:
+        config = Config.load(None, [f"tiering-dir={place}", "tiering-max-bytes=16mb", "maxmemory=8mb"])
+
+        async def open_once():
+            async with (tier := Node(config).tiering).opened():
+                return dict(tier.info_fields())
+
+        assert trio.run(open_once)["tiering_dir_in_memory"] == 1
+    assert "file system in RAM" in caplog.text

@@ -1,0 +1,113 @@
+"""A correction of the machine's clock counts at once, and a wrong jump deletes no key."""
+
+import os
+import subprocess
+import time
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+import redis
+
+from client.ports import free_ports
+from node.lifecycle.clock_jumps import Jump, reason_to_follow
+from tests.cluster.local import grapevine, process
+from tests.support.waiting import wait_until
+
+HOUR_S, HOUR_MS = 3_600, 3_600_000
+PASSWORD = "secret"
+
+
+@pytest.mark.parametrize("offset_ms", [2 * HOUR_MS, -2 * HOUR_MS, 2_000, -50 * 8760 * HOUR_MS])
+@pytest.mark.parametrize("at_boot", [False, True])
+@pytest.mark.parametrize("has_ttls", [False, True])
+def test_what_counts_as_a_correction(offset_ms, at_boot, has_ttls):
+    def follows(*others_ms):
+        return bool(reason_to_follow(Jump(offset_ms, at_boot, has_ttls, others_ms)))
+
+    assert follows(20)
+    assert follows(-20, 20, offset_ms)
+    assert not follows(offset_ms + 20)
+    assert not follows(20, offset_ms)
+    assert follows() == (not has_ttls or (at_boot and offset_ms != -2 * HOUR_MS))
+
+
+class Machine:
+    """A node whose time of day the test shifts."""
+
+    def __init__(self, stack, place, library, shift_s, *words):
+        self.port = free_ports(1).start
+        self._shift, self._log = place / f"{self.port}.shift", place / f"{self.port}.log"
+        self._shift.touch()
+        self.set_clock(shift_s)
+        words += ("--requirepass", PASSWORD, "--masterauth", PASSWORD, "--dir", str(place / str(self.port)))
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setenv("LD_PRELOAD", f"{os.environ.get('LD_PRELOAD', '')} {library}")
+            patch.setenv("SHIFTED_CLOCK", str(self._shift))
+            stack.enter_context(process("node", "--port", str(self.port), *words, log=self._log))
+        self.client = stack.enter_context(redis.Redis(port=self.port, password=PASSWORD))
+        self.wait_for_log("ready")
+
+    def set_clock(self, shift_s):
+        with self._shift.open("r+b") as file:
+            file.write(shift_s.to_bytes(8, "little", signed=True))
+
+    def wait_for_log(self, text):
+        wait_until(lambda: text in self._log.read_text(), describe=self._log.read_text)
+
+    def has_the_right_time(self):
+        self.client.set("at", 1, exat=int(time.time()) + 600)
+        return 300 < self.client.ttl("at") <= 600
+
+
+@pytest.fixture(scope="module")
+def library(tmp_path_factory):
+    built = tmp_path_factory.mktemp("clock") / "shifted_clock.so"
+    source = Path(__file__).parents[2] / "support/shifted_clock.c"
+    subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-o", built, source], check=True)
+    return built
+
+
+@pytest.mark.slow
+def test_a_standalone_node_forgets_the_time_of_its_start_and_keeps_its_ttls(tmp_path, library):
+    with ExitStack() as stack:
+        node = Machine(stack, tmp_path, library, 2 * HOUR_S)
+        node.client.set("session", 1, ex=HOUR_S)
+        node.set_clock(0)
+        node.wait_for_log("started with a wrong time")
+        assert node.has_the_right_time()
+        node.set_clock(2 * HOUR_S)
+        node.wait_for_log("follows slowly")
+        assert node.client.exists("session", "at") == 2
+        assert node.client.info("server")["grapevine_clock_offset_ms"] < -HOUR_MS
+
+
+@pytest.mark.long
+def test_members_that_start_ahead_or_behind_lose_no_key_in_a_failover(tmp_path, library):
+    with ExitStack() as stack:
+        right = Machine(stack, tmp_path, library, 0, "--cluster")
+        joining = ("--cluster", "--join", f"127.0.0.1:{right.port}")
+        wrong = [Machine(stack, tmp_path, library, each * HOUR_S, *joining) for each in (2, -2)]
+        url = f"redis://:{PASSWORD}@127.0.0.1:{right.port}"
+        assert grapevine("scale", "--shards", "1", "--replicas", "2", "-u", url).returncode == 0
+
+        def lead(machine):
+            if machine.client.role()[0] != b"master":
+                machine.client.execute_command("CLUSTER", "FAILOVER")
+            wait_until(lambda: machine.client.info("cluster").get("grapevine_has_lease"))
+            wait_until(lambda: len(machine.client.info("cluster")["grapevine_in_sync"]) == 3)
+
+        lead(right)
+        right.client.set("session", 1, ex=HOUR_S)
+        for machine in wrong:
+            machine.set_clock(0)
+            machine.wait_for_log("other nodes have that time")
+        for machine in wrong:
+            lead(machine)
+            assert HOUR_S - 600 < machine.client.ttl("session") <= HOUR_S
+            assert machine.has_the_right_time()
+        for machine in (right, *wrong):  # as one wrong time server would
+            machine.set_clock(2 * HOUR_S)
+            machine.wait_for_log("follows slowly")
+        lead(right)
+        assert right.client.exists("session")

@@ -1,0 +1,48 @@
+"""The backup process never takes its cgroup to the limit, where the kernel would kill the node too."""
+
+import json
+import subprocess
+import sys
+
+import pytest
+
+from node.memory import keeper
+from node.memory.cgroup import CgroupLimit
+from tests.support.in_process import pipeline, start_node
+
+MB = 1 << 20
+
+
+class OwnCgroup:
+    """Holds only this process. Its limit is 100 MB above the present size."""
+
+    def __init__(self, directory):
+        (directory / "memory.stat").write_text("anon 0\n")
+        with open("/proc/self/statm") as file:
+            self._limit = CgroupLimit(int(file.read().split()[1]) * keeper._PAGE_BYTES + 100 * MB, directory)
+
+    def limit(self):
+        return self._limit
+
+
+async def test_keys_give_way_and_a_child_that_cannot_fit_is_refused(nursery, tmp_path, monkeypatch):
+    monkeypatch.setattr(keeper, "Cgroup", lambda: OwnCgroup(tmp_path))
+    node, address = await start_node(nursery, tmp_path, "maxmemory=1gb", "maxmemory-policy=allkeys-lru")
+    await pipeline(address, *(f"SETRANGE {number} {MB // 8} x" for number in range(400)))
+    (before,) = await pipeline(address, "DBSIZE")
+    async with node.memory.room_for(65 * MB) as has_room:
+        assert has_room
+        assert 0 < (await pipeline(address, "DBSIZE"))[0] < before
+    (before,) = await pipeline(address, "DBSIZE")
+    async with node.memory.room_for(500 * MB) as has_room:
+        assert not has_room
+    assert await pipeline(address, "DBSIZE") == [before]
+
+
+@pytest.mark.slow
+def test_the_child_ends_by_itself_near_the_limit(tmp_path):
+    (tmp_path / "memory.stat").write_text(f"anon {255 * MB}\n")
+    script = "from node.backups.offsite_job import *; from node.backups import offsite_job as job\n"
+    script += f"job._end_before_the_limit(CgroupLimit({256 * MB}, Path({str(tmp_path)!r})))"
+    done = subprocess.run([sys.executable, "-c", script], capture_output=True, check=False)
+    assert json.loads(done.stdout)["error"] == "the memory limit of 256 MB is too low for a backup"
