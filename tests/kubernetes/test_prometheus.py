@@ -167,21 +167,22 @@ def overload(cluster, prometheus, directory):
             batch.get(f"{{b}}{number}")
         batch.execute()
     with prometheus.expecting("MemoryLimitReached"):
-        other = cluster.node(cluster.primaries()[1].port)
+        address = cluster.primaries()[1]
+        other = cluster.node(address.port)
         other.setrange("{c}too large for the disk", 30 << 20, "x")
         other.config_set("maxmemory-policy", "noeviction", "memory-limit", other.info()["used_memory_rss"])
     other.config_set("memory-limit", "1gb")
     with prometheus.expecting("RefusesCrossSlot"), pytest.raises(redis.ResponseError, match="same slot"):
         router.rename("a", "b")
     with prometheus.expecting("RefusesClients"):
-        router.config_set("maxclients", 1)
-        with socket.create_connection(("127.0.0.1", cluster.router_port), 10) as refused:
+        other.config_set("maxclients", 1)
+        with socket.create_connection(address, 10) as refused:
             assert b"max number of clients" in refused.recv(100)
-        router.config_set("maxclients", 100)
+        other.config_set("maxclients", 100)
     with prometheus.expecting("CertificateExpires"):
         authority = Authority(directory, "ca")
         certificate, key = authority.vouch("node")
-        router.config_set(
+        other.config_set(
             *("tls-cert-file", certificate, "tls-key-file", key, "tls-ca-cert-file", authority.file),
             *("tls-port", free_ports(1).start),
         )
