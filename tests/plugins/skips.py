@@ -1,6 +1,10 @@
-"""Ends a run with one line on what it skipped. With `--strict-skips`, a skipped test fails."""
+"""Ends a run with one line on what it skipped. With `--strict-skips`, a skipped test fails.
+
+A test that cannot start one of the peers' programs, because it is not installed, counts as skipped.
+"""
 
 import re
+import shutil
 from collections import Counter
 
 import pytest
@@ -18,6 +22,7 @@ UNAVOIDABLE = re.compile(
         ]
     )
 )
+PEERS_PROGRAMS = frozenset(("redis-server", "redis-cli", "redis-benchmark", "memcached"))
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -30,6 +35,13 @@ def reason_of(report: pytest.TestReport | pytest.CollectReport) -> str:
     return report.longrepr[2].removeprefix("Skipped: ").splitlines()[0]
 
 
+def _missing_peer(error: BaseException) -> str:
+    while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
+        error = error.exceptions[0]
+    is_missing = isinstance(error, FileNotFoundError) and error.filename in PEERS_PROGRAMS
+    return error.filename if is_missing and not shutil.which(error.filename) else ""
+
+
 def _judge(report, config: pytest.Config):
     skipped = report.skipped and not hasattr(report, "wasxfail")
     if skipped and config.getoption("strict_skips") and not UNAVOIDABLE.search(reason := reason_of(report)):
@@ -38,8 +50,11 @@ def _judge(report, config: pytest.Config):
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
-def pytest_runtest_makereport(item: pytest.Item):
-    return _judge((yield), item.config)
+def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo):
+    report = yield
+    if call.excinfo is not None and (program := _missing_peer(call.excinfo.value)):
+        report.outcome, report.longrepr = "skipped", (str(item.path), 0, f"{program} is not on PATH")
+    return _judge(report, item.config)
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)

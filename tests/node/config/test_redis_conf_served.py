@@ -1,5 +1,6 @@
 """A redis.conf under a real node: what it asks for is so."""
 
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -24,6 +25,7 @@ FILE = (
 
 
 @pytest.mark.slow
+@pytest.mark.skipif(not shutil.which("redis-cli"), reason="redis-cli is not on PATH")
 def test_a_protected_daemon(tmp_path: Path) -> None:
     (tmp_path / "redis.conf").write_text(FILE.format(tmp_path))
     command = ["unshare", "--map-root-user", "--net", "sh", "-c", SCRIPT, sys.executable, str(tmp_path)]
