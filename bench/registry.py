@@ -88,7 +88,9 @@ BENCHMARKS: Final = {
         "peak memory with stalled clients, and survival in a cgroup", "bench.memory_limit"
     ),
     "patterns": Benchmark("the examples, tags and the console", "bench.patterns"),
-    "stalls": Benchmark("the waits that each command's long requests cause", "tests.cluster.stall_figures"),
+    "stalls": Benchmark(
+        "how long each command's long requests delay the lease", "tests.cluster.stall_figures"
+    ),
     "short_connections": Benchmark("CPU time to connect, ask once and close", "bench.short_connections"),
     "sweep": Benchmark("CPU time of every command beside Redis", "bench.sweep"),
     "text": Benchmark("ranked text search beside tantivy and RediSearch", "bench.text_search"),

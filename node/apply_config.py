@@ -19,6 +19,7 @@ from node.config.module_parameters import MODULE_PARAMETERS
 from node.config.parameters import COLLECTION_LIMITS
 from node.config.security_parameters import rename_pairs
 from node.context import ProcessContext
+from node.engine.memory.checkpoints import set_debug_halts
 from node.engine.requests.engine import Engine
 from node.engine.scripts.scripts import scripts_in
 from node.engine.sockets.pump import Pump
@@ -206,6 +207,7 @@ def watch_compaction(engine: Engine, config: Config) -> None:
             slice_elements=config.integer("active-defrag-max-scan-fields"),
         )
         engine.set_debug_compaction(config.integer("debug-compaction"))
+        set_debug_halts(config.integer("debug-halts"))
 
     for parameter in COMPACTION_PARAMETERS:
         config.on_change(parameter.name, configure)

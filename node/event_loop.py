@@ -11,8 +11,8 @@ checks for them after each turn, which lasts 1 ms plus one command.
 
 A task that another task has woken does not show in epoll. `RunnableTasks` tracks such tasks.
 
-A command or a script may run long, but the lease and gossip cannot wait. So the command is suspended after a
-few ms, together with the pump's turn, and trio runs (engine/scripts/long_work.pyx).
+A command or a script may run long, but the lease and gossip cannot wait. So it halts every few ms, together
+with the pump's turn, and the few tasks that may run get a pass through trio (halting.py).
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ import math
 import os
 import re
 import socket
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
@@ -28,15 +29,18 @@ import trio
 import trio.lowlevel
 
 from gossip.alarm import alarm_clock
-from node.commands.scripting import BUSY
+from node.engine.memory.checkpoints import is_halted
 from node.engine.scripts.long_work import LongWork
 from node.engine.sockets.pump import Pump
+from node.halting import release_held
 
 # How long the pump runs while a trio task is ready. The last turn adds up to 1 ms (TURN_US in
 # sockets/pump.pyx), so a task waits up to 2 ms. One pass through trio costs about 60 us, or 6 %.
 SHARED_US: Final = 1_000
 # How long the pump runs while no task is ready. It bounds the delay of events that wake neither loop.
 ALONE_US: Final = 100_000
+# After a halt, the tasks that have waited get at most this many passes through trio before the next request.
+CATCH_UP_PASSES: Final = 32
 SLEEP_MAX_S: Final = 60.0  # when trio has no deadline at all
 SEARCH_ROUNDS: Final = 100
 TICKS_PAUSE_S: Final = 0.002  # the pump needs 10 ms to calibrate its tick counter
@@ -63,11 +67,20 @@ class RunnableTasks(trio.abc.Instrument):
         self._ready.discard(task)
 
 
-async def drive_pump(pump: Pump, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-    """Runs the pump whenever clients have work for it, until cancelled."""
+async def drive_pump(
+    pump: Pump,
+    on_halt: Callable[[], None] | None = lambda: None,
+    *,
+    task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
+) -> None:
+    """Runs the pump whenever clients have work for it, until cancelled.
+
+    Args:
+        on_halt: called in each halt of a long request. None: requests never halt.
+    """
     bystanders = RunnableTasks(pump, trio.lowlevel.current_task())
     trio.lowlevel.add_instrument(bystanders)
-    turns = LongWork(pump, BUSY)
+    turns = LongWork(pump, on_halt is not None)
     try:
         pump.watch_others(await epoll_of_trio())
         while not pump.measure_ticks():  # noqa: ASYNC110 (time itself is awaited)
@@ -75,6 +88,10 @@ async def drive_pump(pump: Pump, *, task_status: trio.TaskStatus[None] = trio.TA
         with alarm_clock() as alarms:
             task_status.started()
             while True:
+                if release_held():
+                    await _let_tasks_run(bystanders)
+                if turns.halted and on_halt is not None:
+                    on_halt()
                 sleep_us = 0
                 if not bystanders.ready and not turns.halted:
                     deadline_s = trio.lowlevel.current_statistics().seconds_to_next_deadline
@@ -85,7 +102,14 @@ async def drive_pump(pump: Pump, *, task_status: trio.TaskStatus[None] = trio.TA
                 await trio.lowlevel.checkpoint()
     finally:
         turns.close()
+        release_held()
         trio.lowlevel.remove_instrument(bystanders)
+
+
+async def _let_tasks_run(bystanders: RunnableTasks) -> None:
+    for _ in range(CATCH_UP_PASSES):
+        if bystanders.ready and not is_halted():
+            await trio.lowlevel.checkpoint()
 
 
 async def epoll_of_trio() -> int:

@@ -19,6 +19,7 @@ import secrets
 import sys
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -57,14 +58,17 @@ from node.config.system_call_filter import is_permitted
 from node.context import InfoSection
 from node.engine.files.log_writer import LogWriter
 from node.engine.memory.alloc import keep_pages
+from node.engine.memory.checkpoints import stop_halted
 from node.engine.requests.reply import CommandError
 from node.engine.requests.session import Session
+from node.engine.scripts.scripts import scripts_in
 from node.engine.sockets.fatal_signals import report_clients_of
 from node.engine.sockets.pump import Pump, boottime_ms
 from node.engine_factory import assemble_engine, observe
 from node.event_loop import drive_pump
 from node.follow.manager import FollowManager
 from node.follow.sockets import SourceSockets
+from node.halting import STOP_AFTER_MS, despite_halts, hold_during_halts, run_job
 from node.lifecycle.clock_jumps import ClockJumps
 from node.lifecycle.crash_report import crash_fields
 from node.lifecycle.daemon import log_to_stderr, settled
@@ -94,6 +98,7 @@ from node.version import GRAPEVINE_VERSION, REDIS_VERSION
 from node.write_refusals import Reason, WriteRefusals
 
 IDLE_COMMANDS: Final = 5  # per beat; replicas' acknowledgements and a primary's pings do not count as load
+ABANDON_S: Final = 1.5  # longer than STOP_AFTER_MS, so that a script that can be stopped ends in order
 log = logging.getLogger("grapevine.node")
 
 
@@ -212,6 +217,7 @@ class Node:
         self.loaded = trio.Event()  # set once the data on disk is in memory
         self.searches = False  # the node discovers its cluster itself, as a pod does; set before `run`
         self._stop = trio.Event()
+        self._stop_asked_s = 0.0
         self._drain_scope = trio.CancelScope()  # limits the wait for replicas at shutdown
         self._waits_to_stop = False  # inside `_drain_scope`, and not aborted
         self._aborted = False  # since the last signal
@@ -245,6 +251,8 @@ class Node:
             self._leaving.cancel("told to end now")
             self._drain_scope.cancel("told to end now")
         self._loading.cancel("told to end")
+        if not self._stop.is_set():
+            self._stop_asked_s = trio.current_time()
         self._stop.set()
 
     @property
@@ -357,6 +365,7 @@ class Node:
         Raises:
             StartError: an address or port cannot be bound.
         """
+        hold_during_halts()
         async with contextlib.AsyncExitStack() as stack:
             if not self._is_member:  # a member's directory is locked by its gossip service
                 stack.enter_context(contextlib.closing(StateDirectory(Path(self.config.text("dir")))))
@@ -367,8 +376,8 @@ class Node:
             stack.enter_context(self.memcached.bound())
             self.replication.port = port = self.ports.port
             nursery = await stack.enter_async_context(trio.open_nursery())
-            await nursery.start(serve_pages, self)
-            await nursery.start(drive_pump, self.pump)
+            await nursery.start(despite_halts, serve_pages, self)
+            await nursery.start(despite_halts, drive_pump, self.pump, partial(self._during_halt, nursery))
             await nursery.start(self.memory.run)
             nursery.start_soon(self._beat)
             nursery.start_soon(self._clock.run)
@@ -408,6 +417,22 @@ class Node:
                     await self.before_end()
                 if await self._shut_down():
                     break
+            nursery.cancel_scope.cancel()
+
+    def _during_halt(self, nursery: trio.Nursery) -> None:
+        """Keeps the lease while a long request is halted, and ends one that prevents a shutdown."""
+        if self.cluster is not None:
+            self.cluster.shard_role.during_halt()
+        if not self._stop.is_set() or nursery.cancel_scope.cancel_called:
+            return
+        stop_halted(b"TRYAGAIN the request was stopped: the node shuts down", STOP_AFTER_MS)
+        if scripts_in(self.engine).running is None or self.persistence.must_save:
+            return
+        timeout_s = 0 if self.persistence.discards else self.config.integer("shutdown-timeout")
+        if trio.current_time() - self._stop_asked_s >= timeout_s + ABANDON_S:
+            # Half a script must reach neither the disk nor a client, so the orderly steps are skipped.
+            log.warning("a script does not end: the node stops without it, and none of its writes are kept")
+            report_stopping(self.config)
             nursery.cancel_scope.cancel()
 
     def _own_address(self) -> Address:
@@ -457,7 +482,7 @@ class Node:
         cluster_users = ClusterUsers(self.users, service, searches=self.searches)
         await nursery.start(reload_on_hangup, config, service)
         try:
-            await nursery.start(service.run)
+            await nursery.start(despite_halts, service.run)
         except OSError as error:
             raise StartError(str(error)) from error
         nursery.start_soon(cluster_users.run)
@@ -549,7 +574,8 @@ class Node:
                 search.tick()
             self.housekeeping.tick()
             # An idle node has no work left after one step, and so needs no turn of the other task.
-            if self.housekeeping.more or self.housekeeping.rest_ms(boottime_ms()) or self.housekeeping.step():
+            is_due = self.housekeeping.more or self.housekeeping.rest_ms(boottime_ms())
+            if is_due or await run_job(self.housekeeping.step):
                 self._housekeeping_due.set()
 
     async def _do_housekeeping(self) -> None:
@@ -561,7 +587,7 @@ class Node:
                 rest_ms = self.housekeeping.rest_ms(boottime_ms())
                 if rest_ms > 0:
                     await trio.sleep(rest_ms / 1000)
-                elif self.housekeeping.step():
+                elif await run_job(self.housekeeping.step):
                     await trio.lowlevel.checkpoint()
                 else:
                     break
@@ -599,7 +625,7 @@ async def serve(node: Node) -> None:
     """Runs a node until a signal or SHUTDOWN stops it."""
     report_clients_of(node.pump)
     async with trio.open_nursery() as nursery:
-        await nursery.start(stop_on_signals, node.stop_at_signal)
+        await nursery.start(despite_halts, stop_on_signals, node.stop_at_signal)
         port = await nursery.start(_run_and_cancel, node, nursery.cancel_scope)
         # The objects that exist now live as long as the process, so the collector need not scan them again.
         gc.collect()

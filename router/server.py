@@ -254,7 +254,7 @@ class Router:
                     await nursery.start(
                         Sentinel(self.cluster, self.config, self.endpoints.watch, self.users, self.ports).run
                     )
-                await nursery.start(drive_pump, self.pump)
+                await nursery.start(drive_pump, self.pump, None)
                 self.ports.open()
                 for listener in readers:
                     self.ports.open_beside(self.pump, listener, ProxyPort(self.proxy, reads=True))

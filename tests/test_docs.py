@@ -194,3 +194,12 @@ def help_of(words: list[str], capsys: pytest.CaptureFixture[str]) -> str:
         if ended.value.code == 0:
             return said
     raise AssertionError(f"no command: grapevine {' '.join(words)}")
+
+
+def test_the_page_on_extending_quotes_the_code_as_it_is() -> None:
+    page = (ROOT / "docs/internals/extending.md").read_text()
+    quotes = re.findall(r"(?:From|from) `(node/[\w/.]+)`:\n\n *```\w+\n(.*?)\n *```", page, re.DOTALL)
+    assert len(quotes) >= 3
+    for name, quote in quotes:
+        source = " ".join((ROOT / name).read_text().split())
+        assert " ".join(quote.removesuffix("  # fmt: skip").split()) in source, name

@@ -46,6 +46,7 @@ from node.config.config import Config, ConfigError, StartError
 from node.config.config_file import read_password_file
 from node.engine.memory.alloc import keep_pages
 from node.engine.requests.reply import CommandError
+from node.halting import hold_during_halts
 from node.lifecycle.daemon import log_to_stderr, settled
 from node.lifecycle.log_format import set_log_format
 from node.lifecycle.signals import run_to_end
@@ -240,6 +241,7 @@ def _account() -> ServiceAccount | None:
 async def _live(
     process: Node | Router, nodes: tuple[str, int], shape: Shape, memory: MemoryLimit | None, fixed: bool
 ) -> None:
+    hold_during_halts()
     account = _account()
     async with (
         recording_events(account, socket.gethostname(), os.environ.get("POD_UID", "")) as record,

@@ -36,6 +36,7 @@ from node.acl.rules import Account, CommandCatalogue, RuleError, has_blanks, joi
 from node.acl.user_lists import all_users, read_list, register_of, with_user
 from node.acl.users import DEFAULT, NO_DEFAULT, NO_SPACES
 from node.cluster.endpoints import member_address
+from node.engine.memory.checkpoints import when_open
 from node.engine.requests.reply import OK, Reply
 
 if TYPE_CHECKING:
@@ -78,7 +79,7 @@ class ClusterUsers:
         self._caught_up_s = 0.0
         users.cluster = self
         users.set_unconfirmed(True)
-        service.on_exchange = self._on_exchange
+        service.on_exchange = lambda: when_open(self._on_exchange)
 
     @property
     def catalogue(self) -> CommandCatalogue:

@@ -10,7 +10,9 @@ mode. A switch to `async` has the opposite order: first the register changes, th
 
 A reply is held for at most twice write-quorum-timeout-ms plus one second. After one timeout (up to two,
 depending on when the tick falls) the primary proposes to remove the slow member. If nothing is committed
-within the whole limit, held replies end with an error that states what is known about the write.
+within the whole limit, held replies end with an error that states what is known about the write. These times
+stand still during a long request, because no acknowledgement is read then, and no replica can confirm half a
+transaction.
 """
 
 from __future__ import annotations
@@ -62,7 +64,7 @@ class Durability:
         self._config = config
         self._refusals = refusals
         self._member_id = member_id
-        self._clock_ms = clock_ms
+        self._clock_ms: Callable[[], int] = lambda: clock_ms() - engine.halted_ms
         self._changed = changed
         self._shard = ShardView("")  # the shard that we lead
         self._in_sync: InSync | None = None
@@ -154,7 +156,7 @@ class Durability:
         later commit waits for it.
         """
         in_sync = self._in_sync
-        if in_sync is None or not self.tick(topology, self._clock_ms()):
+        if in_sync is None or not self.tick(topology):
             return None
         in_sync.note_proposed(in_sync.wanted)
         return in_sync.wanted
@@ -171,13 +173,14 @@ class Durability:
         self._in_sync.note_decided(shard.in_sync, now_ms)
         # Without a replica in the set, no acknowledgement arrives to commit a write.
         self._engine.gate.on_uncommitted = None if self._in_sync.required else self.replica_acknowledged
-        self.tick(None, now_ms)
+        self.tick(None)
 
-    def tick(self, topology: Topology | None, now_ms: int) -> bool:
+    def tick(self, topology: Topology | None) -> bool:
         """Checks the replicas. Returns True if a new set or durability mode should be proposed."""
         in_sync = self._in_sync
         if in_sync is None:
             return False
+        now_ms = self._clock_ms()
         self.replica_acknowledged()
         if topology is not None:
             members, offsets = topology.members, self._acknowledgements()

@@ -11,6 +11,9 @@ does not know of its promotion. The successor's lease request overlaps with the 
 A primary that cannot write its state file cannot propose. It holds its clients and releases its lease in the
 same way, and then sends the successor CLUSTER FAILOVER FORCE RELEASED.
 
+A failover waits for a long request, like every task. Another long request could then outlast the deadlines
+below, so the failover holds its clients from the start if the node has just run one.
+
 Rejected: redirecting clients as soon as the successor has all data, and holding them there. That would save
 the time of one connection. But a failed vote would send all clients back again, and the successor would have
 to hold clients on the old primary's authority instead of the register's.
@@ -26,7 +29,6 @@ from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import ShardView, shard_register
 from node.cluster.endpoints import member_address
 from node.cluster.shard_register import step_down_change
-from node.engine.memory.checkpoints import is_write_halted
 from node.slots.slot_register import nomination
 
 if TYPE_CHECKING:
@@ -36,9 +38,11 @@ if TYPE_CHECKING:
 log = logging.getLogger("grapevine.cluster")
 
 CATCH_UP_MS: Final = 500  # the limit for each catch-up: one before clients are held, one after
+LONG_CATCH_UP_MS: Final = 4000  # the most that long requests add to the first one; within PAUSE_MS
 # The limit from the request for promises to the decision. It equals Redis's limit for a manual failover. A
 # voter's disk may stall for a second, and holding clients is better than refusing them.
 VOTES_MS: Final = 5000
+RECENT_MS: Final = 1000  # a long request that ended within this time may be followed by another
 SUCCESSOR_LEADS_MS: Final = 250  # after this we redirect clients even if the successor does not lead yet
 PAUSE_MS: Final = VOTES_MS + SUCCESSOR_LEADS_MS  # the longest pause for clients; 20 - 30 ms is typical
 SEEN_MS: Final = 500  # the limit for a decided nomination to show in the local topology
@@ -71,6 +75,7 @@ class PlannedFailover:
         self._paused_ms = 0
         self._drained_ms = 0
         self._retry_ms = 0
+        self._halted_ms = node.engine.halted_ms
 
     async def run(self) -> None:
         """Runs the failover until it succeeds or fails."""
@@ -83,7 +88,10 @@ class PlannedFailover:
             self._node.handed_over(decided)
             self._log(decided_ms)
         except NotReady as error:
-            await self._withdraw(str(error))
+            if self._paused_ms or self._halted_ms == self._node.engine.halted_ms:
+                await self._withdraw(str(error))
+            else:
+                log.info("shard %s: handing over starts again after a long request", self._shard.id)
         except (ChangeRefused, NoMajority) as error:
             log.warning("shard %s: handing over failed: %s", self._shard.id, error)
         finally:
@@ -98,10 +106,13 @@ class PlannedFailover:
         node = self._node
         if self._successor not in self._shard.in_sync:
             raise NotReady("it is not in sync")
+        halted_ms = node.engine.last_halt_ms if self._began_ms - node.engine.halt_ended_ms < RECENT_MS else 0
+        if halted_ms:
+            self._hold_clients()
         await node.background_jobs.within(CATCH_UP_MS, self._dial())
         if self._line is None:
             raise NotReady("it cannot be reached")
-        await self._catch_up()
+        await self._catch_up(min(2 * halted_ms, LONG_CATCH_UP_MS))
 
     async def _dial(self) -> None:
         successor = self._node.topology.members.get(self._successor)
@@ -112,10 +123,17 @@ class PlannedFailover:
         except OSError as error:
             log.info("%s:%d: %s", successor.host, successor.port, error)
 
-    async def _catch_up(self) -> None:
+    async def _catch_up(self, more_ms: int = 0) -> None:
+        """`more_ms`: the time that the successor may need to apply long requests."""
         drained = self._node.replication.catch_up(self._successor, pause=self._node.background_jobs.pause)
-        if not await self._node.background_jobs.within(CATCH_UP_MS, drained):
-            raise NotReady("it did not catch up in time")
+        if not await self._node.background_jobs.within(CATCH_UP_MS + more_ms, drained):
+            raise NotReady(f"it did not catch up {'with a long request ' if more_ms else ''}in time")
+
+    def _hold_clients(self) -> None:
+        node = self._node
+        node.handing_over = True
+        self._paused_ms = self._paused_ms or node.service.now_ms()
+        node.pause_clients(node.service.now_ms() + PAUSE_MS)
 
     # -- while clients are held
 
@@ -171,24 +189,14 @@ class PlannedFailover:
 
     async def _let_go(self) -> None:
         """Pauses clients, waits until the successor has the last writes, and releases our lease."""
-        if is_write_halted():
-            await self._node.background_jobs.within(CATCH_UP_MS, self._until_written())
-        if is_write_halted():
-            raise NotReady("a long write is still running")
         node, ours = self._node, self._node.election
         if not ours.leads or ours.shard.epoch != self._shard.epoch:
             raise NotReady("this node does not lead it any more")
-        node.handing_over = True
-        self._paused_ms = node.service.now_ms()
-        node.pause_clients(self._paused_ms + PAUSE_MS)
+        self._hold_clients()
         await self._catch_up()
         await node.background_jobs.within(CATCH_UP_MS, self._until_confirmed())
         self._drained_ms = node.service.now_ms()
         node.service.release_lease()
-
-    async def _until_written(self) -> None:
-        while is_write_halted():
-            await self._node.background_jobs.pause(POLL_INTERVAL_MS)
 
     async def _until_confirmed(self) -> None:
         """With `quorum`, waits until all executed writes are committed. Otherwise they would get UNKNOWN."""

@@ -56,8 +56,10 @@ from node.cluster.shard_change import holds_keys
 from node.cluster.shard_register import promotion, renewal
 from node.config.config import Config
 from node.engine.data.tag_metadata import has_tag_metadata
+from node.engine.memory.checkpoints import stop_halted, when_open
 from node.engine.requests.engine import Engine
 from node.engine.requests.reply import CommandError
+from node.halting import STOP_AFTER_MS
 from node.persistence.data_files import DataFiles
 from node.replication.actions import Cause, Report, Target
 from node.replication.events import ReplicationListener
@@ -344,9 +346,28 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self._failover_log.returned(member_id, dropped_bytes)
 
     def lease_moved(self) -> None:
+        when_open(self._take_lease)
+
+    def _take_lease(self) -> None:
         self.serve_or_not()
         if self.election.is_candidate:
             self.wake()
+
+    def during_halt(self) -> None:
+        """All that this role does while a long request is halted. Everything else waits for its end."""
+        engine, ours = self.engine, self.election.shard
+        shard = self.topology.shards.get(ours.id)
+        if shard is None:
+            return
+        admitted_with_lease = self.election.leads and engine.monotonic_now_ms < engine.lease_until_ms
+        lease_ms, now_ms = self.service.lease_valid_until_ms(), self.service.now_ms()
+        if admitted_with_lease and shard.epoch == ours.epoch and lease_ms > engine.lease_until_ms:
+            engine.lease_until_ms = lease_ms
+            if now_ms < self._served_until_ms:
+                self._note_lease(lease_ms, now_ms)
+        primary = self.topology.members.get(shard.primary)
+        if shard.epoch != ours.epoch or primary is None or not primary.usable:
+            stop_halted(b"TRYAGAIN the request was stopped: its shard changes its primary", STOP_AFTER_MS)
 
     def note_disk(self, *, failed: bool) -> None:
         """Takes the state of the disk that has our cold values. A primary hands over while it is failed."""
@@ -542,7 +563,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         return election.state == "following" and primary is not None and primary.usable
 
     def removed(self) -> None:
-        self.forget_shard()
+        when_open(self.forget_shard)
 
     def forget_shard(self) -> None:
         """Cleans up after this node has left its shard. A former replica deletes its copy."""
@@ -613,11 +634,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         engine, now_ms = self.engine, self.service.now_ms()
         lease_ms = self.service.lease_valid_until_ms() if self.election.leads else 0
         begins = lease_ms > now_ms >= self._served_until_ms
-        if lease_ms != self._served_until_ms:
-            # Check early: a lease that ends in the middle of a turn closes that turn's connections.
-            early_ms = lease_ms - self.service.config.lease_ms // 5
-            self.replication.pump.lease_check_ms = early_ms if early_ms > now_ms else lease_ms
-        self._served_until_ms = lease_ms
+        self._note_lease(lease_ms, now_ms)
         if begins and self._begin_to_serve(now_ms):
             return
         served = lease_ms > max(now_ms, self._late_lease_ms) and not self._holds_tags
@@ -646,6 +663,13 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             engine.set_serving(False, b"The cluster is down: this node reaches no majority of voters")
         else:
             engine.set_serving(True)
+
+    def _note_lease(self, lease_ms: int, now_ms: int) -> None:
+        if lease_ms != self._served_until_ms:
+            # Check early: a lease that ends in the middle of a turn closes that turn's connections.
+            early_ms = lease_ms - self.service.config.lease_ms // 5
+            self.replication.pump.lease_check_ms = early_ms if early_ms > now_ms else lease_ms
+        self._served_until_ms = lease_ms
 
     def _begin_to_serve(self, now_ms: int) -> bool:
         """Starts to fetch the tag invalidations that we missed, so that we do not serve invalidated keys.
@@ -811,7 +835,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         """Updates the in-sync set and starts a requested handover, one proposal at a time."""
         if not self.election.leads:
             return
-        another_set = self.durability.tick(self.topology, now_ms)
+        another_set = self.durability.tick(self.topology)
         if now_ms < self._tending_until_ms:
             return
         shard = self.election.shard

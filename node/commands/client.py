@@ -21,7 +21,7 @@ from node.commands.help import answer_help
 from node.commands.table import command
 from node.commands.tracking import caching, getredir, tracking, trackinginfo
 from node.context import node_of, process_of
-from node.engine.memory.checkpoints import with_checkpoints
+from node.engine.memory.checkpoints import is_halted, with_checkpoints
 from node.engine.requests.reply import NO_REPLY, OK, UNBLOCK_NOTE, UNBLOCKED, CommandError, Reply, Verbatim
 from node.engine.sockets.census import memory_of
 from node.replication.standalone_failover import Phase
@@ -97,7 +97,7 @@ def _list_in_steps(session: Session, ids: list[int], fits: Filter) -> Generator[
     sessions = process_of(session).pump.sessions
     parts = []
     for at in range(0, len(ids), _LINES_PER_STEP):
-        if at:
+        if at and not is_halted():  # steps wait for the end of a halt
             yield
         found = filter(None, map(sessions.get, ids[at : at + _LINES_PER_STEP]))
         wanted = list(filter(fits, found))
@@ -283,14 +283,14 @@ COMMANDS = (
             ),
             _client(
                 "client|capa", -3, f"{_MINE} allow_busy",
-                internal_flags="no_deadline",
+                internal_flags="no_deadline while_halted",
                 handler=capa, since="8.0.0", arguments="capability:string...",
                 console="terminal",
                 summary="Declares what this client understands, such as REDIRECT errors.",
             ),
             _client(
                 "client|getname", 2, _MINE,
-                internal_flags="no_deadline",
+                internal_flags="no_deadline while_halted",
                 handler=getname, since="2.6.9", summary="Returns the name of this connection.",
             ),
             _client(
@@ -304,7 +304,7 @@ COMMANDS = (
             ),
             _client(
                 "client|id", 2, _MINE,
-                internal_flags="no_deadline",
+                internal_flags="no_deadline while_halted",
                 handler=client_id, since="5.0.0", summary="Returns the id of this connection.",
             ),
             _client(
@@ -315,12 +315,13 @@ COMMANDS = (
             ),
             _client(
                 "client|info", 2, _MINE,
-                internal_flags="no_deadline",
+                internal_flags="no_deadline while_halted",
                 handler=info, since="6.2.0", tips="nondeterministic_output",
                 summary="Describes this connection.",
             ),
             _client(
                 "client|kill", -3, _ADMIN,
+                internal_flags="while_halted",
                 handler=kill, since="2.4.0", complexity=_ALL_CLIENTS,
                 arguments="filter=(ip:port:string | new-format=([ID client-id:integer]"
                 " | [TYPE normal_master_slave_pubsub=(NORMAL | MASTER | PRIMARY | SLAVE | REPLICA | PUBSUB)]"
@@ -329,6 +330,7 @@ COMMANDS = (
             ),
             _client(
                 "client|list", -2, _ADMIN,
+                internal_flags="while_halted",
                 handler=listing, since="2.4.0", complexity=_ALL_CLIENTS, tips="nondeterministic_output",
                 arguments="[TYPE normal_master_replica_pubsub=(NORMAL | MASTER | REPLICA | PUBSUB)]"
                 f" [ID id=(client-id:integer...)] [{'] ['.join(SYNTAX)}]",
@@ -337,13 +339,13 @@ COMMANDS = (
             ),
             _client(
                 "client|no-evict", 3, _ADMIN,
-                internal_flags="no_deadline",
+                internal_flags="no_deadline while_halted",
                 handler=no_evict, since="7.0.0", arguments="enabled=(ON | OFF)",
                 summary="Keeps this connection when memory for clients runs out.",
             ),
             _client(
                 "client|no-touch", 3, _MINE,
-                internal_flags="no_deadline",
+                internal_flags="no_deadline while_halted",
                 handler=no_touch, since="7.2.0", arguments="enabled=(ON | OFF)",
                 summary="Lets reads of this connection leave the recency of keys alone.",
             ),
@@ -365,7 +367,7 @@ COMMANDS = (
             ),
             _client(
                 "client|setinfo", 4, _MINE,
-                internal_flags="no_deadline",
+                internal_flags="no_deadline while_halted",
                 handler=setinfo, since="7.2.0",
                 arguments="attr=(LIB-NAME libname:string | LIB-VER libver:string)",
                 tips="request_policy:all_nodes response_policy:all_succeeded",
@@ -373,7 +375,7 @@ COMMANDS = (
             ),
             _client(
                 "client|setname", 3, _MINE,
-                internal_flags="no_deadline",
+                internal_flags="no_deadline while_halted",
                 handler=setname, since="2.6.9", arguments="connection-name:string",
                 tips="request_policy:all_nodes response_policy:all_succeeded",
                 summary="Names this connection; an empty name takes it away.",

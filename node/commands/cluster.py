@@ -781,6 +781,7 @@ _SUBCOMMANDS = (
     ),
     _cluster(
         "cluster|info", 2, _READS, handler=_as_assigned(info), tips=_ANY_ORDER,
+        internal_flags="while_halted",
         summary="Reports the state of the cluster.",
     ),
     _cluster(
@@ -803,6 +804,7 @@ _SUBCOMMANDS = (
     ),
     _cluster(
         "cluster|nodes", 2, _READS, handler=_as_assigned(nodes), tips=_ANY_ORDER,
+        internal_flags="while_halted",
         complexity="O(N) in the number of members", summary="Describes every node in a line.",
     ),
     _cluster(
@@ -849,6 +851,7 @@ _SUBCOMMANDS = (
     ),
     _cluster(
         "cluster|shards", 2, "loading stale", handler=_as_assigned(shards), since="7.0.0", tips=_ANY_ORDER,
+        internal_flags="while_halted",
         complexity="O(N) in the number of members", summary="Describes every shard: slots and members.",
     ),
     _cluster(
@@ -860,6 +863,7 @@ _SUBCOMMANDS = (
     ),
     _cluster(
         "cluster|slots", 2, "loading stale", handler=_as_assigned(slots), tips=_ANY_ORDER,
+        internal_flags="while_halted",
         complexity="O(N) in the number of ranges", deprecated_since="7.0.0", replaced_by="`CLUSTER SHARDS`",
         summary="Lists which node serves which slots.",
     ),
@@ -889,11 +893,13 @@ COMMANDS = (
     ),
     _cluster(
         "readonly", 1, "loading stale fast", handler=readonly, categories="connection",
+        internal_flags="while_halted",
         console="terminal",
         summary="Lets this connection read from a replica.",
     ),
     _cluster(
         "readwrite", 1, "loading stale fast", handler=readwrite, categories="connection",
+        internal_flags="while_halted",
         console="terminal",
         summary="Ends READONLY.",
     ),

@@ -118,31 +118,33 @@ _connection = partial(command, group="connection", categories="connection")
 COMMANDS = (
     _connection(
         "ping", -1, "fast",
+        internal_flags="while_halted",
         since="1.0.0", arguments="[message:string]",
         tips="request_policy:all_shards response_policy:all_succeeded",
         summary="Returns PONG, or the message.",
     ),
     _connection(
         "echo", 2, "fast loading stale",
+        internal_flags="while_halted",
         since="1.0.0", arguments="message:string",
         summary="Returns the message.",
     ),
     _connection(
         "select", 2, "fast loading stale",
-        since="1.0.0", arguments="index:integer", internal_flags="selects_database",
+        since="1.0.0", arguments="index:integer", internal_flags="selects_database while_halted",
         console="terminal",
         summary="Chooses the database that this connection works in.",
     ),
     _connection(
         "auth", -2, "noscript loading stale fast no_auth allow_busy",
-        internal_flags="no_deadline",
+        internal_flags="no_deadline while_halted",
         handler=auth, secrets=all_from(1), since="1.0.0", arguments="[username:string] password:string",
         console="terminal",
         summary="Logs the client in.",
     ),
     _connection(
         "hello", -1, "noscript loading stale fast no_auth allow_busy",
-        internal_flags="no_deadline",
+        internal_flags="no_deadline while_halted",
         handler=hello, secrets=after_keywords(1, auth=2), since="6.0.0",
         arguments="[arguments=(protover:integer"
         " [AUTH username_password=(username:string password:string)] [SETNAME clientname:string])]",
@@ -151,13 +153,14 @@ COMMANDS = (
     ),
     _connection(
         "reset", 1, "noscript loading stale fast no_auth allow_busy",
+        internal_flags="while_halted",
         handler=reset, since="6.2.0",
         console="terminal",
         summary="Puts the connection back into the state of a fresh one.",
     ),
     _connection(
         "quit", -1, "noscript loading stale fast no_auth allow_busy",
-        internal_flags="no_deadline",
+        internal_flags="no_deadline while_halted",
         handler=end, since="1.0.0",
         console="terminal",
         summary="Ends the connection after the replies so far.",

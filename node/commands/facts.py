@@ -83,6 +83,8 @@ INTERNAL_FLAGS: Final = frozenset(
         "wraps_request",  # it needs a login but no permission, because the request inside it is admitted
         "on_router",  # it has no keys and a router runs it itself
         "no_deadline",  # its handler moves no task's deadline, so the pump need not return to trio after it
+        "while_halted",  # it touches no data, so it runs while another client's long request is halted
+        "stoppable",  # a write that computes its whole result first, so it can be stopped until then
         "sets_primary",  # refused in a replication group, where elections choose the primary
         "one_channel",  # for ACL: the first argument is a channel
         "channels",  # for ACL: all arguments are channels

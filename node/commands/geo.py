@@ -70,6 +70,7 @@ COMMANDS = (
     ),
     _geo(
         "geosearchstore", -8, "write denyoom",
+        internal_flags="stoppable",
         keys=_INTO_FROM, since="6.2.0",
         arguments=f"destination:key source:key {_SHAPE} {_ORDER} {_COUNT} [STOREDIST]",
         complexity=_SEARCH,

@@ -26,18 +26,21 @@ def _write(name: str, arity: int, access: str, arguments: str, summary: str) -> 
         f"json.{name}", arity, "write fast" if "delete" in access else "write denyoom fast",
         keys=(KeySpec(f"RW {access}"),), arguments=arguments, summary=summary,
         event=KeyEvent("d", "json.del" if name == "forget" else f"json.{name}", no_del=True), retry=False,
+        internal_flags="stoppable",
     )  # fmt: skip
 
 
 COMMANDS = (
     _json(
         "json.set", -4, "write denyoom",
+        internal_flags="stoppable",
         keys=(KeySpec("RW update"),), arguments=f"{_PATH} json:string [condition=(NX | XX)]",
         event=KeyEvent("d", "json.set"), retry=UnlessConditional(4),
         summary="Stores a JSON document, or sets the values at a path.",
     ),
     _json(
         "json.mset", -4, "write denyoom",
+        internal_flags="stoppable",
         keys=(KeySpec("RW update", last=-1, step=3),), arguments=f"data=({_PATH} json:string)...",
         event=KeyEvent("d", "json.mset"), retry=True, proxy="split_in_python",
         summary="Sets values in several documents: all of them or none.",

@@ -54,6 +54,7 @@ COMMANDS = (
     ),
     _key(
         "sort", -2, "write denyoom",
+        internal_flags="stoppable",
         keys=(
             KeySpec("RO access"),
             KeySpec(

@@ -301,7 +301,7 @@ COMMANDS = (
     ),
     _server(
         "role", 1, "noscript loading stale fast",
-        internal_flags="no_deadline",
+        internal_flags="no_deadline while_halted",
         handler=role, since="2.8.12", categories="admin dangerous",
         summary="Returns this node's role, with its replicas or its primary.",
     ),

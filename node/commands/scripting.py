@@ -188,12 +188,6 @@ _ALL_SHARDS: Final = "request_policy:all_shards response_policy:all_succeeded"
 _PER_LIBRARY: Final = "O(N) in the number of libraries"
 _DEPENDS: Final = "Depends on the script"
 
-# The row that stands in for other commands while a long script blocks their clients
-# (Registry.substitute_commands).
-BUSY: Final = _scripting(
-    "busy", -1, "loading stale fast", since="2.6.0", summary="Reports that a script is running."
-)
-
 COMMANDS = (
     _scripting(
         "eval", -3, _RUNS,
@@ -261,6 +255,7 @@ COMMANDS = (
             ),
             _scripting(
                 "script|kill", 2, "noscript allow_busy",
+                internal_flags="while_halted",
                 handler=kill, categories="scripting", since="2.6.0",
                 tips="request_policy:all_shards response_policy:one_succeeded",
                 fan_out="one_succeeded", console="script",
@@ -330,6 +325,7 @@ COMMANDS = (
             ),
             _scripting(
                 "function|kill", 2, "noscript allow_busy",
+                internal_flags="while_halted",
                 handler=kill_function, categories="scripting", since="7.0.0",
                 tips="request_policy:all_shards response_policy:one_succeeded",
                 fan_out="one_succeeded", console="script",
@@ -360,6 +356,7 @@ COMMANDS = (
             ),
             _scripting(
                 "function|stats", 2, "noscript allow_busy",
+                internal_flags="while_halted",
                 handler=function_stats, categories="scripting", since="7.0.0",
                 tips="nondeterministic_output request_policy:all_shards response_policy:special",
                 fan_out="any_primary",

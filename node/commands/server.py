@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import time
+from collections.abc import Generator
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -12,7 +13,7 @@ from node.commands.table import command
 from node.context import process_of
 from node.engine.data.audit import audit
 from node.engine.data.digest import digest
-from node.engine.memory.checkpoints import with_checkpoints
+from node.engine.memory.checkpoints import is_halted, with_checkpoints
 from node.engine.requests.reply import BLOCKED, OK, CommandError, Failure, Reply, SetReply, Status, Verbatim
 from node.monitoring.info import render
 from node.version import GRAPEVINE_VERSION, REDIS_VERSION
@@ -82,9 +83,7 @@ def shutdown(session: Session, args: list[bytes]) -> Reply:
     """
     words = [word.lower() for word in args[1:]]
     if words == [b"abort"]:
-        if not process_of(session).abort_stop():
-            raise CommandError("ERR No shutdown in progress.")
-        return OK
+        return session.reply_in_steps(_abort_shutdown(session))
     if not set(words) <= _SHUTDOWN_OPTIONS or {b"nosave", b"save"} <= set(words):
         raise CommandError(SYNTAX_ERROR)
     node = process_of(session)
@@ -99,6 +98,12 @@ def shutdown(session: Session, args: list[bytes]) -> Reply:
         node.persistence.end(session, save, force=b"force" in words)
     node.stop(now=b"now" in words and b"failover" not in words)
     return BLOCKED  # later commands in the pipeline must not run
+
+
+def _abort_shutdown(session: Session) -> Generator[None, None, Reply]:
+    if is_halted():
+        yield
+    return OK if process_of(session).abort_stop() else Failure(b"ERR No shutdown in progress.")
 
 
 def debug(session: Session, args: list[bytes]) -> Reply:
@@ -167,13 +172,13 @@ COMMANDS = (
         "info", -1, "loading stale",
         handler=info, categories="dangerous", since="1.0.0", arguments="[section:string...]",
         tips="nondeterministic_output request_policy:all_shards response_policy:special",
-        internal_flags="no_deadline on_router",
+        internal_flags="no_deadline on_router while_halted",
         summary="Returns statistics about the node, by section.",
     ),
     _server(
         "time", 1, "loading stale fast",
         since="2.6.0", tips="nondeterministic_output",
-        internal_flags="on_router",
+        internal_flags="on_router while_halted",
         summary="Returns the time of this machine.",
     ),
     _server(
@@ -186,7 +191,7 @@ COMMANDS = (
         "shutdown", -1, "admin noscript loading stale no_multi allow_busy",
         handler=shutdown, since="1.0.0",
         arguments="[nosave_save=(NOSAVE | SAVE)] [NOW] [FORCE] [SAFE] [FAILOVER] [ABORT]",
-        internal_flags="on_router",
+        internal_flags="on_router while_halted",
         summary="Stops the node gracefully.",
     ),
     _server(

@@ -81,6 +81,7 @@ COMMANDS = (
     ),
     _set(
         "sinterstore", -3, "write denyoom",
+        internal_flags="stoppable",
         keys=(KeySpec("RW update"), _SOURCES), since="1.0.0", arguments="destination:key key:key...",
         complexity="O(N*M) in the size of the smallest set and the number of sets",
         event=KeyEvent("s", "sinterstore", del_only=True), retry=True, proxy="same_slot",
@@ -103,6 +104,7 @@ COMMANDS = (
     ),
     _set(
         "sunionstore", -3, "write denyoom",
+        internal_flags="stoppable",
         keys=(KeySpec("OW update"), _SOURCES), since="1.0.0", arguments="destination:key key:key...",
         complexity="O(N) in the size of all the sets",
         event=KeyEvent("s", "sunionstore", del_only=True), retry=True, proxy="same_slot",
@@ -117,6 +119,7 @@ COMMANDS = (
     ),
     _set(
         "sdiffstore", -3, "write denyoom",
+        internal_flags="stoppable",
         keys=(KeySpec("OW update"), _SOURCES), since="1.0.0", arguments="destination:key key:key...",
         complexity="O(N) in the size of all the sets",
         event=KeyEvent("s", "sdiffstore", del_only=True), retry=True, proxy="same_slot",

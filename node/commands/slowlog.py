@@ -84,6 +84,7 @@ COMMANDS = (
         subcommands=(
             _slowlog(
                 "slowlog|get", -2, _ADMIN,
+                internal_flags="while_halted",
                 handler=get, complexity="O(N) in the number of entries answered",
                 tips="request_policy:all_nodes nondeterministic_output", arguments="[count:integer]",
                 console="run",
@@ -95,6 +96,7 @@ COMMANDS = (
             ),
             _slowlog(
                 "slowlog|len", 2, _ADMIN,
+                internal_flags="while_halted",
                 handler=length,
                 tips="request_policy:all_nodes response_policy:agg_sum nondeterministic_output",
                 console="run",

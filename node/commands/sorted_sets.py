@@ -136,6 +136,7 @@ COMMANDS = (
     ),
     _sorted_set(
         "zrangestore", -5, "write denyoom",
+        internal_flags="stoppable",
         keys=_INTO_FROM, since="6.2.0",
         arguments=f"dst:key src:key min:string max:string {_SORTED_BY} {_LIMIT}",
         complexity="O(log N + M log M) with M members stored",
@@ -218,6 +219,7 @@ COMMANDS = (
     ),
     _sorted_set(
         "zunionstore", -4, "write denyoom",
+        internal_flags="stoppable",
         keys=_INTO_SEVERAL, since="2.0.0",
         arguments=f"destination:key numkeys:integer key:key... {_WEIGHED}",
         complexity=_MERGED,
@@ -233,6 +235,7 @@ COMMANDS = (
     ),
     _sorted_set(
         "zinterstore", -4, "write denyoom",
+        internal_flags="stoppable",
         keys=_INTO_SEVERAL, since="2.0.0",
         arguments=f"destination:key numkeys:integer key:key... {_WEIGHED}",
         complexity="O(N K) in the members of the smallest of K inputs",
@@ -255,6 +258,7 @@ COMMANDS = (
     ),
     _sorted_set(
         "zdiffstore", -4, "write denyoom",
+        internal_flags="stoppable",
         keys=_INTO_SEVERAL, since="6.2.0", arguments="destination:key numkeys:integer key:key...",
         complexity=_MERGED,
         event=KeyEvent("z", "zdiffstore", del_only=True), retry=True, proxy="same_slot",

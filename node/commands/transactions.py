@@ -11,6 +11,7 @@ _transaction = partial(command, group="transactions", categories="transaction")
 COMMANDS = (
     _transaction(
         "multi", 1, "noscript loading stale fast allow_busy",
+        internal_flags="while_halted",
         since="1.2.0",
         console="terminal",
         summary="Begins a transaction: what follows is queued.",
@@ -23,6 +24,7 @@ COMMANDS = (
     ),
     _transaction(
         "discard", 1, "noscript loading stale fast allow_busy",
+        internal_flags="while_halted",
         since="2.0.0", complexity="O(N) in the number of queued commands",
         console="terminal",
         summary="Drops the queued commands and ends the transaction.",
@@ -36,6 +38,7 @@ COMMANDS = (
     ),
     _transaction(
         "unwatch", 1, "noscript loading stale fast allow_busy",
+        internal_flags="while_halted",
         since="2.2.0",
         console="terminal",
         summary="Forgets all watched keys.",

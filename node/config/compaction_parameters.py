@@ -44,4 +44,9 @@ COMPACTION_PARAMETERS: Final = (
         doc="For tests. Moves about so many blocks of memory before each command and between turns, and"
         " overwrites their old places. Each block costs about 0.1 us. 0: off.",
     ),
+    Parameter(
+        "debug-halts", Integer(0, 1 << 30), 0, unit="ns",
+        doc="For tests. Halts every request after about so much work, as if it were long. 1: at every"
+        " checkpoint, which makes requests hundreds of times slower. 0: off.",
+    ),
 )  # fmt: skip

@@ -60,6 +60,7 @@ DEFAULTS: Final[Mapping[str, Mapping[str, str]]] = {
 # The parameters that redis-server and valkey-server lack. A command line with one was not written for them.
 GRAPEVINE_ONLY: Final = frozenset({
     "accept-unneeded-auth", "client-allow", "close-on-replica-write", "cluster-allow", "debug-compaction",
+    "debug-halts",
     "encryption-key-file", "gossip-key-file", "hot-key-replica-ms", "http-allow", "http-port", "iam-key-file",
     "item-size-max", "join", "lease-ms", "look-before-sleep-us", "memcached-nodes", "memcached-port",
     "memcached-port-shared", "memcached-tls-port", "memcached-unixsocket", "memory-limit",

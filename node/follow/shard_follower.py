@@ -16,7 +16,6 @@ from gossip.follow_setting import FOLLOW_REGISTER, FollowSetting
 from gossip.register import RegisterError
 from gossip.votes import Plain
 from node.engine.requests.followed_stream import CannotFollow
-from node.engine.scripts.scripts import scripts_in
 from node.follow.connection import REPLY_MS, SourceClient
 from node.follow.positions import Positions
 from node.follow.slot_set import ALL_SLOTS, SlotSet, contains, to_text, union
@@ -107,7 +106,7 @@ class ShardFollower:
     def writable(self) -> bool:
         """False while clients could not write either: failovers and backups rely on a still stream."""
         engine = self._role.engine
-        return self._role.has_lease and not (engine.paused or engine.loading or scripts_in(engine).halted)
+        return self._role.has_lease and not (engine.paused or engine.loading)
 
     @property
     def replicas_lag(self) -> bool:

@@ -36,7 +36,6 @@ from node.engine.data.active_expiry import expire_keys
 from node.engine.data.field_expiry import expire_fields
 from node.engine.data.idempotency_expiry import expire_idempotent_ids
 from node.engine.data.tag_metadata import sweep_tag_metadata
-from node.engine.memory.checkpoints import Job
 from node.engine.requests.engine import Engine
 from node.engine.scripts.scripts import scripts_in
 from node.engine.structures.module_types import background_work
@@ -72,8 +71,6 @@ class Housekeeping:
         on_cycle: Callable[[str, int], None] = lambda _event, _took_us: None,
     ) -> None:
         self._engine = engine
-        self._indexing: Job[bool] | None = None  # a suspended slice of indexing
-        self._scripts = scripts_in(engine)
         self._work_us = work_us
         self._clock_us = clock_us
         self._expiring = expiring
@@ -83,7 +80,7 @@ class Housekeeping:
             engine.effects.release_some,
             self._evict,
             self._work_for_tier,
-            self._scripts.tidy,
+            scripts_in(engine).tidy,
             self._sweep,
             self._expire,
             self._expire_idempotent_ids,
@@ -118,8 +115,6 @@ class Housekeeping:
 
     def step(self) -> bool:
         """Runs one step. Returns whether work is left."""
-        if self._scripts.halted:  # a suspended command must find its data unchanged
-            return self.more
         began_us = self._work_us()
         # Use elapsed time, not processor time: clients also wait while this thread is preempted. And reading
         # the processor time is a system call that costs a tenth of a slice.
@@ -129,11 +124,7 @@ class Housekeeping:
         keyspace, counts = self._engine.keyspace, self._engine.event_counts
         expired, expired_fields = keyspace.expired, keyspace.expired_fields
         for _ in range(SLICES_MAX):
-            # A job that is finished is not called again in this step. Indexing may suspend itself.
-            works = [work for work in works if self._scripts.halted or work()]
-            if self._scripts.halted:
-                self.more = True
-                return True
+            works = [work for work in works if work()]  # a finished job is not called again in this step
             self.more = self._free() or bool(
                 works
             )  # freeing runs last and every time, because the other jobs create work for it
@@ -188,13 +179,7 @@ class Housekeeping:
 
     def _index(self) -> bool:
         indexer = self._engine.keyspace.indexer
-        if indexer is None:
-            return False
-        job = self._indexing = self._indexing or Job(indexer.work_some)
-        if not job.done:
-            return True
-        self._indexing = None
-        return job.result()
+        return indexer is not None and indexer.work_some()
 
     def _work_for_modules(self) -> bool:
         return sum(work() for work in background_work) > 0

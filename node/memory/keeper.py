@@ -113,13 +113,11 @@ class MemoryKeeper:
         """Frees memory if it is short, and sets the limits that hold until the next check."""
         budget = self.budget
         if budget is None:
-            if self._is_due and not self._scripts.halted:
+            if self._is_due:
                 self._lift_limits()
             return
         usage = self._measure()
         taken: set[Step] = set()
-        if self._scripts.halted:  # a halted command holds pointers into the keyspace
-            taken = {Step.RETURN_PAGES, Step.COMPACT, Step.ABANDON_SNAPSHOTS, Step.ABANDON_LOAD}
         loading = self._replication is not None and self._replication.is_syncing
         compactor, has_returned_pages = self._engine.compactor, False
         while chosen := budget.next_step(usage, taken, loading=loading):
@@ -291,8 +289,7 @@ class MemoryKeeper:
         self._pump.set_budget(limits.request, limits.growth_step)
         QUERIES.limit_bytes, QUERIES.on_shortage = limits.queries, self._review_queries
         self._scripts.memory_limit_bytes = min(limits.scripts, self._config.integer("script-memory-limit"))
-        # A halted command has suspended the evictor's limit.
-        if self._replication is None or self._scripts.halted:
+        if self._replication is None:
             return
         evictor = self._engine.evictor
         evictor.set_ceiling(limits.data, limits.heap_room)

@@ -20,12 +20,12 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from node.engine.data.survey import (
     average_ttl_ms,
-    expiring_hashes,
     lazyfreed_objects,
     pending_objects,
     spared_bytes,
     stale_share,
 )
+from node.engine.memory.checkpoints import is_halted, is_write_halted
 from node.engine.requests.info_lines import info_lines
 from node.engine.requests.pubsub import BY_WORD
 from node.engine.scripts.scripts import scripts_in
@@ -476,18 +476,10 @@ def _cluster(node: ProcessContext) -> Fields:
 
 
 def _keyspace(node: ProcessContext) -> Fields:
-    keyspace = node.engine.keyspace
-    for number in range(keyspace.shown_count):
-        size = keyspace.size(number)
-        if size:
-            average_ms = average_ttl_ms(keyspace, number)
-            yield (
-                f"db{number}",
-                (
-                    f"keys={size},expires={keyspace.expiring(number)},avg_ttl={average_ms}"
-                    f",subexpiry={expiring_hashes(keyspace, number)}"
-                ),
-            )
+    counts = node.meter.key_counts if is_write_halted() else node.meter.count_keys()
+    for number, (keys, expires, hashes) in counts.items():
+        average_ms = average_ttl_ms(node.engine.keyspace, number)
+        yield f"db{number}", f"keys={keys},expires={expires},avg_ttl={average_ms},subexpiry={hashes}"
 
 
 def _prefixes(node: ProcessContext) -> Fields:
@@ -496,7 +488,7 @@ def _prefixes(node: ProcessContext) -> Fields:
     An exact count would walk the whole slot, so the figures of a large slot come from a sample.
     """
     keyspace, count = node.engine.keyspace, node.config.integer("databases")
-    if not node.engine.cluster or not keyspace.size(0):
+    if not node.engine.cluster or not keyspace.size(0) or is_halted():
         return
     now_ms = node.clock_us() // 1000
     for number in range(1, count):

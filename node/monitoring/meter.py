@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from functools import cache
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from node.engine.data.survey import expiring_hashes
 from node.engine.scripts.scripts import scripts_in
 
 if TYPE_CHECKING:
@@ -62,7 +63,19 @@ class Meter:
         self.startup_bytes = self.peak_bytes = self.exceeded_ms = 0
         self.turns = self.turns_us = self.longest_turn_us = self.longest_step_us = 0
         self.sleeps = self.busy_polls = self.finds = self.busy_polled_us = 0
+        self.key_counts: dict[int, tuple[int, int, int]] = {}
+        """`count_keys` at the last sample. INFO shows these while a write is half done."""
+        self._counted_changes = -1
         self.sample(now_ms)
+
+    def count_keys(self) -> dict[int, tuple[int, int, int]]:
+        """For each database that has keys: their number, those that expire, and hashes whose fields do."""
+        keyspace = self._engine.keyspace
+        return {
+            number: (size, keyspace.expiring(number), expiring_hashes(keyspace, number))
+            for number in range(keyspace.shown_count)
+            if (size := keyspace.size(number))
+        }
 
     def sample(self, now_ms: int) -> None:
         """Takes a sample.
@@ -87,6 +100,8 @@ class Meter:
         if self._samples and self._samples[-1].at_ms >= now_ms:
             self._samples.pop()
         self._samples = [*self._samples[-_SAMPLES:], taken]
+        if self._counted_changes != self._engine.keyspace.changes:
+            self._counted_changes, self.key_counts = self._engine.keyspace.changes, self.count_keys()
         heap = self._engine.keyspace.memory()
         if heap["used_bytes"] > self.peak_bytes:
             self.peak_bytes, self.peak_s = heap["used_bytes"], self._engine.now_ms // 1000

@@ -360,6 +360,17 @@ class Persistence(DataFiles):
         """Whether a client has sent SHUTDOWN."""
         return bool(self._enders)
 
+    @property
+    def discards(self) -> bool:
+        """Whether the shutdown was asked for with NOSAVE."""
+        return self._save_at_end is False
+
+    @property
+    def must_save(self) -> bool:
+        """Whether the process may end only after a last snapshot."""
+        wanted = bool(self._rules) if self._save_at_end is None else self._save_at_end
+        return wanted and not self._ends_anyway
+
     def save_at_end(self) -> None:
         """Requests a last snapshot even without save rules. The process exits even if that fails."""
         self._save_at_end = self._ends_anyway = True

@@ -13,17 +13,15 @@ from weakref import WeakSet
 
 from node.engine.data.accounts import waiting_bytes
 from node.engine.data.rdb import CLUSTER_DATABASES, SLOTS_ARRIVING, VERSION_ANY, SnapshotError, SnapshotWriter
-from node.engine.data.snapshot import SnapshotBusy
 from node.engine.requests.engine import Engine
 from node.engine.requests.reply import CommandError
 from node.engine.scripts.functions import flush_libraries, library_codes, load_library
-from node.engine.scripts.scripts import scripts_in
 from node.lifecycle.throttle import Throttle
 from node.search_hooks import CATALOG_FIELD, GRAPH_FIELD, catalog_fields, graph_fields
 from node.version import GRAPEVINE_VERSION, REDIS_VERSION
 
 SLICE_BYTES: Final = 8 << 10  # the bytes encoded between two reads of the clock
-CATCH_UP_US: Final = 20_000  # the length of the first step after a paused command has blocked the steps
+CATCH_UP_US: Final = 20_000  # the longest first step after a long request has held the steps up
 DISK_REST_MS: Final = 1  # while values are being read from the tiering file
 STEP_BYTES_MAX: Final = 1 << 20  # the kernel takes no more than this in one send
 
@@ -122,7 +120,7 @@ class Paced:
         self._pace = Throttle(step_us, step_share, clock_ms(), self._commands(), hurries_when_light)
         # A step uses at most half the limit. The rest is for entries that clients' writes encode early.
         self._most_bytes = max(SLICE_BYTES, min(STEP_BYTES_MAX, limit_bytes // 2))
-        self._was_halted = self._waits_for_disk = False
+        self._halted_ms, self._waits_for_disk = engine.halted_ms, False
         _open.add(self)
 
     @property
@@ -164,12 +162,11 @@ class Paced:
             SnapshotError: the buffer limit was exceeded, or an entry cannot be encoded. Close the snapshot
                 then.
         """
-        if scripts_in(self.engine).halted:  # a value may be half changed
-            self._was_halted = True
-            return True
         began_us = self._work_us()
-        limit_us = CATCH_UP_US if self._was_halted else self._pace.limit_us
-        self._was_halted = False
+        # Back-to-back long requests would otherwise leave a snapshot one short step for each of them.
+        waited_us, self._halted_ms = 1000 * (self.engine.halted_ms - self._halted_ms), self.engine.halted_ms
+        catch_up_us = min(waited_us, CATCH_UP_US)
+        limit_us = max(catch_up_us, self._pace.limit_us)
         more = True
         for want_bytes in range(SLICE_BYTES, self._most_bytes + 1, SLICE_BYTES):
             more = self._encode(want_bytes)
@@ -177,7 +174,7 @@ class Paced:
             if not more or self._waits_for_disk or self._work_us() - began_us >= limit_us:
                 break
         receive(self._writer.take())
-        if limit_us != CATCH_UP_US:
+        if limit_us != catch_up_us:
             self._pace.spent(self._work_us() - began_us)
         if not more:
             _open.discard(self)
@@ -236,7 +233,6 @@ class PacedSnapshot(Paced):
             **facts,
             **catalog_fields(engine),
         }
-        check_quiet(engine)
         writer = SnapshotWriter(
             engine.keyspace,
             every_fact,
@@ -272,11 +268,3 @@ class PacedSnapshot(Paced):
             elif piece:
                 self._writer.add_fact(GRAPH_FIELD, piece)
         return True
-
-
-def check_quiet(engine: Engine) -> None:
-    """Raises SnapshotBusy while a script or command is paused with its changes half done."""
-    if scripts_in(engine).halted:
-        raise SnapshotBusy(
-            "a script or a command is paused in the middle of its changes, try again in a moment"
-        )

@@ -27,11 +27,10 @@ from node import shard_state
 from node.cluster.background_jobs import pause
 from node.config.config import Config
 from node.engine.commands.slot_writer import SlotWriter
-from node.engine.memory.checkpoints import finish_halted
 from node.engine.requests.engine import Engine
 from node.engine.requests.session import Session
 from node.engine.sockets.pump import boottime_ms
-from node.persistence.paced_snapshot import Paced, check_quiet
+from node.persistence.paced_snapshot import Paced
 from node.replication.actions import Myself, Position, Report, Target
 from node.replication.events import ReplicationListener
 from node.replication.feeder import Feeder, Sessions
@@ -261,7 +260,6 @@ class ReplicationManager:
             SnapshotBusy: no snapshot can start now.
         """
         keyspace, settings = self._engine.keyspace, self.settings
-        check_quiet(self._engine)
         return Paced(
             self._engine,
             SlotWriter(keyspace, slots, limit_bytes=settings.window_bytes),
@@ -361,7 +359,6 @@ class ReplicationManager:
         target = Target(host, port, epoch, member_id, shard_id, promote)
         if target == self._target and self._link.state is not LinkState.IDLE:
             return
-        finish_halted(writes_only=True)  # their effects belong to the stream that ends here
         self.end_restore(whole=False)
         effects = self._engine.effects
         if self._lacks_data_of(shard_id):
@@ -603,7 +600,6 @@ class ReplicationManager:
             self._pause_writes()
 
     def _pause_writes(self) -> None:
-        finish_halted(writes_only=True)
         self._engine.pause(FOREVER_MS, False, "shutdown")
 
     def stay(self) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Final, TypeAlias, TypeVar, cast
 
 import msgspec
@@ -14,10 +15,9 @@ from client.connection import ConnectionLost, NoAnswer
 from client.resp import ErrorReply
 from gossip.slots import SLOT_COUNT
 from node.cluster.endpoints import member_address
-from node.engine.memory.checkpoints import Job
 from node.engine.requests.reply import CommandError, Reply
-from node.engine.scripts.scripts import scripts_in
 from node.follow.slot_set import from_ranges
+from node.halting import run_job
 from node.search.gathering import Gathering, ShardAnswer, ShardRequest, unpack
 from node.search.node_indexes import Steps, timed_out
 
@@ -215,15 +215,15 @@ class FanOut:
         with contextlib.closing(steps):
             while True:
                 async with self._turn:
-                    while scripts_in(self._role.engine).halted:  # noqa: ASYNC110  (its writes are half done)
-                        await trio.sleep(PAUSE_S)
-                    step = Job(steps.__next__)
-                    with trio.CancelScope(shield=True):  # a generator that runs cannot be closed
-                        while not step.done:  # noqa: ASYNC110  (the pump's task continues it)
-                            await trio.sleep(PAUSE_S)
-                    try:
-                        step.result()
-                    except StopIteration as end:
-                        return cast("T", end.value)
-                    finally:
-                        del step  # its exception refers to this frame: a cycle that would keep the result
+                    is_done, result = await run_job(partial(_take_step, steps))
+                    if is_done:
+                        return cast("T", result)
+
+
+def _take_step(steps: Steps[T]) -> tuple[bool, T | None]:
+    """Returns whether that was the last step, and then the result."""
+    try:
+        next(steps)
+    except StopIteration as end:
+        return True, end.value
+    return False, None

@@ -15,7 +15,6 @@ from node.context import node_with
 from node.engine.requests.followed_stream import applying_session
 from node.engine.requests.queries import QUERIES
 from node.engine.requests.reply import CommandError
-from node.engine.scripts.scripts import scripts_in
 from node.search.catalog import Catalog, Definition, IndexKey, encode, renamed
 from node.search.local_index import LocalIndex
 from node.search.query import Query
@@ -89,7 +88,7 @@ class NodeIndexes:
     def writable(self) -> bool:
         """Whether work outside of a command may add to the replication stream now."""
         engine = self._engine
-        if engine.paused or engine.loading or engine.context.is_replica or scripts_in(engine).halted:
+        if engine.paused or engine.loading or engine.context.is_replica:
             return False
         cluster = node_with(engine).cluster
         return cluster is None or bool(cluster.election.leads and cluster.shard_role.has_lease)

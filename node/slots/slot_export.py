@@ -35,7 +35,6 @@ from node.engine.data.rdb import SnapshotError
 from node.engine.data.snapshot import SnapshotBusy
 from node.engine.requests.reply import CommandError
 from node.engine.requests.slot_changes import SlotChanges
-from node.engine.scripts.scripts import scripts_in
 from node.shard_state import sent_with_slots
 from node.slots.move_rules import may_export, too_old
 from node.slots.slot_register import gift, handover
@@ -348,7 +347,7 @@ class SlotExport:
 
     async def _decide(self) -> None:
         node, shard = self._node, self._shard
-        while self._is_halted() or not (self.has_turn or self._turn()):
+        while not (self.has_turn or self._turn()):
             await node.background_jobs.pause(POLL_INTERVAL_MS)
             self._check()
             self._collect()
@@ -385,10 +384,6 @@ class SlotExport:
     async def _hold(self, began_ms: int) -> None:
         """Holds writes to the slots, and sends the last changes to the target. Then holds reads too."""
         node = self._node
-        if self._is_halted():
-            await node.background_jobs.within(DRAIN_MS, self._until_quiet())
-        if self._is_halted():
-            raise MigrationAborted("a long command or script is running; try again")
         self._check()
         self._deciding = True
         self._enter("failover-paused")
@@ -398,14 +393,6 @@ class SlotExport:
         if not self._may_give():
             raise MigrationAborted("this node does not lead the slots' shard any more")
         node.engine.hold_slots(list(self.ranges), True, began_ms + HOLD_MS)
-
-    def _is_halted(self) -> bool:
-        return scripts_in(self._node.engine).halted
-
-    async def _until_quiet(self) -> None:
-        """A command, transaction or script that has begun must end before its slot is held."""
-        while self._is_halted():
-            await self._node.background_jobs.pause(POLL_INTERVAL_MS)
 
     async def _drain(self) -> None:
         self._collect()

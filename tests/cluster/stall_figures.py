@@ -1,11 +1,11 @@
-"""Walks the command table with long requests, and measures how long a client of another key waits.
+"""Walks the command table with long requests, and measures how long the lease's renewal must wait.
 
     grapevine bench stalls [--count 1000000] [--only TEXT]
 
-A wait is the node's processor time between a probe and its reply, so other load does not inflate it. The
-shard's replica is probed too, and a single server on its memcached port. The walk fails after a failover, a
-full sync, an error for a probe or a wait over 250 ms.
-Behind a script or a transaction any wait is allowed.
+A node renews its lease in the halts of a long request, and answers PING in the same halts. So a wait is the
+node's processor time between a PING and its reply, which other load does not inflate. The shard's replica is
+probed too, and a single server on its memcached port. The walk fails after a failover, a full sync, an error
+for a probe or a wait of over half the default lease.
 """
 
 import argparse
@@ -27,7 +27,7 @@ from tests.cluster.long_requests import REQUESTS, VALUES, encode, lines
 from tests.support.oracle import NodeServer
 from tests.support.protocol import request
 
-WAIT_MS_MAX = 250
+WAIT_MS_MAX = 500
 DEADLINE_S = 300
 END = request([b"echo", b"the end"]), b"$7\r\nthe end\r\n"
 MEMCACHED_END = b"mn\r\n", b"MN\r\n"
@@ -64,13 +64,12 @@ def exchange(port: int, data: bytes, end: tuple[bytes, bytes] = END) -> bytes:
 
 
 class Probe:
-    """A client that reads another key again and again."""
+    """A client that sends PING again and again."""
 
     def __init__(self, port: int) -> None:
         self.client = redis.Redis("127.0.0.1", port, socket_timeout=DEADLINE_S)
         self.pid = int(self.client.info("server")["process_id"])
-        if self.client.info("cluster")["cluster_enabled"]:
-            self.client.execute_command("READONLY")
+        self.client.config_set("busy-reply-threshold", 1)  # until then, nobody is answered beside a script
         self.longest_ms = 0.0
         self.errors: list[str] = []
 
@@ -78,7 +77,7 @@ class Probe:
         while not done.wait(0.002):
             before_ms = processor_ms(self.pid)
             try:
-                self.client.get("other")
+                self.client.ping()
             except redis.ResponseError as error:
                 if not str(error).startswith("BUSY"):
                     self.errors.append(str(error))
@@ -147,10 +146,6 @@ def walk_memcached(count: int) -> Iterator[Outcome]:
             yield measure(f"memcached: {verb.decode()} of many keys", line, port, [probe], MEMCACHED_END)
 
 
-def is_excused(line: str) -> bool:
-    return line.rpartition(" > ")[2].startswith(("multi", "eval"))
-
-
 def main(words: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(
         prog="grapevine bench stalls", description=__doc__, formatter_class=argparse.RawTextHelpFormatter
@@ -187,7 +182,7 @@ def main(words: Sequence[str] | None = None) -> int:
         steady = history() == before and cluster.primaries()[0].port == port
     if re.search(options.only, "memcached"):
         show(walk_memcached(options.count))
-    longest = max((each for each in outcomes if not is_excused(each.line)), key=lambda each: each.wait_ms)
+    longest = max(outcomes, key=lambda each: each.wait_ms)
     print(f"longest wait: {longest.wait_ms:.0f} ms, behind: {longest.line}")
     print(
         "no failover or full sync" if steady else "FAILOVER OR FULL SYNC",

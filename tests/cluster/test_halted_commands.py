@@ -218,26 +218,30 @@ def test_a_slot_moves_with_whole_writes(cluster):
     assert_replica_equal(cluster)
 
 
-def test_a_planned_failover_gives_way_to_a_halted_write(cluster):
+def test_a_planned_failover_waits_for_a_halted_write(cluster):
     port, replica_port = shard_ports(cluster)
     primary, replica = node(cluster, port), node(cluster, replica_port)
     primary.delete("{w}a")
     primary.sadd("{w}long", LONG)
     endless = [b"sscan", b"{w}long", b"0", b"match", PATTERN]
-    commands = [b"multi"], endless, [b"incr", b"{w}a"], [b"exec"]
-    log = cluster.directory / f"node-{port}" / "node.log"
+    commands = [b"multi"], [b"incr", b"{w}a"], endless, [b"incr", b"{w}a"], [b"exec"]
     with sent(port, b"".join(map(request, commands))):
         slow_id = running(primary, "sscan")
         replica.execute_command("CLUSTER", "FAILOVER")
-        wait_until(
-            lambda: "stays with this primary" in log.read_text(),
-            "the refusal",
-            within_s=60,
-            describe=cluster.logs,
-        )
-        assert primary.role()[0] == b"master"
+        for _ in range(100):
+            assert primary.role()[0] == b"master"
         primary.client_kill_filter(_id=slow_id)
-    assert primary.get("{w}a") == b"1"
+    wait_until(lambda: replica.role()[0] == b"master", "the failover", within_s=60, describe=cluster.logs)
+    assert replica.get("{w}a") == b"2"
+    assert_replica_equal(cluster)
+
+
+def test_a_planned_failover_gets_through_between_long_writes(cluster):
+    port, replica_port = shard_ports(cluster)
+    replica = node(cluster, replica_port)
+    with long_writes(cluster, port):
+        replica.execute_command("CLUSTER", "FAILOVER")
+        wait_until(lambda: replica.role()[0] == b"master", "the failover", within_s=60, describe=cluster.logs)
     assert_replica_equal(cluster)
 
 

@@ -109,14 +109,13 @@ class Lua(Target):
     def renew(self) -> None:
         self._ours = Alone(hash_key=HASH_KEY)
         self._scripts = scripts_in(self._ours.engine)
-        self._scripts.others = self._kill
+        self._scripts.halt = self._kill
         self._scripts.slice_us = 20_000
         while not self._ours.pump.measure_ticks():
             time.sleep(0.002)
 
-    def _kill(self) -> int:
+    def _kill(self) -> None:
         self._scripts.kill(function=False)
-        return 0
 
     def generate(self, chance: random.Random) -> bytes:
         lines = [_statement(chance) for _ in range(chance.randrange(1, 8))]

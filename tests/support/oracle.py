@@ -22,7 +22,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from types import TracebackType
 from typing import Self
@@ -40,6 +40,7 @@ from node.engine.sockets.pump import Pump, boottime_ms
 from node.engine.tiering.disk import Disk
 from node.engine.tiering.tier import Tier
 from node.engine_factory import assemble_engine, observe
+from tests.support.halts import Intruders
 from tests.support.held_clock import HeldClock
 from tests.support.old_peer import request_for_old_peer
 from tests.support.peers import NEWEST, OLDEST, PROGRAMS
@@ -93,13 +94,15 @@ class Server:
         self.port = free_port()
         directory = Path(self._directory.name)
         log = directory / "stderr"
-        with log.open("wb") as stream:
+        with ExitStack() as unless_started, log.open("wb") as stream:
+            unless_started.callback(self._directory.cleanup)
             self._process = subprocess.Popen(
                 [*self.command(directory), *self._options],
                 stdout=subprocess.DEVNULL,
                 stderr=stream,
                 env={**os.environ, **(self._clock.environment() if self._clock is not None else {})},
             )
+            unless_started.pop_all()
 
         def answers() -> bool:
             assert self._process.poll() is None, f"{self.name} ended at once: {log.read_text()}"
@@ -160,7 +163,8 @@ class NodeServer(Server):
 
     def command(self, directory: Path) -> list[str]:
         command = [sys.executable, "-m", "node", "--port", str(self.port), "--dir", str(directory)]
-        return [*command, *(f"--set={each}" for each in ("enable-debug-command=yes", *COLD * IS_COLD))]
+        settings = ("enable-debug-command=yes", *COLD * IS_COLD, *["debug-halts=1"] * IS_HALTING)
+        return [*command, *(f"--set={each}" for each in settings)]
 
 
 class Wire:
@@ -312,6 +316,8 @@ class Wire:
 _MOVING = [f"debug-compaction={blocks}"] if (blocks := os.environ.get("GRAPEVINE_DEBUG_COMPACTION")) else []
 # With this one, they move every value to disk before each command, and so do node processes.
 IS_COLD = bool(os.environ.get("GRAPEVINE_DEBUG_TIERING"))
+# With this one, they halt at every checkpoint, and encrypt the values on disk.
+IS_HALTING = bool(os.environ.get("GRAPEVINE_DEBUG_HALTS"))
 COLD = ("tiering-dir=tier", "tiering-max-bytes=4gb", "debug-tiering=yes")
 
 
@@ -321,6 +327,7 @@ def attach_tier(engine: Engine) -> int:
         fd = os.dup(file.fileno())
     tier = Tier(engine, Disk(fd, align_bytes=512), 4 << 30)
     tier.set_moves_all(True)
+    tier.log.set_encrypted(IS_HALTING)
     tier.work_some()  # sizes the cache of dead records
     return fd
 
@@ -360,6 +367,7 @@ class Ours:
         self.stopped: bool | None = None  # or the `now` of the stop
         self.users = users_of(self)
         self.session = self.connect()
+        self.intruders: Intruders | None = None
 
     def rows(self) -> list[CommandSpec]:
         """The command table."""
@@ -401,7 +409,9 @@ class Ours:
 
     def feed(self, data: bytes) -> bytes:
         self._update_time()
-        out = self.session.feed(data)
+        if IS_HALTING and self.intruders is None:
+            self.intruders = Intruders(self)
+        out = self.session.feed(data) if self.intruders is None else self.intruders.feed(self.session, data)
         self._raise_errors()
         return out
 

@@ -1,9 +1,11 @@
 """The commands on keys of any type: deleting, expiring, renaming, scanning and inspecting them."""
 
+from functools import partial
+
 from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint8_t, uint32_t, uint64_t
 
 from node.engine.commands.field_expiry cimport begin_effects, end_effects
-from node.engine.memory.checkpoints cimport CHECK_WORK, ITEM_WORK, LOOKUP_WORK, checkpoint
+from node.engine.memory.checkpoints cimport CHECK_WORK, ITEM_WORK, LOOKUP_WORK, checkpoint, progress
 from node.engine.memory.entry cimport (
     ENCODING_INT,
     ENCODING_ITEM,
@@ -37,6 +39,9 @@ from node.engine.commands.scan cimport SCANS_KEYS, Scan, scan_cursor, scan_done,
 from node.engine.requests.session cimport Session
 from node.engine.memory.span cimport Span, span_bytes, span_equal, span_is, span_of, span_to_int64
 from node.engine.memory.table cimport GATHER_MAX, __builtin_prefetch
+
+from node.engine.memory.checkpoints import in_steps
+from node.engine.requests.reply import BLOCKED, Failure
 
 from node.engine.data.keyspace import TYPE_NAMES, TYPE_NUMBERS
 
@@ -544,11 +549,10 @@ cdef int64_t _own_names(Session s, list names) except -1:
                     names.append(span_bytes(entry_key(found[index])))
         if cursor == 0:
             return count
-        if names is not None:  # FLUSHDB locks all keys, so it may yield. DBSIZE does not, and might count a key twice
-            checkpoint(LOOKUP_WORK)
+        checkpoint(LOOKUP_WORK)
 
 
-# Adds the names that match. `pattern` and `type` may be NULL. Other clients may change any key at a checkpoint, so the
+# Adds the names that match. `pattern` and `type` may be NULL. A step of KEYS ends at a checkpoint, so the
 # entries are read before the first one.
 cdef int _collect(Session s, Entry **found, uint32_t count, const Span *pattern, const int *type, list names) except -1:
     cdef int64_t work = ITEM_WORK, steps = CHECK_WORK
@@ -590,13 +594,37 @@ cdef list _without_repeats(list names):
 
 cdef enum:
     KEYS_TOGETHER = 32  # KEYS prefetches this many entries before it reads the first
+    ATOMIC_WORK = 64 * CHECK_WORK  # a KEYS of up to 100,000 keys is one step, so it sees one state
 
 
 cdef int _keys(Session s) except -1:
+    reply = s.reply_in_steps(_keys_in_steps(s, span_bytes(s.argv[1])))
+    s.blocked = reply is BLOCKED
+    return 0 if s.blocked else s.reply_value(reply)
+
+
+def _keys_in_steps(Session s, bytes pattern):
+    cdef int64_t work = 0
+    steps = in_steps(partial(_matching_names, s, pattern))
+    try:
+        while not s.engine.loading:
+            next(steps)
+            checkpoint(CHECK_WORK + 1)  # within EXEC and scripts, one step follows the other at once
+            work += max(progress.work_left, 1)
+            if work > ATOMIC_WORK:
+                yield
+    except StopIteration as end:
+        return end.value
+    finally:
+        steps.close()
+    return Failure(b"LOADING Redis is loading the dataset in memory")
+
+
+def _matching_names(Session s, bytes text):
     cdef Entry *found[GATHER_MAX + KEYS_TOGETHER]
     cdef uint32_t count, index, _bucket
     cdef uint64_t cursor = 0, changes = s.keyspace.changes
-    cdef Span pattern = s.argv[1]
+    cdef Span pattern = span_of(<const char *> text, len(text))
     cdef bint all_names = pattern.len_bytes == 1 and pattern.at[0] == 42
     names = []
     while True:
@@ -610,14 +638,8 @@ cdef int _keys(Session s) except -1:
         _collect(s, found, count, NULL if all_names else &pattern, NULL, names)
         if cursor == 0:
             break
-    if s.keyspace.changes != changes:  # a table may have shrunk while KEYS was halted, so a key may appear twice
-        names = _without_repeats(names)
-    return _reply_names(s, names)
-
-
-cdef int _reply_names(Session s, list names) except -1:
-    s.reply_array(len(names))
-    return _write_names(s, names)
+    # A table may have shrunk between two steps, so a key may appear twice.
+    return names if s.keyspace.changes == changes else _without_repeats(names)
 
 
 cdef int _write_names(Session s, list names) except -1:

@@ -59,7 +59,7 @@ cdef int _digest_fields(Session s, int first, uint64_t *digest) except -1:
             buf_append_span(&pair, s.argv[index])
             buf_append(&pair, &name_bytes, 8)
             buf_append_span(&pair, s.argv[index + 1])
-            xxh3_128(span_of(pair.data, pair.used_bytes), &low, &high)
+            xxh3_128(span_of(pair.data, pair.used_bytes), &low, &high, True)
             sum_low += low
             sum_high += high
             xor_low ^= low

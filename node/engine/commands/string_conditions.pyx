@@ -17,7 +17,7 @@ cdef enum:
 
 # `out` has room for DIGEST_CHARS and a NUL.
 cdef void _write_digest(Span value, const char *digits, char *out) noexcept nogil:
-    cdef uint64_t digest = xxh3_64(value)
+    cdef uint64_t digest = xxh3_64(value, True)
     cdef int at
     for at in range(DIGEST_CHARS):
         out[at] = digits[digest >> (60 - 4 * at) & 15]

@@ -8,7 +8,6 @@ Blocks move only between commands. Anything that outlives a command must pin wha
     replies, arguments, JSON in steps     pin a Value
     snapshots                             pin the head of a structure, and the chunks, nodes and groups that they still need
     searches in steps                     hold ids; `Documents.version` and the index's list of searches cover the rest
-    halted scripts and commands           stop compaction (`progress.halted`)
     deleted and half-built values         belong to no key, so no pass finds them
 
 Compaction gets a share of the time, which grows with the waste. While clients are busy, the pump calls `after_turn` after sending
@@ -21,7 +20,6 @@ from libc.string cimport memset
 
 from node.engine.data.keyspace cimport GROUP_SLOTS, SLOT_COUNT, Database, Keyspace
 from node.engine.memory.alloc cimport ARENA_BYTES, DIRTY_ARENAS_KEPT, heap_dirty_bytes, heap_trim
-from node.engine.memory.checkpoints cimport progress
 from node.engine.memory.entry cimport (
     ENCODING_LARGE, ENCODING_OBJECT, TYPE_HASH, Entry, entry_bytes, entry_encoding, entry_object, entry_set_object, entry_type,
     entry_value,
@@ -259,9 +257,6 @@ cdef class Compactor(BaseCompactor):
     cdef inline uint64_t _kept_arenas(self) noexcept:
         return 0 if self.purging else DIRTY_ARENAS_KEPT + self.heap.used_bytes // 128 // ARENA_BYTES
 
-    cdef inline bint _may_work(self) noexcept:
-        return progress.halted == 0
-
     # --- working -----------------------------------------------------------------------------------------
 
     cdef void _begin_pass(self) noexcept:
@@ -344,7 +339,7 @@ cdef class Compactor(BaseCompactor):
 
     cdef int after_turn(self, uint64_t turn_ticks) except -1:
         cdef int percent = self._effort_percent()
-        if self.tick_source == NULL or not self._may_work():
+        if self.tick_source == NULL:
             return 0
         self.between_commands()
         if percent == 100:  # a purge: clients keep half of the time, or what active-defrag-cycle-max leaves them
@@ -355,7 +350,7 @@ cdef class Compactor(BaseCompactor):
     def work_some(self):
         """Works for about 0.1 ms if there is work, and if its share of the time allows. True: call again."""
         self._set_due()
-        return self.is_due() and self._may_work() and self._work(STEP_US)
+        return self.is_due() and self._work(STEP_US)
 
     def purge(self):
         """Requests a whole pass at full effort, regardless of the parameters."""
@@ -368,14 +363,13 @@ cdef class Compactor(BaseCompactor):
         """Starts a purge unless one is under way, and does about 0.1 ms of it. True: it is not complete."""
         if not self.purging and not self.purge_wanted:
             self.purge()
-        if self._may_work():
-            self._work(STEP_US)
+        self._work(STEP_US)
         return self.purging or self.purge_wanted
 
     # --- the debug mode ----------------------------------------------------------------------------------
 
     cdef int between_commands(self) except -1:
-        if self._debug_blocks > 0 and self._may_work():
+        if self._debug_blocks > 0:
             self.move_everything(self._debug_blocks)
         return 0
 

@@ -20,8 +20,8 @@ from libc.string cimport memcpy, memset
 
 from cpython.bytes cimport PyBytes_AS_STRING
 
+from node.engine.memory.checkpoints cimport require_open
 from node.engine.memory.alloc cimport SMALL_BYTES_MAX, heap_block_bytes, heap_delete, heap_give, heap_new, heap_resize, heap_take
-from node.engine.memory.checkpoints cimport is_held
 from node.engine.structures.database cimport GROUP_SLOTS, database_count_expiries, database_forget_fields, database_new
 from node.engine.memory.entry cimport (
     ENCODING_INT,
@@ -200,7 +200,7 @@ cdef inline Entry *_live_entry(Entries entries, int database, Key *key) except? 
         return NULL
     entry = word_entry(word[0])
     if (word_has_expiry(word[0]) and entries.is_expired(entry)) or (entry.flags & ENTRY_TAGGED and entries.is_over(opened, entry)):
-        if not entries.replica_mode and not entries.keeps_expired and not is_held(key.hash):
+        if not entries.replica_mode and not entries.keeps_expired:
             entries.announce_expired(opened, entry)
             entries.drop(opened, key, word)
             entries.expired += 1
@@ -261,6 +261,7 @@ cdef class Entries:
             heap_delete(self.store.heap)
 
     cpdef int set_clock_ms(self, int64_t now_ms) except -1:
+        require_open()
         self.now_ms = now_ms
         heat_set_clock(&self.heat, now_ms)
         return 0

@@ -14,6 +14,7 @@ Source: https://redis.io/docs/latest/develop/reference/eviction/ and https://s3f
 
 from libc.stdint cimport INT64_MAX, int64_t, uint32_t, uint64_t
 
+from node.engine.memory.checkpoints cimport require_open
 from node.engine.data.evictable cimport exceeds
 from node.engine.memory.alloc cimport Heap
 from node.engine.memory.entry cimport Entry, entry_expiry_ms, entry_key, entry_recency, entry_set_recency
@@ -79,6 +80,7 @@ cdef class Evictor:
         Raises:
             ValueError: no policy has that name.
         """
+        require_open()
         if name not in POLICIES:
             raise ValueError(f"maxmemory-policy {name}: choose one of {', '.join(POLICIES)}")
         _, self.volatile_only, self.heat_kind = POLICIES[name]
@@ -118,6 +120,7 @@ cdef class Evictor:
 
     def set_limit(self, int64_t limit_bytes):
         """Sets maxmemory, the limit for keys and values in bytes; 0: no limit."""
+        require_open()
         if limit_bytes < 0:
             raise ValueError(f"maxmemory is {limit_bytes}, it must not be negative")
         self.maxmemory_bytes = limit_bytes
@@ -131,6 +134,7 @@ cdef class Evictor:
             ceiling_bytes: a limit for keys and values, like maxmemory; 0: there is no budget.
             room_bytes: by how much the heap may grow from now on, even for a moment.
         """
+        require_open()
         self.ceiling_bytes = ceiling_bytes
         self.held_bytes_max = max(<int64_t> self.keyspace.held_bytes() + room_bytes, <int64_t> 1) if ceiling_bytes else 0
         self._choose_limit()
@@ -192,6 +196,7 @@ cdef class Evictor:
         cdef Keyspace keyspace = self.keyspace
         cdef uint64_t used_bytes = keyspace.used_bytes()
         cdef int _count
+        require_open()
         if self.limit_bytes == 0 or keyspace.replica_mode:
             return False
         if keyspace.tier is not None and keyspace.tier.is_overfull() and self.evicts and not keyspace.keeps_expired:

@@ -13,7 +13,7 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 
 from node.engine.data.tag_metadata cimport renew_as_swept
 from node.engine.memory.alloc cimport DIRTY_ARENAS_KEPT, heap_trim
-from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly, finish_halted, is_held
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly, require_open
 from node.engine.structures.database cimport (
     SWEEP_SOON,
     database_count_expiries,
@@ -42,7 +42,6 @@ from node.engine.structures.reclaim cimport reclaim_database, reclaim_some
 from node.engine.structures.tags cimport TagMetadata, tag_meta_find, tag_meta_put, tag_meta_remove
 from node.engine.structures.stream cimport Stream
 from node.engine.memory.span cimport span_bytes, span_of
-from node.engine.memory.checkpoints import finish_halted_in
 from node.engine.memory.table cimport (
     GATHER_MAX,
     Table,
@@ -89,7 +88,7 @@ cdef class Keyspace(Collections):
 
     cpdef int clear(self, int database) except -1:
         cdef int number
-        finish_halted()
+        require_open()
         if database == -1:
             for number in range(self.database_count):
                 self._retire(number)
@@ -103,6 +102,7 @@ cdef class Keyspace(Collections):
 
     cpdef int swap(self, int left, int right) except -1:
         cdef Database *moved
+        require_open()
         self.check_database(left)
         self.check_database(right)
         if self.indexer is not None and left != right:
@@ -132,7 +132,7 @@ cdef class Keyspace(Collections):
 
     cpdef int set_aside(self) except -1:
         cdef int number
-        finish_halted()
+        require_open()
         if self._is_aside():
             raise RuntimeError("databases are set aside already")
         for number in range(self.database_count):
@@ -144,6 +144,7 @@ cdef class Keyspace(Collections):
 
     cpdef int take_back(self) except -1:
         cdef int number
+        require_open()
         self.clear(-1)
         for number in range(self.database_count):
             self._move(self.database_count + number, number)
@@ -153,6 +154,7 @@ cdef class Keyspace(Collections):
 
     cpdef int drop_aside(self) except -1:
         cdef int number
+        require_open()
         for number in range(self.database_count):
             self._retire(self.database_count + number)
         self.aside_small_count = 0
@@ -173,6 +175,7 @@ cdef class Keyspace(Collections):
         """Frees what was cleared and returns free pages to the system; True while there is more."""
         cdef int64_t budget = max(budget_entries, <int64_t> 1)
         cdef bint more = reclaim_some(&self.reclaim, budget)
+        require_open()
         return heap_trim(self.store.heap, DIRTY_ARENAS_KEPT, <uint64_t> (budget // TRIM_ENTRIES + 1)) or more
 
     # --- walking -------------------------------------------------------------------------------------
@@ -240,6 +243,7 @@ cdef class Keyspace(Collections):
 
     cpdef bint snapshot_ready(self) except -1:
         """Whether a snapshot can begin now. If not, call sweep_some to reset the epochs."""
+        require_open()
         if self.epoch == EPOCH_MAX and len(self.observers) == 0:
             self.begin_sweep()
         return self.epoch < EPOCH_MAX and self.sweeping == 0
@@ -262,6 +266,7 @@ cdef class Keyspace(Collections):
         """Resets snapshot epochs once they run out; True while there is more to do."""
         cdef Entry *found[GATHER_MAX]
         cdef uint32_t count, index
+        require_open()
         while self.sweeping:
             if budget_entries <= 0:
                 return True
@@ -283,6 +288,7 @@ cdef class Keyspace(Collections):
         cdef Key key = self._key(name)
         cdef uint8_t scratch[24]
         cdef Entry *entry
+        require_open()
         self.check_database(database)
         entry = self.read(database, &key)
         if entry == NULL:
@@ -293,18 +299,19 @@ cdef class Keyspace(Collections):
 
     def set(self, int database, bytes name, bytes value, int64_t expire_ms=EXPIRY_NONE):
         cdef Key key = self._key(name)
+        require_open()
         self.check_database(database)
         self.put_string(database, &key, span_of(PyBytes_AS_STRING(value), PyBytes_GET_SIZE(value)), expire_ms)
 
     def delete(self, int database, bytes name):
         cdef Key key = self._key(name)
+        require_open()
         self.check_database(database)
-        if is_held(key.hash):
-            finish_halted()
         return self.remove(database, &key)
 
     def exists(self, int database, bytes name):
         cdef Key key = self._key(name)
+        require_open()
         self.check_database(database)
         return self.find_key(database, &key) != NULL
 
@@ -312,6 +319,7 @@ cdef class Keyspace(Collections):
         """The memory that a key and its value use, including its slot in the table and a record on disk; -1: no such key."""
         cdef Key key = self._key(name)
         cdef Entry *entry
+        require_open()
         self.check_database(database)
         entry = self.find_key(database, &key)
         if entry == NULL:
@@ -321,6 +329,7 @@ cdef class Keyspace(Collections):
     def type(self, int database, bytes name):
         cdef Key key = self._key(name)
         cdef Entry *entry
+        require_open()
         self.check_database(database)
         entry = self.find_key(database, &key)
         return b"none" if entry == NULL else TYPE_NAMES[entry_type(entry)]
@@ -328,6 +337,7 @@ cdef class Keyspace(Collections):
     def expiry_ms(self, int database, bytes name):
         cdef Key key = self._key(name)
         cdef Entry *entry
+        require_open()
         self.check_database(database)
         entry = self.find_key(database, &key)
         if entry == NULL:
@@ -337,6 +347,7 @@ cdef class Keyspace(Collections):
     def expire_at(self, int database, bytes name, int64_t when_ms):
         cdef Key key = self._key(name)
         cdef Entry *entry
+        require_open()
         self.check_database(database)
         entry = self.find_key(database, &key)
         if entry == NULL:
@@ -346,6 +357,7 @@ cdef class Keyspace(Collections):
 
     def resize(self, int database, bytes name, Py_ssize_t len_bytes):
         cdef Key key = self._key(name)
+        require_open()
         self.check_database(database)
         if len_bytes < 0:
             raise ValueError(f"a length of {len_bytes} bytes")
@@ -355,6 +367,7 @@ cdef class Keyspace(Collections):
         cdef Key key = self._key(name)
         cdef Key new_key = self._key(new_name)
         cdef Entry *entry
+        require_open()
         self.check_database(database)
         entry = self.find(database, &key)
         if entry == NULL:
@@ -365,6 +378,7 @@ cdef class Keyspace(Collections):
 
     def move(self, int database, bytes name, int to_database):
         cdef Key key = self._key(name)
+        require_open()
         self.check_database(database)
         self.check_database(to_database)
         if self.find(database, &key) == NULL:
@@ -376,6 +390,7 @@ cdef class Keyspace(Collections):
     def scan(self, int database, uint64_t cursor, int64_t count=10):
         cdef Entry *found[GATHER_MAX]
         cdef uint32_t found_count, index
+        require_open()
         names = []
         self.check_database(database)
         while True:
@@ -391,6 +406,7 @@ cdef class Keyspace(Collections):
         cdef Entry *found[GATHER_MAX]
         cdef uint64_t cursor = <uint64_t> slot << 32
         cdef uint32_t count, index
+        require_open()
         names = []
         self.check_database(database)
         self.check_slot(slot)
@@ -409,6 +425,7 @@ cdef class Keyspace(Collections):
 
     def random_key(self, int database):
         cdef Entry *entry
+        require_open()
         self.check_database(database)
         entry = self.random_entry(database)
         return None if entry == NULL else span_bytes(entry_key(entry))
@@ -450,10 +467,10 @@ cdef class Keyspace(Collections):
         cdef Table *table
         cdef uint32_t count, group = slot // GROUP_SLOTS
         cdef int64_t due
+        require_open()
         self.check_database(source)
         self.check_database(target)
         self.check_slot(slot)
-        finish_halted_in(slot)
         here = self.databases[source]
         if source == target or here == NULL or here.table[slot].root.count == 0:
             return 0
@@ -529,6 +546,7 @@ cdef class Keyspace(Collections):
         }
 
     def trim(self):
+        require_open()
         heap_trim(self.store.heap, 0, UINT64_MAX)
 
     def reset_statistics(self):

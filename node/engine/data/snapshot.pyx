@@ -37,7 +37,7 @@ from libc.string cimport memcpy
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 
 from node.engine.memory.buf cimport buf_free
-from node.engine.memory.checkpoints cimport finish_halted
+from node.engine.memory.checkpoints cimport require_open
 from node.engine.structures.chunks cimport List, ListChunk, back_bytes, chunk_bytes, list_release, list_words
 from node.engine.structures.delivery cimport delivery_abandon, delivery_begin, delivery_end, delivery_take
 from node.engine.memory.directory cimport word_block, word_count
@@ -424,7 +424,7 @@ cdef class Snapshot(EntryObserver):
         numbers = range(keyspace.database_count) if databases is None else sorted(set(databases))
         for number in numbers:
             keyspace.check_database(number)
-        finish_halted(True)
+        require_open()
         if not keyspace.snapshot_ready():
             raise SnapshotBusy(
                 "the 255 snapshot epochs are used up; they are reset once the running snapshots have ended"
@@ -534,7 +534,7 @@ cdef class Snapshot(EntryObserver):
         cdef Entry *entry
         cdef _Large large
         cdef int cold
-        finish_halted()
+        require_open()
         self.waits_for_disk = False
         if self.failure is not None:
             failure, self.failure = self.failure, None

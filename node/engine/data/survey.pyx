@@ -5,6 +5,7 @@ The mean TTL and the share of expired keys come from a sample of the keys with a
 
 from libc.stdint cimport int64_t
 
+from node.engine.memory.checkpoints cimport progress
 from node.engine.structures.database cimport Database
 from node.engine.memory.entry cimport entry_expiry_ms
 from node.engine.data.key_sampler cimport KeySampler
@@ -67,7 +68,7 @@ cdef Survey _survey(Keyspace keyspace, int number) except *:
     cdef int64_t wanted, left_ms
     cdef int index, count
     keyspace.check_database(number)
-    if keyspace.databases[number] == NULL or keyspace.databases[number].expiry_count == 0:
+    if keyspace.databases[number] == NULL or keyspace.databases[number].expiry_count == 0 or progress.halted:
         return survey
     wanted = min(keyspace.databases[number].expiry_count, <int64_t> ENTRIES_MAX)
     sampler = KeySampler(keyspace, number, number + 1, True, HANDS)

@@ -79,9 +79,8 @@ cdef class LogWriter:
     cdef int bound_to  # the only processor that the writer may run on; -1: any
     cdef int64_t lends_from_us  # the monotonic time before which the pump does not lend its processor
 
-    # Queues the stream's new bytes for the writer. Does nothing unless `whole` is set, meaning that a turn has just ended.
-    # Call `safe` afterwards.
-    cdef int take(self, Effects effects, bint whole) except -1
+    # Queues the stream's new bytes for the writer. Call it between two requests, and `safe` afterwards.
+    cdef int take(self, Effects effects) except -1
     # Returns the offset up to which replies may be sent. The pump is woken when that offset changes.
     cdef uint64_t safe(self) noexcept
     # Returns the offset up to which the stream is synced to disk; -1 while the files are incomplete.

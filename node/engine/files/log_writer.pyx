@@ -27,6 +27,7 @@ from libc.stdint cimport int64_t, uint8_t, uint64_t
 from libc.stdlib cimport calloc, free, malloc
 from libc.string cimport memcpy
 
+from node.engine.memory.checkpoints cimport require_open
 from node.engine.files.marks cimport ID_BYTES, MARK_BYTES, Frame, frame_add, frame_begin, frame_mark
 from node.engine.files.records cimport (
     HEAD_BYTES,
@@ -626,10 +627,10 @@ cdef class LogWriter:
         if get_flag(&self.context.sleeps) and swap_flag(&self.context.sleeps, 0):
             sem_post(&self.context.wake)
 
-    cdef int take(self, Effects effects, bint whole) except -1:
+    cdef int take(self, Effects effects) except -1:
         cdef int64_t now_us
         cdef bint lends
-        if self.lost or not whole:
+        if self.lost:
             return 0
         if self.taken == effects.offset:
             return self._queue(effects)
@@ -691,6 +692,7 @@ cdef class LogWriter:
             ValueError: a part of the stream is not queued yet (see `caught_up`).
         """
         cdef Piece *piece
+        require_open()
         if not self.lost and self.taken != effects.offset:
             raise ValueError(f"the log has {self.taken} bytes of {effects.offset}")
         if len(history) != ID_BYTES:
@@ -715,6 +717,7 @@ cdef class LogWriter:
 
     def caught_up(self, Effects effects not None):
         """Queues as much of the stream as possible, and returns whether all of it is queued."""
+        require_open()
         self._queue(effects)
         return not self.lost and self.taken == effects.offset
 
@@ -730,6 +733,7 @@ cdef class LogWriter:
 
     def rename(self, Effects effects not None, bytes history not None):
         """Records that the stream continues under this replication id."""
+        require_open()
         self.caught_up(effects)
         if len(history) != ID_BYTES:
             raise ValueError(f"a history's id has {ID_BYTES} letters, not {len(history)}")
@@ -737,11 +741,13 @@ cdef class LogWriter:
 
     def note(self, Effects effects not None, bytes line not None):
         """Writes `line` as a comment, with a leading `#`."""
+        require_open()
         self.caught_up(effects)
         self._enqueue(NOTE, b"#%b\r\n" % line)
 
     def let_go(self, Effects effects not None):
         """Stops reading the stream, so that the ring keeps nothing for the log."""
+        require_open()
         self.lost = True
         effects.keep(READER_LOG, NOBODY_READS)
 

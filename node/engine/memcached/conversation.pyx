@@ -121,7 +121,7 @@ cdef class Memcached:
     def tick(self):
         """Runs a delayed flush_all if it is due, as the user who asked for it. Call it periodically."""
         cdef MemcachedSession session
-        if 0 < self.flush_due_ms <= self.engine.keyspace.now_ms and not self.engine.read_only and progress.halted == 0:
+        if 0 < self.flush_due_ms <= self.engine.keyspace.now_ms and not self.engine.read_only and not progress.halted:
             session = self(self.engine)
             self.counters.connections -= 1
             session.user = self.flush_user
@@ -471,6 +471,8 @@ cdef class MemcachedSession(Session):
             request = &batch[index]
             if self.engine.waiters.due:
                 self.engine.serve_waiters()
+                if self.slice_end_ticks == 0:  # a woken command has halted
+                    command_budget[0] = 0
             if self.closing or self.stalled:
                 return index
             if command_budget[0] <= 0 or self.out.used_bytes - self.out_sent + self.pinned_bytes > OUTPUT_PAUSE_BYTES:
@@ -483,7 +485,7 @@ cdef class MemcachedSession(Session):
             self.argv = self.parser.argv + request.argv_base
             self.argc = request.argc
             self.swallow_bytes = request.swallow_bytes
-            if self.run_request(request) == STALLED:
+            if (progress.halted and request.verb != VERB_VERSION and self.wait_for_halt()) or self.run_request(request) == STALLED:
                 consumed_bytes[0] = request.start_bytes
                 self.swallow_bytes = 0
                 self.stalled = True
@@ -527,7 +529,6 @@ cdef class MemcachedSession(Session):
             if self.keyspace.tier is not None and self.keyspace.tier.parks(self, <object> self.shared.commands[<int> VERB_GET]):
                 return STALLED
             outermost = begin_work(<void *> self, self.out.used_bytes)
-            progress.any_key = True
             try:
                 return self.run_each(request)
             finally:

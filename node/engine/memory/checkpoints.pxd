@@ -7,41 +7,31 @@ cdef enum:
     ITEM_WORK = 32  # to visit an element
     LOOKUP_WORK = 128  # to find, add or remove an element
 
-# The state of the running command. Only one command runs at a time, so there is one instance per process.
+# The state of the running request. Only one runs at a time, so there is one instance per process.
 cdef struct Progress:
     int64_t work_left  # work until the next check
-    void *session  # borrowed; NULL: no command runs
+    int64_t debug_work  # debug-halts: the work between two halts; 0: off
+    void *session  # borrowed; NULL: no request runs
     Py_ssize_t reply_mark  # where its reply begins
     uint64_t due_ticks  # when it halts; 0: not decided yet
-    bint any_key  # it may hold pointers into keys that its arguments do not name
-    bint noted  # the supervisor must be notified when the command ends
-    int halted  # the number of other commands and scripts that are halted
+    bint noted  # the supervisor must be notified when the request ends
+    bint halted  # the request is halted, so the engine is closed
 
 cdef Progress progress
 
 
-# Decides when an engine's commands halt or stop (scripts/long_work.pyx).
+# Decides when an engine's requests halt or stop (scripts/long_work.pyx).
 cdef class Supervisor:
     cdef int check(self, Py_ssize_t pending_bytes) except -1
     cdef int end(self) except -1
-    cdef bint admits(self, object session, object command) except -1
-    cdef bint holds(self, uint64_t key_hash) noexcept
-    cdef int finish(self, bint writes_only) except -1
-    cdef int close_halted(self, object session, str reason) except -1
 
 
 cdef void supervise(Supervisor chosen) noexcept
 cdef int checkpoint_now(Py_ssize_t pending_bytes) except -1
 cdef bint checkpoint_now_quietly() noexcept nogil
 cdef int report_end() except -1
-# Whether this client's command may run while others are halted.
-cdef bint admits(object session, object command) except -1
-# Whether a halted command may hold pointers into the key with this hash. Such a key must stay, even if it has expired.
-cdef bint is_held(uint64_t key_hash) noexcept
-# If this session's command is halted, its connection is closed as soon as that has ended.
-cdef int close_halted(object session, str reason) except -1
-# Ends the halted commands now: a read fails, and a write runs to its end. For code that cannot wait for them.
-cpdef int finish_halted(bint writes_only=*) except -1
+# Raises EngineClosed during a halt. Each function through which Python code reaches keys, replies or the stream begins with it.
+cdef int require_open() except -1
 
 
 # Counts work. May halt, and may raise Stopped if the command has changed nothing.
@@ -79,7 +69,6 @@ cdef inline bint begin_work(void *session, Py_ssize_t reply_mark) noexcept:
     progress.session = session
     progress.reply_mark = reply_mark
     progress.due_ticks = 0
-    progress.any_key = False
     return True
 
 

@@ -6,22 +6,32 @@ _T = TypeVar("_T")
 class Stopped(Exception):
     """Ends a command that has changed nothing. Its argument is the client's error, as bytes."""
 
+class EngineClosed(RuntimeError):
+    """Code has entered the engine during a halt."""
+
 class Job(Generic[_T]):
-    """Runs the function for a trio task, as a command that holds all keys. It may halt, and end later."""
+    """Runs the function for a trio task, as a request. It may halt, and end later."""
 
     done: bool
     def __init__(self, function: Callable[[], _T]) -> None: ...
     def result(self) -> _T:
         """Returns or raises what the function did."""
 
-def finish_halted(writes_only: bool = False) -> int:
-    """Ends the halted commands now: a read fails, and a write runs to its end."""
+def is_halted() -> bool:
+    """Whether a request is halted, so that the engine is closed."""
 
 def is_write_halted() -> bool:
-    """Whether a client's write or transaction is halted. A script does not count."""
+    """Whether the halted request may have changed data."""
 
-def finish_halted_in(slot: int) -> None:
-    """Like `finish_halted`, but does nothing if no halted command can use this slot."""
+def stop_halted(error: bytes, after_ms: int) -> None:
+    """Ends the halted request with this error if it has run for `after_ms`, and if no write is half done."""
+
+def when_open(callback: Callable[[], object]) -> None:
+    """Calls the callback now, or once at the end of the halt."""
+
+def call_postponed() -> None: ...
+def set_debug_halts(work: int) -> None:
+    """Makes requests halt after so much work. 1: at every checkpoint. 0: only long ones halt."""
 
 def with_checkpoints(items: Iterable[_T], work: int = ...) -> Iterator[_T]:
     """Yields the items, with a checkpoint before each. `work`: about the ns that one item takes."""

@@ -3,11 +3,10 @@
 A checkpoint subtracts from a counter. A few times a millisecond the counter runs out, and the supervisor
 (scripts/long_work.pyx) checks the clock and the size of the reply. It may then
 
-    halt the command    its stack stays as it is, while the lease is renewed and other clients are served
+    halt the request    its stack stays as it is, and the engine is closed while the lease is renewed
     stop it             the checkpoint raises Stopped
 
-A halted command's pointers stay valid, because nothing touches its keys. Everything else may change, so do not place a checkpoint
-where a slot's table or a shared buffer is in use.
+Nothing changes during a halt, so all pointers stay valid. docs/internals/halting.md has the rules.
 
 Without a supervisor, as in the simulator, checkpoints do nothing.
 """
@@ -17,6 +16,11 @@ from greenlet import GreenletExit, getcurrent, greenlet
 from node.engine.memory.stack_switch cimport before_stack_switch
 
 cdef Supervisor supervisor = None
+cdef dict postponed = {}  # the callbacks of `when_open`, in order
+
+
+class EngineClosed(RuntimeError):
+    """Code has entered the engine during a halt. That is a bug in the caller: see node/halting.py."""
 
 
 class Stopped(Exception):
@@ -29,10 +33,10 @@ cdef class Supervisor:
     def start(self, job):
         job.run()
 
-    def has_write(self):
+    def may_write(self):
         return False
 
-    def finish_in_slot(self, slot):
+    def stop(self, error, after_ms):
         pass
 
     cdef int check(self, Py_ssize_t pending_bytes) except -1:
@@ -40,18 +44,6 @@ cdef class Supervisor:
         return 0
 
     cdef int end(self) except -1:
-        return 0
-
-    cdef bint admits(self, object session, object command) except -1:
-        return True
-
-    cdef bint holds(self, uint64_t key_hash) noexcept:
-        return False
-
-    cdef int finish(self, bint writes_only) except -1:
-        return 0
-
-    cdef int close_halted(self, object session, str reason) except -1:
         return 0
 
 
@@ -65,7 +57,7 @@ class _Stepping(greenlet):
 
 
 cdef int checkpoint_now(Py_ssize_t pending_bytes) except -1:
-    progress.work_left = CHECK_WORK
+    progress.work_left = progress.debug_work - 1 if progress.debug_work else CHECK_WORK
     current = getcurrent()
     if type(current) is _Stepping:
         before_stack_switch()
@@ -94,38 +86,51 @@ cdef int report_end() except -1:
         progress.session = NULL
 
 
-cdef bint admits(object session, object command) except -1:
-    return supervisor is None or supervisor.admits(session, command)
+cdef int require_open() except -1:
+    if progress.halted:
+        raise EngineClosed("a request is halted half way, and the engine is closed until it ends")
+    return 0
 
 
-cdef bint is_held(uint64_t key_hash) noexcept:
-    return progress.halted > 0 and supervisor is not None and supervisor.holds(key_hash)
-
-
-cdef int close_halted(object session, str reason) except -1:
-    return supervisor.close_halted(session, reason) if progress.halted > 0 and supervisor is not None else 0
-
-
-cpdef int finish_halted(bint writes_only=False) except -1:
-    return supervisor.finish(writes_only) if progress.halted > 0 and supervisor is not None else 0
+def is_halted():
+    """Whether a request is halted, so that the engine is closed."""
+    return progress.halted
 
 
 def is_write_halted():
-    """Whether a client's write or transaction is halted. A script does not count, because it may never end."""
-    return progress.halted > 0 and supervisor is not None and supervisor.has_write()
+    """Whether the halted request may have changed data."""
+    return progress.halted and supervisor.may_write()
 
 
-def finish_halted_in(int slot):
-    """Like `finish_halted`, but does nothing if no halted command can use this slot."""
-    if progress.halted > 0 and supervisor is not None:
-        supervisor.finish_in_slot(slot)
+def stop_halted(bytes error not None, int64_t after_ms):
+    """Ends the halted request with this error if it has run for `after_ms`, and if that leaves no write half done."""
+    if progress.halted:
+        supervisor.stop(error, after_ms)
+
+
+def when_open(callback):
+    """Calls `callback()` now, or once at the end of the halt. For code that runs during halts, such as gossip's callbacks."""
+    if progress.halted:
+        postponed[callback] = None
+    else:
+        callback()
+
+
+def call_postponed():
+    while postponed:
+        callback = next(iter(postponed))
+        del postponed[callback]
+        callback()
+
+
+def set_debug_halts(int64_t work):
+    """Makes requests halt after so much work, however short they are. 1: at every checkpoint. 0: only long ones halt."""
+    progress.debug_work = work
+    progress.work_left = 0
 
 
 class Job:
-    """Runs `function()` for a trio task, as a command that holds all keys. If it halts, `done` becomes true later.
-
-    No command or script may be halted when it begins.
-    """
+    """Runs `function()` for a trio task as a request, so that it can halt. If it does, `done` becomes true later."""
 
     def __init__(self, function):
         self.done = False
@@ -151,7 +156,7 @@ class Job:
 
 
 def with_checkpoints(items, int64_t work=8 * LOOKUP_WORK):
-    """Yields the items with a checkpoint before each, for Python handlers. The items must stay valid during a halt."""
+    """Yields the items with a checkpoint before each, for Python handlers."""
     for item in items:
         checkpoint(work)
         yield item

@@ -5,5 +5,5 @@ from node.engine.memory.span cimport Span
 
 # For code that cannot halt. It subtracts its steps from steps[0], and gives up when that is negative.
 cdef bint glob_matches_within(Span pattern, Span text, int64_t *steps) noexcept nogil
-# With checkpoints. The pattern and the text must stay valid while the command is halted.
+# With checkpoints.
 cdef bint glob_matches_long(Span pattern, Span text) except -1

@@ -1,4 +1,4 @@
-# memcpy and memset with checkpoints, for lengths that a client chooses. Both areas must stay valid while the command is halted.
+# memcpy and memset with checkpoints, for lengths that a client chooses.
 # These functions always finish. A short call only counts its work, and never halts.
 from libc.stdint cimport int64_t, uint8_t
 from libc.string cimport memcpy, memset

@@ -1,7 +1,5 @@
 """XXH3 with seed 0 and the default secret. Clients compute the 64-bit hash for IFDEQ, and Redis the 128-bit one for XADD IDMPAUTO.
 
-A command may halt while it hashes a long input.
-
 Specification: https://github.com/Cyan4973/xxHash/blob/dev/doc/xxhash_spec.md
 """
 
@@ -127,7 +125,7 @@ cdef uint64_t _merge(const uint64_t *lanes, const uint8_t *secret, uint64_t tota
 
 
 # Returns the 64-bit hash, which is also the low half of the 128-bit one. `high` may be NULL.
-cdef uint64_t _long(const uint8_t *at, uint64_t size, uint64_t *high) noexcept nogil:
+cdef uint64_t _long(const uint8_t *at, uint64_t size, uint64_t *high, bint may_halt) noexcept nogil:
     cdef uint64_t[8] lanes = [PRIME32_3, PRIME64_1, PRIME64_2, PRIME64_3, PRIME64_4, PRIME32_2, PRIME64_5, PRIME32_1]
     cdef uint64_t stripe
     cdef int lane
@@ -136,18 +134,19 @@ cdef uint64_t _long(const uint8_t *at, uint64_t size, uint64_t *high) noexcept n
         if stripe % BLOCK_STRIPES == BLOCK_STRIPES - 1:
             for lane in range(8):
                 lanes[lane] = (lanes[lane] ^ lanes[lane] >> 47 ^ _read64(SECRET + 128 + 8 * lane)) * PRIME32_1
-            checkpoint_quietly(STRIPE_BYTES * BLOCK_STRIPES // 4)
+            if may_halt:
+                checkpoint_quietly(STRIPE_BYTES * BLOCK_STRIPES // 4)
     _add_stripe(lanes, at + size - STRIPE_BYTES, SECRET + 121)
     if high != NULL:
         high[0] = _merge(lanes, SECRET + 117, ~(size * PRIME64_2))
     return _merge(lanes, SECRET + 11, size * PRIME64_1)
 
 
-cdef uint64_t xxh3_64(Span data) noexcept nogil:
+cdef uint64_t xxh3_64(Span data, bint may_halt=False) noexcept nogil:
     cdef uint64_t size = <uint64_t> data.len_bytes
     if size <= 16:
         return _up_to_16(data.at, size)
-    return _up_to_240(data.at, size) if size <= 240 else _long(data.at, size, NULL)
+    return _up_to_240(data.at, size) if size <= 240 else _long(data.at, size, NULL, may_halt)
 
 
 # --- 128 bits --------------------------------------------------------------------------------------------
@@ -199,11 +198,11 @@ cdef void _wide_up_to_240(const uint8_t *at, uint64_t size, uint64_t *low, uint6
     high[0] = 0 - _avalanche(sums[0] * PRIME64_1 + sums[1] * PRIME64_4 + size * PRIME64_2)
 
 
-cdef void xxh3_128(Span data, uint64_t *low, uint64_t *high) noexcept nogil:
+cdef void xxh3_128(Span data, uint64_t *low, uint64_t *high, bint may_halt) noexcept nogil:
     cdef uint64_t size = <uint64_t> data.len_bytes
     if size <= 16:
         _wide_up_to_16(data.at, size, low, high)
     elif size <= 240:
         _wide_up_to_240(data.at, size, low, high)
     else:
-        low[0] = _long(data.at, size, high)
+        low[0] = _long(data.at, size, high, may_halt)

@@ -10,7 +10,7 @@ from libc.stdint cimport INT64_MAX, int64_t
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 
-from node.engine.memory.checkpoints cimport begin_work, end_work, progress
+from node.engine.memory.checkpoints cimport begin_work, end_work, require_open
 from node.engine.memory.decimals cimport parse_decimal
 from node.engine.requests.admission cimport WOKEN, cannot_serve
 from node.engine.requests.authorization cimport forbids
@@ -127,6 +127,8 @@ cdef class Blocking(Call):
         cdef Wait wait = self.waiting
         cdef Command command = self.command
         cdef Py_ssize_t mark = self.out.used_bytes
+        if self.closing:  # it has left during the request that woke it
+            return False
         if self.engine.cluster and self.engine.migrating_to[self._slot_of(key)] <= LEAVING:
             return False  # the engine touches the key again when the hand-over is decided
         self.blocked = False
@@ -201,6 +203,7 @@ cdef class Blocking(Call):
             value: any reply of node.engine.requests.reply; NO_REPLY when the reply was written already.
         """
         cdef Py_ssize_t mark = self.out.used_bytes
+        require_open()
         if not self.blocked:
             return
         self.blocked = False
@@ -235,7 +238,6 @@ cdef class Blocking(Call):
 
     cdef int take_step(self) except -1:
         cdef bint outermost = begin_work(<void *> self, self.out.used_bytes)
-        progress.any_key = not self.command.name.startswith("json.")  # JSON commands work on pinned blocks
         try:
             next(self.steps)
         except StopIteration as end:

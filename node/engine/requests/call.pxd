@@ -85,6 +85,7 @@ cdef class Call(HeldReplies):
     cdef int hold_reply(self, Py_ssize_t mark, uint64_t offset) except -1
     cdef int broke(self, object error) except -1
     cdef int _broke_off(self, object error) except -1
+    cdef int run_function(self, Command command) except -1  # its compiled function or its handler, and nothing else
     cdef int _call_python(self, Command command) except -1
     cdef int _open_transaction_effects(self) except -1
     cdef int _propagate(self) except -1

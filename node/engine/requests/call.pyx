@@ -17,7 +17,7 @@ from cpython.object cimport PyObject
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
-from node.engine.memory.checkpoints cimport LOOKUP_WORK, begin_work, checkpoint_quietly, end_work, progress
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, begin_work, checkpoint_quietly, end_work
 from node.engine.requests.engine cimport PAUSE_NONE, Engine
 from node.engine.memory.entry cimport TYPE_STREAM, Entry, entry_type
 from node.engine.structures.recency cimport heat_touch
@@ -200,7 +200,7 @@ cdef class Call(HeldReplies):
         cdef bint brief = command.brief and self.argc <= BRIEF_ARGUMENTS_MAX
         cdef uint64_t begun_ticks
         cdef int64_t hits = self.keyspace.hits
-        cdef bint indexed = False, outermost, any_key
+        cdef bint indexed = False, outermost
         if not brief and engine.timed_count:
             self.timed(False)
         begun_ticks = engine.ticks_mark  # saved locally, because EXEC calls other commands
@@ -223,19 +223,15 @@ cdef class Call(HeldReplies):
                 self._call_python(command)
             if self.dirty:
                 self._propagate()
-                if self.keyspace.indexer is not None and progress.halted == 0:  # a halted write's value may be incomplete
-                    any_key, progress.any_key = progress.any_key, True
+                if self.keyspace.indexer is not None:
                     indexed = self.keyspace.indexer.catch_up(not self.running_script_or_multi)
-                    progress.any_key = any_key
             elif command.flags & FLAG_WRITE and self.keyspace.hits == hits:
                 _use_key(self, command)
-            if engine.calls_observed and not self.blocked:
+            if engine.calls_observed:
                 engine.observer.ran(self)
         finally:
             if outermost:
                 end_work()
-        if engine.calls_observed and self.blocked:  # no halt here: another stack could resume the command meanwhile
-            engine.observer.ran(self)
         self.changes_mark = NOTHING_RUNS
         if engine.tick_source != NULL:
             if brief:
@@ -301,10 +297,7 @@ cdef class Call(HeldReplies):
         if engine.tick_source != NULL:
             begun_ticks = engine.tick_source()
         try:
-            if command.compiled != NULL:
-                (<command_fn> command.compiled)(self)
-            else:
-                self._call_python(command)
+            self.run_function(command)
         finally:
             self.keyspace.applying = applying
             self.keyspace.keeps_expired = engine.import_mode or engine.pause_mode != PAUSE_NONE
@@ -361,6 +354,11 @@ cdef class Call(HeldReplies):
             if engine.on_python_error is not None:
                 engine.on_python_error(error)
         return 0
+
+    cdef int run_function(self, Command command) except -1:
+        if command.compiled != NULL:
+            return (<command_fn> command.compiled)(self)
+        return self._call_python(command)
 
     cdef int _call_python(self, Command command) except -1:
         cdef Py_ssize_t mark = self.out.used_bytes

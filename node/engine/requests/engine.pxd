@@ -116,6 +116,12 @@ cdef class Engine:
     cdef readonly object context  # the running node, for Python handlers
     cdef public object search  # the service of search indexes (node/search); None until one is needed
     cdef readonly Waiters waiters
+    cdef list behind_halt  # the sessions that wait for the end of the halted request, in order of arrival
+    cdef bytes busy_error  # the halted script has passed busy-reply-threshold, and other clients get this; otherwise None
+    cdef int64_t commands_in_halt  # counted afterwards, because `counters.commands` identifies the running command
+    cdef readonly int64_t halted_ms  # the total duration of the requests that have halted
+    cdef readonly int64_t last_halt_ms  # the duration of the last of them
+    cdef readonly int64_t halt_ended_ms  # when it ended, on the monotonic clock
     cdef bint _serving_waiters
     cdef bint routes_changed  # routing changed since the blocked clients were last rechecked
     cdef bint _was_read_only

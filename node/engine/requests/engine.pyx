@@ -11,7 +11,7 @@ from libc.stdint cimport INT64_MIN, UINT64_MAX, int16_t, int64_t, uint64_t
 from libc.stdlib cimport calloc, free
 from libc.string cimport memset
 
-from node.engine.memory.checkpoints cimport progress
+from node.engine.memory.checkpoints cimport progress, require_open
 from node.engine.requests.acl cimport User
 from node.engine.structures.database cimport Database
 from node.engine.structures.effects cimport Effects
@@ -84,6 +84,7 @@ cdef class Engine:
         self.event_counts = Counter()
         self.waiters = Waiters()
         self.watched = {}
+        self.behind_halt = []
         self.evictor.watched = self.watched
         self.evictor.on_evicted = self.touch_key
         from node.engine.requests.listeners import Listeners  # imported late to avoid a cycle
@@ -135,6 +136,7 @@ cdef class Engine:
         Args:
             secure_endpoints: the addresses for TLS clients; None: the same as `endpoints`.
         """
+        require_open()
         if len(endpoints) > 32767:
             raise ValueError("too many owners")
         if secure_endpoints is None:
@@ -147,6 +149,7 @@ cdef class Engine:
     def set_slot_range(self, int first, int last, int owner):
         """Gives slots first..last to an owner index; -1 leaves them unassigned."""
         cdef int slot
+        require_open()
         if not 0 <= first <= last < SLOT_COUNT:
             raise ValueError(f"slot range {first}-{last} is outside 0-{SLOT_COUNT - 1}")
         if not -1 <= owner < len(self.owners):
@@ -157,17 +160,20 @@ cdef class Engine:
 
     def set_self_owner(self, int owner, bint primary):
         """Sets the owner index of this node's shard (-1: none), and whether this node is its primary."""
+        require_open()
         self.self_owner = owner
         self.is_primary = primary
         self.routes_changed = True
 
     def set_serving(self, bint serving, bytes reason=b"The cluster is down"):
+        require_open()
         self.serving = serving
         self.not_serving_reason = reason
         self.routes_changed = True
 
     def set_migrating(self, int slot, int owner):
         """Marks a slot as migrating to an owner index (CLUSTER SETSLOT MIGRATING); -1 ends the migration."""
+        require_open()
         if not 0 <= slot < SLOT_COUNT or not -1 <= owner < len(self.owners):
             raise ValueError(f"slot {slot} or owner {owner} is out of range")
         if self.migrating_to[slot] <= LEAVING:
@@ -179,11 +185,13 @@ cdef class Engine:
 
         The slot may pass to another shard at any moment, and its keys here are then dropped.
         """
+        require_open()
         if not 0 <= slot < SLOT_COUNT:
             raise ValueError(f"slot {slot} is out of range")
         self.migrating_to[slot] = LEAVING
 
     def set_importing(self, int slot, bint importing):
+        require_open()
         if not 0 <= slot < SLOT_COUNT:
             raise ValueError(f"slot {slot} is out of range")
         self.importing[slot] = importing
@@ -217,6 +225,7 @@ cdef class Engine:
             until_ms: on the monotonic clock. After this time, commands get TRYAGAIN instead of waiting.
         """
         cdef int slot, first, last
+        require_open()
         self.held_until_ms = until_ms
         for first, last in ranges:
             if not 0 <= first <= last < SLOT_COUNT:
@@ -226,6 +235,7 @@ cdef class Engine:
 
     def release_slots(self, list ranges):
         cdef int slot, first, last
+        require_open()
         for first, last in ranges:
             for slot in range(max(first, 0), min(last + 1, SLOT_COUNT)):
                 if self.migrating_to[slot] <= HOLDS_WRITES:
@@ -270,13 +280,12 @@ cdef class Engine:
     def pause(self, int64_t until_ms, bint all_commands, str owner="leadership"):
         """Pauses clients until `until_ms` on the monotonic clock. If the owner already has a pause, the later end applies.
 
-        It does not end a halted write: see `is_write_halted` and `finish_halted`.
-
         Args:
             all_commands: pause all commands, not only writes.
             owner: one of PAUSE_OWNERS_BY_NAME. Each owner has its own pause, and the strictest one applies.
         """
         cdef Pause *own = &self.pauses[PAUSE_OWNERS_BY_NAME.index(owner)]
+        require_open()
         self.review_pauses()
         own.mode = max(own.mode, PAUSE_ALL if all_commands else PAUSE_WRITE)
         own.until_ms = max(own.until_ms, until_ms)
@@ -285,6 +294,7 @@ cdef class Engine:
 
     def unpause(self, str owner="leadership"):
         """Ends this owner's pause. Other pauses continue."""
+        require_open()
         self.pauses[PAUSE_OWNERS_BY_NAME.index(owner)].until_ms = INT64_MIN
         self.review_pauses()
 
@@ -408,11 +418,13 @@ cdef class Engine:
 
     def touch_key(self, int database, bytes key):
         """Reports a change to a key that is not an argument of the running command."""
+        require_open()
         if self.watched or self.waiters.pair_count or self.keys_observed:
             self.touch_watched(database, key, True)
 
     def touch_database(self, int database):
         """Reports that every key of a database (-1: all) may have changed, as after a full sync."""
+        require_open()
         if self.watched or self.waiters.pair_count or self.keys_observed:
             self.touch_all_watched(database)
 
@@ -426,7 +438,7 @@ cdef class Engine:
         cdef Wait wait
         cdef int type
         # A retried command may change more keys. The loop below handles them, so do not recurse.
-        if self._serving_waiters or progress.halted > 0:
+        if self._serving_waiters or progress.halted:
             return 0
         self._serving_waiters = True
         try:
@@ -458,6 +470,7 @@ cdef class Engine:
 
     def expire_waiters(self):
         """Replies to the blocked clients that timed out. Call it when `waiters.next_deadline_ms` is reached."""
+        require_open()
         for wait in self.waiters.take_expired(self.monotonic_ms):
             wait.session.unblock(wait.on_timeout)
         self.serve_waiters()  # a timer may have touched a key
@@ -465,6 +478,7 @@ cdef class Engine:
     def review_waiters(self):
         """Unblocks clients that wait for keys which this node no longer serves. Called a few times a second."""
         cdef bint lease_over = self.lease_until_ms != 0 and self.monotonic_ms >= self.lease_until_ms
+        require_open()
         if not self.waiters.pair_count or not (
             self.routes_changed
             or lease_over

@@ -21,6 +21,8 @@ from heapq import heappop, heappush
 
 from libc.stdint cimport uint64_t
 
+from node.engine.memory.checkpoints cimport require_open
+
 EVERYTHING = <uint64_t> 0xFFFFFFFFFFFFFFFF
 
 
@@ -70,16 +72,19 @@ cdef class Gate:
             written: the current end of the stream. None of it counts as committed, because a newly elected primary
                 cannot know how much of it the replicas have.
         """
+        require_open()
         self.copied = 0
         self.written = written
         self._judge()
 
     def note_written(self, uint64_t offset):
         """Replies wait for the stream up to `offset`. For a command that writes its effects in later steps."""
+        require_open()
         self.written = offset
 
     def open(self):
         """Stops waiting for replicas, also for the replies that are already held."""
+        require_open()
         self.copied = EVERYTHING
         self._judge()
 
@@ -110,6 +115,7 @@ cdef class Gate:
             wrote_text: the error for writes, whose outcome is unknown.
             read_text: the error for reads.
         """
+        require_open()
         ended = 0
         for session in sessions:
             if session.held_count:

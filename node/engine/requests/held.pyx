@@ -10,6 +10,7 @@ is released at its own offset, and only replies about keys become errors if the 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport uint64_t
 
+from node.engine.memory.checkpoints cimport require_open
 from node.engine.memory.buf cimport buf_append, buf_drop_front, buf_free
 from node.engine.requests.replies cimport GATHERED
 from node.engine.memory.span cimport Span, span_bytes
@@ -76,6 +77,7 @@ cdef class HeldReplies(Replies):
         cdef Span spans[GATHERED]
         cdef Py_ssize_t limit = self.sendable_bytes()
         cdef int count = 1
+        require_open()
         taken = []
         while count > 0:
             count = self.gather(limit, PY_SSIZE_T_MAX, spans, GATHERED)
@@ -93,6 +95,7 @@ cdef class HeldReplies(Replies):
         cdef Py_ssize_t rest_bytes = 0
         cdef Hold *hold
         cdef bytes rest
+        require_open()
         self.sendable_bytes()  # first release the replies that are committed
         mark = self.hold_at
         pieces = []

@@ -277,18 +277,6 @@ cdef class Listeners(HotKeys):
                 _free_in_steps(each)
         return 0
 
-    def take_noted(self):
-        """Returns and clears the key changes recorded for the running command, because the command halts."""
-        self._begin_facts()
-        noted = self._keys, self._besides, self._made, self._removed, self._retyped, self._fields
-        self._keys, self._besides, self._made, self._removed, self._retyped, self._fields = [], [], {}, {}, {}, {}
-        return noted
-
-    def put_noted(self, tuple noted not None):
-        """Restores the result of `take_noted` when the halted command resumes."""
-        self._keys, self._besides, self._made, self._removed, self._retyped, self._fields = noted
-        self._counted = self.engine.counters.commands
-
     cdef int key_gone(self, int database, bytes key, int why) except -1:
         if why == GONE_EVICTED:
             return self._notify("e", b"evicted", key, database)

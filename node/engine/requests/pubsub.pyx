@@ -233,7 +233,7 @@ cdef class PubSub:
                     deferred.append(pattern)
             progress.work_left -= ITEM_WORK * len(patterns) + MATCH_STEPS_MAX - steps
         self._end()
-        if deferred is not None:  # subscriptions may change while the command is halted
+        if deferred is not None:  # these matches may be stopped, so they come after the others are sent
             for pattern in [pattern for pattern in deferred if glob_matches_long(_span(pattern), channel)]:
                 if pattern in patterns:
                     count += _send_to_pattern(self, pattern, patterns[pattern], channel, payload)

@@ -21,6 +21,8 @@ cdef enum:
     FLAG_ALLOW_BUSY = 16384
     FLAG_MAY_REPLICATE = 32768
     FLAG_SPREADS = 65536
+    FLAG_WHILE_HALTED = 131072
+    FLAG_STOPPABLE = 262144
 
 # A command's durations are counted in histogram classes, eight per doubling of ticks, so the error is at most an eighth. For t >=
 # 8 and s = log2(t) - 3, the class is 8 * (s + 1) plus the three bits below t's highest bit. For t < 8, the class is t.

@@ -82,6 +82,10 @@ cdef class Command:
             self.flags |= FLAG_MAY_REPLICATE
         if "cluster_wide" in spec.internal_flags:
             self.flags |= FLAG_SPREADS
+        if "while_halted" in spec.internal_flags:
+            self.flags |= FLAG_WHILE_HALTED
+        if "stoppable" in spec.internal_flags or not self.flags & FLAG_WRITE:
+            self.flags |= FLAG_STOPPABLE
         self.first_key = spec.first_key
         self.last_key = spec.last_key
         self.key_step = spec.key_step
@@ -258,39 +262,6 @@ cdef class Registry:
         free(self._cells)
         self._cells = cells
         self._cell_count = count
-
-    def substitute_commands(self, Command instead, dict containers not None):
-        """Makes lookups return `instead` for all commands that lack the allow_busy flag.
-
-        It rewrites the table, so lookups need no extra check.
-
-        Args:
-            instead: the replacement, or None to restore the real commands.
-            containers: initially empty. Saves the original subcommands of commands that are only partly replaced.
-        """
-        cdef uint32_t index
-        cdef Cell *cell
-        cdef Command command
-        for command, children in containers.items():
-            command.children = children
-        containers.clear()
-        for index in range(self._cell_count):
-            cell = &self._cells[index]
-            if cell.command == NULL:
-                continue
-            command = self._by_word[(<const char *> cell.word)[: cell.len_bytes]]
-            if instead is not None and not command.flags & FLAG_ALLOW_BUSY:
-                if command.children is None or not any(
-                    "allow_busy" in child.spec.flags for child in command.children.values()
-                ):
-                    command = instead
-                else:
-                    containers[command] = command.children
-                    command.children = {
-                        word: child if "allow_busy" in child.spec.flags else instead
-                        for word, child in command.children.items()
-                    }
-            cell.command = <void *> <PyObject *> command
 
     cdef void *find(self, Span word) noexcept:
         cdef uint32_t index

@@ -33,7 +33,6 @@ cdef extern from "Python.h":
 cdef enum:
     COMMAND_WORK = 16384  # as in transaction.pyx
 
-APPLYING_NOTE = "applying"  # key in Session.notes for the commands of the running transaction
 cdef object QUOTE = re.compile(r"(?<!\w)'")  # not an apostrophe
 cdef bytes VERBATIM_SCRIPT = b"it is a script instead of its writes, as Redis before 7 sends with lua-replicate-commands no"
 
@@ -89,8 +88,6 @@ cdef class Applied:
         finally:
             buf_free(&self.transaction_raw)
         outermost = begin_work(<void *> call, call.out.used_bytes)
-        notes = (<object> call).notes = (<object> call).notes or {}
-        notes[APPLYING_NOTE] = whole
         try:
             for index in range(1, len(whole) - 1):
                 if self.failure:
@@ -101,7 +98,6 @@ cdef class Applied:
                 whole.pop()
                 checkpoint_quietly(LOOKUP_WORK)
         finally:
-            del notes[APPLYING_NOTE]
             if outermost:
                 end_work()
         return 0

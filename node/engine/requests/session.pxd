@@ -36,6 +36,8 @@ cdef class Session(Blocking):
     cdef Py_ssize_t in_at
     cdef readonly bint stalled  # CLIENT PAUSE: the command stays in inbuf until the pause ends
     cdef object disk_wait  # what the next command waits or has waited for (tiering/tier.pyx); None: nothing
+    cdef bint waits_for_halt  # it is `stalled` until another client's halted request has ended
+    cdef bint in_halt  # its input or output is in use by the halted request, so the pump leaves both alone
     cdef bint more  # stopped because a budget was spent, not because input ran out
     cdef public str close_reason
     cdef Transaction transaction  # from MULTI to EXEC; None outside
@@ -112,6 +114,7 @@ cdef class Session(Blocking):
     # The block that argument `index` is in, if it may become a key's value; otherwise NULL.
     cdef Value *argument_value(self, int index) noexcept
     cdef int _run_batch(self, Parsed *batch, int count, Py_ssize_t *consumed_bytes, int *command_budget) except -1
+    cdef int wait_for_halt(self) except -1  # returns 1
     cdef int _write_acknowledgement(self) except -1
     cdef void _end_asking(self) noexcept
     cdef int _refuse(self, bytes text) except -1
@@ -120,5 +123,6 @@ cdef class Session(Blocking):
     cdef bint may_read_values(self) except -1  # False: the request reads no value, whatever its command
 
 
-cdef inline bint waits_for_disk(Session session) noexcept:
-    return session.stalled and session.disk_wait is not None
+# Whether its next command will run without anybody's order, unlike one that a pause holds.
+cdef inline bint waits_briefly(Session session) noexcept:
+    return session.stalled and (session.disk_wait is not None or session.waits_for_halt)

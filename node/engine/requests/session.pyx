@@ -17,7 +17,7 @@ from cpython.object cimport PyObject
 from libc.stdint cimport UINT64_MAX, int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy
 
-from node.engine.memory.checkpoints cimport LOOKUP_WORK, admits, checkpoint_quietly, finish_halted, progress
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly, progress, require_open
 from node.engine.requests.admission cimport FROM_CLIENT, cannot_serve
 from node.engine.requests.replica_apply cimport Applied
 from node.engine.requests.authorization cimport forbids, must_log_in, unauthenticated_limits
@@ -28,12 +28,14 @@ from node.engine.requests.engine cimport PAUSE_ALL, PAUSE_NONE, PAUSE_WRITE, PAU
 from node.engine.requests.leases cimport with_lease
 from node.engine.requests.registry cimport (
     DATABASES_SELECT,
+    FLAG_ALLOW_BUSY,
     FLAG_LOADING,
     FLAG_MAY_REPLICATE,
     FLAG_MOVABLEKEYS,
     FLAG_NO_MULTI,
     FLAG_READONLY,
     FLAG_STALE,
+    FLAG_WHILE_HALTED,
     FLAG_WRITE,
     Command,
     is_http,
@@ -81,6 +83,7 @@ cdef enum:
     BATCH_ARGUMENTS = 256
     RUNS_SCRIPT = FLAG_MAY_REPLICATE | FLAG_MOVABLEKEYS  # EVAL, EVALSHA and FCALL have both
     ARGUMENT_BYTES_MIN = 4096  # a large argument gets its own block once this much of it has arrived
+    WHILE_HALTED_BYTES_MAX = 4096  # a larger request could be long work itself
 
 # In RESP2 a client could not tell other replies from messages.
 cdef frozenset WHILE_SUBSCRIBED = frozenset(
@@ -139,6 +142,39 @@ cdef int _stall(Session session, Parsed *batch, int first, int count, Py_ssize_t
     return 0
 
 
+# During a halt: whether this command waits for its end. The others run or get BUSY.
+cdef bint _must_wait(Session session, Command command) except -1:
+    cdef Py_ssize_t request_bytes = 0
+    cdef int index
+    if session.engine.busy_error is not None and not command.flags & FLAG_ALLOW_BUSY:
+        return False
+    if not command.flags & FLAG_WHILE_HALTED or (session.engine.loading and not command.flags & FLAG_LOADING):
+        return True
+    # The halted request may be sending to these clients.
+    if session.subscriptions is not None or session.tracking is not None or session.monitors or session.is_replica:
+        return True
+    for index in range(session.argc):
+        request_bytes += session.argv[index].len_bytes + 1
+    return request_bytes > WHILE_HALTED_BYTES_MAX or (session.transaction is not None and is_queued(command))
+
+
+# It bypasses `call`, which evicts, times, propagates and notifies with state that belongs to the halted request.
+cdef int _answer_while_halted(Session session, Command command) except -1:
+    cdef Py_ssize_t mark = session.out.used_bytes
+    if session.engine.busy_error is not None and not command.flags & FLAG_ALLOW_BUSY:
+        return session._reject(command, session.engine.busy_error)
+    session.command, session.call_mark = command, mark
+    session.command_count += 1
+    session.engine.commands_in_halt += 1
+    command.calls += 1
+    session.run_function(command)
+    if command.name != "asking":
+        session._end_asking()
+    if session.reply_mode != REPLIES_ON and not session.blocked:
+        session.mute(mark)
+    return DISPATCHED
+
+
 cdef class Session(Blocking):
     def __cinit__(self, Engine engine not None, *, str address="", str local_address="", int64_t session_id=0):
         self.engine = engine
@@ -182,7 +218,7 @@ cdef class Session(Blocking):
         cdef Py_buffer view
         cdef Py_ssize_t taken = 0
         cdef bint buffered = self.in_at != self.inbuf.used_bytes
-        finish_halted()
+        require_open()
         PyObject_GetBuffer(data, &view, PyBUF_SIMPLE)
         try:
             self.input_bytes += view.len
@@ -255,6 +291,7 @@ cdef class Session(Blocking):
             and self.parser.arrived_next != self.parser.argc
             and not self.apply_stream
             and not self.closing
+            and not progress.halted  # the block comes from the heap of the keys
             and ARGUMENT_BYTES_MIN <= len_bytes - self.parser.at_bytes < self.parser.bulk_len
         )
 
@@ -460,6 +497,8 @@ cdef class Session(Blocking):
             item = &batch[index]
             if self.engine.waiters.due:
                 self.engine.serve_waiters()
+                if self.slice_end_ticks == 0:  # a woken command has halted
+                    command_budget[0] = 0
             if self.closing or self.blocked or self.stalled:
                 return 0
             if command_budget[0] <= 0 or self.out.used_bytes - self.out_sent + self.pinned_bytes > OUTPUT_PAUSE_BYTES:
@@ -469,7 +508,7 @@ cdef class Session(Blocking):
             self.argv = self.parser.argv + item.argv_base
             self.argc = item.argc
             if self.apply_stream:
-                if progress.halted > 0 and self.fd >= 0 and not admits(self, None if item.command == NULL else <object> item.command):
+                if progress.halted and self.wait_for_halt():
                     return _stall(self, batch, index, count, consumed_bytes)
                 if self.keyspace.tier is not None and item.command != NULL and self.keyspace.tier.parks(self, <object> item.command):
                     return _stall(self, batch, index, count, consumed_bytes)
@@ -558,14 +597,16 @@ cdef class Session(Blocking):
         if self.apply_stream:
             self.applied.call(self, command)
             return DISPATCHED
-        if progress.halted > 0 and self.fd >= 0 and not self.running_script_or_multi and not admits(self, command):
-            return STALLED
+        if progress.halted and _must_wait(self, command):
+            return self.wait_for_halt()
 
         if self.user.limited or not self.authenticated:
             database = self.database if self.transaction is None or self.transaction.database < 0 else self.transaction.database
             refusal = forbids(self, command, database, self.transaction is not None, self)
             if refusal is not None:
                 return self._reject(command, refusal)
+        if progress.halted:
+            return _answer_while_halted(self, command)
         if self.keyspace.tier is not None and self.keyspace.tier.parks(self, command):
             return STALLED
         if flags & RUNS_SCRIPT == RUNS_SCRIPT and engine.registry.scripts is not None:
@@ -631,6 +672,12 @@ cdef class Session(Blocking):
         if engine.gate.written > engine.gate.committed and not self.running_script_or_multi:
             self.hold_reply(mark, engine.gate.written)
         return DISPATCHED
+
+    cdef int wait_for_halt(self) except -1:
+        if not self.waits_for_halt:
+            self.engine.behind_halt.append(self)
+        self.stalled = self.waits_for_halt = True
+        return STALLED
 
     # ASKING applies to one command. If that command is MULTI, it applies until EXEC.
     cdef void _end_asking(self) noexcept:
@@ -760,12 +807,13 @@ cdef class Session(Blocking):
 
     def resume(self):
         """Retries the stalled command, because its pause may have ended."""
-        self.stalled = False
+        self.stalled = self.waits_for_halt = False
         if self.waker is not None:
             self.waker(self)
 
     def write(self, bytes data not None):
         """Sends bytes to the client as they are (the replication protocol's lines and snapshots)."""
+        require_open()
         buf_append(&self.out, PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data))
         if self.waker is not None:
             self.waker(self)
@@ -776,6 +824,7 @@ cdef class Session(Blocking):
         Raises:
             ValueError: the ring no longer holds that offset.
         """
+        require_open()
         if not self.engine.effects.has(offset):
             raise ValueError(
                 f"offset {offset} is not in the backlog ({self.engine.effects.start}-{self.engine.effects.offset})"
@@ -794,6 +843,7 @@ cdef class Session(Blocking):
         Args:
             from_file: the stream is the AOF of an earlier run, which may have comments between the commands.
         """
+        require_open()
         self.applied = Applied(offset)
         self.applied.from_file = from_file
         self.apply_stream = True
@@ -819,6 +869,7 @@ cdef class Session(Blocking):
 
     def acknowledge(self):
         """Sends our offset to the primary. Sends nothing if a command could not be applied."""
+        require_open()
         if self.applied.failure:
             return
         self._write_acknowledgement()

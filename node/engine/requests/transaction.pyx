@@ -23,7 +23,7 @@ cdef enum:
 
 
 cdef bint is_queued(Command command) except -1:
-    return command.name not in ("exec", "discard", "multi", "watch", "quit", "reset", "busy")
+    return command.name not in ("exec", "discard", "multi", "watch", "quit", "reset")
 
 
 cdef class Transaction:

@@ -30,5 +30,4 @@ cdef class ScriptCache:
     cdef Script add(self, bytes body, bint kept)
     cdef int forget(self, Script script) except -1
     cdef int compile(self, Script script, bytes code, bytes source) except -1
-    cdef list released  # references to free when the halted script has ended
     cdef int release(self, Script script) except -1  # frees the script's compiled function

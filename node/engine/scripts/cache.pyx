@@ -35,7 +35,6 @@ cdef class ScriptCache:
     def __cinit__(self):
         self.by_name = {}
         self.evaled = {}
-        self.released = []
 
     cdef Script script_of(self, Span body):
         """The script with this text; compiled, if it is new.
@@ -108,9 +107,7 @@ cdef class ScriptCache:
         return script
 
     cdef int release(self, Script script) except -1:
-        self.released.append(script.reference)
-        while self.released and not self.machine.running:
-            lua.unref(self.machine.L, LUA_REGISTRYINDEX, self.released.pop())
+        lua.unref(self.machine.L, LUA_REGISTRYINDEX, script.reference)
         return 0
 
     cdef int forget(self, Script script) except -1:
@@ -132,8 +129,6 @@ cdef class ScriptCache:
         cdef int status
         cdef size_t len_bytes = 0
         cdef const char *text
-        if self.machine.running:
-            raise CommandError("BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.")
         machine_begin(self.machine)
         lua.pushvalue(L, AT_COMPILE)
         lua.pushlightuserdata(L, &code_span)

@@ -7,9 +7,7 @@ command that changes them is replicated verbatim, and a snapshot holds the code 
     F5 code ... version crc64       FUNCTION DUMP, with the same footer as DUMP (dump.pyx)
 """
 
-import logging
-from functools import partial
-
+from node.engine.memory.checkpoints cimport require_open
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.registry cimport Registry
 from node.engine.scripts.cache cimport Script
@@ -29,7 +27,6 @@ cdef enum:
     DUMP_VERSION = 10  # the first RDB version with functions
     FOOTER_BYTES = 10
 
-log = logging.getLogger("grapevine.scripts")
 
 cdef str _DAMAGED = "ERR DUMP payload version or checksum are wrong"
 
@@ -58,20 +55,13 @@ def load_library(Engine engine not None, bytes code not None, bint replace, bint
     Raises:
         CommandError: with Redis's message; nothing has changed.
     """
+    require_open()
     cdef Scripts scripts = scripts_opened(engine)
     cdef Script whole = Script()
     name, body = read_library_head(code)
     old = scripts.libraries.get(name)
     if old is not None and not replace:
         raise CommandError(b"ERR Library '%b' already exists" % name)
-    if scripts.machine.running and not limited:
-        # A full sync has ended while a halted script occupies the interpreter. Store the code now, for snapshots, and run it later.
-        if old is not None:
-            delete_library(engine, name)
-        scripts.libraries[name] = Library(name, code, [])
-        scripts.library_bytes += len(code)
-        scripts.postponed.append(partial(_load_postponed, engine, scripts.libraries[name]))
-        return name
     scripts.cache.compile(whole, body, b"@user_function")
     try:
         functions = scripts.load(whole, limited)
@@ -96,22 +86,13 @@ def load_library(Engine engine not None, bytes code not None, bint replace, bint
     return name
 
 
-def _load_postponed(Engine engine, Library library):
-    if scripts_of(engine).libraries.get(library.name) is not library:
-        return
-    try:
-        load_library(engine, library.code, True, limited=False)
-    except CommandError as error:
-        delete_library(engine, library.name)
-        log.warning("skipped the function library %r: %s", library.name.decode(), error.text.decode("utf-8", "replace"))
-
-
 def delete_library(Engine engine not None, bytes name not None):
     """FUNCTION DELETE.
 
     Raises:
         CommandError: there is none of that name.
     """
+    require_open()
     cdef Scripts scripts = scripts_of(engine)
     library = scripts.libraries.pop(name, None)
     if library is None:
@@ -124,6 +105,7 @@ def delete_library(Engine engine not None, bytes name not None):
 
 def flush_libraries(Engine engine not None):
     """FUNCTION FLUSH."""
+    require_open()
     for name in list(scripts_of(engine).libraries):
         delete_library(engine, name)
 
@@ -234,6 +216,7 @@ def restore_libraries(Engine engine not None, list codes not None, str policy no
     Raises:
         CommandError: a library cannot be loaded; the previous libraries are then restored.
     """
+    require_open()
     before = library_codes(engine)
     try:
         if policy == "flush":
@@ -256,7 +239,6 @@ cdef int _call(Session s, bint read_only) except -1:
     cdef Scripts scripts = scripts_of(s.engine)
     cdef int key_count = 0
     cdef Script function
-    scripts.catch_up()
     function = scripts.functions.get(span_bytes(s.argv[1]).lower())
     if function is None:
         return s.reply_error("ERR Function not found")

@@ -1,12 +1,12 @@
-"""EVAL and EVALSHA, and the command that replies BUSY to other clients during a long script."""
+"""EVAL and EVALSHA."""
 
 from libc.stdint cimport int64_t
 
-from node.engine.memory.span cimport span_is, span_to_int64
+from node.engine.memory.span cimport span_to_int64
 from node.engine.requests.registry cimport Registry
 from node.engine.requests.session cimport Session
 from node.engine.scripts.cache cimport DIGEST_CHARS, Script
-from node.engine.scripts.scripts cimport Scripts, scripts_of, scripts_opened
+from node.engine.scripts.scripts cimport Scripts, scripts_opened
 
 from node.engine.requests.reply import CommandError
 from node.engine.scripts.scripts import Compiling
@@ -77,23 +77,8 @@ cdef int _evalsha_ro(Session s) except -1:
     return _eval_digest(s, True)
 
 
-cdef int _busy(Session s) except -1:
-    """Replies BUSY. It runs instead of other commands during a long script."""
-    cdef Scripts scripts = scripts_of(s.engine)
-    cdef bytes text = b"BUSY Redis is busy running a script. You can only call %b KILL or SHUTDOWN NOSAVE." % (
-        b"FUNCTION" if scripts.job.with_arguments else b"SCRIPT"
-    )
-    if s.transaction is not None:
-        s.transaction.broken = True
-        if span_is(s.argv[0], b"EXEC"):
-            s.discard_transaction()
-            text = b"EXECABORT Transaction discarded because of: " + text
-    return s.reply_error_bytes(text)
-
-
 def install(Registry registry not None):
     """Registers this module's functions. The registry matches them to specs by name."""
-    registry.add_compiled(b"busy", <void *> _busy)
     registry.add_compiled(b"eval", <void *> _eval)
     registry.add_compiled(b"eval_ro", <void *> _eval_ro)
     registry.add_compiled(b"evalsha", <void *> _evalsha)

@@ -3,7 +3,6 @@ from libc.stdint cimport int64_t, uint64_t
 
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.frame cimport Frame
-from node.engine.requests.registry cimport Command
 from node.engine.requests.session cimport Session
 from node.engine.scripts.cache cimport Script, ScriptCache
 from node.engine.scripts.job cimport Job
@@ -19,26 +18,19 @@ cdef class Scripts:
     cdef readonly dict functions  # lower-case name -> Script (functions.pyx)
     cdef readonly dict libraries  # name -> Library
     cdef readonly size_t library_bytes  # the length of all their code; the memory budget reads it often
-    cdef list postponed  # callables that need the interpreter, for when the halted script has ended
     cdef readonly Script running  # None: no script is running
-    # Time slicing. `others()` yields to the rest of the process. It returns the monotonic clock's ms when the script may continue.
+    # Time slicing. `halt()` halts the script, and returns when it may continue.
     # Without it (in tests and the simulator) a script runs to its end.
-    cdef public object others
+    cdef public object halt
     cdef public int64_t slice_us  # how long a script runs before it yields
     cdef public int64_t busy_after_ms  # busy-reply-threshold: after this time other clients get BUSY; 0: never
     cdef readonly int64_t began_ms  # on the monotonic clock
     cdef uint64_t load_end_ticks  # the deadline for loading the current library
-    cdef readonly bint halted  # a script or a long command is paused while the rest of the process runs
     cdef bytes verdict  # the error with which the script must end; None: it may continue
-    cdef dict replaced  # while other clients get BUSY: container command -> its real subcommands
-    cdef public object busy_row  # the spec of the command that replies BUSY
-    cdef Command busy
 
     cdef int open(self) except -1
     cdef int breathe(self) except -1
-    cdef int catch_up(self) except -1
     cdef int _revive(self) except -1
-    cdef int refuse_others(self, bint refused) except -1
     # Runs a compiled library once, and returns the functions that it registers.
     cdef list load(self, Script code, bint limited)
     # Runs a script with argv[first : first + key_count] as KEYS and the rest as ARGV, and writes the caller's reply.

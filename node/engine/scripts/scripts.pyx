@@ -1,4 +1,4 @@
-"""Runs scripts and functions, and yields to the rest of the process between their slices.
+"""Runs scripts and functions, and halts them between their slices.
 
 All scripts share one interpreter (lua_sandbox.pyx), created on first use. Commands that a script calls run in a frame
 (frame.pyx); their replies become Lua values, and what the script returns becomes the caller's reply (lua_replies.pyx).
@@ -7,15 +7,14 @@ Replicas receive the effects of those commands as one transaction. They never re
 """
 
 from cpython.object cimport PyObject
-from libc.stdint cimport int64_t, uint32_t, uint64_t
+from libc.stdint cimport uint32_t, uint64_t
 
-from node.engine.data.keyspace cimport Keyspace
 from node.engine.memory.buf cimport buf_free
 from node.engine.memory.checkpoints cimport CHECK_WORK, checkpoint
 from node.engine.memory.span cimport span_bytes, span_of
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.frame cimport Frame
-from node.engine.requests.registry cimport FLAG_DENYOOM, FLAG_MAY_REPLICATE, FLAG_WRITE, Command, Registry
+from node.engine.requests.registry cimport FLAG_DENYOOM, FLAG_MAY_REPLICATE, FLAG_WRITE, Command
 from node.engine.requests.resp cimport resp_line
 from node.engine.requests.session cimport Session
 from node.engine.scripts.cache cimport Script, ScriptCache
@@ -93,7 +92,7 @@ cdef inline int _call_limited(Scripts scripts) except -1:
 
 cdef inline void _begin_slice(Scripts scripts) noexcept:
     cdef Engine engine = scripts.engine
-    if scripts.others is not None and engine.tick_source != NULL:
+    if scripts.halt is not None and engine.tick_source != NULL:
         scripts.began_ms = engine.monotonic_ms
         scripts.machine.ticks = engine.tick_source
         scripts.machine.slice_end = engine.ticks_mark + <uint64_t> (scripts.slice_us * engine.ticks_per_us)
@@ -158,8 +157,6 @@ cdef class Scripts:
         self.cache.machine = &self.machine
         self.functions = {}
         self.libraries = {}
-        self.postponed = []
-        self.replaced = {}
         self.job.scripts = <void *> <PyObject *> self
         self.job.frame = <void *> <PyObject *> self.frame
         self.machine.owner = &self.job
@@ -338,57 +335,24 @@ cdef class Scripts:
         lua.settop(self.machine.L, BOTTOM)
         return 0
 
-    cdef int catch_up(self) except -1:
-        """Runs the work that was postponed until the end of a halted script."""
-        while self.postponed and not self.machine.running:
-            self.postponed.pop(0)()
-        return 0
-
     def tidy(self):
         """Collects some of the scripts' garbage. True: more may remain."""
-        self.catch_up()
         return self.machine.L != NULL and not self.machine.running and machine_tidy(&self.machine)
 
     # ------------------------------------------------------------------------------------ while it runs
 
     cdef int breathe(self) except -1:
-        """Yields to the rest of the process. Meanwhile nothing may change the data or start a snapshot, so the script stays atomic."""
+        """Ends a slice."""
         cdef Engine engine = self.engine
-        cdef Keyspace keyspace = engine.keyspace
-        cdef Session caller = self.frame.caller
-        cdef int fd
-        cdef int64_t now_ms = keyspace.now_ms
-        cdef bint served = engine._serving_waiters
-        cdef bint replica_mode = keyspace.replica_mode
-        cdef bint sweeping = keyspace.sweeping
-        cdef int epoch = keyspace.epoch
         if self.job.registered != NULL and engine.tick_source() >= self.load_end_ticks:
             self.verdict = b"ERR FUNCTION LOAD timeout"
             self.machine.killed = True
             return 0
-        if self.running is None or self.others is None:  # code from a file or a primary: it halts as any command does
+        if self.running is None or self.halt is None:  # code from a file or a primary: it halts as any command does
             checkpoint(CHECK_WORK + 1)
-            self.machine.slice_end = engine.tick_source() + <uint64_t> (self.slice_us * engine.ticks_per_us)
-            return 0
-        fd = caller.fd
-        self.halted = True
-        caller.fd = -1  # so that the pump neither closes the connection nor sends half a reply
-        engine._serving_waiters = True  # keeps blocked clients from being served
-        keyspace.sweeping = True  # keeps a snapshot from beginning
-        try:
-            engine.monotonic_ms = self.others()
-        finally:
-            caller.fd = fd
-            engine._serving_waiters = served
-            if keyspace.epoch == epoch:  # otherwise a real sweep has begun meanwhile
-                keyspace.sweeping = sweeping
-            keyspace.set_clock_ms(now_ms)  # restore the script's clock, so that no key expires while it runs
-            engine.timed_count = 0
-            self.halted = False
-        if keyspace.replica_mode != replica_mode and self.verdict is None:
-            self.verdict = b"ERR the script was ended: this node has another role now"
-        if self.verdict is not None:
-            self.machine.killed = True
+        else:
+            self.halt()
+            self.machine.killed |= self.verdict is not None
         self.machine.slice_end = engine.tick_source() + <uint64_t> (self.slice_us * engine.ticks_per_us)
         return 0
 
@@ -402,9 +366,11 @@ cdef class Scripts:
         words = [span_bytes(caller.argv[index]) for index in range(caller.argc)]
         return self.running.name, words, self.engine.monotonic_ms - self.began_ms
 
-    def is_busy(self, int64_t now_ms):
-        """Returns whether a halted script has run long enough for other clients to get BUSY. `now_ms` is monotonic."""
-        return self.halted and 0 < self.busy_after_ms <= now_ms - self.began_ms
+    def busy_error(self):
+        """The error for other clients while the running script is past busy-reply-threshold."""
+        return b"BUSY Redis is busy running a script. You can only call %b KILL or SHUTDOWN NOSAVE." % (
+            b"FUNCTION" if self.job.with_arguments else b"SCRIPT"
+        )
 
     def kill(self, bint function):
         """SCRIPT KILL, or FUNCTION KILL: ends the script that runs, unless it has written.
@@ -412,13 +378,10 @@ cdef class Scripts:
         Raises:
             CommandError: no script is running, or the script has written.
         """
-        if self.running is None or not self.halted:
+        if self.running is None:
             raise CommandError("NOTBUSY No scripts in execution right now.")
         if self.job.with_arguments != function:
-            raise CommandError(
-                "BUSY Redis is busy running a script. You can only call "
-                + ("SCRIPT KILL" if function else "FUNCTION KILL") + " or SHUTDOWN NOSAVE."
-            )
+            raise CommandError(self.busy_error())
         if self.frame.wrote:
             raise CommandError(
                 "UNKILLABLE Sorry the script already executed write commands against the dataset. You can either wait "
@@ -427,14 +390,6 @@ cdef class Scripts:
         self.verdict = (
             b"ERR Error running script: Script killed by user with " + (b"FUNCTION" if function else b"SCRIPT") + b" KILL."
         )
-
-    cdef int refuse_others(self, bint refused) except -1:
-        """Turns BUSY replies on or off for all commands except those that can end a script."""
-        cdef Registry registry = self.engine.registry
-        if self.busy is None:
-            self.busy = Command(self.busy_row, registry._compiled)
-        registry.substitute_commands(self.busy if refused else None, self.replaced)
-        return 0
 
     cdef int _fail(self, Session caller, Script script, int status, Py_ssize_t mark) except -1:
         """Writes the error reply of a script that failed."""

@@ -18,7 +18,7 @@ the arrived one, else of the arriving one.
 from libc.stdint cimport INT64_MAX, uint8_t, uint64_t
 
 from node.engine.memory.buf cimport buf_append, buf_free, buf_reserve
-from node.engine.memory.checkpoints cimport finish_halted, progress
+from node.engine.memory.checkpoints cimport progress, require_open
 from node.engine.structures.database cimport GROUP_SLOTS, Database
 from node.engine.structures.sorting cimport key_of_double
 from node.engine.search.documents cimport (
@@ -220,7 +220,7 @@ cdef int _fetch(Index index, int database, Span name) except -1:
     cdef bint applying = index.keyspace.applying
     cdef void *session = progress.session
     cdef int64_t work_left = progress.work_left
-    progress.session, progress.work_left = NULL, INT64_MAX  # no halt: other clients' writes change the index too
+    progress.session, progress.work_left = NULL, INT64_MAX  # a checkpoint could stop the command in the middle of a document
     index.keyspace.applying = True  # no key may be deleted while its document is being read
     try:
         index.keyspace.find(database, &key)
@@ -663,7 +663,7 @@ cdef class Index:
         for prefix in prefixes:
             span = _span(prefix)
             buf_append(&self.prefix_spans, &span, sizeof(Span))
-        finish_halted()
+        require_open()
         _open(self)
         if indexer is None:
             indexer = _Indexer()
@@ -680,7 +680,7 @@ cdef class Index:
         cdef Index before
         if self.dropped:
             return
-        finish_halted()
+        require_open()
         self.dropped = True
         self.graph_loaders = []
         indexer.condemn(self)
@@ -696,8 +696,7 @@ cdef class Index:
 
     def backfill_some(self):
         cdef int64_t budget_ns = BACKGROUND_NS
-        if not self.dropped and progress.halted == 0 and _may_backfill_for_client(self.engine):
-            progress.any_key = True
+        if not self.dropped and _may_backfill_for_client(self.engine):
             try:
                 self.make_current(False, &budget_ns)
             except CommandError:  # the disk does not answer, or RAM is short. The figures show that the backfill is incomplete

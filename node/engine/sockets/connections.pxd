@@ -34,8 +34,11 @@ cdef class Connections:
     cdef list _feeds  # sessions of replicas
     cdef set _leaving  # clients that have closed their sending side and still get their remaining replies
     cdef int64_t _unauthenticated_check_ms  # when we last searched for unauthenticated clients to close
+    cdef int64_t _halt_session_id  # during a halt: the first id of the sessions that began after it
+    cdef list _closed_in_halt  # older sessions whose socket is closed, and whose other state the halted request may be using
     cdef list _graveyard  # sessions closed in this turn, kept alive because epoll events may still point to them
 
+    cdef int _release(self, Session session) except -1
     cdef int _queue_replies(self, Session session) except -1
     cdef int _want(self, Session session, uint32_t events) except -1
     cdef int _accept(self, int listener) except -1

@@ -16,6 +16,7 @@ from libc.stdint cimport int64_t, uint16_t, uint32_t, uint64_t
 from libc.string cimport memset
 
 from node.engine.memory.buf cimport buf_append, buf_free
+from node.engine.memory.checkpoints cimport progress
 from node.engine.requests.engine cimport Engine
 from node.engine.sockets.channels cimport Channel, channel_at, is_channel, socket_close
 from node.engine.sockets.poller cimport EPOLLIN, LISTENER_TAG, Poller
@@ -115,6 +116,7 @@ cdef class Connections:
         self._unsent = []
         self._feeds = []
         self._leaving = set()
+        self._closed_in_halt = []
         self._graveyard = []
 
     def fileno(self):
@@ -211,12 +213,19 @@ cdef class Connections:
         session.fd = -1
         session.closing = True
         session.waker = None
-        session.unwatch()
-        session.stop_waiting()
-        self.engine.observer.forget(session)
         if session.is_feed and session in self._feeds:
             self._feeds.remove(session)
         self._leaving.discard(session)
+        if progress.halted and session.id < self._halt_session_id:
+            self._closed_in_halt.append(session)
+        else:
+            self._release(session)
+
+    cdef int _release(self, Session session) except -1:
+        """Frees what a closed session holds, and tells the rest of the node."""
+        session.unwatch()
+        session.stop_waiting()
+        self.engine.observer.forget(session)
         self._graveyard.append(session)
         buf_free(&session.inbuf)
         session.in_at = 0
@@ -240,6 +249,7 @@ cdef class Connections:
                 if session.is_replica or session.apply_stream or self.engine.on_python_error is None:
                     raise
                 self.engine.on_python_error(error)
+        return 0
 
     def close_all(self, str reason="the server is stopping"):
         for session in list(self.sessions.values()):

@@ -13,8 +13,9 @@ from libc.stdlib cimport free, malloc
 from libc.string cimport memset
 
 from node.engine.memory.buf cimport buf_append, buf_free, buf_reserve
+from node.engine.memory.checkpoints cimport progress
 from node.engine.requests.resp cimport parser_wanted_bytes
-from node.engine.requests.session cimport Session, waits_for_disk
+from node.engine.requests.session cimport Session, waits_briefly
 from node.engine.sockets.channels cimport is_channel, socket_receive
 from node.engine.sockets.outflow cimport why_broken
 from node.engine.sockets.poller cimport EPOLLIN
@@ -34,11 +35,11 @@ cdef extern from "sys/socket.h" nogil:
         MSG_DONTWAIT
 
 cdef enum:
-    READ_BYTES = 64 * 1024
     READ_BYTES_MAX = 1024 * 1024  # per session and turn
     SLICE_US = 500  # per session and turn; the running command may overrun it
     SLOW_US = 100  # a quick request takes only a few microseconds
     READY_PER_TURN = 64  # each may cost a send when the turn ends
+    ABANDONED_MS = 5000  # a client that has closed its side gets a reply in steps only if that is ready within this time
 
 
 # Reads up to asked_bytes[0]. With TLS it reads one record, and sets asked_bytes[0] to the record size.
@@ -50,17 +51,17 @@ cdef inline ssize_t receive(Session session, void *into, Py_ssize_t *asked_bytes
 
 
 # A stalled session leaves the queue until `resume`.
-cdef int _continue_steps(Session session) except -1:
-    scripts = session.engine.registry.scripts
-    if scripts is not None and scripts.halted:  # a step must not see or change a halted script's data
-        session.stalled = True
-        session.engine.pause_eased = True  # the pump's next tick resumes the session
-    return 0 if session.stalled else session.take_step()
+cdef int _continue_steps(Inflow inflow, Session session) except -1:
+    if progress.halted:
+        return session.wait_for_halt()
+    if session in inflow._leaving and inflow.engine.monotonic_ms - session.active_ms > ABANDONED_MS:
+        inflow.close(session, "closed by the client")
+    return 0 if session.stalled or session.fd < 0 else session.take_step()
 
 
-# No event announces input that is buffered in OpenSSL. Its deferred one is dropped while the session is halted or its input paused.
+# No event announces input that is buffered in OpenSSL. Its deferred one is dropped while the session's input is paused.
 cdef int _resume_input(Inflow inflow, Session session) except -1:
-    if session.input_paused and not waits_for_disk(session):
+    if session.input_paused and not waits_briefly(session):
         session.input_paused = False
         inflow._want(session, session.interest | EPOLLIN)
     if session.tls != NULL and tls_unread(session.tls) and session not in inflow._newcomers:
@@ -77,7 +78,7 @@ cdef class Inflow(Outflow):
         self._slow_ticks = UINT64_MAX
         self._deferred = deque()
         self._over_limit = []
-        self._readbuf = <uint8_t *> malloc(READ_BYTES)
+        self._readbuf = <uint8_t *> malloc(2 * READ_BYTES)
         if self._readbuf == NULL:
             raise MemoryError("no memory for the read buffer")
 
@@ -86,6 +87,7 @@ cdef class Inflow(Outflow):
 
     cdef int _begin_slice(self, Session session) except -1:
         cdef uint64_t ticks
+        self._reader = <void *> session
         if self.engine.tick_source != NULL:
             ticks = processor_ticks()
             session.slice_end_ticks = ticks + <uint64_t> (SLICE_US * self.engine.ticks_per_us)
@@ -99,8 +101,12 @@ cdef class Inflow(Outflow):
         cdef int most = <int> min(len(queue), READY_PER_TURN)
         cdef int count = 0
         cdef bint read_due
-        while count < most and queue:  # nested turns during a long script also take from this queue
+        while count < most and queue and not self._is_overtime:  # the turns of a halt also take from this queue
             session = queue.popleft()
+            if session.in_halt:
+                queue.append(session)
+                most -= 1
+                continue
             read_due = session.read_due
             session.in_ready = session.read_due = False
             count += 1
@@ -108,13 +114,13 @@ cdef class Inflow(Outflow):
                 try:
                     self._begin_slice(session)
                     if session.steps is not None:
-                        _continue_steps(session)
+                        _continue_steps(self, session)
                     else:
                         session.run_buffered(self.commands_per_turn)
                     self._after(session)
                     if session.fd >= 0:
                         _resume_input(self, session)
-                    if read_due and session.fd >= 0:
+                    if read_due and session.fd >= 0 and not self._is_overtime:
                         session.slow = False
                         self._readable(session)
                 except MemoryError as error:
@@ -178,7 +184,9 @@ cdef class Inflow(Outflow):
         if session.in_ready and (session.more or session.apply_stream):
             # The client sends faster than we execute. Leave the rest in the socket, so that TCP slows it down.
             return self._defer(session, EPOLLIN) if session.tls != NULL and tls_unread(session.tls) else 0
-        if waits_for_disk(session) and session.waiting_bytes() >= READ_BYTES:  # it sends faster than the disk works
+        if progress.halted and (session.parser.arriving != NULL or session.waiting_bytes() >= READ_BYTES):
+            session.wait_for_halt()
+        if waits_briefly(session) and (session.waiting_bytes() >= READ_BYTES or session.parser.arriving != NULL):
             session.input_paused = True
             return self._want(session, session.interest)
         self._begin_slice(session)
@@ -228,7 +236,7 @@ cdef class Inflow(Outflow):
             # After READ_BYTES_MAX, other clients come first.
             if left <= 0 or session.fd < 0 or session.in_ready or session.closing or session.blocked or session.more:
                 break
-            if (got < asked and not unread) or processor_ticks() >= session.slice_end_ticks:
+            if progress.halted or (got < asked and not unread) or processor_ticks() >= session.slice_end_ticks:
                 break
             if unread:
                 continue
@@ -262,7 +270,7 @@ cdef class Inflow(Outflow):
         Returns False if no replies are pending. A blocked client is dropped, because we cannot tell whether it still reads."""
         if session.is_replica or session.apply_stream:
             return False
-        if session.out.used_bytes == session.out_sent and not session.in_ready and not session.more and not waits_for_disk(session):
+        if session.out.used_bytes == session.out_sent and not session.in_ready and not session.more and not waits_briefly(session):
             return False
         self._leaving.add(session)
         self._want(session, session.interest)

@@ -26,7 +26,7 @@ from node.engine.sockets.census cimport session_bytes
 from node.engine.sockets.channels cimport channel_send, is_channel, socket_send
 from node.engine.sockets.poller cimport EPOLLIN, EPOLLOUT
 from node.engine.requests.replies cimport GATHERED
-from node.engine.requests.session cimport OUTPUT_PAUSE_BYTES, Session, waits_for_disk
+from node.engine.requests.session cimport OUTPUT_PAUSE_BYTES, Session, waits_briefly
 from node.engine.memory.span cimport Span, span_bytes
 from node.engine.sockets.tls cimport EPROTO, TLS_RECORD_BYTES, tls_problem, tls_send, tls_send_pieces
 
@@ -168,7 +168,9 @@ cdef class Outflow(Connections):
         self._share_bytes = max(SEND_BYTES_MAX // len(unsent), SEND_BYTES_MIN)
         for session in unsent:
             session.in_unsent = False
-            if session.fd >= 0:
+            if session.in_halt:
+                self._queue_replies(session)
+            elif session.fd >= 0:
                 self._send(session)
                 if self._weighs:
                     self._weigh(session)
@@ -246,7 +248,7 @@ cdef class Outflow(Connections):
         if session.on_drained is not None:
             session.on_drained(session)
         self._go_on(session)
-        if self._leaving and session in self._leaving and not session.in_ready and not waits_for_disk(session):
+        if self._leaving and session in self._leaving and not session.in_ready and not waits_briefly(session):
             self.close(session, "closed by the client")
         return 0
 
@@ -438,7 +440,7 @@ cdef class Outflow(Connections):
         cdef Py_ssize_t held_bytes
         cdef list ranked = []
         for session in self.sessions.values():
-            if session.fd >= 0 and session.inbuf.used_bytes == 0 and session.inbuf.data != NULL and not self._running_nested():
+            if session.fd >= 0 and session.inbuf.used_bytes == 0 and session.inbuf.data != NULL:
                 freed_bytes += session.counted_buffer_bytes
                 buf_free(&session.inbuf)  # free the empty buffer instead of closing the client
                 self._weigh(session)
@@ -455,11 +457,6 @@ cdef class Outflow(Connections):
             if session.fd >= 0:  # the other end of a relayed connection may have closed it
                 self._evict(session, f"it holds {held_bytes} bytes, more than any other client, and {reason}")
         return freed_bytes
-
-    def _running_nested(self):
-        """Whether a command is halted. The input of its client, or of the client that woke it, is then still in use."""
-        scripts = self.engine.registry.scripts
-        return scripts is not None and scripts.halted
 
     cdef bint _is_client(self, Session session) except -1:
         """Whether closing this session frees memory without harming others."""
@@ -512,7 +509,7 @@ cdef class Outflow(Connections):
         cdef Session session
         cdef uint64_t oldest = NOBODY_READS
         for session in list(self._feeds):
-            if session.fd >= 0:
+            if session.fd >= 0 and not session.in_halt:
                 self._send_feed(session)
             if session.fd >= 0 and session.feed_offset < oldest:
                 oldest = session.feed_offset

@@ -3,7 +3,7 @@ from libc.stdint cimport int64_t, uint32_t, uint64_t
 
 from node.engine.files.log_writer cimport LogWriter
 from node.engine.sockets.inflow cimport Inflow
-from node.engine.sockets.poller cimport Served
+from node.engine.sockets.poller cimport Served, epoll_event
 from node.engine.sockets.tunnels cimport Tunnels
 from node.engine.requests.session cimport Session
 from node.engine.memory.smoothed_clock cimport SteadyClock
@@ -19,7 +19,8 @@ cdef class Pump(Inflow):
     cdef public object on_certificate  # callable(session, DER bytes), before a TLS client's first command; None: no need
     cdef readonly Tunnels tunnels
     cdef uint64_t _turn_number
-    cdef bint _nested  # this run is nested in another run's turn
+    cdef bint _lease_ran  # the unsent replies were made under a lease, so they must leave before its end
+    cdef int64_t _catch_up_until_ms  # after a halt: long work yields to the clients that waited, at most until then; 0: it does not
     cdef bint _others_due
     cdef SteadyClock _steady  # the clock for expiry
     cdef int64_t _behind_ms  # the last time when a turn left handshakes waiting; their timeout counts from then
@@ -36,6 +37,11 @@ cdef class Pump(Inflow):
     cdef uint64_t _longest_ticks
 
     cdef int _measure_ticks(self) except -1
+    cdef int64_t _read_clocks(self) except -1
+    cdef int halted_turn(self, bint serves) except -1
+    cdef int after_halt(self, int64_t halted_ms) except -1
+    cdef int resume_behind_halt(self) except -1
+    cdef int _serve_events(self, epoll_event *events, int count, int64_t deadline_us) except -1
     cdef int _turn(self, int timeout_ms) except -1
     cdef bint _serve_deferred(self, int64_t deadline_us) except -1
     cdef int _serve(self, Session session, uint32_t events) except -1

@@ -28,7 +28,7 @@ from libc.errno cimport EAGAIN, EINTR, errno
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 
 from node.engine.files.log_writer cimport PROMISE_KEPT
-from node.engine.memory.checkpoints cimport close_halted
+from node.engine.memory.checkpoints cimport progress, require_open
 from node.engine.structures.effects cimport NOBODY_READS, READER_FEEDS
 from node.engine.requests.engine cimport Engine
 from node.engine.sockets.poller cimport (
@@ -44,6 +44,7 @@ from node.engine.sockets.poller cimport (
     Poller,
     epoll_event,
 )
+from node.engine.sockets.inflow cimport READ_BYTES
 from node.engine.sockets.outflow cimport why_broken
 from node.engine.requests.session cimport Session
 from node.engine.memory.smoothed_clock cimport SteadyClock
@@ -81,27 +82,29 @@ cdef int _poll_failed() except -1:
 
 
 # Feeds the log and the replicas, and then sends the replies.
-cdef int _send_all(Pump pump, bint lease_ran, bint whole) except -1:
+cdef int _send_all(Pump pump) except -1:
     cdef Engine engine = pump.engine
     cdef Session session
-    if pump.log is not None:  # the AOF goes first, so that it is written while the replicas are fed
-        pump.log.take(engine.effects, whole)
+    cdef bint whole = not progress.halted  # the stream ends between two requests
+    if pump.log is not None and whole:  # the AOF goes first, so that it is written while the replicas are fed
+        pump.log.take(engine.effects)
     if pump._feeds:
         pump._send_feeds()
     elif engine.effects.needed[READER_FEEDS] != NOBODY_READS:
         engine.effects.keep(READER_FEEDS, NOBODY_READS)
     if pump.log is not None:
         engine.gate.note_logged(pump.log.safe())
-        if pump.link is not None and pump.link.fd >= 0:
+        if pump.link is not None and pump.link.fd >= 0 and whole:
             pump.link.note_synced(pump.log.kept(), pump.log.promise == PROMISE_KEPT)
     if engine.gate._released:
         for session in engine.gate.take_released():
             session.queued_at = 0
             if session.fd >= 0:
                 pump._queue_replies(session)
-    if lease_ran and clock_us(CLOCK_BOOTTIME) // 1000 >= engine.lease_until_ms:
+    if pump._lease_ran and clock_us(CLOCK_BOOTTIME) // 1000 >= engine.lease_until_ms:
         pump._drop_replies()
-    if engine.observer.due:
+    pump._lease_ran = False
+    if engine.observer.due and whole:
         engine.observer.end_turn()
     if pump._unsent:
         pump._send_replies()
@@ -128,10 +131,7 @@ cdef class Pump(Inflow):
     # ------------------------------------------------------------------------------------------- running
 
     def _update_time(self):
-        cdef int64_t monotonic_ms = clock_us(CLOCK_BOOTTIME) // 1000
-        self.engine.set_clock_ms(
-            self._steady.now_ms(clock_us(CLOCK_REALTIME) // 1000, monotonic_ms), monotonic_ms
-        )
+        self._read_clocks()
 
     def follow_wall_clock(self):
         """Sets the expiry clock to the machine's clock at once, instead of working a jump off."""
@@ -238,8 +238,7 @@ cdef class Pump(Inflow):
         cdef int64_t python_calls = engine.python_calls
         cdef int handled
         cdef int timeout_ms
-        cdef bint nested = self._running  # a command or a script has halted in the middle of a turn
-        self._nested = nested
+        require_open()
         self._running = True
         self._others_due = False
         if engine.tick_source == NULL:
@@ -264,19 +263,50 @@ cdef class Pump(Inflow):
                     return True
         finally:
             self._running = False
-            self._nested = False
+            self._reader = NULL
 
-    def send_replies(self):
-        """Sends the replies of a turn in which a script has halted."""
-        if self._unsent:
-            _send_all(self, self.engine.lease_until_ms > 1 and self.engine.monotonic_ms < self.engine.lease_until_ms, False)
-        self.tunnels.flush()
+    cdef int halted_turn(self, bint serves) except -1:
+        """A turn during a halt. It sends what is ready to send. With `serves`, it also accepts clients and reads their requests."""
+        cdef epoll_event events[2 * EVENTS_PER_TURN]
+        cdef Py_ssize_t buried = len(self._graveyard)  # the events of the halted turn may point to these
+        cdef bint running = self._running
+        cdef void *reader = self._reader
+        cdef int count
+        self._running = True
+        self._readbuf += READ_BYTES
+        try:
+            if serves:
+                count = self.poller.poll_events(events, EVENTS_PER_TURN)
+                self._turn_number += 1
+                self._run_ready(self._ready, WOKEN_US)
+                self._run_ready(self._unfinished, LONG_WORK_US)
+                self._serve_events(events, count if count >= 0 else _poll_failed(), clock_us(CLOCK_BOOTTIME) + TURN_US)
+            _send_all(self)
+        finally:
+            self._running, self._reader = running, reader
+            self._readbuf -= READ_BYTES
+        del self._graveyard[buried:]
+        return 0
 
-    def close(self, Session session not None, str reason="", bytes last_output=None):
-        """Like Connections.close, but a halted command's connection is closed only when the command ends."""
-        if session.fd < 0:
-            close_halted(session, reason)
-        Inflow.close(self, session, reason, last_output)
+    cdef int resume_behind_halt(self) except -1:
+        cdef Session session
+        waiting, self.engine.behind_halt = self.engine.behind_halt, []
+        for session in waiting:
+            session.resume()
+        return 0
+
+    cdef int after_halt(self, int64_t halted_ms) except -1:
+        """Takes up what has waited. Call it after the turn in which requests have halted for so long."""
+        cdef Engine engine = self.engine
+        self._is_overtime = False
+        self._catch_up_until_ms = engine.monotonic_ms + halted_ms + 1
+        engine.counters.commands += engine.commands_in_halt
+        engine.commands_in_halt = 0
+        while self._closed_in_halt:
+            self._release(self._closed_in_halt.pop())
+        self.resume_behind_halt()
+        self.poller.wake()  # the turns of the halt have swallowed the wake-ups of the disk's threads and the timer
+        return 0
 
     def close_all(self, str reason="the server is stopping"):
         Inflow.close_all(self, reason)
@@ -292,15 +322,10 @@ cdef class Pump(Inflow):
         cdef int count
         cdef int index
         cdef int handled
-        cdef bint newcomers = False
-        cdef bint late = False
-        cdef uint64_t tag
-        cdef bint lease_ran
-        cdef int64_t now_us
+        cdef bint does_long_work = self._unfinished and self._catch_up_until_ms == 0
         cdef int64_t deadline_us
         cdef Engine engine = self.engine
         cdef Poller poller = self.poller
-        cdef Session session
         cdef uint64_t ticks = processor_ticks()
         if self._busy_poll_ticks == 0:
             ticks = 0
@@ -316,7 +341,7 @@ cdef class Pump(Inflow):
             self._served.answer_bytes = engine.counters.net_output_bytes - self._answer_bytes
             with nogil:
                 count = poller.sleep(events, EVENTS_PER_TURN, timeout_ms, &self._served)
-        elif self._unfinished:
+        elif does_long_work:
             count = 0  # the poll follows the long work
         else:
             count = poller.poll_events(events, EVENTS_PER_TURN)
@@ -328,15 +353,13 @@ cdef class Pump(Inflow):
             return _poll_failed()
         if count == 0 and not _has_work(self) and not engine.observer.due and not self._unsent:
             return 0
-        now_us = clock_us(CLOCK_BOOTTIME)
-        engine.keyspace.set_clock_ms(self._steady.now_ms(clock_us(CLOCK_REALTIME) // 1000, now_us // 1000))
-        deadline_us = now_us + TURN_US
-        engine.monotonic_ms = now_us // 1000
-        if 0 < self.lease_check_ms <= engine.monotonic_ms and not self._nested:
+        deadline_us = self._read_clocks() + TURN_US
+        self._reader = NULL
+        if 0 < self.lease_check_ms <= engine.monotonic_ms:
             self.lease_check_ms = 0
             self.on_lease_check()
-        lease_ran = engine.lease_until_ms != 0 and engine.monotonic_ms < engine.lease_until_ms
-        if engine.lease_until_ms != 0 and not lease_ran and not engine.cluster and not engine.stale:
+        self._lease_ran = engine.lease_until_ms != 0 and engine.monotonic_ms < engine.lease_until_ms
+        if engine.lease_until_ms != 0 and not self._lease_ran and not engine.cluster and not engine.stale:
             engine.stale = True  # without slots, no routing checks the lease; renewing the lease resets this
             if engine.lease_until_ms > 1:  # 1 means that there never was a lease
                 self.end_clients("the lease of this primary ended")
@@ -347,10 +370,11 @@ cdef class Pump(Inflow):
         if 0 < engine.waiters.next_deadline_ms <= engine.monotonic_ms:
             engine.expire_waiters()
         self._turn_number += 1
-        self._turn_is_long = False
-        if self._ready or self._unfinished:
+        self._turn_is_long = self._catch_up_until_ms != 0
+        if self._ready or does_long_work:
             handled += self._run_ready(self._ready, WOKEN_US)
-            if self._unfinished:
+            if self._unfinished and self._catch_up_until_ms == 0:
+                self._read_clocks()
                 handled += self._run_ready(self._unfinished, LONG_WORK_US)
                 self._turn_is_long = True
                 for index in range(count):
@@ -360,12 +384,44 @@ cdef class Pump(Inflow):
                 count = poller.poll_events(events, EVENTS_PER_TURN)
                 if count < 0:
                     count = _poll_failed()
-            deadline_us = clock_us(CLOCK_BOOTTIME) + TURN_US  # a pipeline of slow commands must not use up the others' time
+            deadline_us = self._read_clocks() + TURN_US  # a pipeline of slow commands must not use up the others' time
+        handled += self._serve_events(events, count, deadline_us)
+        if self._catch_up_until_ms != 0:
+            if engine.monotonic_ms >= self._catch_up_until_ms or not (self._ready or self._deferred or count == EVENTS_PER_TURN):
+                self._catch_up_until_ms = 0
+        _send_all(self)
+        if self._over_limit:
+            self._limit_input()
+        if self._weighs:
+            self._limit_memory()
+        if engine.waiters.next_deadline_ms != poller.timer_ms:
+            poller.set_timer(engine.waiters.next_deadline_ms)
+        if self._graveyard:
+            self._graveyard.clear()
+        if engine.keyspace.tier is not None:
+            engine.keyspace.tier.after_turn()
+        if engine.compactor.is_due():
+            engine.compactor.after_turn(processor_ticks() - self._busy_poll_ticks)
+        return handled
+
+    cdef int64_t _read_clocks(self) except -1:
+        """Gives the engine the time, and returns the monotonic one in us."""
+        cdef int64_t now_us = clock_us(CLOCK_BOOTTIME)
+        self.engine.keyspace.set_clock_ms(self._steady.now_ms(clock_us(CLOCK_REALTIME) // 1000, now_us // 1000))
+        self.engine.monotonic_ms = now_us // 1000
+        return now_us
+
+    cdef int _serve_events(self, epoll_event *events, int count, int64_t deadline_us) except -1:
+        """Handles the deferred events, those of the poll and those of channels. Returns 0 if there were none."""
+        cdef Session session
+        cdef bint newcomers = False
+        cdef bint late = False
+        cdef uint64_t tag
+        cdef int index, handled
         if self.tunnels.count:
             count = self.tunnels.add_events(events, count, EVENTS_PER_TURN)
-            handled += count
+        handled = count + (len(self._deferred) > 0)
         if self._deferred:
-            handled += 1
             late = self._serve_deferred(deadline_us)
         for index in range(count):
             tag = events[index].data.u64
@@ -373,9 +429,9 @@ cdef class Pump(Inflow):
                 if tag == OTHERS_TAG:  # other tasks run after this turn
                     self._others_due = True
                 elif tag == WAKE_TAG or tag == TIMER_TAG:
-                    poller.drain(tag)
-                    if engine.keyspace.tier is not None:
-                        engine.keyspace.tier.serve()
+                    self.poller.drain(tag)
+                    if self.engine.keyspace.tier is not None and not progress.halted:
+                        self.engine.keyspace.tier.serve()
                 elif tag == NEWCOMERS_TAG:
                     newcomers = True
                 elif tag & 255 == LINGERING_TAG:
@@ -394,21 +450,8 @@ cdef class Pump(Inflow):
                 self._serve(session, events[index].events)
             elif events[index].events != EPOLLIN or not self._queue_if_slow(session):
                 self._defer(session, events[index].events)
-        if newcomers:
+        if newcomers and not self._is_overtime:
             self._shake_hands()
-        _send_all(self, lease_ran, not self._nested)
-        if self._over_limit:
-            self._limit_input()
-        if self._weighs:
-            self._limit_memory()
-        if engine.waiters.next_deadline_ms != poller.timer_ms:
-            poller.set_timer(engine.waiters.next_deadline_ms)
-        if self._graveyard:
-            self._graveyard.clear()
-        if engine.keyspace.tier is not None:
-            engine.keyspace.tier.after_turn()
-        if engine.compactor.is_due() and not self._nested:
-            engine.compactor.after_turn(processor_ticks() - self._busy_poll_ticks)
         return handled
 
     cdef bint _serve_deferred(self, int64_t deadline_us) except -1:
@@ -416,7 +459,7 @@ cdef class Pump(Inflow):
         cdef Session session
         cdef uint32_t events
         cdef Py_ssize_t count = len(self._deferred)
-        while count > 0 and self._deferred:  # nested turns during a long script also take from this queue
+        while count > 0 and self._deferred:  # the turns of a halt also take from this queue
             count -= 1
             session = self._deferred.popleft()
             events = session.deferred_events & (session.interest | EPOLLERR | EPOLLHUP)
@@ -429,7 +472,9 @@ cdef class Pump(Inflow):
 
     cdef int _serve(self, Session session, uint32_t events) except -1:
         self._served.sessions += 1
-        if session.fd >= 0:
+        if session.in_halt or self._is_overtime:
+            self._defer(session, events)
+        elif session.fd >= 0:
             try:
                 self._event(session, events)
             except MemoryError as error:
@@ -489,6 +534,7 @@ cdef class Pump(Inflow):
 
         Clients without cluster support cannot be redirected, but they reach the new primary when they reconnect."""
         cdef Session session
+        require_open()
         for session in list(self.sessions.values()):
             if not session.is_replica and not session.apply_stream:
                 self.close(session, reason)
@@ -505,6 +551,7 @@ cdef class Pump(Inflow):
     def tick(self):
         """Runs a few times a second: updates the clock, closes idle clients, and resumes paused clients and listeners."""
         cdef Session session
+        require_open()
         self._update_time()
         self._measure_ticks()
         self._resume_listening()
@@ -519,8 +566,6 @@ cdef class Pump(Inflow):
         eased = self.engine.take_eased()
         idle_ms = <int64_t> (self.idle_timeout_s * 1000)
         for session in list(self.sessions.values()):
-            if session.fd < 0:  # its command is halted
-                continue
             if session.stalled and eased:
                 session.resume()
             if (

@@ -27,6 +27,7 @@ from libc.string cimport memcpy, strlen
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 
+from node.engine.memory.checkpoints cimport require_open
 from node.engine.memory.span cimport Span, int64_to_bytes, span_of
 
 DEFAULT_CAPACITY_BYTES = 1 << 20  # Redis's repl-backlog-size
@@ -275,6 +276,7 @@ cdef class Effects:
 
     # --- the Python interface --------------------------------------------------------------------------
     def activate(self):
+        require_open()
         if self.active:
             return
         if self._block is NULL:
@@ -288,12 +290,14 @@ cdef class Effects:
         self.active = True
 
     def deactivate(self):
+        require_open()
         self.active = False
         self._begin_at(self.offset)
         self.database = -1
         self._owed = 0
 
     def resize(self, capacity_bytes):
+        require_open()
         self.capacity_bytes = _checked_capacity(capacity_bytes)
         if self.offset - self.start > self.capacity_bytes:
             self.start = self.offset - self.capacity_bytes
@@ -301,6 +305,7 @@ cdef class Effects:
             self.capacity_max_bytes = self.capacity_bytes
 
     def release_some(self):
+        require_open()
         return self._drop(DROPS_TOGETHER)
 
     @property
@@ -326,6 +331,7 @@ cdef class Effects:
 
     def append(self, int database, list args):
         cdef bytes value
+        require_open()
         if not self.active:
             return
         for item in args:
@@ -337,12 +343,15 @@ cdef class Effects:
             self.arg(span_of(PyBytes_AS_STRING(value), PyBytes_GET_SIZE(value)))
 
     def append_raw(self, bytes data not None):
+        require_open()
         self._raw(<const uint8_t *> PyBytes_AS_STRING(data), <uint64_t> PyBytes_GET_SIZE(data))
 
     def reselect(self):
+        require_open()
         self.database = -1
 
     def reset(self, offset):
+        require_open()
         if not 0 <= offset <= OFFSET_MAX:
             raise OverflowError(f"a replication offset lies between 0 and {OFFSET_MAX}, not {offset}")
         self._begin_at(offset)
@@ -355,6 +364,7 @@ cdef class Effects:
     def read(self, offset, Py_ssize_t max_bytes):
         cdef Py_ssize_t want_bytes
         cdef bytes out
+        require_open()
         if max_bytes < 0:
             raise ValueError(f"cannot read {max_bytes} bytes")
         if not self.can_continue_from(offset):

@@ -160,7 +160,7 @@ cdef int _encode_structure(Buf *out, const Entry *entry) except -1:
     cdef uint8_t kind = <uint8_t> value_kind(entry, FIELDS_REDIS)
     cdef int64_t work_left = progress.work_left
     buf_append(out, &kind, 1)
-    progress.work_left = INT64_MAX  # the caller points into a table, so no checkpoint may halt
+    progress.work_left = INT64_MAX  # a checkpoint could stop the command in the middle of a record
     try:
         if entry_type(entry) == TYPE_STREAM:
             return _write_stream(out, <Stream *> entry_object(entry))

@@ -31,7 +31,7 @@ from node.engine.data.entries cimport (
 from node.engine.data.evictor cimport EVICT_NOTHING
 from node.engine.data.keyspace cimport Key, Keyspace
 from node.engine.memory.buf cimport Buf, buf_free
-from node.engine.memory.checkpoints cimport CHECK_WORK, checkpoint, checkpoint_quietly, is_held, progress
+from node.engine.memory.checkpoints cimport CHECK_WORK, checkpoint, checkpoint_quietly, progress
 from node.engine.memory.entry cimport ColdWord, Entry, entry_cold, is_cold
 from node.engine.memory.span cimport Span, span_bytes, span_of
 from node.engine.memory.table cimport GATHER_MAX, table_find, word_entry, word_is_cold
@@ -280,7 +280,7 @@ cdef class Tier(BaseTier):
             return 0
         key = self.keyspace.locate(body_key(body))
         word = cold_word(self.keyspace.databases[read.database], &key, position)
-        if word != NULL and not is_held(key.hash):
+        if word != NULL:
             self._bring_in(self.keyspace, read.database, &key, word, body)
         return 1
 
@@ -393,7 +393,7 @@ cdef class Tier(BaseTier):
             self.blocking_count += 1
             read = self._read_now(entry_cold(entry)[0], True)
             checkpoint(READ_WORK)
-            word = cold_word(entries.databases[database], key, read.position)  # the command may have halted
+            word = cold_word(entries.databases[database], key, read.position)
             if word != NULL:
                 verdict = self.log.next_record(read, &position, &body)
                 if verdict != RECORD_GOOD:
@@ -461,7 +461,7 @@ cdef class Tier(BaseTier):
             self.read_problem, self.read_problem_ms = problem, monotonic_ms()
         elif keyspace.replica_mode:
             pass  # only its primary deletes keys
-        elif not keyspace.keeps_expired and not keyspace.applying and not is_held(key.hash) and self.engine.effects._owed == 0:
+        elif not keyspace.keeps_expired and not keyspace.applying and self.engine.effects._owed == 0:
             for database in range(keyspace.shown_count):
                 word = cold_word(keyspace.databases[database], &key, read.position)
                 if word != NULL:
@@ -524,8 +524,6 @@ cdef class Tier(BaseTier):
         return self.spiller.movable_bytes != UNKNOWN_BYTES and self.spiller.movable_bytes < self.engine.evictor.limit_bytes // FLOOR_PARTS
 
     cdef int spill(self) except -1:
-        if progress.halted > 0:  # halted commands point into their values
-            return SPILL_LATER
         if self.outcome == SPILL_IMPOSSIBLE and self.log.space.live_bytes >= self.rest_live_bytes and monotonic_ms() < self.rest_until_ms:
             return SPILL_IMPOSSIBLE
         self.rest_until_ms = 0
@@ -563,7 +561,7 @@ cdef class Tier(BaseTier):
             else:
                 outcome = self.spill()
                 if outcome != SPILL_DONE:
-                    return outcome == SPILL_LATER and progress.halted == 0
+                    return outcome == SPILL_LATER
             if not self._is_above(self.engine.evictor.limit_bytes):
                 break
         return False
@@ -583,7 +581,7 @@ cdef class Tier(BaseTier):
         cdef Database *opened = keyspace.databases[database]
         cdef uint64_t *word
         cdef Patience patience
-        if progress.halted > 0 or (keyspace is self.keyspace and not self._is_above(self._target_bytes())):
+        if keyspace is self.keyspace and not self._is_above(self._target_bytes()):
             return 0
         word = NULL if opened == NULL else table_find(&opened.table[key.slot], key.hash, key.name)
         if word != NULL and self.spiller.may_move(keyspace, database, word_entry(word[0])):
@@ -602,7 +600,7 @@ cdef class Tier(BaseTier):
 
     # The debug mode: every value is on disk before the next command runs.
     cdef int _move_all(self) except -1:
-        if progress.halted == 0 and self.spiller.spill_all():
+        if self.spiller.spill_all():
             self.log.flush()
             while self.log.disk.pending[1] > 0 and self.log.disk.silent_ms(True) < self._patience().limit_ms:
                 self.log.disk.wait(WAIT_US)
@@ -619,8 +617,6 @@ cdef class Tier(BaseTier):
     cdef bint _work(self, int64_t limit_us) except -1:
         cdef int64_t target_bytes = self._target_bytes(), until_us
         cdef bint more
-        if progress.halted > 0:
-            return False
         if self.log.space.unused != 0:
             self.log.advance()
         more = self.compactor.step()

@@ -1,10 +1,12 @@
-"""A long command halts: other keys are served meanwhile, and its reply is held to the limits as it grows."""
+"""A long command halts: clients with data wait for it, and its reply is held to the limits as it grows."""
 
 import json
 import random
 import re
 import socket
-from contextlib import contextmanager
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
 
 import pytest
 import redis
@@ -57,16 +59,117 @@ def test_the_walk_names_every_command():
     assert sorted(excused - table.keys()) == []
 
 
-def test_other_keys_are_served_and_its_own_key_waits(server, client):
-    with sent(server, ENDLESS_READ) as slow:
+def test_data_waits_in_order_of_arrival_and_the_command_can_be_killed(server, client):
+    with sent(server, ENDLESS_READ) as slow, ExitStack() as stack:
         slow_id = running(client, "sscan")
-        with sent(server, [b"del", b"long"]) as same_key:
-            assert client.set("other", 1)
-            assert client.pipeline().incr("other").incr("other").execute() == [2, 3]
-            assert not is_answered(same_key)
-            assert client.client_kill_filter(_id=slow_id) == 1
-            assert same_key.recv(100) == b":1\r\n"
+        waiting = []
+        for number in range(5):
+            waiting.append(stack.enter_context(sent(server, [b"ping"], [b"incr", b"other"])))
+            assert waiting[number].recv(100) == b"+PONG\r\n"
+        waiting[-1].shutdown(socket.SHUT_WR)
+        assert client.ping()
+        assert not any(map(is_answered, waiting))
+        assert client.client_kill_filter(_id=slow_id) == 1
+        assert [each.recv(100) for each in waiting] == [b":%d\r\n" % number for number in range(1, 6)]
         assert slow.recv(100) == b""
+
+
+def test_every_command_is_answered_during_a_halt_if_and_only_if_its_row_says_so(server, client):
+    """The waiting clients are killed, so their commands never run."""
+    rows = [spec for spec in commands_by_name().values() if not spec.subcommands and spec.name != "shutdown"]
+    with sent(server, ENDLESS_READ), ExitStack() as stack:
+        slow_id = running(client, "sscan")
+        connections = {}
+        for spec in rows:
+            words = spec.name.encode().split(b"|")
+            words += [b"0"] * (abs(spec.arity) - len(words))
+            connections[spec.name] = stack.enter_context(sent(server, words))
+        expected = {spec.name for spec in rows if "while_halted" in spec.internal_flags}
+        assert all(b"internal error" not in connections[name].recv(1 << 20) for name in expected)
+        wait_until(lambda: len(client.client_list()) > len(rows), "all clients are accepted")
+        assert client.info("everything")["db0"]["keys"] == 1
+        assert {name for name, each in connections.items() if is_answered(each)} <= expected
+        client.execute_command("client", "kill", "type", "normal", "not-id", slow_id)
+        client.client_kill_filter(_id=slow_id)
+    assert client.keys() == [b"long"]
+    assert all(not spec.key_specs and "write" not in spec.flags for spec in rows if spec.name in expected)
+
+
+def test_nobody_sees_half_of_a_write_in_info(server, client):
+    wait_until(lambda: client.info("stats")["instantaneous_ops_per_sec"] > 0, "a sample")
+    with sent(server, [b"multi"], *([b"set", b"%d" % at, b"1"] for at in range(7)), ENDLESS_READ, [b"exec"]):
+        slow_id = running(client, "sscan")
+        assert client.info("keyspace").get("db0", {"keys": 0})["keys"] < 8
+        client.client_kill_filter(_id=slow_id)
+    assert client.dbsize() == client.info("keyspace")["db0"]["keys"] == 8
+
+
+def test_a_client_that_left_during_a_halt_pops_nothing(server, client):
+    with sent(server, [b"blpop", b"list", b"0"]) as gone, sent(server) as staying:
+        running(client, "blpop")
+        staying.sendall(b"blpop list 0\r\n")
+        wait_until(lambda: client.info("clients")["blocked_clients"] == 2, "both wait")
+        with sent(server, [b"multi"], [b"rpush", b"list", b"job"], ENDLESS_READ, [b"exec"]):
+            slow_id = running(client, "sscan")
+            gone.close()
+            wait_until(lambda: len(client.client_list()) == 3, "the client has left")
+            client.client_kill_filter(_id=slow_id)
+        assert staying.recv(100).endswith(b"job\r\n")
+
+
+def test_what_arrives_during_a_halt_stays_in_the_socket(server, client):
+    data = request([b"set", b"large", bytes(30 << 20)])
+    with sent(server, ENDLESS_READ), sent(server) as writer, ThreadPoolExecutor() as pool:
+        slow_id = running(client, "sscan")
+        sending = pool.submit(writer.sendall, data)
+        for _ in range(50):
+            assert max(int(each["qbuf"]) for each in client.client_list() if each["id"] != slow_id) < 1 << 20
+        client.client_kill_filter(_id=slow_id)
+        sending.result()
+        assert writer.recv(100) == b"+OK\r\n"
+
+
+@pytest.mark.parametrize("waits_in", ["socket", "pipeline", "block"])
+def test_a_request_behind_a_script_gets_the_time_after_it(server, client, waits_in):
+    spin = (
+        b"local stop = os.clock() + 0.3 while os.clock() < stop do end redis.call('xadd', 's', '*', 'f', 1)"
+    )
+    script = [b"eval", spin + b" return redis.call('time')", b"0"]
+    client.xgroup_create("s", "g", mkstream=True)
+    stamp = [b"set", b"lock", b"1", b"px", b"100000"]
+    blocked = [[b"xreadgroup", b"group", b"g", b"c", b"block", b"0", b"streams", b"s", b">"], stamp]
+    with sent(server, *blocked * (waits_in == "block")) as other:
+        wait_until(lambda: client.info("clients")["blocked_clients"] == (waits_in == "block"))
+        short = [b"eval", spin.replace(b"0.3", b"0.01").partition(b" redis")[0], b"0"]
+        began_ms = time.time_ns() // 1_000_000
+        with sent(server, short, script, *[stamp] * (waits_in == "pipeline")) as slow:
+            assert slow.recv(5) == b"$-1\r\n"
+            other.sendall((b"copy s seen\r\n" + request(stamp)) * (waits_in == "socket"))
+            wait_until(lambda: client.exists("lock"), "the lock")
+    came_first = waits_in == "socket" and not client.xlen("seen")
+    assert came_first or client.pexpiretime("lock") - 100_000 >= began_ms + 300
+
+
+def test_others_get_their_turn_between_the_long_commands_of_a_pipeline(server, client):
+    long = [
+        b"eval",
+        b"local stop = os.clock() + 0.03 while os.clock() < stop do end redis.call('incr', 'n')",
+        b"0",
+    ]
+    with ExitStack() as stack:
+        others = [stack.enter_context(sent(server, [b"ping"])) for _ in range(200)]
+        assert {each.recv(100) for each in others} == {b"+PONG\r\n"}
+        target = prove(Address("127.0.0.1", server.port), server.pid)
+        slow = stack.enter_context(sent(server, *[long] * 12))
+        assert slow.recv(5) == b"$-1\r\n"
+        freeze(target)
+        try:
+            for each in others:
+                each.sendall(b"incrby n 0\r\n")
+        finally:
+            thaw(target)
+        seen = {int(each.recv(100)[1:]) for each in others}
+    assert max(seen) - min(seen) <= 3
 
 
 def test_a_key_that_expires_stays_until_its_halted_command_has_ended(server, client):
@@ -83,28 +186,39 @@ def test_randomkey_halts_among_many_dead_keys(server, client):
     script = "for i = 1, 150000 do redis.call('SET', i, 1, 'TAGS', 1, 't') end"
     client.eval(script, 0)
     client.delete("long")
-    with sent(server, [b"ping"]) as slow, sent(server, [b"select", b"1"]) as other:
-        assert (slow.recv(100), other.recv(100)) == (b"+PONG\r\n", b"+OK\r\n")
+    with sent(server, [b"ping"]) as slow, sent(server, [b"ping"]) as other:
+        assert (slow.recv(100), other.recv(100)) == (b"+PONG\r\n", b"+PONG\r\n")
         target = prove(Address("127.0.0.1", server.port), server.pid)
         freeze(target)  # so that the node finds both requests at once, in this order
         try:
-            slow.sendall(b"invalidate gone t\r\nrandomkey\r\nselect 1\r\nget during\r\n")
-            other.sendall(b"set during 1\r\n")
+            slow.sendall(b"invalidate gone t\r\nrandomkey\r\n")
+            other.sendall(b"client list\r\n")
         finally:
             thaw(target)
-        assert other.recv(100) == b"+OK\r\n"
         with slow.makefile("rb") as file:
-            assert [file.readline() for _ in range(4)] == [b"+OK\r\n", b"$-1\r\n", b"+OK\r\n", b"$1\r\n"]
+            assert [file.readline() for _ in range(2)] == [b"+OK\r\n", b"$-1\r\n"]
+        assert b"cmd=randomkey" in other.recv(10_000)
 
 
-def test_two_commands_can_be_halted(server, client):
+def test_keys_lets_other_clients_through(server, client):
     client.set(LONG, 1)
-    with sent(server, ENDLESS_READ), sent(server, [b"keys", PATTERN]):
-        ids = [running(client, "sscan"), running(client, "keys")]
+    with sent(server, [b"keys", PATTERN]) as slow:
+        slow_id = running(client, "keys")
         assert client.delete(LONG) == 1
-        for each in ids:
-            client.client_kill_filter(_id=each)
-    assert client.scard("long") == 1
+        assert client.flushall()
+        assert not is_answered(slow)
+        assert client.client_kill_filter(_id=slow_id) == 1
+
+
+def test_keys_in_steps_finds_each_lasting_key_once(server, client):
+    client.eval("for i = 1, 150000 do redis.call('SET', 'k' .. i, 1) end", 0)
+    with sent(server, [b"keys", b"k*000"], [b"ping"]) as slow:
+        for first in range(1, 150_000, 1000):
+            client.unlink(*(f"k{at}" for at in range(first, first + 999)))
+        received = b""
+        while not received.endswith(b"PONG\r\n"):
+            received += slow.recv(1 << 20)
+    assert sorted(re.findall(rb"k\d+", received)) == sorted(b"k%d000" % at for at in range(1, 151))
 
 
 def test_a_read_ends_when_its_client_has_left(server, client):
@@ -200,7 +314,7 @@ def test_a_halted_command_keeps_its_notifications_apart(server, client):
             assert b"subscribe" in listener.recv(100)
             with sent(server, [b"del", *keys]) as deleting:
                 while not is_answered(deleting):
-                    client.incr("other")
+                    client.ping()
             client.publish("__keyevent@0__:del", "the end")
             messages = b""
             while not messages.endswith(b"the end\r\n"):
@@ -285,7 +399,7 @@ def test_a_search_times_out_while_it_loads_fields(client):
 
 @pytest.mark.long
 @pytest.mark.parametrize("line", ["mset <keys_values>", "msetex <count> <keys_values> ex 1000"])
-def test_a_write_of_many_keys_is_atomic_while_they_are_hashed(server, client, line):
+def test_a_write_of_many_keys_is_atomic(server, client, line):
     count, seen = 600_000, set()
     data = encode(line, count)
     with sent(server) as writer:

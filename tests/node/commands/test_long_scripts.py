@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from node.apply_config import watch_config
-from node.engine.scripts.functions import library_codes
+from node.engine.memory.checkpoints import EngineClosed, is_halted
 from node.engine.scripts.scripts import scripts_in
 from node.event_loop import drive_pump
 from node.persistence.paced_snapshot import take_functions
@@ -76,7 +76,7 @@ class Served:
 
     async def _until(self, halted: bool) -> None:
         with trio.fail_after(10):
-            while self.scripts.halted is not halted:  # noqa: ASYNC110 (nobody announces it)
+            while is_halted() is not halted:  # noqa: ASYNC110 (nobody announces it)
                 await trio.sleep(0.001)
 
 
@@ -114,7 +114,7 @@ async def test_tasks_live_and_clients_wait_while_a_script_runs(served: Served) -
     await served.wait_halted()
     await other.send("SET", "a", "b")
     last_s = time.monotonic()
-    while served.scripts.halted:
+    while is_halted():
         await trio.sleep(0.001)
         now_s = time.monotonic()
         longest_s, last_s = max(longest_s, now_s - last_s), now_s
@@ -344,7 +344,7 @@ async def test_tasks_live_during_one_long_instruction(served: Served) -> None:
     await one.send("EVAL", script, "0")
     await served.wait_halted()
     turns = 0
-    while served.scripts.halted:
+    while is_halted():
         turns += served.ours.engine.keyspace.changes == 1
         await trio.lowlevel.checkpoint()
     assert await one.hear() == [b"$-1\r\n"]
@@ -352,20 +352,16 @@ async def test_tasks_live_during_one_long_instruction(served: Served) -> None:
 
 
 @pytest.mark.slow
-async def test_a_full_sync_may_replace_the_function_that_runs(served: Served) -> None:
+async def test_a_full_sync_cannot_replace_the_function_that_runs(served: Served) -> None:
     """CVE-2026-23631."""
     library = "#!lua name=a\nredis.register_function('f', function() %s end)"
     one = await served.connect()
-    await one.ask(
-        "FUNCTION", "LOAD", library % ("local t = {'old'} " + SPIN % 0.1 + " collectgarbage() return t[1]")
-    )
+    await one.ask("FUNCTION", "LOAD", library % (SPIN % 0.1 + " collectgarbage() return 'old'"))
     await one.send("FCALL", "f", "0")
     await served.wait_halted()
-    new = (library % "return 'new'").encode()
-    assert take_functions(served.ours.engine, [new]) == []
-    assert library_codes(served.ours.engine) == [new]
+    with pytest.raises(EngineClosed):
+        take_functions(served.ours.engine, [(library % "return 'new'").encode()])
     assert await one.hear() == [b"$3\r\nold\r\n"]
-    assert await one.ask("FCALL", "f", "0") == b"$3\r\nnew\r\n"
 
 
 @pytest.mark.slow

@@ -12,7 +12,6 @@ import pytest
 import redis
 
 from node.engine.requests.session import Session
-from node.engine.scripts.scripts import scripts_in
 from tests.support.oracle import NodeServer, Ours
 from tests.support.protocol import request
 
@@ -118,24 +117,6 @@ def test_a_paused_write_in_steps_uses_no_processor(ours: Ours) -> None:
         assert becomes_idle(ours)
         assert session.blocked
         ours.call(b"CLIENT", b"UNPAUSE")
-        assert becomes_idle(ours)
-        assert near.recv(100) == b"+OK\r\n"
-
-
-def test_a_write_in_steps_waits_for_a_busy_script(ours: Ours) -> None:
-    scripts, idle = scripts_in(ours.engine), []
-
-    def serve_others() -> int:
-        idle.append(becomes_idle(ours))
-        return ours.started_ms
-
-    scripts.others, scripts.slice_us = serve_others, 100
-    while not ours.pump.measure_ticks():
-        pass
-    with begun(ours, [b"JSON.SET", b"doc", b"$", LARGE.encode()]) as (_, near):
-        assert ours.value(b"EVAL", b"for i = 1, 3e6 do end return redis.call('EXISTS', 'doc')", b"0") == 0
-        assert set(idle) == {True}
-        ours.pump.tick()
         assert becomes_idle(ours)
         assert near.recv(100) == b"+OK\r\n"
 

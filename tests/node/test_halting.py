@@ -1,0 +1,181 @@
+"""During a halt, held tasks wait, the others run, and the engine is closed to both."""
+
+import inspect
+import itertools
+import os
+import re
+import signal
+import socket
+import subprocess
+import sys
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+
+from node.engine.memory.checkpoints import EngineClosed, Job, is_halted, when_open, with_checkpoints
+from node.event_loop import drive_pump
+from node.halting import despite_halts, hold_during_halts, run_job
+from tests.support.long_commands import LONG, PATTERN
+from tests.support.oracle import NodeServer, Ours
+from tests.support.protocol import request
+from tests.support.waiting import wait_until
+
+
+@asynccontextmanager
+async def halted(ours):
+    """The block runs in the middle of a job."""
+    leave = trio.Event()
+
+    def work():
+        for _ in with_checkpoints(iter(leave.is_set, True)):
+            pass
+
+    async with trio.open_nursery() as nursery:
+        await nursery.start(drive_pump, ours.pump)
+        job = Job(work)
+        assert is_halted()
+        yield
+        leave.set()
+        while not job.done:
+            await trio.lowlevel.checkpoint()
+        await trio.sleep(0.01)
+        nursery.cancel_scope.cancel()
+
+
+async def test_only_tasks_that_ask_for_it_run_during_a_halt():
+    ran, go, scope = [], trio.Event(), trio.CancelScope()
+
+    async def note(name, wait):
+        try:
+            await wait()
+        finally:
+            ran.append((name, is_halted()))
+
+    async def family(name, task_status):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(note, name, go.wait)
+            task_status.started()
+
+    async def cancelled():
+        with scope:
+            await note("cancelled", trio.sleep_forever)
+
+    async def node(task_status):
+        hold_during_halts()
+        async with trio.open_nursery() as nursery:
+            await nursery.start(family, "held child")
+            await nursery.start(despite_halts, family, "free child")
+            nursery.start_soon(cancelled)
+            nursery.start_soon(note, "thread", lambda: trio.to_thread.run_sync(trio.from_thread.run, go.wait))
+            task_status.started()
+            await note("root", go.wait)
+
+    async with trio.open_nursery() as nursery:
+        await nursery.start(node)
+        await trio.sleep(0.01)
+        async with halted(Ours()):
+            go.set()
+            scope.cancel()
+            when_open(lambda: ran.append(("callback", is_halted())))
+            await trio.sleep(0.05)
+            assert ran == [("free child", True)]
+    assert ran[1] == ("callback", False)
+    assert sorted(ran[2:]) == [(name, False) for name in ("cancelled", "held child", "root", "thread")]
+
+
+async def test_a_job_returns_or_raises_after_its_halts():
+    def work():
+        for count, _ in enumerate(with_checkpoints(iter(int, 1))):
+            if halts > 2:
+                raise LookupError(count)
+
+    def count_halt():
+        nonlocal halts
+        halts += 1
+
+    ours, halts = Ours(), 0
+    async with trio.open_nursery() as nursery:
+        await nursery.start(drive_pump, ours.pump, count_halt)
+        assert await run_job(lambda: 7) == 7
+        with pytest.raises(LookupError):
+            await run_job(work)
+        nursery.cancel_scope.cancel()
+
+
+# The methods that may be called during a halt. They read counters, or change nothing that a request uses.
+OPEN = {
+    "Keyspace": "check_slot expiring filled_slots memory reset_statistics set_collection_limit size"
+    " slot_bytes slot_of slot_size",
+    "Effects": "can_continue_from keep_for_feeds keep_for_log keep_for_syncs limit_growth",
+    "Gate": "commit log take_released",
+    "Evictor": "reset_statistics set_frequency set_samples",
+}
+
+
+def _calls():
+    """Argument lists, of which some have the types that the compiled method wants."""
+    for count in range(5):
+        yield from itertools.product((0, b"a", [b"a"], "lru"), repeat=count)
+
+
+async def test_every_method_that_reaches_data_raises_during_a_halt():
+    ours, entered = Ours(), []
+    engine = ours.engine
+    async with halted(ours):
+        for part in (engine.keyspace, engine.effects, engine.gate, engine.evictor):
+            allowed = OPEN[type(part).__name__].split()
+            for name, method in inspect.getmembers(part, callable):
+                if not name.startswith("_") and name not in allowed and not _is_closed(method):
+                    entered.append(f"{type(part).__name__}.{name}")
+        for name in ("feed", "write", "unblock", "end_held", "take_output", "start_feed", "acknowledge"):
+            assert _is_closed(getattr(ours.session, name)), name
+    assert entered == []
+
+
+def _is_closed(method):
+    for arguments in _calls():
+        try:
+            method(*arguments)
+        except (TypeError, ValueError):
+            continue
+        except EngineClosed:
+            return True
+        return False
+    return False
+
+
+ENDLESS = {
+    "read": [b"sscan", b"long", b"0", b"match", PATTERN],
+    "script": [b"eval", b"while true do end", b"0"],
+    "writing script": [b"eval", b"redis.call('set', 'half', 1) while true do end", b"0"],
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ENDLESS)
+def test_an_endless_request_does_not_prevent_a_shutdown(name, tmp_path):
+    options = ("--dir", str(tmp_path), "--set=appendonly=yes", "--set=busy-reply-threshold=10")
+    with NodeServer(*options) as server, server.connect() as wire:
+        assert wire.call(b"SADD", b"long", LONG) == b":1\r\n"
+        with socket.create_connection(("127.0.0.1", server.port), timeout=60) as slow:
+            slow.sendall(request(ENDLESS[name]))
+            wait_until(lambda: re.search(b"cmd=sscan|^-BUSY", wire.call(b"CLIENT", b"LIST")), "the halt")
+            if name == "writing script":
+                assert wire.converse(b"SHUTDOWN NOSAVE\r\n") == b""
+            else:
+                os.kill(server.pid, signal.SIGTERM)
+                assert slow.recv(1000).startswith(b"-TRYAGAIN the request was stopped: the node shuts down")
+            assert server.wait_ended() == 0
+    with NodeServer(*options) as server, server.connect() as wire:
+        assert wire.call(b"KEYS", b"*") == b"*1\r\n$4\r\nlong\r\n"
+
+
+@pytest.mark.oracle
+@pytest.mark.slow
+def test_random_sequences_agree_with_redis_when_they_halt_at_every_checkpoint():
+    """With all values encrypted on disk. docs/internals/halting.md has the command for a long run."""
+    modes = {"GRAPEVINE_DEBUG_HALTS": "1", "GRAPEVINE_DEBUG_TIERING": "1"}
+    command = [sys.executable, "-m", "tests.support.collections_oracle", "--sequences", "8", "--seed", "1"]
+    done = subprocess.run(command, env=os.environ | modes, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
