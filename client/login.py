@@ -13,6 +13,8 @@ from dataclasses import dataclass
 from typing import Final
 
 PASSWORD_VARIABLE: Final = "REDISCLI_AUTH"  # as redis-cli has it
+MEMBER_USER: Final = "grapevine-member"  # see node/acl/member_login.py
+MEMBER_PASSWORD_FILE: Final = "member-password"  # beside the file `password`, for `setup` and in pods
 
 
 @dataclass(frozen=True, slots=True)

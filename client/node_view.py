@@ -3,6 +3,7 @@
 This module fetches and parses the views. health.py judges them.
 """
 
+import time
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
@@ -12,6 +13,7 @@ import trio
 
 from client.call import call, connect
 from client.connection import NoAnswer
+from client.placement import Place
 from client.problems import has_link, is_syncing, majority_problem
 from client.resp import ErrorReply, Reply, encode_command
 from client.tls import present_tls
@@ -44,6 +46,14 @@ class ShapeView:
     shards: int
     replicas: int
     to_do: str
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class ClockReading:
+    """How far a member's clock is ahead of ours, give or take `error_s`."""
+
+    ahead_s: float
+    error_s: float
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,11 +91,18 @@ class NodeView:
     offset: int = 0  # replication offset
     info: Mapping[str, str] = field(default_factory=dict, compare=False, repr=False)  # all fields of INFO
     extra: tuple[Reply, ...] = field(default=(), compare=False, repr=False)  # see `observe`
+    clock: ClockReading | None = field(default=None, compare=False, repr=False)
 
     def number(self, name: str) -> int:
         """A counter or gauge of INFO; 0 if it is missing."""
         text = self.info.get(name, "")
         return int(text) if text.isdecimal() else 0
+
+    @property
+    def place(self) -> Place:
+        """By the address that the node announces, which need not be the one that we have used."""
+        own = next((line.address for line in self.lines if line.id == self.id), self.address)
+        return Place(own.host, self.info.get("availability_zone", ""))
 
     @property
     def fullness(self) -> float:
@@ -209,13 +226,17 @@ async def observe(address: Address, timeout_ms: float = POLL_TIMEOUT_MS, extra: 
         BadView: the server is neither a cluster member nor a stand-alone node.
     """
     async with connect(address, timeout_ms) as connection:
+        asked_s = time.time()
         replies = await connection.pipeline([encode_command(*words) for words in (*QUESTIONS, *extra)])
         if isinstance(replies[0], ErrorReply) and replies[0].text.startswith("ERR"):
             replies[0] = await connection.request("INFO")  # before version 7, Redis takes only one section
         if isinstance(replies[1], ErrorReply) and _answers_loading(parse_info(replies[0], address)):
             asked = [encode_command("GRAPEVINE", *words) for words in QUESTIONS[1:]]
             replies[1 : len(QUESTIONS)] = await connection.pipeline(asked)
-    return replace(read_view(address, replies), extra=tuple(replies[len(QUESTIONS) :]))
+    view, half_s = read_view(address, replies), (time.time() - asked_s) / 2
+    theirs_s = view.number("server_time_usec") / 1e6
+    clock = ClockReading(theirs_s - asked_s - half_s, abs(half_s)) if theirs_s else None
+    return replace(view, extra=tuple(replies[len(QUESTIONS) :]), clock=clock)
 
 
 def _answers_loading(info: dict[str, str]) -> bool:

@@ -15,6 +15,14 @@ if TYPE_CHECKING:
 
 NEARLY_FULL: Final = 0.9
 DAMAGED: Final = "damaged: "  # in INFO, before the command or snapshot that a replica cannot apply
+DAY_S: Final = 86_400
+WARN_AHEAD_S: Final = 30 * DAY_S  # of a certificate's expiry
+# The field of INFO for each parameter, as Valkey names them.
+CERTIFICATE_FIELDS: Final = {
+    "tls-cert-file": "tls_server_cert_expires_in_seconds",
+    "tls-client-cert-file": "tls_client_cert_expires_in_seconds",
+    "tls-ca-cert-file": "tls_ca_cert_expires_in_seconds",
+}
 
 
 @unique

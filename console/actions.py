@@ -20,11 +20,13 @@ from client.errors import Failed
 from client.health import SPARES_ALLOWED, find_troubles
 from client.node_view import NodeView, Views
 from client.resp import ErrorReply, Reply
+from client.settings import member_with_settings, set_in_cluster
 from client.slot_moves import move_slots
 from client.topology import Address
 from console.text import size
 from deploy.local.report import Reporter
 from node.backups.local_backup import make_kept
+from node.config.cluster_parameters import why_not_shared
 from node.config.parameter_kinds import BadValue
 from node.config.redis_conf import EFFECTIVE_PARAMETERS
 from node.slots.slot_balance import plan_moves
@@ -174,6 +176,14 @@ def _parameter(name: str, value: str, members: Views) -> ConfirmedAction:
         row.kind.parse(value, row.default)
     except BadValue as error:
         raise ActionFailed(f"{name}: {error}") from None
+    if member_with_settings(members) is not None:
+        if why := why_not_shared(row):
+            raise ActionFailed(f"{name} cannot be set for a whole cluster: {why}")
+        return ConfirmedAction(
+            f"{name} becomes {value or 'empty'} on all members, also after restarts and on later ones."
+            f" grapevine config reset {name} takes that back.",
+            partial(_set_in_cluster, name, value, members),
+        )
     silent = [str(where) for where, each in members.items() if isinstance(each, str)]
     targets = [where for where, each in members.items() if isinstance(each, NodeView)]
     text = (
@@ -185,8 +195,16 @@ def _parameter(name: str, value: str, members: Views) -> ConfirmedAction:
     return ConfirmedAction(text, partial(_set_everywhere, name, value, targets))
 
 
+async def _set_in_cluster(name: str, value: str, members: Views, _reporter: Reporter) -> str:
+    try:
+        notes = await set_in_cluster(members, [(name, value)])
+    except Failed as error:
+        raise ActionFailed(str(error)) from None
+    return ". ".join([f"{name} is {value or 'empty'} in the whole cluster", *notes]) + "."
+
+
 async def _set_everywhere(name: str, value: str, targets: Sequence[Address], _reporter: Reporter) -> str:
-    """Sets a parameter on all targets, and rolls it back if one refuses."""
+    """For stand-alone and older nodes: sets a parameter on all, and rolls it back if one refuses."""
     before: dict[Address, bytes] = {}
     for address in targets:
         match await _request(address, "CONFIG", "GET", name):

@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, Literal
 
 from client.cluster_view import Row
 from client.crashes import recent_crash
-from client.crossslot import REMEDY, recent_crossslot
 from client.health import MEMBER_STATES, Problem, follow_error, judge
 from client.node_view import NodeView, Views
 from client.problems import ProblemKind
+from client.risks import find_risks
 from console.text import size
-from node.network.certificate_expiry import CERTIFICATE_FIELDS, DAY_S, WARN_AHEAD_S
 
 Level = Literal["bad", "warn"]
 
@@ -58,15 +57,13 @@ def advise(members: Views, rows: Sequence[Row]) -> list[Advice]:
     problems.sort(key=lambda each: each.kind is not ProblemKind.NO_ANSWER)  # the cause before its effects
     found = [Advice(*_describe(each, rows), REMEDIES[each.kind]) for each in problems]
     for row in rows:
-        if row.address in views:
-            found += _certificate_reminders(row.node, views[row.address])
-            if crash := recent_crash(views[row.address]):
-                remedy = (
-                    "Send us the report: it has no keys or values. Delete the file to clear this message."
-                )
-                found.append(Advice("warn", f"{row.node} {crash}.", remedy))
-            if refused := recent_crossslot(views[row.address]):
-                found.append(Advice("warn", f"{row.node} {refused}.", REMEDY))
+        if row.address in views and (crash := recent_crash(views[row.address])):
+            remedy = "Send us the report: it has no keys or values. Delete the file to clear this message."
+            found.append(Advice("warn", f"{row.node} {crash}.", remedy))
+    for risk in find_risks(members):
+        found.append(
+            Advice("bad" if risk.urgent else "warn", f"{risk.what[0].upper()}{risk.what[1:]}.", risk.do)
+        )
     return sorted(found, key=lambda each: each.level)
 
 
@@ -96,15 +93,3 @@ def _describe(problem: Problem, rows: Sequence[Row]) -> tuple[Level, str]:
     if kind is ProblemKind.CLIENTS_NEARLY_FULL:
         return "warn", f"{text}: {view.number('connected_clients'):,} of {view.number('maxclients'):,}."
     return "warn", f"{name}: {row.state}." if kind in MEMBER_STATES else f"{text}."
-
-
-def _certificate_reminders(name: str, view: NodeView) -> Iterator[Advice]:
-    """Repeats the warning that the node writes to its log, with the node's threshold."""
-    for parameter, field in CERTIFICATE_FIELDS.items():
-        if (left_s := int(view.info.get(field, WARN_AHEAD_S))) < WARN_AHEAD_S:
-            when = f"expires in {left_s / DAY_S:.1f} days" if left_s > 0 else "has expired"
-            yield Advice(
-                "warn" if left_s > 0 else "bad",
-                f"{name}: the certificate of {parameter} {when}.",
-                "Replace the file with a renewed one. The process loads it within ten seconds.",
-            )

@@ -156,9 +156,8 @@ def enter_own(directory: Path, settings: Sequence[str] = ()) -> None:
         ConfigError: a setting is wrong, or the CA cannot be used.
         OSError: the password cannot be read.
     """
-    from client.login import Login, log_in_as
+    from client.login import MEMBER_USER, Login, log_in_as
     from deploy.local.password import own_config, read_password
-    from deploy.local.shared_settings import MEMBER_USER
     from deploy.local.tls_files import speak_as_in
     from node.config.config import Config, ConfigError
 

@@ -251,7 +251,8 @@ def build_parser() -> Parser:
         "rebalance",
         help="spread the slots evenly over the shards of a running cluster",
         description="Moves slots between the shards of any running cluster until they are balanced, while"
-        " clients keep working. Prints the plan first. Ctrl-C is safe.",
+        " clients keep working. Moves a replica if one machine or zone has all copies of a shard."
+        " Prints the plan first. Ctrl-C is safe.",
     )
     add_access(balance)
     balance.add_argument("--use-empty", action="store_true", help="turn unassigned nodes into new shards")
@@ -275,6 +276,15 @@ def build_parser() -> Parser:
     add_access(status)
     status.add_argument("--json", action="store_true", help="print JSON")
     status.add_argument("--failovers", action="store_true", help="show the failover history instead")
+
+    _add_config(
+        commands.add_parser(
+            "config",
+            help="set, show or reset a parameter of a whole running cluster",
+            description="The cluster stores a setting, and gives it to all nodes and routers, also to later"
+            " ones. It overrides their configuration files. See docs/operate/settings.md.",
+        )
+    )
 
     recover = commands.add_parser(
         "recover",
@@ -377,6 +387,22 @@ def _location(text: str) -> Location:
         return parse_location(text)
     except ValueError as error:
         raise argparse.ArgumentTypeError(str(error)) from None
+
+
+def _add_config(parser: argparse.ArgumentParser) -> None:
+    actions = parser.add_subparsers(dest="action", metavar="ACTION", required=True, parser_class=Parser)
+    change = actions.add_parser("set", help="set parameters for all members: all of them or none")
+    change.add_argument("words", nargs="+", metavar="NAME VALUE", help="a parameter and its value")
+    show = actions.add_parser("get", help="show the cluster's settings and the members' values")
+    show.add_argument(
+        "words", nargs="*", metavar="NAME", help="a parameter or a pattern (default: those that are set)"
+    )
+    show.add_argument("--json", action="store_true", help="print JSON")
+    reset = actions.add_parser("reset", help="return all members to their own configuration")
+    reset.add_argument("words", nargs="+", metavar="NAME", help="a parameter")
+    parser.set_defaults(json=False)
+    for each in (change, show, reset):
+        add_access(each)
 
 
 def _add_directory(parser: argparse.ArgumentParser) -> None:
@@ -645,12 +671,22 @@ def _command(options: argparse.Namespace) -> int:
     except ValueError as error:
         print(f"grapevine {options.command}: {error}", file=sys.stderr)
         return 1
-    if options.command in ("status", "rebalance", "backup", "backups", "console") and not options.url:
+    if (
+        options.command in ("status", "config", "rebalance", "backup", "backups", "console")
+        and not options.url
+    ):
         address = _member_to_ask(address, DIRECTORY)
     if options.command == "follow":
         from deploy.commands.follow import follow
 
         return _closing(Screen(), lambda screen: follow(address, options, screen))
+    if options.command == "config":
+        from deploy.commands.config import config as configure
+
+        return _closing(
+            Screen(),
+            lambda screen: configure(address, options.action, options.words, screen, as_json=options.json),
+        )
     if options.command == "recover":
         from deploy.commands.recover import recover
 

@@ -20,6 +20,7 @@ from typing import Final, Literal, TypeAlias
 from gossip.follow_setting import FOLLOW_REGISTER, NOT_FOLLOWING, FollowSetting
 from gossip.recovery_register import RECOVERY_REGISTER, Recovery
 from gossip.search_register import NO_INDEXES, SEARCH_REGISTER, SearchIndexes
+from gossip.settings_register import NO_SETTINGS, SETTINGS_REGISTER, Settings
 from gossip.shape import SHAPE_REGISTER, Wish
 from gossip.votes import MessageError, Plain, VoterSet
 
@@ -27,7 +28,7 @@ SLOT_COUNT: Final = 16384
 SLOTS_REGISTER: Final = "slots"
 SHARD_PREFIX: Final = "shard/"
 USER_PREFIX: Final = "user/"
-_NO_SHARDS: Final = (SHAPE_REGISTER, FOLLOW_REGISTER, SEARCH_REGISTER, RECOVERY_REGISTER)
+_NO_SHARDS: Final = (SHAPE_REGISTER, FOLLOW_REGISTER, SEARCH_REGISTER, SETTINGS_REGISTER, RECOVERY_REGISTER)
 
 Kind: TypeAlias = Literal["node", "router"]
 Status: TypeAlias = Literal["alive", "suspect", "dead", "left"]
@@ -263,6 +264,7 @@ class Topology:
     wish: Wish | None = None  # the wanted shape
     follow: FollowSetting = NOT_FOLLOWING
     search: SearchIndexes = NO_INDEXES
+    settings: Settings = NO_SETTINGS
     recovery: Recovery | None = None
 
     @classmethod
@@ -281,6 +283,7 @@ class Topology:
         wish: Wish | None = None,
         follow: FollowSetting = NOT_FOLLOWING,
         search: SearchIndexes = NO_INDEXES,
+        settings: Settings = NO_SETTINGS,
         recovery: Recovery | None = None,
     ) -> Topology:
         """A snapshot of these tables, which are copied.
@@ -307,6 +310,7 @@ class Topology:
             wish=wish,
             follow=follow,
             search=search,
+            settings=settings,
             recovery=recovery,
         )
 

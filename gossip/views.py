@@ -1,15 +1,16 @@
 """Builds the immutable topology from the tables of the gossip cores."""
 
-from collections.abc import Mapping
-from typing import Final
+from collections.abc import Callable, Mapping
+from typing import Final, TypeVar, cast
 
 from gossip.detector import Detector
-from gossip.follow_setting import FOLLOW_REGISTER, NOT_FOLLOWING, FollowSetting
+from gossip.follow_setting import FOLLOW_REGISTER, FollowSetting
 from gossip.members import Member, MemberStatus
 from gossip.messages import Meta
 from gossip.recovery_register import RECOVERY_REGISTER, Recovery
 from gossip.refutation import Presence
-from gossip.search_register import NO_INDEXES, SEARCH_REGISTER, SearchIndexes
+from gossip.search_register import SEARCH_REGISTER, SearchIndexes
+from gossip.settings_register import SETTINGS_REGISTER, Settings
 from gossip.shape import SHAPE_REGISTER, Wish
 from gossip.topology import (
     SHARD_PREFIX,
@@ -17,7 +18,6 @@ from gossip.topology import (
     USER_PREFIX,
     Kind,
     MemberView,
-    Range,
     ShardView,
     Topology,
     is_shard_register,
@@ -25,7 +25,9 @@ from gossip.topology import (
     rules_from_data,
 )
 from gossip.topology import Status as ViewStatus
-from gossip.votes import MessageError, Value, VoterSet
+from gossip.votes import MessageError, Plain, Value, VoterSet
+
+_T = TypeVar("_T")
 
 
 class Views:
@@ -38,11 +40,7 @@ class Views:
         self._members: dict[str, tuple[Meta, MemberStatus, MemberView]] = {}
         self._shards: dict[str, tuple[Value, ShardView]] = {}
         self._users: tuple[Mapping[str, Value], Mapping[str, str]] = ({}, {})
-        self._ranges: tuple[Value | None, tuple[Range, ...]] = (None, ())
-        self._wish: tuple[Value | None, Wish | None] = (None, None)
-        self._follow: tuple[Value | None, FollowSetting] = (None, NOT_FOLLOWING)
-        self._search: tuple[Value | None, SearchIndexes] = (None, NO_INDEXES)
-        self._recovery: tuple[Value | None, Recovery | None] = (None, None)
+        self._contents: dict[str, tuple[Value | None, object]] = {}
 
     def build(
         self,
@@ -76,22 +74,21 @@ class Views:
             members[member.id] = last[2]
         self._members = listed
         slots = decided.get(SLOTS_REGISTER)
-        if slots is not self._ranges[0]:
-            self._ranges = (slots, ranges_from_data(None if slots is None else slots.data))
         return Topology.build(
             version=version,
             cluster_id=cluster_id,
             members=members,
             shards=self.shards(decided),
-            ranges=self._ranges[1],
+            ranges=self._parsed(decided, SLOTS_REGISTER, ranges_from_data),
             voter_set=voter_set,
             slots_version=0 if slots is None else slots.version,
             predecessor=predecessor,
             users=self._rules(decided),
-            wish=self._wanted(decided),
-            follow=self._followed(decided),
-            search=self._indexes(decided),
-            recovery=self._recovered(decided),
+            wish=self._parsed(decided, SHAPE_REGISTER, Wish.from_data),
+            follow=self._parsed(decided, FOLLOW_REGISTER, FollowSetting.from_data),
+            search=self._parsed(decided, SEARCH_REGISTER, SearchIndexes.from_data),
+            settings=self._parsed(decided, SETTINGS_REGISTER, Settings.from_data),
+            recovery=self._parsed(decided, RECOVERY_REGISTER, Recovery.from_data),
         )
 
     def with_vitals(self, detector: Detector, topology: Topology) -> Topology:
@@ -105,29 +102,12 @@ class Views:
         detector.vitals_moved.clear()
         return topology.with_members(changed)
 
-    def _wanted(self, decided: Mapping[str, Value]) -> Wish | None:
-        value = decided.get(SHAPE_REGISTER)
-        if value is not self._wish[0]:
-            self._wish = (value, Wish.from_data(None if value is None else value.data))
-        return self._wish[1]
-
-    def _followed(self, decided: Mapping[str, Value]) -> FollowSetting:
-        value = decided.get(FOLLOW_REGISTER)
-        if value is not self._follow[0]:
-            self._follow = (value, FollowSetting.from_data(None if value is None else value.data))
-        return self._follow[1]
-
-    def _indexes(self, decided: Mapping[str, Value]) -> SearchIndexes:
-        value = decided.get(SEARCH_REGISTER)
-        if value is not self._search[0]:
-            self._search = (value, SearchIndexes.from_data(None if value is None else value.data))
-        return self._search[1]
-
-    def _recovered(self, decided: Mapping[str, Value]) -> Recovery | None:
-        value = decided.get(RECOVERY_REGISTER)
-        if value is not self._recovery[0]:
-            self._recovery = (value, Recovery.from_data(None if value is None else value.data))
-        return self._recovery[1]
+    def _parsed(self, decided: Mapping[str, Value], name: str, parse: Callable[[Plain], _T]) -> _T:
+        """The content of one register. Returns the same object while it does not change."""
+        value, last = decided.get(name), self._contents.get(name)
+        if last is None or last[0] is not value:
+            last = self._contents[name] = (value, parse(None if value is None else value.data))
+        return cast(_T, last[1])
 
     def _rules(self, decided: Mapping[str, Value]) -> Mapping[str, str]:
         """The ACL rules of every user that was ever set. Returns the same object while none changes."""
@@ -168,6 +148,8 @@ def check_content(name: str, value: Value) -> None:
         FollowSetting.from_data(value.data)
     elif name == SEARCH_REGISTER:
         SearchIndexes.from_data(value.data)
+    elif name == SETTINGS_REGISTER:
+        Settings.from_data(value.data)
     elif name == RECOVERY_REGISTER:
         Recovery.from_data(value.data)
     elif name.startswith(SHARD_PREFIX):

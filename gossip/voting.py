@@ -37,6 +37,7 @@ from gossip.register import (
 )
 from gossip.repair import Repair
 from gossip.search_register import SEARCH_REGISTER, SearchIndexes
+from gossip.settings_register import SETTINGS_REGISTER, Settings
 from gossip.shape import SHAPE_REGISTER, Wish
 from gossip.topology import (
     SHARD_PREFIX,
@@ -429,6 +430,8 @@ class Voting:
                 FollowSetting.from_data(new)
             if register == SEARCH_REGISTER:
                 SearchIndexes.from_data(new)
+            if register == SETTINGS_REGISTER:
+                Settings.from_data(new)
             if register == RECOVERY_REGISTER:
                 Recovery.from_data(new)
             if register == SHAPE_REGISTER:

@@ -18,6 +18,7 @@ from client.health import STATUS, judge, summarize
 from client.login import log_in_task_as
 from client.node_view import NodeView, Views, observe_all
 from client.problems import ProblemKind
+from client.settings import set_at_process
 from client.tls import present_tls, speak_tls_in_task, trusting
 from client.topology import Address
 from deploy.backups.backup_files import files_with
@@ -154,16 +155,16 @@ class StepExecutor:
         if not everybody:
             raise Refused("; ".join(("cannot find the processes to configure", *found.troubles)))
         if step.parameters:  # clients use the router, too
-            words = [word for pair in step.parameters.items() for word in pair]
+            # Not as settings of the cluster, which would override the files that we write later.
             for address in everybody:
-                await call_ok(address, "CONFIG", "SET", *words)
+                await set_at_process(address, step.parameters.items())
         if step.users:
             # The members of a cluster decide on users together. Memcached nodes do not know each other.
             for address in everybody if plan.engine == MEMCACHED else [await self._any_node(plan)]:
                 await _set_users(address, step.users)
         if step.config.token_users and not step.only_users:
             for address in everybody:
-                await call_ok(address, "CONFIG", "SET", TOKEN_PARAMETER, platform.token_file(plan))
+                await set_at_process(address, [(TOKEN_PARAMETER, platform.token_file(plan))])
 
     async def _any_node(self, plan: ClusterPlan) -> Address:
         return await first_answering([self.platform.reach(plan.address_of(port)) for port in plan.node_ports])

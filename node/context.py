@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from node.cluster.background_jobs import BackgroundJobs
     from node.cluster.member import ClusterMember
     from node.cluster.member_node import ClusterNode
+    from node.cluster.settings import ClusterSettings
     from node.engine.requests.engine import Engine
     from node.engine.requests.session import Session
     from node.engine.sockets.pump import Pump
@@ -54,6 +55,11 @@ class ProcessContext(Protocol):
     @property
     def cluster(self) -> ClusterMember | None:
         """This process as a cluster member; None for a stand-alone node."""
+        ...
+
+    @property
+    def settings(self) -> ClusterSettings | None:
+        """The parameters that the cluster sets; None for a stand-alone node."""
         ...
 
     @property

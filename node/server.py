@@ -44,6 +44,7 @@ from node.cluster.gossip_keys import PARAMETER, reload_on_hangup, watch_gossip_k
 from node.cluster.hot_keys import HotKeyNews
 from node.cluster.member_node import ClusterNode
 from node.cluster.messages import RELAY, MessageLinks
+from node.cluster.settings import ClusterSettings
 from node.cluster.tags import INVALIDATED, ConnectedPeers, NodeTags
 from node.commands import all_commands
 from node.commands.cluster import in_a_group
@@ -211,6 +212,7 @@ class Node:
         }
         self.service: Service | None = None
         self.cluster: ClusterNode | None = None
+        self.settings: ClusterSettings | None = None
         self.follow: FollowManager | None = None
         self._peers = ConnectedPeers(config)
         self.joined = trio.Event()  # set once `cluster` works
@@ -390,6 +392,10 @@ class Node:
             nursery.start_soon(self.backups.run)
             # Create the service first: it locks the directory.
             service = self._make_service(port) if self._is_member else None
+            if service is not None:  # the saved settings decide which files hold the data
+                self.settings = ClusterSettings(self.config, service, lambda: self.users.member_login)
+                with self.persistence.before_loading():
+                    self.settings.apply()
             found = await self.persistence.find()
             self.replication.begin_loading()
             replica_of = None
@@ -401,6 +407,8 @@ class Node:
             with self._loading:
                 await self._load(found)
                 self.loaded.set()
+            if self.settings is not None:  # newer ones wait for the end of the loading
+                await nursery.start(self.settings.run)
             if replica_of is None:
                 pass  # the cluster decides
             elif replica_of.primary is not None:
@@ -513,9 +521,11 @@ class Node:
         cluster.shard_role.remember(stored)
         watch_announcement(config, service, port, cluster.prefer_endpoint)
         hot_keys = HotKeyNews(self.engine, self.replication, config, lambda: tags.serves)
+        assert self.settings is not None
+        parts = (cluster, hot_keys, follow, self.settings, cluster_users)
         self.info_sections = {
             **self.info_sections,
-            "cluster": lambda: (*cluster.info_fields(), *hot_keys.info_fields(), *follow.info_fields()),
+            "cluster": lambda: [field for part in parts for field in part.info_fields()],
         }
         await nursery.start(follow.jobs.run)
         await nursery.start(cluster.run)

@@ -38,6 +38,7 @@ from node.cluster.gossip_config import gossip_config
 from node.cluster.gossip_keys import PARAMETER, reload_on_hangup, watch_gossip_keys
 from node.cluster.health import ClusterHealth
 from node.cluster.member import ClusterMember
+from node.cluster.settings import ClusterSettings
 from node.cluster.tags import ClusterTags, ConnectedPeers
 from node.commands import all_commands
 from node.config.command_line import EPILOG, ServerParser
@@ -66,6 +67,7 @@ from node.network.member_tls import MemberTls, watch_tls_files
 from node.persistence.file_keys import watch_file_keys
 from router.commands import router_commands
 from router.endpoints import Endpoints
+from router.proxy.config_set import NOT_FOR_PROXIES
 from router.proxy.memcached import MemcachedProxyPort
 from router.proxy.proxy import Proxy, ProxyPort
 from router.routes import redirections_of
@@ -110,7 +112,7 @@ class Router:
         self.service = service
         self.cluster = ClusterMember(
             service,
-            ClusterHealth(service, full_coverage=config.flag("cluster-require-full-coverage")),
+            ClusterHealth(service),
             BackgroundJobs(),
         )
         self.started_ms = boottime_ms()
@@ -140,8 +142,9 @@ class Router:
         self._stop = trio.Event()
         watch_config(config, self.engine, self.pump, self.cluster.hosts)
         self.users = users_of(self)
+        self.settings = ClusterSettings(config, service, lambda: self.users.member_login)
         try:
-            for name in ("rename-command", "rename-commands", "tls-auth-clients-user"):
+            for name in NOT_FOR_PROXIES:
                 config.on_change(name, self._check_proxy_mode)
         except ValueError as error:
             raise StartError(str(error)) from None
@@ -156,6 +159,10 @@ class Router:
             config.on_change(
                 name, lambda _: log_in_as(Login(config.text("masteruser"), config.text("masterauth")))
             )
+        coverage = "cluster-require-full-coverage"
+        config.on_change(
+            coverage, lambda _: setattr(self.cluster.health, "full_coverage", config.flag(coverage))
+        )
         bus_below = config.integer("port") or config.integer("tls-port")
         watch_announcement(config, service, bus_below, self._prefer_endpoint)
 
@@ -206,6 +213,9 @@ class Router:
         yield "cluster_topology_version", topology.version
         yield "grapevine_console_port", self.config.integer("http-port")
         yield from self.cluster.gossip_fields()
+        yield from self.settings.info_fields()
+        if self.users.cluster is not None:
+            yield from self.users.cluster.info_fields()
         yield from self.endpoints.info_fields()
         yield from self.proxy.info_fields()
 
@@ -220,6 +230,7 @@ class Router:
             StateError: the state file cannot be written.
         """
         report_clients_of(self.pump)
+        self.settings.apply()
         carries = self.config.text("router-mode") == "proxy"
         reader_port = "router-reader-port"
         memcached = MemcachedListeners(self.config, self.pump, self.ports)
@@ -240,6 +251,7 @@ class Router:
                 await nursery.start(self.service.run)
                 await nursery.start(self.cluster.run)
                 nursery.start_soon(cluster_users.run)
+                await nursery.start(self.settings.run)
                 self.joined.set()
                 await cluster_users.wait_confirmed()
                 await nursery.start(self.proxy.run)

@@ -23,7 +23,7 @@ WRITERS: Final = 4
 REST_S: Final = 0.01
 TEMPORARY: Final = REFUSALS - {"WRONGTYPE", "CROSSSLOT", "NOPERM", "NOAUTH"}
 ALREADY_DONE: Final = ("already exists", "not found", "no such index", "unknown index", "does not exist")
-TOO_RECENT: Final = ("unknown command", "upgrade it first")
+TOO_RECENT: Final = ("unknown command", "unknown subcommand", "upgrade it first")
 
 
 async def memcached(region: Region, request: bytes, end: bytes = b"\r\n") -> bytes:
@@ -171,7 +171,11 @@ class Writers:
             (kind,) = self._rng.choices(kinds, weights)
             write = kind.write(self._rng, self._rng.choice(items[kind]))
             free = self._busy.isdisjoint(write.items) and self._model.uncertain.isdisjoint(write.items)
-            if free and not self._holds[kind.scope] and await self._send(client, write):
+            if (
+                free
+                and not (self._holds[kind.scope] or self._holds[kind.name])
+                and await self._send(client, write)
+            ):
                 await trio.sleep(POLL_S)
 
     async def _send(self, client: Client, write: Write) -> str:
@@ -192,9 +196,9 @@ class Writers:
 
     @asynccontextmanager
     async def held(self, scopes: tuple[str, ...] = ("key", "cluster")) -> AsyncIterator[None]:
-        """Suspends random writes to items of these scopes during the block, after those in flight end."""
+        """Suspends random writes to these scopes or kinds during the block, after those in flight end."""
         self._holds.update(scopes)
-        while any(KINDS[each.kind].scope in scopes for each in self._busy):  # noqa: ASYNC110  a few ms, mostly
+        while any({each.kind, KINDS[each.kind].scope} & set(scopes) for each in self._busy):  # noqa: ASYNC110
             await trio.sleep(REST_S)
         yield
         self._holds.subtract(scopes)

@@ -25,6 +25,7 @@ from chaos.lifecycle.kinds import (
     KINDS,
     TAGS,
     ExpiringFields,
+    Setting,
     String,
     Tagged,
     User,
@@ -37,6 +38,7 @@ from chaos.lifecycle.region import Region, until
 from chaos.lifecycle.world import MAXMEMORY, World
 from client.node_view import NodeView
 from client.ports import BUS_OFFSET
+from client.settings import has_settings
 from client.survivors import survey_members
 from client.topology import parse_info
 from deploy.local.adoption import Adopted
@@ -591,12 +593,21 @@ class Promote(Event):
         await source.healthy()
         # A follower keeps the users that it had before, even if the source has deleted them meanwhile.
         await spare.send_to(spare.nodes[:1], "ACL", "DELUSER", *(each.name for each in User().items()))
+        for item in Setting().items():  # nor does it copy settings, so the operator repeats them
+            if has_settings(spare.nodes[0]):
+                (state,) = world.model.states[item]
+                await spare.send_to(spare.nodes[:1], *Setting().giving(item, state).words)
         sides = (source.url, "--source-cacert", ca_file(source.directory), *spare.access)
         await spare.command("follow", *sides, "--replace")
         await world.writers.progress(100)
         return sides
 
     async def happen(self, world: World, _rng: Random) -> None:
+        async with world.writers.held((Setting.name,)):
+            await self.take_over(world)
+
+    async def take_over(self, world: World) -> None:
+        """Moves the writers to the spare region."""
         await self.follow(world)
         source, spare = world.region, world.spare
 
@@ -622,7 +633,7 @@ class Switch(Promote):
 
     name = "switch"
 
-    async def happen(self, world: World, _rng: Random) -> None:
+    async def take_over(self, world: World) -> None:
         sides = await self.follow(world)
         async with world.writers.held(("cluster",)):  # a fence stops writes to keys, not changes of users
             await world.spare.command("follow", *sides, "--finish", "--no-way-back", "--timeout", 60)

@@ -558,12 +558,38 @@ class User(Kind):
         return None if replies[0] is None else Value(replies[0][replies[0].index(b"keys") + 1])
 
 
+class Setting(Kind):
+    """A parameter of the whole cluster. The written values are far above the defaults."""
+
+    name, scope, in_backups = "setting", "cluster", False
+    LOWEST: Final = 2_000_000
+
+    def items(self) -> list[Item]:
+        return [Item(self.name, name, 0) for name in ("acllog-max-len", "tracking-table-max-keys")]
+
+    def write(self, rng: Random, item: Item) -> Write:
+        return self.giving(item, None if rng.random() < 0.2 else Value(self.LOWEST + rng.getrandbits(24)))
+
+    def giving(self, item: Item, state: State) -> Write:
+        """The write that results in this state."""
+        words: Words = ("RESET", item.name) if state is None else ("SET", item.name, state.data)
+        return Write(
+            (item,), ("GRAPEVINE", "CONFIG", *words), lambda _old: state, idempotent=True, recent=True
+        )
+
+    def reads(self, item: Item) -> list[Words]:
+        return [("CONFIG", "GET", item.name)]
+
+    def parse(self, _item: Item, replies: list[Any], _model: Model) -> State:
+        return Value(value) if (value := int(replies[0][1])) >= self.LOWEST else None
+
+
 KINDS: Final[dict[str, Kind]] = {
     kind.name: kind
     for kind in (
         String(), Counter(), HyperLogLog(), List(), Set(), SortedSet(), Hash(), ExpiringFields(), Stream(),
         ConsumerGroup(), Json(), BloomFilter(), VectorSet(), MemcachedItem(), Tagged(), Document(), Point(),
-        Index(), Function(), User(),
+        Index(), Function(), User(), Setting(),
     )
 }  # fmt: skip
 

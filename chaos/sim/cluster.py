@@ -675,6 +675,19 @@ class Cluster:
                 return f"{process.life} has no primary to copy"
             if to_do(process.topology):
                 return f"{process.life} says of the wanted shape: {to_do(process.topology)}"
+        return self._settings_trouble(processes)
+
+    def _settings_trouble(self, processes: list[Process]) -> str:
+        """Names a process that has another value than the newest settings give it."""
+        newest = max((each.topology.settings for each in processes), key=lambda each: each.revision)
+        if not newest.revision:
+            return ""
+        own = Config.load(None, self._settings)
+        for name, setting in newest.by_name.items():
+            wanted = own.show(name) if setting.value is None else setting.value
+            for process in processes:
+                if (found := process.node.config.show(name)) != wanted:
+                    return f"{process.life} has {name} {found}, and the cluster has decided on {wanted}"
         return ""
 
     def check_owners(self) -> None:

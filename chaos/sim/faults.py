@@ -36,6 +36,7 @@
     force                  an operator runs CLUSTER FAILOVER FORCE
     migrate                slots move to another shard (CLUSTER MIGRATESLOTS)
     reshape                the wanted numbers of shards and replicas change (CLUSTER SHAPE)
+    setting                a parameter of the whole cluster is set or reset (grapevine config)
     reshard                one slot moves key by key, as with redis-cli --cluster reshard (resharding.py)
     move                   a machine returns with its disk under another address
 
@@ -58,6 +59,7 @@ from chaos.sim.resharding import Resharding
 from chaos.sim.scenario import Fault
 from gossip.config import GossipConfig
 from gossip.register import RegisterError
+from gossip.settings_register import SETTINGS_REGISTER, Settings
 from gossip.shape import SHAPE_REGISTER, Shape, wanting
 from node.engine.requests.reply import CommandError
 
@@ -69,6 +71,12 @@ LAGGING_MS: Final = 3_000  # a replica that is cut off for this long has left th
 RUNNING_MS: Final = (3, 20)
 DESCHEDULED_MS: Final = (0, 450)
 BOOT_MS: Final = (20, 500)
+SETTINGS: Final = {
+    "appendonly": ("yes", "no"),
+    "appendfsync": ("always", "everysec"),
+    "repl-backlog-size": ("16384", "1048576"),
+    "lfu-log-factor": ("1", "2", "3"),
+}
 FAREWELL_MS: Final = 2 * GossipConfig().gossip_interval_ms
 
 
@@ -505,6 +513,15 @@ class Faults:
             process.ask(SHAPE_REGISTER, wanting(shape))
         self._plan(fault)
 
+    def _setting(self, fault: Fault, target: Machine) -> None:
+        process = target.process
+        if process is not None and not target.paused:
+            names = self._rng.sample(sorted(SETTINGS), self._rng.randint(1, 2))
+            values = {name: self._rng.choice((None, *SETTINGS[name])) for name in names}
+            self._events.trace(f"{process.life} is told to set {values}")
+            process.ask(SETTINGS_REGISTER, lambda data: Settings.from_data(data).changed(values).to_data())
+        self._plan(fault)
+
     def _reshard(self, fault: Fault, target: Machine) -> None:
         if target.process is not None and not target.paused:
             self._resharding.begin(target.process)
@@ -679,5 +696,6 @@ BEGIN: Final[Mapping[str, Callable[[Faults, Fault, Machine], None]]] = {
     "remove": Faults._remove,
     "migrate": Faults._migrate,
     "reshape": Faults._reshape,
+    "setting": Faults._setting,
     "reshard": Faults._reshard,
 }

@@ -21,6 +21,7 @@ from chaos.sim.tasks import Pending, SimulatedJobs
 from gossip.register import RegisterError
 from gossip.shape import Shape, Wish
 from gossip.topology import SLOTS_REGISTER, Topology
+from node.cluster.applied_settings import AppliedSettings
 from node.cluster.health import ClusterHealth
 from node.cluster.shard_change import join_shard, leave_shard
 from node.cluster.shard_role import ShardRole
@@ -361,6 +362,8 @@ class Node:
             attach=self._attach,
         )
         self.cluster.files = self.persistence
+        self._settings = AppliedSettings(config)
+        self._loaded = self._persists = False
         self.glue_woken = self.replication_woken = True
         self.cluster.wake = self._wake_glue
         self.replication.wake = self._wake_replication
@@ -470,6 +473,8 @@ class Node:
         Raises:
             LoadError: the data on disk is invalid.
         """
+        with self.persistence.before_loading():
+            self._settings.follow(self._process.topology)
         found = await self.persistence.find()
         self.replication.begin_loading()
         self.cluster.remember(self.persistence.found)
@@ -485,8 +490,16 @@ class Node:
         await self.persistence.load(keep_expired=True)
         self._at_once = False
         self.cluster.loaded()
-        if self.config.flag("appendonly") or self.config.text("save"):
-            self._tick_if_current()
+        self._loaded = True
+        self.follow_settings()
+
+    def follow_settings(self) -> None:
+        """Applies the cluster's settings, once the data is loaded."""
+        if self._loaded:
+            self._settings.follow(self._process.topology)
+            if not self._persists and (self.config.flag("appendonly") or self.config.text("save")):
+                self._persists = True
+                self._tick_if_current()
 
     def _tick_if_current(self) -> None:
         self.persistence.tick()

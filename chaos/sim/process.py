@@ -46,6 +46,7 @@ from gossip.register import Change, ChangeRefused, Learned, RegisterError
 from gossip.removal import voters_without
 from gossip.saved_state import SavedState
 from gossip.service import Statistics
+from gossip.settings_register import SETTINGS_REGISTER
 from gossip.topology import (
     SHARD_PREFIX,
     SLOT_COUNT,
@@ -443,8 +444,14 @@ class Process(Membership):
             self.later(0, partial(self._go, action))
         elif isinstance(action, Learned):
             self._knows(action.register, action.value)
+            if action.register == SETTINGS_REGISTER:
+                self.later(0, self._follow_settings)
         elif isinstance(action, MemberChanged) and action.after not in (action.before, MemberStatus.ALIVE):
             self.events.trace(f"{self.life} holds {self.cluster.name(action.member)} {action.after.value}")
+
+    def _follow_settings(self) -> None:
+        self.node.follow_settings()
+        self.settle()
 
     def _stop(self, proposal_id: int, error: Exception | None) -> None:
         """Resumes a proposal that waits half-way, or fails it if it has ended before that point."""

@@ -75,6 +75,7 @@ KINDS: Final = (
     "firewall", "busy-disks", "old-disk", "lost-fsync", "hand-over", "give-back", "force", "change-voters",
     "leave", "replace", "remove", "kill-all", "power", "power-of-shard", "data-full", "data-errors",
     "data-lies", "rot", "migrate", "reshape", "reshard", "cut", "restart-empty", "slow-processors",
+    "setting",
 )  # fmt: skip
 BETWEEN: Final = ("replicas", "others", "everybody", "replicas-from-all")
 TARGETS: Final = ("primary", "replica", "any")

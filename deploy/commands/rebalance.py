@@ -16,6 +16,7 @@ from client.health import SPARES_ALLOWED, STATUS, find_troubles
 from client.node_view import NodeView
 from client.slot_moves import Interrupted, move_slots
 from client.topology import Address
+from deploy.commands.placement import repair_placement
 from deploy.local.interrupts import until_interrupted
 from deploy.local.reshaping import dead_nodes, missed_replicas, nodes_of, shortages
 from gossip.slots import SLOT_COUNT, slot_ranges
@@ -57,6 +58,17 @@ class _Rebalance:
         self._use_empty = use_empty
 
     async def run(self, stop: trio.Event) -> int:
+        try:
+            await self._move_slots(stop)
+            await repair_placement(self._address, self._screen, stop, dry_run=self._dry_run)
+        except Interrupted:
+            self._screen.note(
+                "interrupted: the cluster is consistent, and the remaining slots were not moved"
+            )
+            return 130
+        return 0
+
+    async def _move_slots(self, stop: trio.Event) -> None:
         views = await see(self._address, needs_slots=False, needs_all=False)
         if any(view.plain for view in views.values()):
             raise Failed("cluster mode is disabled here, so there is one shard: see grapevine enable-cluster")
@@ -68,23 +80,15 @@ class _Rebalance:
         moves = plan_moves(owned, [node.id for node in wanted], weights)
         if not moves:
             self._screen.note(f"all {len(wanted)} shards are already balanced")
-            return 0
+            return
         check_versions(moves, views)
         check_copies(missed_replicas(views.values(), moves))
         show_moves(self._screen, nodes, moves, views)
         if warning := await room_warning(nodes, moves, views.values()):
             self._screen.note(warning)
-        if self._dry_run:
-            return 0
-        try:
+        if not self._dry_run:
             await move_slots(moves, {view.id: at for at, view in views.items()}, self._screen, stop)
-        except Interrupted:
-            self._screen.note(
-                "interrupted: the cluster is consistent, and the remaining slots were not moved"
-            )
-            return 130
-        self._screen.note(f"all {len(wanted)} shards are balanced")
-        return 0
+            self._screen.note(f"all {len(wanted)} shards are balanced")
 
 
 async def slot_weights(primaries: Sequence[Address], measure: str) -> list[float]:

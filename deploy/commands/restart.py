@@ -16,6 +16,7 @@ import trio
 
 from client.errors import Failed
 from client.node_view import NodeView
+from client.settings import cluster_settings, member_with_settings
 from client.topology import Address
 from deploy.access import enter_own
 from deploy.commands.scale import scaling_alone
@@ -23,7 +24,7 @@ from deploy.local.adoption import Adopted
 from deploy.local.interrupts import until_interrupted
 from deploy.local.launcher import RESIZE, log_path
 from deploy.local.password import own_config
-from deploy.local.plan import MEMCACHED, OWN_TO_EACH, ProcessPlan
+from deploy.local.plan import MEMCACHED, OWN_TO_EACH, ProcessPlan, last_settings
 from deploy.local.processes import ProcessKey, command_line, is_alive, send_signal
 from deploy.local.record import ClusterRecord, RecordError, WantedNodes, read_record, write_wanted
 from deploy.local.shared_settings import for_existing_cluster, settings_of, with_changes
@@ -39,6 +40,7 @@ from deploy.rolling import (
 )
 from deploy.stopping import Unsaved, find_unsaved, refuse_data_loss
 from node.config.config import Config, ConfigError
+from node.config.redis_conf import BY_ANY_NAME
 from node.version import GRAPEVINE_VERSION
 
 if TYPE_CHECKING:
@@ -144,6 +146,14 @@ class RollingRestart:
             )
         if others := {view.version for view in views.values()} - {GRAPEVINE_VERSION}:
             self._reporter.note(f"the launcher still starts version {min(others)}, not {GRAPEVINE_VERSION}")
+        if member_with_settings(views) is not None:
+            given = last_settings([each for each in settings if each not in old_settings])
+            names = {BY_ANY_NAME[name].name for name in given if name in BY_ANY_NAME}
+            for name in sorted(names & (await cluster_settings(views)).keys()):
+                self._reporter.note(
+                    f"warning: the cluster's setting of {name} overrides the new value, until you run"
+                    f" grapevine config reset {name}"
+                )
         self._reporter.note(f"all {len(views)} processes have restarted, and the cluster is healthy")
         return 0
 

@@ -29,6 +29,7 @@ from client.resp import ErrorReply
 from client.slot_moves import Interrupted, is_moving, move_slots, repeated_failure
 from client.topology import Address
 from deploy.access import enter_own
+from deploy.commands.placement import repair_placement
 from deploy.commands.rebalance import check_copies, check_versions, room_warning, see, show_moves
 from deploy.local.formation import Command
 from deploy.local.interrupts import until_interrupted
@@ -100,6 +101,11 @@ async def scale_until(
                 for each in later:
                     await _Scaling(directory, each, screen).run(stop)
                 screen.note(f"the cluster has {shape}")
+            if found is None or not dry_run:
+                plan = scalable(directory).plan(directory)
+                await repair_placement(
+                    plan.address_of(await answering_port(plan)), screen, stop, dry_run=dry_run
+                )
     except Interrupted:
         screen.note(
             "interrupted: the cluster is consistent. Run the same command to resume, or use --shards"

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from client.call import call, call_ok
+from client.call import call
 from client.cluster_view import timed_out
 from client.connection import ConnectionLost, NotConnected
 from client.discovery import BUSY_TIMEOUT_MS, discover, explain_no_answer
@@ -19,13 +19,15 @@ from client.errors import Failed
 from client.health import SPARES_ALLOWED, find_troubles
 from client.node_view import NodeView, observe, observe_all
 from client.resp import ErrorReply
+from client.slot_moves import Interrupted
 from client.topology import Address, BadView
+from deploy.commands.placement import repair_placement, replace_replica
 from deploy.commands.rebalance import check_copies, room_warning, see
 from deploy.commands.scale_first import form, wait_for_nodes
 from deploy.local.interrupts import until_interrupted
 from deploy.local.reshaping import dead_nodes, foresee, missed_replicas, nodes_of
-from deploy.machines.roles import in_one_zone, next_trade, planned_nodes
-from deploy.rolling import HEALTHY_S, is_in_sync, wait_healthy
+from deploy.machines.roles import next_trade, planned_nodes
+from deploy.rolling import wait_healthy
 from gossip.shape import Shape, ShapeError
 
 if TYPE_CHECKING:
@@ -48,6 +50,9 @@ def want(address: Address, shards: int | None, replicas: int | None, screen: Scr
     """
     try:
         return trio.run(until_interrupted, partial(_want, address, shards, replicas, screen, dry_run))
+    except Interrupted:
+        screen.note("interrupted: the cluster is consistent. Run the same command to resume")
+        return 130
     except (Failed, ShapeError, NotConnected, ConnectionLost, BadView) as error:
         screen.failed(str(error))
         return 1
@@ -91,13 +96,14 @@ async def _want(
         for line in dead:
             screen.note(f"{line.address} is down, so it does not count")
         if dry_run:
+            if shape == there:  # else the roles are not known yet
+                await repair_placement(address, screen, stop, dry_run=True)
             return 0
-        if not dead and not await _spread(views, shape, screen, stop):
-            screen.note("interrupted: the cluster is consistent. Run the same command to resume")
-            return 130
+        if not dead:
+            await _spread(views, shape, screen, stop)
     status = await reach(address, shape, screen, stop)
     if status == 0:
-        await _warn_of_zones(address, screen)
+        await repair_placement(address, screen, stop, dry_run=False)
     return status
 
 
@@ -132,8 +138,8 @@ async def _wait_for_syncs(address: Address, reporter: Reporter, stop: trio.Event
         await trio.sleep(POLL_INTERVAL_S)
 
 
-async def _spread(views: list[NodeView], shape: Shape, reporter: Reporter, stop: trio.Event) -> bool:
-    """Trades nodes without a role for replicas in other zones. No shard loses a copy. False: interrupted."""
+async def _spread(views: list[NodeView], shape: Shape, reporter: Reporter, stop: trio.Event) -> None:
+    """Trades nodes without a role for replicas in other zones. No shard loses a copy."""
     for _ in range(len(views)):  # pods choose roles by themselves, and may undo a trade
         trade = next_trade(planned_nodes(views), shape)
         if trade is None:
@@ -143,32 +149,8 @@ async def _spread(views: list[NodeView], shape: Shape, reporter: Reporter, stop:
         reporter.note(
             f"{newcomer} replaces the replica {trade.freed.name}, to keep copies in different zones"
         )
-        await call_ok(newcomer, "CLUSTER", "REPLICATE", trade.primary.id, timeout_ms=SHAPE_TIMEOUT_MS)
-        deadline_s = trio.current_time() + HEALTHY_S
-        while not await is_in_sync(view := await observe(newcomer, SHAPE_TIMEOUT_MS)) or not view.primary_id:
-            if stop.is_set():
-                return False
-            if view.loading:
-                deadline_s = trio.current_time() + HEALTHY_S
-            if trio.current_time() > deadline_s:
-                raise Failed(f"{newcomer} does not get in sync with {trade.primary.name}: see its log")
-            reporter.progress(f"waiting for {newcomer} to be in sync")
-            await trio.sleep(POLL_INTERVAL_S)
-        await call_ok(
-            places[trade.freed.id], "CLUSTER", "REPLICATE", "NO", "ONE", timeout_ms=SHAPE_TIMEOUT_MS
-        )
+        await replace_replica(newcomer, trade.primary.id, places[trade.freed.id], reporter, stop)
         views = list((await wait_healthy({view.address: str(view.address) for view in views})).values())
-    return True
-
-
-async def _warn_of_zones(address: Address, reporter: Reporter) -> None:
-    _, seen = await discover(address)
-    views = [view for view in seen.values() if isinstance(view, NodeView)]
-    for primary in in_one_zone(planned_nodes(views, hosts_as_zones=True)):
-        reporter.note(
-            f"warning: all copies of the shard of {primary.name} are in {primary.zone}: swap a replica with"
-            " another shard's (CLUSTER REPLICATE)"
-        )
 
 
 async def reach(address: Address, shape: Shape, reporter: Reporter, stop: trio.Event) -> int:

@@ -23,6 +23,7 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from client.login import MEMBER_PASSWORD_FILE
 from deploy.local.certificates import make_authority, write_certificate
 from deploy.local.password import empty_password_notice, make_password, password_file, read_password
 from deploy.local.plan import PlanError
@@ -81,6 +82,8 @@ def setup(options: SetupOptions, reporter: Reporter) -> int:
         directory.chmod(0o700)
         replace_file(directory / ".gitignore", b"# This directory holds secrets.\n*\n")
         make_password(directory)
+        if before is None:  # an existing cluster keeps its login
+            make_password(directory, MEMBER_PASSWORD_FILE)
         make_authority(directory)
         _keep_settings(shared_file, shared)
         if options.wheel is not None:
@@ -110,6 +113,7 @@ def _read_layout(directory: Path) -> Layout | None:
             SHARED_FILE,
             ENVIRONMENT_FILE,
             ".gitignore",
+            MEMBER_PASSWORD_FILE,
             password_file(directory).name,
             tls_directory(directory).name,
         }
@@ -135,6 +139,7 @@ def _merged(before: Layout | None, options: SetupOptions) -> Layout:
             password_file(Path()).name,
             SHARED_FILE,
             LAYOUT_FILE,
+            MEMBER_PASSWORD_FILE,
             ENVIRONMENT_FILE,
         ):
             raise PlanError(f"{host}: a file of the directory has that name; give the machine's IP address")
@@ -212,11 +217,12 @@ def _keep_wheel(wheel: Path, directory: Path) -> None:
 
 def _write_all(directory: Path, layout: Layout, members: Sequence[Member], shared: Config) -> None:
     password, seeds = read_password(directory), seeds_of(members)
+    own = read_password(directory, MEMBER_PASSWORD_FILE)
     typed = directory / ENVIRONMENT_FILE
     environment = _for_systemd(read_typed(typed)) if typed.exists() else ""
     for host in dict.fromkeys(each.host for each in members):
         here = [each for each in members if each.host == host]
-        configs = {each.config_name: member_config(each, seeds, password, shared) for each in here}
+        configs = {each.config_name: member_config(each, seeds, password, shared, own) for each in here}
         configs[ENVIRONMENT_FILE] = environment
         addresses = [each.address.host for each in here]
         if layout.subnet:

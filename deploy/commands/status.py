@@ -5,19 +5,20 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import asdict
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import trio
 
 from client.cluster_view import build_rows
 from client.crashes import recent_crash
-from client.crossslot import REMEDY, recent_crossslot
 from client.discovery import BUSY_TIMEOUT_MS, discover, explain_no_answer
 from client.errors import Failed
 from client.failover_history import collect
-from client.health import REPORTED, find_troubles, majority_trouble, read_only_state
+from client.health import REPORTED, find_troubles, judge, majority_trouble, read_only_state
 from client.login import present_login
 from client.node_view import NodeView, observe_all
+from client.problems import ProblemKind
+from client.risks import find_risks
 from client.tls import present_tls
 from client.topology import Address
 from deploy.commands.follow import show_progress
@@ -30,6 +31,8 @@ from gossip.shape import Shape
 
 if TYPE_CHECKING:
     from deploy.screen import Screen
+
+_CANNOT_SAVE: Final = frozenset({ProblemKind.WRITES_REFUSED, ProblemKind.SAVE_FAILED})
 
 
 def local_directory(address: Address) -> Path | None:
@@ -67,9 +70,7 @@ def status(address: Address, screen: Screen, *, as_json: bool) -> int:
     rows = build_rows(seen)
     answered = {where: each for where, each in seen.items() if isinstance(each, NodeView)}
     crashes = [f"{where} {crash}" for where, each in answered.items() if (crash := recent_crash(each))]
-    warnings = [
-        f"{where} {text}. {REMEDY}" for where, each in answered.items() if (text := recent_crossslot(each))
-    ]
+    warnings = [*(each.text for each in judge(seen, _CANNOT_SAVE)), *map(str, find_risks(seen))]
     plain = any(each.plain for each in answered.values())
     endpoints = {where: each.endpoints for where, each in answered.items() if any(each.endpoints.ports())}
     troubles = find_troubles(seen, REPORTED, plain=plain)
@@ -102,7 +103,7 @@ def status(address: Address, screen: Screen, *, as_json: bool) -> int:
         if view.shape is not None and view.shape.to_do:
             shape = Shape(view.shape.shards, view.shape.replicas)
             screen.note(f"scaling to {shape}: {view.shape.to_do}")
-        for text in (*crashes, *warnings, *troubles):
+        for text in (*crashes, *(f"warning: {each}" for each in warnings), *troubles):
             screen.note(text)
         if orphaned:
             screen.note(

@@ -188,7 +188,9 @@ def resolve(options: UpOptions, record: ClusterRecord | None, free_router_port: 
             if options.memcached_port is None
             else options.memcached_port,
         )
-    wanted = replace(wanted, settings=with_member_login(wanted.settings))
+    has_password = options.auth or bool(last_settings(wanted.settings).get("requirepass"))
+    is_new = record is None and options.engine != MEMCACHED and not own_config(options.directory).exists()
+    wanted = replace(wanted, settings=with_member_login(wanted.settings, own=is_new and has_password))
     if record is not None and options.cluster_mode not in (None, not record.plain):
         raise PlanError(
             f"--cluster-mode: in {options.directory} it is {'disabled' if record.plain else 'enabled'}; leave"

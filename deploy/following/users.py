@@ -7,6 +7,7 @@ from typing import Final
 
 import trio
 
+from client.login import MEMBER_USER
 from deploy.following.findings import Finding, named
 from deploy.following.side import Layout
 from node.acl.foreign_rules import Translation, parse_acl_list, translate
@@ -70,7 +71,8 @@ async def _compare(
 ) -> tuple[list[Finding], list[Finding]]:
     """Returns the permanent findings, and those that the next round of copying may fix."""
     theirs = await _listed(source)
-    theirs.pop("default", None)
+    for own in ("default", MEMBER_USER):  # each cluster has its own
+        theirs.pop(own, None)
     if not theirs:
         return [], []
     node, ours = cluster.primaries[0], await _listed(cluster) if copied else {}

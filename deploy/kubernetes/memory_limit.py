@@ -64,8 +64,7 @@ class MemoryLimit:
             if limit_bytes in (0, self._limit_bytes):
                 continue
             self._limit_bytes = limit_bytes
-            if not fixed:
-                config.set_many([("maxmemory", str(self.share_bytes))])
+            if not fixed and config.reconfigure("maxmemory", self.share_bytes):
                 text = f"maxmemory is {self.share_bytes >> 20} MB of the new limit of {limit_bytes >> 20} MB"
                 log.info("%s", text)
                 record("MaxmemoryChanged", text)

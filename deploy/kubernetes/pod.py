@@ -25,6 +25,7 @@ from typing import Final
 
 import trio
 
+from client.login import MEMBER_PASSWORD_FILE, MEMBER_USER
 from deploy.kubernetes.events import Record, record_roles, recording_events
 from deploy.kubernetes.last_copy import GRACE_S, GRACE_VARIABLE, LastCopy
 from deploy.kubernetes.memory_limit import MemoryLimit
@@ -130,8 +131,7 @@ def main(argv: Sequence[str], start_console: StartConsole | None = None) -> int:
         if options.zone_of_node:
             options.set.append(f"zone={trio.run(zone_of_node, options.zone_of_node)}")
         if options.password_file and (password := _read(options.password_file)):
-            # Clients and the other pods log in with the same password.
-            options.set += [f"requirepass={password}", f"masterauth={password}"]
+            options.set += [f"requirepass={password}", *_member_login(options.password_file, password, given)]
         if options.tls_dir:
             options.set = [*_tls_settings(options.tls_dir, options.port), *options.set]
         if options.encryption_key_file and options.encryption_key_file.exists():
@@ -155,6 +155,14 @@ def main(argv: Sequence[str], start_console: StartConsole | None = None) -> int:
         print(f"grapevine pod: {error}", file=sys.stderr)
         return 1
     return 0
+
+
+def _member_login(password_file: Path, password: str, given: Config) -> list[str]:
+    """The members' own user if its password lies beside the clients'. Else they log in as clients do."""
+    own = _read(password_file.with_name(MEMBER_PASSWORD_FILE))
+    if own and not given.text("masteruser"):
+        return [f"masteruser={MEMBER_USER}", f"masterauth={own}"]
+    return [f"masterauth={password}"]
 
 
 def _nodes(text: str) -> tuple[str, int]:

@@ -16,6 +16,7 @@ from node.config.config_file import ConfigFile, UnreadableFile, read_password_fi
 from node.config.config_text import parameter_line
 
 _BITS: Final = 256
+_OF_CLIENTS: Final = "password"
 _PARAMETERS: Final = ("masterauth", "requirepass")
 
 
@@ -24,18 +25,18 @@ def own_config(directory: Path) -> Path:
     return directory / "processes.conf"
 
 
-def password_file(directory: Path) -> Path:
-    return directory / "password"
+def password_file(directory: Path, name: str = _OF_CLIENTS) -> Path:
+    return directory / name
 
 
-def read_password(directory: Path) -> str:
+def read_password(directory: Path, name: str = _OF_CLIENTS) -> str:
     """The password of the cluster in this directory; empty if it has none.
 
     Raises:
         OSError: the file exists but cannot be read.
     """
     try:
-        return read_password_file(password_file(directory))
+        return read_password_file(password_file(directory, name))
     except FileNotFoundError:
         return ""
 
@@ -52,14 +53,14 @@ def empty_password_notice(directory: Path, *, replaced: bool) -> str:
     return f"{password_file(directory)} is empty, so {then}"
 
 
-def make_password(directory: Path) -> None:
+def make_password(directory: Path, name: str = _OF_CLIENTS) -> None:
     """Generates the password if there is none.
 
     Raises:
         OSError: it could not be written.
     """
-    if not read_password(directory):
-        _write(password_file(directory), secrets.token_hex(_BITS // 8) + "\n")
+    if not read_password(directory, name):
+        _write(password_file(directory, name), secrets.token_hex(_BITS // 8) + "\n")
 
 
 def write_process_config(directory: Path, password: str) -> Path:

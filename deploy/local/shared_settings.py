@@ -7,13 +7,13 @@ import secrets
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
+from client.login import MEMBER_USER
 from deploy.local.plan import last_settings
 
 if TYPE_CHECKING:
     from node.config.config import Config
 
 
-MEMBER_USER: Final = "grapevine-member"
 _LOGIN: Final = frozenset({"masteruser", "masterauth", "primaryuser", "primaryauth"})
 _DEFAULT_USER: Final = "user=default "
 
@@ -31,12 +31,12 @@ def for_existing_cluster(changes: Sequence[str], before: Sequence[str]) -> tuple
     """The changes that a cluster can take once it exists, and a message if the user should know of the rest.
 
     Such a cluster has its user `default` already, and its members may log in as that. A login that was
-    generated for them stays.
+    generated for them stays, unless the changes name their user, to give it another password.
     """
     kept = [each for each in changes if not each.startswith(_DEFAULT_USER) or each in before]
     left_out = "the line for the user default is ignored, because the cluster has that user: use ACL SETUSER"
     message = left_out if len(kept) < len(changes) else ""
-    if last_settings(before).get("masteruser") == MEMBER_USER:
+    if last_settings(before).get("masteruser") == MEMBER_USER != last_settings(changes).get("masteruser"):
         kept = [each for each in kept if _LOGIN.isdisjoint(last_settings([each]))]
     return tuple(kept), message
 
@@ -55,11 +55,14 @@ def without_member_login(settings: Sequence[str]) -> tuple[str, ...]:
     return tuple(each for each in settings if "masterauth" not in last_settings([each]))
 
 
-def with_member_login(settings: Sequence[str]) -> tuple[str, ...]:
-    """Adds `masterauth` to a lone `requirepass`, because the launcher and the members must log in too.
+def with_member_login(settings: Sequence[str], *, own: bool = False) -> tuple[str, ...]:
+    """Adds a login for the launcher and the members. A lone `requirepass` becomes their `masterauth`.
 
     If the settings change the user `default`, which may then lack a right or a known password, the members
     get a user of their own instead.
+
+    Args:
+        own: they also get one unless the settings name a login. This is for a new cluster with a password.
     """
     last = last_settings(settings)
     if last.get("masteruser") != MEMBER_USER and any(each.startswith(_DEFAULT_USER) for each in settings):
@@ -71,6 +74,8 @@ def with_member_login(settings: Sequence[str]) -> tuple[str, ...]:
             f"masteruser={MEMBER_USER}",
             f"masterauth={password}",
         )
+    if own and _LOGIN.isdisjoint(last):
+        return (*settings, f"masteruser={MEMBER_USER}", f"masterauth={secrets.token_hex(32)}")
     if last.get("requirepass") and not (last.get("masterauth") or last.get("primaryauth")):
         return (*settings, f"masterauth={last['requirepass']}")
     return tuple(settings)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from client.login import MEMBER_USER
 from client.ports import BUS_OFFSET
 from client.topology import Address
 from deploy.local.plan import PORT_MAX, PlanError, is_outside_dir
@@ -80,8 +81,15 @@ def _check_as_node(shared: Config) -> None:
         raise PlanError(f"no node would start with these parameters: {error}") from None
 
 
-def member_config(member: Member, seeds: Sequence[Address], password: str, shared: Config) -> str:
-    """The text of the file. The user's parameters come last, so they can override the TLS files."""
+def member_config(
+    member: Member, seeds: Sequence[Address], password: str, shared: Config, member_password: str = ""
+) -> str:
+    """The text of the file. The user's parameters come last, so they can override the TLS files.
+
+    Args:
+        member_password: of the members' own user. Without it, or with a `masteruser`, they use `password`.
+    """
+    has_own_user = bool(member_password) and not shared.text("masteruser")
     own = [
         f"bind {member.address.host}",
         "port 0",
@@ -89,8 +97,10 @@ def member_config(member: Member, seeds: Sequence[Address], password: str, share
         "cluster-enabled yes",
         f"join {' '.join(map(str, seeds))}",
         parameter_line("requirepass", password),
-        parameter_line("masterauth", password),
+        parameter_line("masterauth", member_password if has_own_user else password),
     ]
+    if has_own_user:
+        own.append(f"masteruser {MEMBER_USER}")
     if member.zone:
         own.append(f"zone {member.zone}")
     if first := shared.integer("http-port"):

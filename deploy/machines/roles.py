@@ -78,14 +78,6 @@ def next_trade(nodes: Sequence[PlannedNode], shape: Shape) -> Trade | None:
     return None
 
 
-def in_one_zone(nodes: Sequence[PlannedNode]) -> list[PlannedNode]:
-    """The primaries whose replicas are all in their own zone, in a cluster that has several."""
-    if len({node.zone for node in nodes}) == 1:
-        return []
-    zones = _zones_by_primary(nodes)
-    return [node for node in nodes if node.slots and len(each := zones[node.id]) > 1 == len(set(each))]
-
-
 def _foreseen(nodes: Sequence[PlannedNode], shape: Shape) -> list[PlannedNode]:
     """The nodes after the members have handed out roles."""
     return _with_primaries(nodes, dict(next_step(nodes, shape, settled=True).parts))

@@ -137,3 +137,42 @@ groups:
         annotations:
           summary: "A certificate of {{ $labels.instance }} expires within 30 days."
           description: Replace the file with a renewed one. The process loads it within ten seconds.
+      - alert: GrapevineParametersDiffer
+        expr: |
+          max by (namespace, job, member_kind) (grapevine_parameters_checksum)
+          != min by (namespace, job, member_kind) (grapevine_parameters_checksum)
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.member_kind }}s of {{ $labels.job }} differ in a parameter."
+          description: A failover changes what clients get. `grapevine status` names the parameter, and `grapevine config set` sets it for all.
+      - alert: GrapevineSettingRefused
+        expr: grapevine_settings_refused == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot apply a setting of the cluster."
+          description: It keeps its own value. Its log has the parameter and the reason.
+      - alert: GrapevineMemberLoginFails
+        expr: grapevine_member_login_fails == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The next login of {{ $labels.instance }} at another member will fail."
+          description: Replication stops at its next reconnect. Correct masteruser and masterauth. `grapevine status` shows the reason.
+      - alert: GrapevineCopiesTogether
+        expr: grapevine_copies_together == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "One machine or zone has all copies of the shard of {{ $labels.instance }}."
+          description: If it fails, the shard is lost. `grapevine rebalance` moves a replica.
+      - alert: GrapevineClocksDiffer # a sample has the time at which its scrape began
+        expr: |
+          max by (namespace, job) (grapevine_clock_seconds - timestamp(grapevine_clock_seconds) - scrape_duration_seconds)
+          - min by (namespace, job) (grapevine_clock_seconds - timestamp(grapevine_clock_seconds)) > 2
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clocks of {{ $labels.job }} differ by {{ $value | humanizeDuration }}."
+          description: Keys expire at the wrong time after a failover. `grapevine status` names the member. Synchronize the clocks.

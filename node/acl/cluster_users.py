@@ -20,7 +20,7 @@ from __future__ import annotations
 import logging
 import random
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 from urllib.parse import quote, unquote
@@ -29,9 +29,10 @@ import trio
 
 from client.call import call
 from client.connection import NoAnswer
-from client.login import acting_as
-from gossip.register import ChangeRefused
+from client.login import MEMBER_USER, acting_as
+from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import USER_PREFIX
+from node.acl.member_login import is_own, login_problem
 from node.acl.rules import Account, CommandCatalogue, RuleError, has_blanks, joined_selectors
 from node.acl.user_lists import all_users, read_list, register_of, with_user
 from node.acl.users import DEFAULT, NO_DEFAULT, NO_SPACES
@@ -53,6 +54,7 @@ _NAME_CHARACTERS_MAX: Final = 100
 CONFIRM_S: Final = 2.0  # then the ports open anyway: an operator must be able to reach a member that is alone
 RETRY_S: Final = 0.25
 CATCH_UP_S: Final = 3.0  # the first member to answer may have been away, too
+SHARE_S: Final = 0.5  # per member: the members' user is proposed within this, so that few propose at once
 ASK_MS: Final = 500  # for a member's answer about its version
 _DATABASE_RULE: Final = re.compile(r"(?:^|[ (])(?:db=|resetdbs)", re.IGNORECASE)
 _LIMITED: Final = "with-databases:"
@@ -77,6 +79,7 @@ class ClusterUsers:
         self._exchanged = False
         self._confirmed = trio.Event()
         self._caught_up_s = 0.0
+        self._logged_problem = ""
         users.cluster = self
         users.set_unconfirmed(True)
         service.on_exchange = lambda: when_open(self._on_exchange)
@@ -148,10 +151,50 @@ class ClusterUsers:
         """Applies the cluster's decisions as they arrive, until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._retry_exchange)
+            nursery.start_soon(self._share_member_user)
             while True:
                 version = self._service.topology.version
                 self.apply_register()
+                self._log_login_problem()
                 await self._service.wait_changed(version)
+
+    def info_fields(self) -> Iterator[tuple[str, object]]:
+        """For the section `cluster` of INFO."""
+        yield "grapevine_login_problem", self._login_problem()
+
+    def _login_problem(self) -> str:
+        members = self._service.topology.members
+        if len(members) == 1:
+            return ""
+        return self._users.member_login_problem(replicates=members[self._service.id].kind == "node")
+
+    def _log_login_problem(self) -> None:
+        if (problem := self._login_problem()) and problem != self._logged_problem:
+            log.warning("this member's next login at another member will fail: %s", problem)
+        self._logged_problem = problem
+
+    async def _share_member_user(self) -> None:
+        """Has the cluster store the members' own user, for members that do not define it themselves."""
+        service, users = self._service, self._users
+
+        def is_due() -> bool:
+            formed = self._confirmed.is_set() and bool(service.topology.ranges())
+            return formed and is_own(users.member_login) and MEMBER_USER not in users.decided
+
+        def change(present: str | None) -> str:
+            if present is None and MEMBER_USER not in users.accounts:
+                raise ChangeRefused("this member does not have that user")
+            return _register_value(users.accounts[MEMBER_USER]) if present is None else present
+
+        while True:
+            while not is_due():
+                await service.wait_changed(service.topology.version)
+            await trio.sleep(random.uniform(RETRY_S, SHARE_S * len(service.topology.members)))
+            if is_due():
+                try:
+                    await self._decide(MEMBER_USER, change)
+                except (ChangeRefused, NoMajority) as error:
+                    log.info("the cluster does not have the user %s yet: %s", MEMBER_USER, error)
 
     async def _retry_exchange(self) -> None:
         """Retries the first state exchange: its peers may all be down, and gossip's next one is far off."""
@@ -191,6 +234,8 @@ class ClusterUsers:
         self._check_versions()
         if DEFAULT in names:
             raise ChangeRefused(NO_DEFAULT)
+        if MEMBER_USER in names:
+            self._check_member_user(None)
         for name in names:
             if name in self._users.accounts:
                 _check_name(name)
@@ -233,10 +278,22 @@ class ClusterUsers:
                 "members could not log in to each other: on every member, CONFIG SET masterauth to the"
                 " new password first"
             )
+        if name == MEMBER_USER:
+            self._check_member_user(account)
         value = _register_value(account)
         if not _is_text(value):
             raise ChangeRefused("in a cluster, the patterns of keys and channels must be UTF-8")
         return value
+
+    def _check_member_user(self, changed: Account | None) -> None:
+        """Refuses a change of the members' own user that would lock this member out."""
+        login = self._users.member_login
+        works = is_own(login) and not login_problem(login, self._users.accounts.get(MEMBER_USER))
+        if works and (problem := login_problem(login, changed)):
+            raise ChangeRefused(
+                f"the members log in to each other as {MEMBER_USER}, and this one could not afterwards:"
+                f" {problem}. Change masteruser or masterauth on every member first"
+            )
 
     def _with_rules(self, account: Account, rules: Sequence[str]) -> Account:
         try:

@@ -18,8 +18,9 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from client.login import Login
+from client.login import MEMBER_USER, Login
 from node.acl.log import AUTH, AclLog
+from node.acl.member_login import ALL_RIGHTS, FOR_REPLICATION, is_own, login_problem, password_rule
 from node.acl.rules import Account, CommandCatalogue, RuleError, has_blanks, joined_selectors, password_digest
 from node.acl.tokens import TOKEN_MARK, BadToken, check_token, read_keys
 from node.config.config import ConfigError
@@ -88,6 +89,10 @@ class Users:
         self._first_password = config.text("requirepass")
         included, at_start = config.included_users.items(), config.user_lines
         self._load_configured()
+        self._admit_members()
+        config.on_change("masterauth", self._check_masterauth, now=False)
+        for name in ("masteruser", "masterauth"):
+            config.after_change(name, self._admit_members)
         self._requirepass_changed = False
         self._as_included: set[str] = set()  # the descriptions of the users that included files define
         if config.text("requirepass") and self.accounts[DEFAULT].nopass:
@@ -104,7 +109,7 @@ class Users:
 
     def has_logins(self) -> bool:
         """False while clients have only the user `default`, and it needs no password."""
-        others = self.accounts.keys() - {DEFAULT, self._config.text("masteruser")}
+        others = self.accounts.keys() - {DEFAULT, MEMBER_USER, self._config.text("masteruser")}
         return bool(others) or not self._users[DEFAULT].open
 
     def denied_commands(self, user: User) -> list[str]:
@@ -141,6 +146,34 @@ class Users:
     def contains_password(self) -> bool:
         """Whether this process sends a password to other nodes."""
         return bool(self._config.text("masterauth"))
+
+    def member_login_problem(self, *, replicates: bool) -> str:
+        """Why `member_login` would fail at a member with these users; '' if it would work."""
+        login = self.member_login
+        if not login.password and self._config.text("tls-auth-clients-user") != "off":
+            return ""  # its certificate names its user
+        account = self.accounts.get((login.user if login.password else "") or DEFAULT)
+        return login_problem(login, account, FOR_REPLICATION if replicates else ())
+
+    @property
+    def _defines_member_user(self) -> bool:
+        is_member = self._config.flag("cluster-enabled") or self._config.flag("replication-group")
+        return is_member and is_own(self.member_login) and MEMBER_USER not in self.decided
+
+    def _check_masterauth(self, _password: object) -> None:
+        """Keeps a change of the clients' password from reaching members that have their own."""
+        login, account = self.member_login, self.accounts.get(MEMBER_USER)
+        if is_own(login) and MEMBER_USER in self.decided and login_problem(login, account, ()):
+            raise ValueError(
+                f"the members log in as {MEMBER_USER}, whatever password the clients have. To change theirs,"
+                f" first run ACL SETUSER {MEMBER_USER} on >PASSWORD"
+            )
+
+    def _admit_members(self) -> None:
+        """Lets the other members log in as we do, until the cluster has decided their user."""
+        if self._defines_member_user:
+            known = self.accounts.get(MEMBER_USER) or Account(MEMBER_USER).changed(ALL_RIGHTS, self.catalogue)
+            self.put(known.changed([password_rule(self.member_login)], self.catalogue))
 
     # --- logins --------------------------------------------------------------------------------------
 
@@ -258,9 +291,11 @@ class Users:
             default.enabled = present.enabled
         wanted = {**accounts, DEFAULT: default}
         self.configured = frozenset(accounts)
-        self.remove(self.accounts.keys() - wanted.keys() - self.decided)
+        kept = self.decided | ({MEMBER_USER} if self._defines_member_user else set())
+        self.remove(self.accounts.keys() - wanted.keys() - kept)
         for name in wanted.keys() - self.decided:
             self.put(wanted[name])
+        self._admit_members()
 
     def new_account(self, name: str) -> Account:
         """An account without permissions."""

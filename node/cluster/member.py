@@ -11,6 +11,7 @@ from typing import Protocol
 
 import trio
 
+from client.placement import Place, failure_domains, shared_domains
 from gossip.service import Service
 from gossip.topology import Topology
 from node.cluster.background_jobs import BackgroundJobs
@@ -79,9 +80,23 @@ class ClusterMember:
         if any(each.tls_port for each in there):
             named = sorted(f"{each.host}:{client_port(each, secure=True)}" for each in there)
             yield "grapevine_routers_tls", ",".join(named)
+        down = sorted(f"{each.id}@{each.host}:{each.port}" for each in routers if each.status == "dead")
+        yield "grapevine_routers_down", ",".join(down)
         yield from self._voter_fields()
+        yield from self._placement_fields()
         dropped = sorted(statistics.dropped.items())
         yield "grapevine_gossip_dropped", ",".join(f"{reason}={count}" for reason, count in dropped)
+
+    def _placement_fields(self) -> Iterator[tuple[str, object]]:
+        """At a primary with slots: whether one machine or zone has all copies of its shard."""
+        topology = self.topology
+        shard = topology.shard_led_by(self.id)
+        if shard is not None and topology.ranges_of(shard.id):
+            nodes = [each for each in topology.members.values() if each.kind == "node" and each.usable]
+            copies = [each for each in nodes if each.shard_id == shard.id or each.id == self.id]
+            domains = failure_domains([Place(each.host, each.zone) for each in nodes])
+            shared = shared_domains([Place(each.host, each.zone) for each in copies], domains)
+            yield "grapevine_copies_together", int(bool(shared))
 
     def _voter_fields(self) -> Iterator[tuple[str, object]]:
         topology = self.topology

@@ -43,6 +43,7 @@ from node.cluster.shard_role import ShardRole
 from node.commands.arguments import integer, shown
 from node.commands.cluster_migration import MIGRATION
 from node.commands.cluster_scan import CLUSTERSCAN
+from node.commands.cluster_settings import cluster_config, secret_settings
 from node.commands.help import answer_help
 from node.commands.secret_arguments import all_from
 from node.commands.slot_migration import NO_CLUSTER, SUBCOMMANDS, read_slot, wrong_arguments
@@ -99,6 +100,8 @@ def for_members(session: Session, args: list[bytes]) -> Reply:
         return _tunnel(session, args)
     if args[1].lower() == b"act-as":
         return _act_as(session, args)
+    if args[1].lower() == b"config":
+        return cluster_config(session, args)
     if args[1].lower() != b"cluster":
         raise CommandError(f"ERR unknown subcommand '{shown(args[1])}'. Try GRAPEVINE CLUSTER HELP.")
     spec = container.spec.subcommand(args[2])
@@ -877,6 +880,7 @@ COMMANDS = (
     CLUSTERSCAN,
     command(
         "grapevine", -3, "admin loading stale", group="cluster", since="7.2.0", handler=for_members,
+        secrets=secret_settings,
         arguments="CLUSTER subcommand:string [argument:string...]", complexity="As of the CLUSTER command",
         summary="CLUSTER for a group's launcher and tools, also where cluster mode is disabled.",
     ),

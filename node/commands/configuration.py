@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -39,20 +40,27 @@ def get(session: Session, args: list[bytes]) -> Reply:
 
 def change(session: Session, args: list[bytes]) -> Reply:
     """CONFIG SET name value ...: all of them or none."""
-    words = [shown(word) for word in args[2:]]
+    try:
+        process_of(session).config.set_many(pairs_of(args[2:]))
+    except SetError as error:
+        raise set_error(error) from None
+    return OK
+
+
+def pairs_of(words: Sequence[bytes]) -> list[tuple[str, str]]:
+    """The names and values in the arguments of CONFIG SET. Raises CommandError if a value is missing."""
     if len(words) % 2:
         raise CommandError(SYNTAX_ERROR)
-    try:
-        process_of(session).config.set_many(zip(words[::2], words[1::2], strict=True))
-    except SetError as reason:
-        if reason.unknown:
-            raise CommandError(
-                f"ERR Unknown option or number of arguments for CONFIG SET - '{reason.parameter}'"
-            ) from None
-        raise CommandError(
-            f"ERR CONFIG SET failed (possibly related to argument '{reason.parameter}') - {reason.reason}"
-        ) from None
-    return OK
+    return list(zip(map(shown, words[::2]), map(shown, words[1::2]), strict=True))
+
+
+def set_error(error: SetError) -> CommandError:
+    """The reply to a refused CONFIG SET, in Redis's words."""
+    if error.unknown:
+        return CommandError(f"ERR Unknown option or number of arguments for CONFIG SET - '{error.parameter}'")
+    return CommandError(
+        f"ERR CONFIG SET failed (possibly related to argument '{error.parameter}') - {error.reason}"
+    )
 
 
 def resetstat(session: Session, _args: list[bytes]) -> Reply:

@@ -18,8 +18,9 @@ import hashlib
 import logging
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final, Literal, TypeAlias
 
 from node.config.config_file import ConfigFile, UnreadableFile, split_words
 from node.config.config_text import parameter_line, user_line
@@ -95,6 +96,15 @@ class SetError(Exception):
         self.unknown = unknown
 
 
+@dataclass(frozen=True, slots=True)
+class HeldValue:
+    """A parameter's value and its source: the configuration, the cluster's setting, or a CONFIG SET that is
+    not in the file yet."""
+
+    value: Value
+    source: Literal["file", "cluster", "local"]
+
+
 class Config:
     """All parameters of a node with their present values."""
 
@@ -109,6 +119,8 @@ class Config:
         self.given: set[str] = set()  # names set by the file or the command line
         self.on_command_line: set[str] = set()
         self._changed: set[str] = set()  # names changed since the file was read or rewritten
+        self._from_cluster: set[str] = set()  # names whose present value is the cluster's setting
+        self._in_file: dict[str, Value] = {}  # the values that those two kinds of change have replaced
         self._appliers: dict[str, list[Apply]] = {}
         self._watchers: dict[str, list[Callable[[], None]]] = {}
         self._before_rewrite: list[Callable[[], None]] = []
@@ -310,6 +322,50 @@ class Config:
             except BadValue as reason:
                 raise SetError(name, str(reason)) from None
             spelled[parameter.name] = name
+        try:
+            self.hold({name: HeldValue(value, "local") for name, value in wanted.items()})
+        except SetError as error:
+            raise SetError(spelled[error.parameter], error.reason) from error
+
+    def held(self, name: str) -> HeldValue:
+        """The present value of a parameter, by its main name."""
+        if name in self._changed:
+            return HeldValue(self._values[name], "local")
+        return HeldValue(self._values[name], "cluster" if name in self._from_cluster else "file")
+
+    def from_cluster(self, name: str, text: str | None) -> HeldValue:
+        """The value that a cluster's setting gives a parameter. With None, that of the configuration.
+
+        Raises:
+            SetError: the text is illegal.
+        """
+        own = self._in_file.get(name, self._values[name])
+        if text is None:
+            return HeldValue(own, "file")
+        try:
+            return HeldValue(BY_ANY_NAME[name].kind.parse(text, own), "cluster")
+        except BadValue as reason:
+            raise SetError(name, str(reason)) from None
+
+    def reconfigure(self, name: str, value: Value) -> bool:
+        """Changes a parameter as a restart with another file would. False if the cluster's setting wins.
+
+        Raises:
+            SetError: as `hold`.
+        """
+        if name in self._from_cluster:
+            self._in_file[name] = value
+            return False
+        self.hold({name: HeldValue(value, "file")})
+        return True
+
+    def hold(self, values: Mapping[str, HeldValue]) -> None:
+        """Applies parsed values, by the parameters' main names: all of them or none.
+
+        Raises:
+            SetError: a callback refuses one; nothing has changed.
+        """
+        wanted = {name: each.value for name, each in values.items()}
         before = {name: self._values[name] for name in wanted}
         acted: list[tuple[str, Apply]] = []
         self._values.update(wanted)  # before any callback: a certificate and its key change together
@@ -319,9 +375,16 @@ class Config:
                     apply(value)
                 except ValueError as reason:
                     self._take_back(before, acted)
-                    raise SetError(spelled[name], str(reason)) from reason
+                    raise SetError(name, str(reason)) from reason
                 acted.append((name, apply))
-        self._changed |= wanted.keys()
+        for name, each in values.items():
+            self._changed.discard(name)
+            self._from_cluster.discard(name)
+            if each.source == "file":
+                self._in_file.pop(name, None)
+            else:
+                self._in_file.setdefault(name, before[name])
+                (self._changed if each.source == "local" else self._from_cluster).add(name)
         for name in wanted:
             for follow in self._watchers.get(name, ()):
                 follow()
@@ -364,6 +427,8 @@ class Config:
             users = {name: "" for line in file.lines if (name := _user_of(line))}
             users |= {line.split()[0]: line for line in self.user_lines}
         file.write(self.updated(file.lines, self._changed, users, mark=_REWRITE_MARK))
+        for name in self._changed:
+            self._in_file.pop(name, None)
         self._changed.clear()
 
     def updated(

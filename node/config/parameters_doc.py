@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from node.config.backup_parameters import DailyWindow, S3Prefix
+from node.config.cluster_parameters import why_not_shared
 from node.config.message_parameters import EventClasses
 from node.config.parameter_kinds import Choice, Integer, Limits, Memory, Parameter
 from node.config.persistence_parameters import SaveRules
@@ -21,6 +22,8 @@ Set parameters in a file (`--config FILE`), or override it with `--name value` o
 has one `name value` per line, with `#` comments and quotes as in redis.conf. `CONFIG SET` changes a parameter
 unless it is marked *at start*, and `CONFIG REWRITE` saves it. The node refuses an unknown name or an invalid
 value and reports where it is. Write memory sizes as `100`, `1k` (1000), `1kb` (1024), `1mb` or `1gb`.
+To change a parameter in a whole cluster, use [`grapevine config set`](../operate/settings.md), which takes
+all that are marked neither *at start* nor *per process*.
 
 The files of Redis and Valkey work, with `include` and [their other parameters](#the-rest-of-a-redisconf).
 The file may be UTF-8 or UTF-16, with or without a byte-order mark, and with any line endings;
@@ -94,7 +97,8 @@ def _summary(parameter: Parameter) -> str:
     """The default, the allowed values unless they are obvious, and whether a change needs a restart."""
     shown, values = parameter.kind.show(parameter.default), _values(parameter)
     default = f"`{shown}`" if shown else "Empty"
-    return f"{default}{f' ({values})' if values else ''}{'' if parameter.runtime else ', *at start*'}."
+    mark = ", *at start*" if not parameter.runtime else ", *per process*" if why_not_shared(parameter) else ""
+    return f"{default}{f' ({values})' if values else ''}{mark}."
 
 
 def _values(parameter: Parameter) -> str:

@@ -7,6 +7,7 @@ import logging
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
+from client.login import MEMBER_USER
 from client.resp import ErrorReply
 from client.topology import Address
 from gossip.follow_setting import FOLLOW_REGISTER, FollowSetting
@@ -47,7 +48,7 @@ class UserCopy:
 
     def _own_logins(self) -> tuple[str, ...]:
         """Our members and operators log in as these, and must not be locked out."""
-        return "default", self._manager.config.text("masteruser"), self._follower.setting.user
+        return "default", MEMBER_USER, self._manager.config.text("masteruser"), self._follower.setting.user
 
     async def _fetch(self, address: Address) -> dict[str, Translation]:
         client, manager = self._follower.client, self._manager

@@ -9,11 +9,13 @@ Histograms have fixed bounds, so they can be summed across nodes.
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Final, cast
 
 import trio
 
+from client.problems import CERTIFICATE_FIELDS
 from client.topology import parse_fields
 from node.cluster.member_node import ClusterNode
 from node.monitoring.http import HttpRequest, HttpResponse, Page
@@ -21,7 +23,6 @@ from node.monitoring.info import render
 from node.monitoring.prometheus_format import Exposition, Tally
 from node.monitoring.readiness import healthz, readyz
 from node.monitoring.slot_metrics import SlotMetrics
-from node.network.certificate_expiry import CERTIFICATE_FIELDS
 
 if TYPE_CHECKING:
     from node.context import NodeContext, ProcessContext
@@ -249,6 +250,7 @@ async def metrics(process: ProcessContext, slots: SlotMetrics | None = None) -> 
     _add_following(out, info)
     _add_backups(out, info)
     _add_tiering(out, info)
+    _add_risks(out, process, info)
     await trio.lowlevel.checkpoint()
     await _add_calls(out, process)
     _add_cluster(out, process)
@@ -414,6 +416,25 @@ def _add_backups(out: Exposition, info: Mapping[str, str]) -> None:
         out.add(
             "grapevine_backup_failed", failed, text="Whether the last automatic backup or listing failed."
         )
+
+
+def _add_risks(out: Exposition, process: ProcessContext, info: Mapping[str, str]) -> None:
+    """Adds what the rules need that match the warnings of client/risks.py."""
+    out.add("grapevine_clock_seconds", process.clock_us() / 1e6, text="Unix time on this process's machine.")
+    if "grapevine_parameters" not in info:
+        return
+    text = "Whether this member's login at the others would fail."
+    out.add("grapevine_member_login_fails", int(bool(info.get("grapevine_login_problem"))), text=text)
+    text = "Whether this member cannot apply a setting of the cluster."
+    out.add("grapevine_settings_refused", int(bool(info["grapevine_settings_refused"])), text=text)
+    if together := info.get("grapevine_copies_together"):
+        text = "Whether one machine or zone, of several, has all copies of this primary's shard."
+        out.add("grapevine_copies_together", together, text=text)
+    out.add(
+        "grapevine_parameters_checksum", zlib.crc32(info["grapevine_parameters"].encode()),
+        text="Checksum of the parameters that members of one kind should agree in.",
+        member_kind=info.get("grapevine_kind", "node"),
+    )  # fmt: skip
 
 
 def _add_tiering(out: Exposition, info: Mapping[str, str]) -> None:

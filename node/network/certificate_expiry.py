@@ -10,24 +10,16 @@ import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 import trio
 
+from client.problems import CERTIFICATE_FIELDS, DAY_S, WARN_AHEAD_S
 from node.config.config import StartError
 from node.config.tls_parameters import TLS_PARAMETERS
 
 if TYPE_CHECKING:
     from node.config.config import Config
-
-DAY_S: Final = 86_400
-WARN_AHEAD_S: Final = 30 * DAY_S
-# The field of INFO for each parameter, as Valkey names them.
-CERTIFICATE_FIELDS: Final = {
-    "tls-cert-file": "tls_server_cert_expires_in_seconds",
-    "tls-client-cert-file": "tls_client_cert_expires_in_seconds",
-    "tls-ca-cert-file": "tls_ca_cert_expires_in_seconds",
-}
 
 log = logging.getLogger("grapevine.node")
 

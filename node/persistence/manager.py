@@ -507,6 +507,15 @@ class Persistence(DataFiles):
             raise LoadError(f"cannot load {path}: {error.strerror}") from error
         return size_bytes
 
+    @contextmanager
+    def before_loading(self) -> Iterator[None]:
+        """For changes of the configuration before `find`. They start no log, because `load` does that."""
+        self._switching = True
+        try:
+            yield
+        finally:
+            self._switching = False
+
     def _switch_log(self, _on: object) -> None:
         """CONFIG SET appendonly. One job follows the parameter, which may change again meanwhile."""
 

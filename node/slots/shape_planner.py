@@ -20,6 +20,7 @@ from itertools import chain
 from gossip.shape import Shape, Wish
 from gossip.topology import SLOT_COUNT, ShardView, Topology
 from node.slots.slot_balance import Move, plan_moves
+from node.version import is_at_least
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +90,10 @@ class ShapeStep:
 def nodes_in(topology: Topology, spare: Collection[str] = ()) -> list[PlannedNode]:
     """The live nodes of a topology. Every member numbers them in the same way."""
     members = [each for each in topology.members.values() if each.kind == "node" and each.usable]
+    # Without several zones, machines take their place. Older members would plan differently, and undo that.
+    by_host = len({each.zone for each in members}) < 2 and all(
+        is_at_least(each.version, (0, 7)) for each in members
+    )
     nodes = []
     for number, member in enumerate(sorted(members, key=lambda each: (each.port, each.id))):
         led, shard = topology.shard_led_by(member.id), topology.shards.get(member.shard_id)
@@ -101,7 +106,7 @@ def nodes_in(topology: Topology, spare: Collection[str] = ()) -> list[PlannedNod
                 number,
                 follows,
                 _slots_in(ranges),
-                member.zone,
+                member.host if by_host else member.zone,
                 behind=bool(follows) and shard is not None and member.id not in shard.in_sync,
                 spare=member.id in spare,
                 orphaned=led is None and shard is not None and not follows,

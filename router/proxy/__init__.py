@@ -11,7 +11,7 @@ info                   INFO with the primaries' data added up.
 key_events             Collects keyspace notifications from all primaries.
 memcached              The proxy's memcached port and its cluster-wide commands.
 node_connections       Connections to the nodes, shared by clients with the same login and protocol.
-own_guards             The parameters that a CONFIG SET at the proxy changes on the router too.
+config_set             CONFIG SET at the proxy, which stands for the whole cluster.
 proxy                  The proxy: serves clients without cluster support inside a router.
 pubsub                 Relays pub/sub messages and MONITOR output to clients.
 retries                Resends requests after a redirect, a refusal or a broken connection.

@@ -31,7 +31,7 @@ from node.engine.requests.reply import CommandError, Failure, Verbatim
 from node.engine.sockets.pump import Pump
 from node.monitoring.info import LOCAL, collect, format_sections, section_names
 from node.network.boundary import boundary
-from router.proxy import client_tracking, fan_out, info, own_guards, search
+from router.proxy import client_tracking, config_set, fan_out, info, search
 from router.proxy.command_routing import routings_of
 from router.proxy.crossslot import CrossSlotErrors
 from router.proxy.databases import WITHIN, are_others_used, flush, flush_first, home_of, prefix_of, selected
@@ -114,7 +114,7 @@ class Proxy:
         self.hot = Hot()
         self._scripts = Scripts()
         config.on_change("router-hot-key-ms", lambda _: self._keep_hot(config.integer("router-hot-key-ms")))
-        self.hot.replica_ms = config.integer("hot-key-replica-ms")
+        config.on_change("hot-key-replica-ms", partial(setattr, self.hot, "replica_ms"))
 
     def _first_database(self) -> int:
         number = self._config.integer("router-database")
@@ -432,8 +432,8 @@ class Proxy:
         if name not in self._data_commands:
             links = self._for_no_database(links)
         reply = await self._ask_everybody(links, words)
-        if words[0].lower() == b"config" and reply == b"+OK\r\n":
-            own_guards.follow(self._config, words)
+        if [word.lower() for word in words[:2]] == [b"config", b"set"] and reply == b"+OK\r\n":
+            await config_set.follow(process_of(client), links.identity, words)
         return reply
 
     async def _select(self, client: Client, links: NodeConnections, word: bytes) -> bytes:

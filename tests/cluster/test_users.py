@@ -10,6 +10,7 @@ import pytest
 import redis
 from redis.cluster import RedisCluster
 
+from client.login import MEMBER_USER
 from client.ports import free_ports
 from tests.cluster.group import Group, running_group
 from tests.cluster.local import grapevine, process
@@ -27,7 +28,7 @@ def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Group]:
 
 def names(port: int, password: str) -> set[str]:
     with redis.Redis(port=port, password=password, socket_timeout=5) as client:
-        return set(client.acl_users())
+        return set(client.acl_users()) - {MEMBER_USER}
 
 
 def test_users_are_the_same_at_all_members(tmp_path: Path) -> None:

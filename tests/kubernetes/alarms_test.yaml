@@ -104,6 +104,30 @@ tests:
       - expr: count by (instance) (ALERTS{alertstate="firing",alertname="GrapevineBackupFails"})
         eval_time: 53m
         exp_samples: [{labels: '{instance="always"}', value: 1}]
+  - name: what will hurt later is reported when it lasts, and not during a rolling change
+    interval: 1m
+    input_series:
+      - {series: 'grapevine_parameters_checksum{job="lasts",member_kind="node",instance="a"}', values: "1x90"}
+      - {series: 'grapevine_parameters_checksum{job="lasts",member_kind="node",instance="b"}', values: "2x90"}
+      - {series: 'grapevine_parameters_checksum{job="rolls",member_kind="node",instance="a"}', values: "1x90"}
+      - {series: 'grapevine_parameters_checksum{job="rolls",member_kind="node",instance="b"}', values: "1x60 2x30"}
+      - {series: 'grapevine_parameters_checksum{job="rolls",member_kind="router",instance="c"}', values: "3x90"}
+      - {series: 'grapevine_settings_refused{job="lasts"}', values: "1x90"}
+      - {series: 'grapevine_settings_refused{job="rolls"}', values: "0x82 1x8"}
+      - {series: 'grapevine_member_login_fails{job="lasts"}', values: "1x90"}
+      - {series: 'grapevine_member_login_fails{job="rolls"}', values: "0x82 1x8"}
+      - {series: 'grapevine_copies_together{job="lasts"}', values: "1x90"}
+      - {series: 'grapevine_copies_together{job="rolls"}', values: "0x60 1x30"}
+      - {series: 'grapevine_clock_seconds{job="lasts",instance="a"}', values: "0+60x90"}
+      - {series: 'grapevine_clock_seconds{job="lasts",instance="b"}', values: "5+60x90"}
+      - {series: 'scrape_duration_seconds{job="lasts",instance="b"}', values: "0x90"}
+      - {series: 'grapevine_clock_seconds{job="rolls",instance="a"}', values: "100+60x90"}
+      - {series: 'grapevine_clock_seconds{job="rolls",instance="slow"}', values: "105+60x90"}
+      - {series: 'scrape_duration_seconds{job="rolls",instance="slow"}', values: "5x90"}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertstate="firing"})
+        eval_time: 85m
+        exp_samples: [{labels: '{job="lasts"}', value: 5}]
   - name: one CROSSSLOT error is enough
     interval: 1m
     input_series:

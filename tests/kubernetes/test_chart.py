@@ -238,6 +238,13 @@ def test_values_that_would_not_work_are_refused(values: str, message: str) -> No
         render(f"--set={values}")
 
 
+def test_a_new_release_gives_its_members_a_password_of_their_own() -> None:
+    objects = rendered("--set=auth.enabled=true")
+    keys = objects["Secret/a-grapevine-gossip"]["data"]
+    assert len(base64.b64decode(keys["member-password"])) == 64
+    assert keys["member-password"] != keys["gossip.keys"]
+
+
 def test_strict_clients_and_helm_test_accept_the_generated_secrets(tmp_path: Path) -> None:
     objects = rendered("--set=tls.enabled=true,auth.enabled=true")
     for secret in ("tls", "auth"):

@@ -29,6 +29,7 @@ from node.tiering.file import FILE_NAME
 from tests.cluster.local import running_cluster
 from tests.kubernetes.monitoring import ALARMS, DASHBOARD, TIERING, expand, follow
 from tests.support.certificates import Authority
+from tests.support.held_clock import HeldClock
 from tests.support.oracle import NodeServer
 from tests.support.tiering import value_of
 from tests.support.waiting import wait_until
@@ -101,7 +102,7 @@ def scraping(directory, ports):
         ["prometheus", *words, f"--web.listen-address={found.address}"], cwd=directory
     ) as process:
         try:
-            found.wait_for("sum(up)", [len(ports)])
+            found.wait_for("sum(up)", [len(ports) - 1])
             yield found
         finally:
             process.kill()
@@ -150,6 +151,38 @@ def check_panels(prometheus):
     for variable in DASHBOARD["templating"]["list"][1:]:
         selector, label = re.fullmatch(r"label_values\((.+), (\w+)\)", variable["query"]).groups()
         assert {labels[label] for labels, _ in prometheus.query(expand(selector))} == {expand(f"${label}")}
+
+
+def set_locally(client, *words):
+    """A proxy would take CONFIG SET for the whole cluster."""
+    client.execute_command("GRAPEVINE", "CONFIG", "LOCAL", *words)
+
+
+def prepare_trouble(cluster, prometheus, spare_port):
+    """Faults that hurt only later. Each is mended again."""
+    port = cluster.primaries()[0].port
+    primary, router = cluster.node(port), cluster.node(cluster.router_port)
+    with prometheus.expecting("ParametersDiffer"):
+        primary.config_set("timeout", 1000)
+    primary.config_set("timeout", 0)
+    router.config_set("appendonly", "yes")
+    cluster.node(primary.info("replication")["slave0"]["port"]).config_set("appendonly", "no")
+    with prometheus.expecting("SettingRefused"), pytest.raises(redis.ResponseError, match="not all members"):
+        router.config_set("write-durability", "fsync")
+    router.execute_command("GRAPEVINE", "CONFIG", "RESET", "write-durability", "appendonly")
+    with prometheus.expecting("MemberLoginFails"):
+        set_locally(router, "masteruser", "nobody", "masterauth", "secret")
+    set_locally(router, "masteruser", "", "masterauth", "")
+    lines = cluster.whole().lines()
+    with prometheus.expecting("CopiesTogether"):
+        for line in lines:
+            cluster.node(line.address.port).config_set("zone", line.primary_id or line.id)
+    for line in lines:
+        cluster.node(line.address.port).config_set("zone", "")
+    with ExitStack() as late, prometheus.expecting("ClocksDiffer"):
+        clock = late.enter_context(HeldClock())
+        late.enter_context(NodeServer(f"--set=http-port={spare_port}", clock=clock))
+    wait_until(lambda: not prometheus.firing(), within_s=60, describe=prometheus.firing)
 
 
 def overload(cluster, prometheus, directory):
@@ -242,7 +275,7 @@ def fail(cluster, prometheus):
 
 
 def test_operators_see_a_cluster_work_and_fail(tmp_path):
-    ports = free_ports(7)
+    ports = free_ports(8)  # the last is for a process that comes and goes
     with (
         running_cluster(
             tmp_path / "cluster",
@@ -254,6 +287,7 @@ def test_operators_see_a_cluster_work_and_fail(tmp_path):
     ):
         check_dashboard(cluster, prometheus)
         assert prometheus.firing() == set()
+        prepare_trouble(cluster, prometheus, ports[-1])
         overload(cluster, prometheus, tmp_path)
         break_backups(cluster, prometheus)
         fail(cluster, prometheus)

@@ -84,7 +84,7 @@ cdef bytes NO_PASSWORD = (
     b"ERR requirepass would reach the primaries only, and leave this router and the replicas open:"
     b" use ACL SETUSER default >PASSWORD"
 )
-# The router applies these parameters to itself too (router/proxy/own_guards.py), which it cannot do in a transaction.
+# The router applies these parameters to itself too (router/proxy/config_set.py), which it cannot do in a transaction.
 GUARDS = frozenset(("client-allow", "http-allow", "cluster-allow", "protected-mode", "tls-auth-clients"))
 # A transaction runs on a node connection that clients share. These commands would change it for all of them.
 cdef frozenset CHANGES_CONNECTION = frozenset((

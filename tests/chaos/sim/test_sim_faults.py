@@ -191,6 +191,7 @@ EFFECTS: Mapping[str, Callable[[Scene], bool]] = {
     "move": Scene.moved,
     "migrate": Scene.migrated,
     "reshape": lambda scene: scene.cluster.processes()[0].topology.wish is not None,
+    "setting": lambda scene: scene.cluster.processes()[0].topology.settings.revision > 0,
     "reshard": Scene.migrated,
 }
 

@@ -5,11 +5,11 @@ from pathlib import Path
 import pytest
 import redis
 
+from client.login import MEMBER_USER
 from client.ports import free_ports
 from deploy.cli import main
 from deploy.local.plan import last_settings
 from deploy.local.shared_settings import (
-    MEMBER_USER,
     for_existing_cluster,
     settings_of,
     with_changes,

@@ -23,6 +23,7 @@ def test_replicas_sync_with_a_password_tls_and_an_aof(tmp_path):
     secret = tmp_path / "secret"
     secret.mkdir()
     (secret / "password").write_text(PASSWORD + "\n")
+    (secret / "member-password").write_text("of-the-members\n")
     make_certificates(tmp_path, ["127.0.0.2"])
     for made, mounted in (("node.crt", "tls.crt"), ("node.key", "tls.key"), ("ca.crt", "ca.crt")):
         (tmp_path / "tls" / made).rename(secret / mounted)
@@ -52,3 +53,4 @@ def test_replicas_sync_with_a_password_tls_and_an_aof(tmp_path):
             "both replicas have synced",
             describe=(tmp_path / "log").read_text,
         )
+        assert {client.config_get("masterauth")["masterauth"] for client in clients} == {"of-the-members"}

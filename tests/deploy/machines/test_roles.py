@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from deploy.machines.roles import first_roles, in_one_zone, next_trade
+from deploy.machines.roles import first_roles, next_trade
 from gossip.shape import Shape
 from gossip.slots import SLOT_COUNT
 from node.slots.shape_planner import PlannedNode, next_step
@@ -38,7 +38,6 @@ def test_a_new_cluster(hosts, each, replicas):
     nodes = formed(hosts, each, replicas)
     assert sorted(slot for node in nodes for slot in node.slots) == list(range(SLOT_COUNT))
     assert zones_of_shards(nodes) == [1 + replicas] * (len(nodes) // (1 + replicas))
-    assert in_one_zone(nodes) == []
 
 
 @pytest.mark.parametrize(("hosts", "each", "replicas"), [(3, 2, 1), (3, 4, 1), (4, 2, 1), (3, 3, 2)])
@@ -50,9 +49,3 @@ def test_a_machine_is_added(hosts, each, replicas):
         nodes = following(nodes, {trade.newcomer.id: trade.primary.id, trade.freed.id: ""})
     nodes = following(nodes, dict(next_step(nodes, shape).parts))
     assert zones_of_shards(nodes) == [1 + replicas] * shape.shards
-
-
-def test_a_shard_on_one_machine_is_reported_unless_there_is_no_other():
-    nodes = formed(1, 2, 1)
-    assert in_one_zone(nodes) == []
-    assert in_one_zone(nodes + nodes_on([1], 1)) == [nodes[0]]

@@ -71,7 +71,22 @@ def test_the_users_own_password_is_taken(tmp_path, password):
     (tmp_path / "cluster").mkdir()
     (tmp_path / "cluster/password").write_bytes(f"{password}\r\n".encode("utf-16"))
     assert main(["setup", *HOSTS]) == 0
-    assert Config.load(tmp_path / "cluster/10.0.0.1/etc/7000.conf").text("masterauth") == password
+    assert Config.load(tmp_path / "cluster/10.0.0.1/etc/7000.conf").text("requirepass") == password
+
+
+def test_only_a_new_cluster_gives_its_members_a_login_of_their_own(tmp_path):
+    def login():
+        config = Config.load(tmp_path / "cluster/10.0.0.1/etc/7000.conf")
+        return config.text("masteruser"), config.text("masterauth")
+
+    own, clients = (tmp_path / "cluster" / name for name in ("member-password", "password"))
+    for _ in range(2):
+        assert main(["setup", *HOSTS]) == 0
+        assert login() == ("grapevine-member", own.read_text().strip())
+    assert own.read_text() != clients.read_text()
+    own.unlink()  # as in a directory of 0.6.0
+    assert main(["setup"]) == 0
+    assert login() == ("", clients.read_text().strip())
 
 
 @pytest.mark.parametrize(

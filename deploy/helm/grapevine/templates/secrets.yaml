@@ -8,6 +8,10 @@ kind: Secret
 {{ include "grapevine.metadata" (dict "root" . "suffix" "-gossip") }}
 data:
   gossip.keys: {{ dig "data" "gossip.keys" (randBytes 32 | sha256sum | b64enc) $installed | quote }}
+  {{- /* The members' own login. An installation without one goes on with the clients' password. */}}
+  {{- with dig "data" "member-password" (empty $installed | ternary (randBytes 32 | sha256sum | b64enc) "") $installed }}
+  member-password: {{ quote . }}
+  {{- end }}
 {{- end }}
 {{- if and .Values.auth.enabled (not .Values.auth.existingSecret) }}
 {{- $installed := lookup "v1" "Secret" .Release.Namespace (print $name "-auth") }}

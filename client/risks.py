@@ -1,0 +1,185 @@
+"""Finds what works today and will hurt later: at a failover, a reconnect, a restore or a date. No I/O.
+
+`grapevine status` and the console show these as warnings. deploy/monitoring/alarms.yaml has a rule for each.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from statistics import median_low
+from typing import Final
+from urllib.parse import unquote
+
+from client.crossslot import REMEDY, recent_crossslot
+from client.node_view import NodeView, Views
+from client.placement import MACHINE, failure_domains, shared_domains
+from client.problems import CERTIFICATE_FIELDS, DAY_S, WARN_AHEAD_S
+from client.settings import has_settings
+
+CLOCKS_APART_S: Final = 2.0
+BACKUP_AGE_MAX_S: Final = 26 * 3600
+MEMBERS_NAMED: Final = 3
+# Routers vote and route, so they must agree with the nodes in these. Otherwise each kind has its own needs.
+_OF_ALL_MEMBERS: Final = frozenset({"lease-ms", "probe-interval-ms", "cluster-databases"})
+
+
+@dataclass(frozen=True, slots=True)
+class Risk:
+    """`what` is a sentence without its full stop, and `do` the remedy. `urgent`: clients notice it now."""
+
+    what: str
+    do: str
+    urgent: bool = False
+
+    def __str__(self) -> str:
+        return f"{self.what}. {self.do}"
+
+
+def find_risks(members: Views) -> list[Risk]:
+    """All risks that the members' views show."""
+    views = [each for each in members.values() if isinstance(each, NodeView)]
+    clustered = [each for each in views if each.cluster]
+    return [
+        *_logins(clustered),
+        *crowded_shards(clustered),
+        *_settings(clustered),
+        *_differences([each for each in clustered if has_settings(each)]),
+        *_dead_routers(clustered),
+        *_clocks(clustered),
+        *(risk for view in views for risk in (*_backups(view), *_certificates(view), *_crossslot(view))),
+    ]
+
+
+def _compared_parameters(info: Mapping[str, str]) -> dict[str, str]:
+    """The parameters that members should agree in and that are not at their defaults, from INFO."""
+    pairs = (each.partition("=") for each in info.get("grapevine_parameters", "").split(",") if each)
+    return {name: unquote(value) for name, _, value in pairs}
+
+
+def crowded_shards(views: Sequence[NodeView]) -> Iterator[Risk]:
+    """The shards whose copies are all on one machine or in one zone, although the cluster has several."""
+    nodes = [each for each in views if each.role != "router"]
+    domains = failure_domains([each.place for each in nodes])
+    for primary in nodes:
+        copies = [each.place for each in nodes if primary.id in (each.id, each.primary_id)]
+        if primary.owned and (shared := shared_domains(copies, domains)):
+            host, zone = primary.place
+            where = f"on the machine {host}" if shared[0] == MACHINE else f"in the zone {zone}"
+            yield Risk(
+                f"all copies of the shard of {primary.address} are {where}",
+                "Run grapevine rebalance, which moves a replica. If it cannot, add a node elsewhere first.",
+            )
+
+
+def _logins(views: Sequence[NodeView]) -> Iterator[Risk]:
+    for reason, members in _grouped(views, "grapevine_login_problem").items():
+        yield Risk(
+            f"the next login of {_named(members)} at another member will fail: {reason}",
+            "Replication then stops at its next reconnect. Correct masteruser and masterauth, or the user"
+            " (docs/operate/security.md).",
+        )
+
+
+def _settings(views: Sequence[NodeView]) -> Iterator[Risk]:
+    for names, members in _grouped(views, "grapevine_settings_refused").items():
+        yield Risk(
+            f"{_named(members)} cannot apply the cluster's setting of {names.replace(',', ', ')}",
+            "The log has the reason. Remove the cause and set it again, or run grapevine config reset.",
+        )
+    older = [each for each in views if not has_settings(each)]
+    if older and any(each.number("grapevine_settings_count") for each in views):
+        yield Risk(
+            f"the cluster has settings, which the older version of {_named(older)} does not take over",
+            "Finish the upgrade.",
+        )
+
+
+def _differences(views: Sequence[NodeView]) -> Iterator[Risk]:
+    values = {each.address: _compared_parameters(each.info) for each in views}
+    nodes = [each for each in views if each.role != "router"]
+    routers = [each for each in views if each.role == "router"]
+    for name in sorted({name for each in values.values() for name in each}):
+        for group in [views] if name in _OF_ALL_MEMBERS else [nodes, routers]:
+            places: dict[str, list[NodeView]] = {}
+            for view in group:
+                value = values[view.address].get(name, "the default") or "empty"
+                places.setdefault(value, []).append(view)
+            if len(places) > 1:
+                yield Risk(
+                    f"members differ in {name}: "
+                    + "; ".join(f"{value} on {_named(members)}" for value, members in places.items()),
+                    f"A failover changes what clients get. Run grapevine config set {name} VALUE."
+                    if name not in _OF_ALL_MEMBERS and name != "databases"
+                    else "Give all the same configuration, and run grapevine restart.",
+                )
+
+
+def _dead_routers(views: Sequence[NodeView]) -> Iterator[Risk]:
+    lists = (each.info.get("grapevine_routers_down", "") for each in views)
+    running = {str(each.address) for each in views}
+    for router in sorted({router for each in lists for router in each.split(",") if router}):
+        member_id, _, address = router.partition("@")
+        if address not in running:
+            yield Risk(
+                f"the router {address} is down",
+                f"Start it again. If it is gone for good, run CLUSTER FORGET {member_id} on any node.",
+            )
+
+
+def _clocks(views: Sequence[NodeView]) -> Iterator[Risk]:
+    """Compares the members with each other, because this machine's clock may be the wrong one."""
+    timed = [(each, each.clock) for each in views if each.clock is not None]
+    if not timed:
+        return
+    usual = median_low(clock for _, clock in timed)
+    for view, clock in timed:
+        apart_s = clock.ahead_s - usual.ahead_s
+        if abs(apart_s) > CLOCKS_APART_S + clock.error_s + usual.error_s:
+            side = "ahead of" if apart_s > 0 else "behind"
+            yield Risk(
+                f"the clock of {view.address} is {abs(apart_s):,.0f} s {side} the other members'",
+                "Keys expire at the wrong time there. Synchronize the machines' clocks.",
+            )
+
+
+def _backups(view: NodeView) -> Iterator[Risk]:
+    age_s = view.number("grapevine_backup_age_seconds")
+    if view.info.get("grapevine_backup_last_status") == "err":
+        yield Risk(f"{view.address} cannot take automatic backups", "Its log has the reason.")
+    elif age_s > BACKUP_AGE_MAX_S:
+        yield Risk(
+            f"there has been no automatic backup for {age_s // 3600} hours",
+            f"Read the log of {view.address}.",
+        )
+
+
+def _certificates(view: NodeView) -> Iterator[Risk]:
+    for parameter, field in CERTIFICATE_FIELDS.items():
+        if (left_s := int(view.info.get(field, WARN_AHEAD_S))) < WARN_AHEAD_S:
+            when = f"expires in {left_s / DAY_S:.1f} days" if left_s > 0 else "has expired"
+            yield Risk(
+                f"{view.address}: the certificate of {parameter} {when}",
+                "Replace the file with a renewed one. The process loads it within ten seconds.",
+                urgent=left_s <= 0,
+            )
+
+
+def _crossslot(view: NodeView) -> Iterator[Risk]:
+    if refused := recent_crossslot(view):
+        yield Risk(f"{view.address} {refused}", REMEDY)
+
+
+def _grouped(views: Sequence[NodeView], field: str) -> dict[str, list[NodeView]]:
+    """The members with a value in this field of INFO, by that value."""
+    found: dict[str, list[NodeView]] = {}
+    for view in views:
+        if value := view.info.get(field):
+            found.setdefault(value, []).append(view)
+    return found
+
+
+def _named(views: Sequence[NodeView]) -> str:
+    more = len(views) - MEMBERS_NAMED
+    names = ", ".join(map(str, sorted(each.address for each in views)[:MEMBERS_NAMED]))
+    return f"{names} and {more} more" if more > 0 else names

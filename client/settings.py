@@ -1,0 +1,108 @@
+"""Changes parameters: those of a whole cluster (GRAPEVINE CONFIG), or of one process."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from itertools import chain
+from typing import Final
+
+from client.call import Refused, call
+from client.connection import NoAnswer
+from client.node_view import NodeView, Views
+from client.resp import ErrorReply, Reply
+from client.topology import Address
+
+DECIDE_MS: Final = 30_000  # two votes, each followed by a question to all members
+
+
+async def config_set(address: Address, pairs: Iterable[tuple[str, str]]) -> None:
+    """Sends CONFIG SET. Raises Refused if the process is unreachable or refuses."""
+    if isinstance(reply := await _ask(address, "CONFIG", "SET", *chain(*pairs)), ErrorReply):
+        raise Refused(f"{address}: {reply.text}")
+
+
+async def set_at_process(address: Address, pairs: Collection[tuple[str, str]]) -> None:
+    """Like `config_set`, but a proxy takes it for itself and not for the whole cluster."""
+    reply = await _ask(address, "GRAPEVINE", "CONFIG", "LOCAL", *chain(*pairs))
+    if isinstance(reply, ErrorReply):
+        if "unknown subcommand" not in reply.text:
+            raise Refused(f"{address}: {reply.text}")
+        await config_set(address, pairs)  # it is older than 0.7.0
+
+
+def has_settings(view: NodeView | str) -> bool:
+    """Whether a member answers, and can take settings from its cluster."""
+    return isinstance(view, NodeView) and "grapevine_settings_revision" in view.info
+
+
+def member_with_settings(members: Views) -> Address | None:
+    """A member to send GRAPEVINE CONFIG to; None if all that answer are older or stand-alone."""
+    able = [each for each in members.values() if isinstance(each, NodeView) and has_settings(each)]
+    return min(able, key=lambda each: (each.loading, not each.serving)).address if able else None
+
+
+async def cluster_settings(members: Views) -> dict[str, str]:
+    """The parameters that the cluster has set. Raises Refused if no member can tell."""
+    return await _cluster_config(members, "GET")
+
+
+async def set_in_cluster(members: Views, pairs: Sequence[tuple[str, str]]) -> list[str]:
+    """Sets parameters for all members. Returns a sentence for each member that has not confirmed that.
+
+    Raises:
+        Refused: nothing has changed, unless the text says so.
+    """
+    notes = _silent(await _cluster_config(members, "SET", *chain(*pairs)))
+    for view in _older(members):
+        outcome = "keeps its value until it is upgraded"
+        if view.role != "router":
+            try:
+                await config_set(view.address, pairs)
+                outcome = "loses the value if it restarts before its upgrade"
+            except Refused as error:
+                outcome += f" ({error})"
+        notes.append(f"{view.address} runs an older version, and {outcome}")
+    return notes
+
+
+async def reset_in_cluster(members: Views, names: Sequence[str]) -> list[str]:
+    """Like `set_in_cluster`, but every member returns to the value of its own configuration."""
+    notes = _silent(await _cluster_config(members, "RESET", *names))
+    return notes + [
+        f"{view.address} runs an older version, and keeps its value until it restarts"
+        for view in _older(members)
+    ]
+
+
+def _older(members: Views) -> list[NodeView]:
+    return [each for each in members.values() if isinstance(each, NodeView) and not has_settings(each)]
+
+
+def _silent(unconfirmed: Mapping[str, str]) -> list[str]:
+    return [
+        f"{member} has not confirmed the change, and applies it when gossip reaches it"
+        for member, why in unconfirmed.items()
+        if why == "silent"
+    ]
+
+
+async def _cluster_config(members: Views, *words: str) -> dict[str, str]:
+    address = member_with_settings(members)
+    if address is None:
+        raise Refused(
+            "the members are older than 0.7.0, and have no settings of a whole cluster: upgrade them"
+        )
+    reply = await _ask(address, "GRAPEVINE", "CONFIG", *words)
+    if not isinstance(reply, list):
+        raise Refused(reply.text.removeprefix("ERR ") if isinstance(reply, ErrorReply) else f"{reply!r:.80}")
+    texts = [word.decode(errors="surrogateescape") for word in reply if isinstance(word, bytes)]
+    return dict(zip(texts[::2], texts[1::2], strict=True))
+
+
+async def _ask(address: Address, *words: str) -> Reply:
+    try:
+        return await call(
+            address, *(word.encode(errors="surrogateescape") for word in words), timeout_ms=DECIDE_MS
+        )
+    except NoAnswer as error:
+        raise Refused(str(error)) from None

@@ -1,0 +1,82 @@
+"""The register that holds a cluster's settings: parameters that all members share (node/cluster/settings.py).
+
+Like the shape register, it looks like a shard without a primary, so older members store and spread it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+from gossip.votes import MessageError, Plain
+
+SETTINGS_REGISTER: Final = "shard/settings"
+
+
+@dataclass(frozen=True, slots=True)
+class Setting:
+    """The last decision about one parameter.
+
+    Attributes:
+        value: None if it was reset. That stays on record, because a reset ends the members' local values.
+        revision: that of the register at this decision. Parameters of one command share it.
+    """
+
+    value: str | None
+    revision: int
+
+
+@dataclass(frozen=True, slots=True)
+class Settings:
+    """The value of the register. `revision` counts the changes; 0 means that it was never written."""
+
+    revision: int = 0
+    by_name: Mapping[str, Setting] = field(default_factory=dict)
+
+    def values(self) -> dict[str, str]:
+        """The parameters that are set."""
+        return {name: each.value for name, each in self.by_name.items() if each.value is not None}
+
+    def changed(self, values: Mapping[str, str | None]) -> Settings:
+        """The next revision, with these values. None resets a parameter."""
+        revision = self.revision + 1
+        return Settings(
+            revision, {**self.by_name, **{name: Setting(values[name], revision) for name in values}}
+        )
+
+    def without(self, revision: int, before: Settings) -> Settings:
+        """The next revision, in which the settings of `revision` are as they were `before`."""
+        kept = {name: each for name, each in self.by_name.items() if each.revision != revision}
+        back = {name: each for name, each in before.by_name.items() if name not in kept}
+        return Settings(self.revision + 1, kept | back)
+
+    def to_data(self) -> Plain:
+        # Values are bytes, because a client's need not be UTF-8.
+        rows = tuple(
+            (name, None if each.value is None else each.value.encode(errors="surrogateescape"), each.revision)
+            for name, each in sorted(self.by_name.items())
+        )
+        return {"primary": "", "in_sync": (), "epoch": 0, "revision": self.revision, "settings": rows}
+
+    @classmethod
+    def from_data(cls, data: Plain) -> Settings:
+        """The inverse of `to_data`; None gives the default. Raises MessageError for anything else."""
+        match data:
+            case None:
+                return NO_SETTINGS
+            case {"revision": int(revision), "settings": [*rows]}:
+                return cls(revision, dict(map(_setting, rows)))
+        raise MessageError(f"register '{SETTINGS_REGISTER}' holds no revision and settings")
+
+
+def _setting(row: Plain) -> tuple[str, Setting]:
+    match row:
+        case [str(name), None, int(revision)]:
+            return name, Setting(None, revision)
+        case [str(name), bytes(value), int(revision)]:
+            return name, Setting(value.decode(errors="surrogateescape"), revision)
+    raise MessageError(f"register '{SETTINGS_REGISTER}' holds something else than [name, value, revision]")
+
+
+NO_SETTINGS: Final = Settings()

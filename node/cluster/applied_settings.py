@@ -1,0 +1,93 @@
+"""Applies a cluster's settings to one member's configuration. No I/O.
+
+A setting replaces the value of the file and the command line. A later CONFIG SET at the member replaces the
+setting there, until the member restarts or the cluster decides on that parameter again.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping
+
+from gossip.settings_register import NO_SETTINGS, Setting, Settings
+from gossip.topology import Topology
+from node.config.cluster_parameters import why_not_shared
+from node.config.config import Config, HeldValue, SetError
+from node.config.redis_conf import BY_ANY_NAME
+
+log = logging.getLogger("grapevine.cluster")
+
+
+class AppliedSettings:
+    """Attributes:
+    decided: the settings that this member has last seen.
+    refused: the reason for each of them that it cannot apply. It tries again at the next decision.
+    """
+
+    def __init__(self, config: Config) -> None:
+        self._config = config
+        self.decided = NO_SETTINGS
+        self.refused: dict[str, str] = {}
+        self._applied: dict[str, Setting] = {}
+        # What the last decision has replaced, in case the cluster takes it back.
+        self._replaced: dict[str, tuple[Setting | None, HeldValue]] = {}
+
+    def follow(self, topology: Topology) -> bool:
+        """Applies what has changed since the last call. Returns whether the cluster's settings have."""
+        settings = topology.settings
+        # A member that was removed keeps its guards and its log until it joins another cluster.
+        if settings is self.decided or (not settings.revision and len(topology.members) == 1):
+            return False
+        self._apply(settings)
+        return True
+
+    def _apply(self, settings: Settings) -> None:
+        self.decided, self.refused = settings, {}
+        due: dict[str, Setting | None] = {}
+        for name in sorted({*settings.by_name, *self._applied}):
+            setting, parameter = settings.by_name.get(name), BY_ANY_NAME.get(name)
+            if parameter is None or why_not_shared(parameter):
+                if setting is not None and setting.value is not None:
+                    self.refused[name] = "its version cannot take this parameter from the cluster"
+            elif setting != self._applied.get(name):
+                due[name] = setting
+        # Parameters depend on each other, so try all at once. If that fails, try each command's apart.
+        if due and not self._take(due):
+            commands: dict[int, dict[str, Setting | None]] = {}
+            for name, setting in due.items():
+                commands.setdefault(setting.revision if setting else 0, {})[name] = setting
+            waiting = [commands[revision] for revision in sorted(commands)]
+            while len(left := [each for each in waiting if not self._take(each)]) < len(waiting):
+                waiting = left
+        for name, reason in self.refused.items():
+            log.warning("cannot apply the cluster's setting of %s: %s", name, reason)
+
+    def _take(self, due: Mapping[str, Setting | None]) -> bool:
+        """Applies all of these or none. None stands for a parameter that the cluster has no record of."""
+        config = self._config
+        before = {name: (self._applied.get(name), config.held(name)) for name in due}
+        try:
+            config.hold({name: self._value_for(name, setting) for name, setting in due.items()})
+        except SetError as error:
+            for name in due:
+                self.refused[name] = error.reason if name == error.parameter else str(error)
+            return False
+        self._replaced |= before
+        for name, setting in due.items():
+            self.refused.pop(name, None)
+            if setting is None:
+                del self._applied[name]
+            else:
+                self._applied[name] = setting
+            if (held := config.held(name)).value != (old := before[name][1]).value:
+                show = BY_ANY_NAME[name].kind.show
+                how = (
+                    "by the cluster's setting" if held.source == "cluster" else "without a cluster's setting"
+                )
+                log.info("%s is %r %s; it was %r", name, show(held.value), how, show(old.value))
+        return True
+
+    def _value_for(self, name: str, setting: Setting | None) -> HeldValue:
+        if name in self._replaced and self._replaced[name][0] == setting:
+            return self._replaced[name][1]
+        return self._config.from_cluster(name, None if setting is None else setting.value)

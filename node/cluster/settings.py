@@ -1,0 +1,201 @@
+"""A cluster's settings. A change at any member is decided by vote and reaches all members, including later
+ones.
+
+    GRAPEVINE CONFIG SET  ──>  register `shard/settings`  ──>  gossip  ──>  every member's Config
+
+Only a member can tell whether it can apply a value. So the one that proposes asks the others afterwards, and
+takes the change back if one refuses.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from client.call import connect
+from client.connection import NoAnswer
+from client.login import acting_as
+from client.resp import ErrorReply
+from gossip.register import ChangeRefused, NoMajority
+from gossip.settings_register import SETTINGS_REGISTER, Settings
+from node.cluster.applied_settings import AppliedSettings
+from node.cluster.endpoints import member_address
+from node.config.cluster_parameters import compared_values, shared_parameter, shared_values
+from node.config.config import SetError
+
+if TYPE_CHECKING:
+    from client.login import Login
+    from gossip.service import Service
+    from gossip.topology import MemberView
+    from gossip.votes import Plain
+    from node.config.config import Config
+
+CONFIRM_MS: Final = 2_000  # for one member to apply a decision
+POLL_S: Final = 0.02
+ASKED_AT_ONCE: Final = 64
+OLDER: Final = "older"
+SILENT: Final = "silent"
+
+log = logging.getLogger("grapevine.cluster")
+
+
+@dataclass(slots=True)
+class Outcome:
+    """What the members have made of a decision.
+
+    Attributes:
+        refusal: names a member that cannot apply it, with its reason; None if there is none.
+        unconfirmed: OLDER or SILENT for each member that has not confirmed it, by address.
+    """
+
+    refusal: SetError | None = None
+    unconfirmed: dict[str, str] = field(default_factory=dict)
+
+
+class ClusterSettings:
+    """Call `apply` for the saved settings, and start `run` as a task when the service runs.
+
+    Args:
+        login: returns this member's login at the others.
+    """
+
+    def __init__(self, config: Config, service: Service, login: Callable[[], Login]) -> None:
+        self._config, self._service, self._login = config, service, login
+        self.applied = AppliedSettings(config)
+        self._runs = False
+        self._changing = trio.Lock()  # our own proposals would compete with each other
+
+    def apply(self) -> None:
+        """Applies the decided settings."""
+        if self.applied.follow(self._service.topology) and self._runs:
+            self._service.save_soon()  # the next start must know whether there is an AOF
+
+    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Applies the cluster's decisions as they arrive, until cancelled."""
+        self._runs = True
+        self.apply()
+        task_status.started()
+        while True:
+            version = self._service.topology.version
+            self.apply()
+            await self._service.wait_changed(version)
+
+    def info_fields(self) -> Iterator[tuple[str, object]]:
+        """For the section `cluster` of INFO."""
+        yield "grapevine_settings_revision", self.applied.decided.revision
+        yield "grapevine_settings_count", len(self.applied.decided.values())
+        yield "grapevine_settings_refused", ",".join(sorted(self.applied.refused))
+        yield "grapevine_parameters", compared_values(self._config)
+
+    async def set(self, pairs: Sequence[tuple[str, str]], *, take_back: bool = True) -> Outcome:
+        """Sets parameters for all members, and returns when those that answer have applied them.
+
+        Args:
+            take_back: if a member refuses, no member keeps any of the values.
+        Raises:
+            SetError: see `shared_values`. Nothing has changed.
+            ChangeRefused, NoMajority: see Service.propose.
+        """
+        shared_values(pairs, {})  # before a vote begins
+        return await self._change(lambda present: shared_values(pairs, present), take_back=take_back)
+
+    async def reset(self, names: Sequence[str]) -> Outcome:
+        """Gives these parameters the values of each member's own configuration. Raises as `set`."""
+        values = {shared_parameter(name).name: None for name in names}
+        return await self._change(lambda _present: values, take_back=True)
+
+    async def _change(
+        self, values_for: Callable[[Mapping[str, str]], Mapping[str, str | None]], *, take_back: bool
+    ) -> Outcome:
+        if not self._runs:
+            raise ChangeRefused("this member is still starting: try again, or ask another one")
+        proposed: dict[int, tuple[Settings, Settings]] = {}  # by revision: before and after
+        revision = 0
+
+        def change(data: Plain) -> Plain:
+            nonlocal revision
+            present = Settings.from_data(data)
+            for _, after in proposed.values():
+                if _decided_at(present, after.revision) == _decided_at(after, after.revision):
+                    revision = after.revision
+                    return data  # our earlier attempt was decided after all
+            try:
+                after = present.changed(values_for(present.values()))
+            except SetError as error:
+                raise ChangeRefused(str(error)) from None
+            revision = after.revision
+            proposed[revision] = present, after
+            return after.to_data()
+
+        async with self._changing:
+            await self._service.propose(SETTINGS_REGISTER, change)
+            before, after = proposed[revision]
+            outcome = await self._spread(revision, list(_decided_at(after, revision)))
+            if outcome.refusal is not None and take_back:
+                await self._take_back(revision, before, outcome.refusal)
+        return outcome
+
+    async def _take_back(self, revision: int, before: Settings, refusal: SetError) -> None:
+        try:
+            data = await self._service.propose(
+                SETTINGS_REGISTER, lambda data: Settings.from_data(data).without(revision, before).to_data()
+            )
+        except NoMajority as error:
+            raise ChangeRefused(f"{refusal}. The other members may keep the change: {error}") from None
+        await self._spread(Settings.from_data(data).revision, ())
+
+    async def _spread(self, revision: int, names: Sequence[str]) -> Outcome:
+        """Tells the members of a decision, and collects what they make of its parameters."""
+        service, outcome = self._service, Outcome()
+        self.apply()
+        members = [each for each in service.topology.members.values() if each.status != "left"]
+        service.notify(SETTINGS_REGISTER, [each.id for each in members if each.id != service.id])
+        places = trio.CapacityLimiter(ASKED_AT_ONCE)
+
+        async def confirm(member: MemberView) -> None:
+            address = f"{member.host}:{member.port}"
+            refused: Mapping[str, str] | str = SILENT
+            if member.id == service.id:
+                refused = self.applied.refused
+            elif member.usable:
+                async with places:
+                    with trio.move_on_after(CONFIRM_MS / 1000):
+                        refused = await _refusals_of(member, revision)
+            if isinstance(refused, str):
+                outcome.unconfirmed[address] = refused
+            elif name := next((each for each in names if each in refused), ""):
+                outcome.refusal = SetError(name, f"{address} refuses it: {refused[name]}")
+
+        with acting_as(self._login()):
+            async with trio.open_nursery() as nursery:
+                for member in members:
+                    nursery.start_soon(confirm, member)
+        return outcome
+
+
+def _decided_at(settings: Settings, revision: int) -> dict[str, str | None]:
+    return {name: each.value for name, each in settings.by_name.items() if each.revision == revision}
+
+
+async def _refusals_of(member: MemberView, revision: int) -> Mapping[str, str] | str:
+    """Waits until a member has seen this revision. Returns its `refused`, or OLDER or SILENT."""
+    try:
+        async with connect(member_address(member), CONFIRM_MS) as connection:
+            while True:
+                match await connection.request("GRAPEVINE", "CONFIG", "APPLIED"):
+                    case [int(seen), *_] if seen < revision:
+                        await trio.sleep(POLL_S)
+                    case [int(), *words]:
+                        texts = [word.decode(errors="replace") for word in words if isinstance(word, bytes)]
+                        return dict(zip(texts[::2], texts[1::2], strict=True))
+                    case ErrorReply(text=text) if "unknown subcommand" in text:
+                        return OLDER
+                    case other:
+                        raise NoAnswer(f"it answers {other!r:.100}")
+    except NoAnswer as reason:
+        log.info("cannot tell whether %s:%d has the cluster's settings: %s", member.host, member.port, reason)
+        return SILENT

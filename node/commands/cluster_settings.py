@@ -1,0 +1,88 @@
+"""GRAPEVINE CONFIG: the parameters of a whole cluster (node/cluster/settings.py)."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from node.commands.arguments import shown
+from node.commands.configuration import change, pairs_of, set_error
+from node.commands.removed import redirect_if_removed
+from node.commands.secret_arguments import secret_parameters
+from node.config.config import SetError
+from node.context import process_of
+from node.engine.requests.authorization import forbids_like
+from node.engine.requests.reply import CommandError, Reply
+
+if TYPE_CHECKING:
+    from node.cluster.settings import ClusterSettings, Outcome
+    from node.engine.requests.session import Session
+
+USAGE: Final = "SET name value ..., RESET name ..., GET or LOCAL name value ..."
+
+
+def cluster_config(session: Session, args: list[bytes]) -> Reply:
+    """The subcommands count as CONFIG SET or CONFIG GET, so they obey the rules and renames of those.
+
+    SET name value ..., RESET name ...
+        change all members or none. The reply maps each member that has not confirmed to `older` or `silent`.
+    GET
+        the cluster's settings.
+    LOCAL name value ...
+        CONFIG SET for this process alone, also if it is a proxy.
+    APPLIED
+        for other members: the revision that this one has seen, then each refused name and its reason.
+    """
+    word, rest = args[2].lower(), args[3:]
+    if word in (b"set", b"local", b"reset") and rest:
+        _admit(session, "config|set", rest)
+        if word == b"local":
+            return change(session, args[1:])
+        settings = _settings(session)
+        if word == b"set":
+            return _start(session, partial(settings.set, pairs_of(rest)))
+        return _start(session, partial(settings.reset, list(map(shown, rest))))
+    if word == b"get" and not rest:
+        _admit(session, "config|get", [b"*"])
+        values = _settings(session).applied.decided.values()
+        return {name.encode(): value.encode(errors="surrogateescape") for name, value in values.items()}
+    if word == b"applied" and not rest:
+        applied = _settings(session).applied
+        texts = (text.encode(errors="replace") for pair in applied.refused.items() for text in pair)
+        return [applied.decided.revision, *texts]
+    raise CommandError(f"ERR GRAPEVINE CONFIG takes {USAGE}")
+
+
+def secret_settings(words: Sequence[bytes]) -> Iterator[int]:
+    """The values that GRAPEVINE CONFIG gives to secret parameters."""
+    return (at + 1 for at in secret_parameters(words[1:]))
+
+
+def _admit(session: Session, name: str, arguments: list[bytes]) -> None:
+    if (refusal := forbids_like(session, name, arguments)) is not None:
+        raise CommandError(refusal)
+
+
+def _settings(session: Session) -> ClusterSettings:
+    settings = process_of(session).settings
+    if settings is None:
+        raise CommandError("ERR this is a stand-alone node, not a cluster: use CONFIG SET and CONFIG REWRITE")
+    return settings
+
+
+def _start(session: Session, decide: Callable[[], Awaitable[Outcome]]) -> Reply:
+    async def job() -> Reply:
+        try:
+            outcome = await decide()
+        except SetError as error:
+            raise set_error(error) from None
+        if outcome.refusal is not None:
+            raise set_error(outcome.refusal)
+        return {address.encode(): why.encode() for address, why in sorted(outcome.unconfirmed.items())}
+
+    redirect_if_removed(session)
+    member = process_of(session).cluster
+    if member is None:
+        raise CommandError("ERR this member is still starting: try again, or ask another one")
+    return member.background_jobs.start(session, job)

@@ -1,0 +1,93 @@
+"""CONFIG SET at the proxy, which stands for the whole cluster.
+
+The primaries get the command first, as the client's own, so they check its login and the values. Then the
+cluster decides the parameters that it can share. The others belong to one machine, and stay on the primaries.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from client.call import Refused
+from client.login import Login, acting_as
+from client.settings import config_set, set_at_process
+from gossip.register import ChangeRefused, NoMajority
+from node.cluster.endpoints import member_address
+from node.commands.arguments import shown
+from node.commands.configuration import pairs_of
+from node.config.cluster_parameters import shared_values
+from node.config.config import SetError
+from node.config.redis_conf import BY_ANY_NAME
+from node.engine.requests.reply import CommandError
+
+if TYPE_CHECKING:
+    from gossip.topology import MemberView
+    from node.context import ProcessContext
+    from router.proxy.node_connections import Identity
+
+NOT_FOR_PROXIES: Final = ("rename-command", "rename-commands", "tls-auth-clients-user")
+# The cluster cannot store these, but on the primaries alone they would be of no use.
+_FOR_EVERY_PROCESS: Final = frozenset({"masteruser", "masterauth", "cluster-allow"})
+_FAILED: Final = "ERR CONFIG SET changed the primaries, but"
+
+
+async def follow(router: ProcessContext, identity: Identity, words: Sequence[bytes]) -> None:
+    """Completes a CONFIG SET that all primaries have accepted.
+
+    Raises:
+        CommandError: a member cannot use a value, or the voters do not answer.
+    """
+    pairs = [
+        (BY_ANY_NAME[name.lower()].name, value) for name, value in pairs_of(words[2:]) if _is_known(name)
+    ]
+    assert router.settings is not None
+    try:
+        if own := [pair for pair in pairs if pair[0] in _FOR_EVERY_PROCESS]:
+            await _set_everywhere(router, identity, own)
+        if shared := list(filter(_is_shared, pairs)):
+            refusal = (await router.settings.set(shared, take_back=False)).refusal
+            if refusal is not None:
+                raise refusal
+    except SetError as error:
+        raise CommandError(
+            f"{_FAILED} not all members (possibly related to argument '{error.parameter}') - {error.reason}"
+        ) from None
+    except (ChangeRefused, NoMajority) as error:
+        raise CommandError(f"{_FAILED} a failover may undo that: {error}") from None
+
+
+def _is_known(name: str) -> bool:
+    """The primaries may be newer than this router."""
+    return name.lower() in BY_ANY_NAME
+
+
+def _is_shared(pair: tuple[str, str]) -> bool:
+    try:
+        return shared_values([pair], {}).keys().isdisjoint(NOT_FOR_PROXIES)
+    except SetError:
+        return False
+
+
+async def _set_everywhere(router: ProcessContext, identity: Identity, pairs: list[tuple[str, str]]) -> None:
+    """Sets parameters on this router and on the other running members, until they restart."""
+    assert router.cluster is not None
+    login = Login(shown(identity.name), shown(identity.password or b""))
+    router.config.set_many(pairs)
+    failures: list[str] = []
+
+    async def send(member: MemberView) -> None:
+        try:
+            await (set_at_process if member.kind == "router" else config_set)(member_address(member), pairs)
+        except Refused as error:
+            failures.append(str(error))
+
+    with acting_as(login):
+        async with trio.open_nursery() as nursery:
+            for member in router.cluster.topology.members.values():
+                if member.status == "alive" and member.id != router.cluster.id:
+                    nursery.start_soon(send, member)
+    if failures:
+        raise SetError(pairs[0][0], min(failures))

@@ -1,0 +1,80 @@
+"""What will hurt later, as `status` and the console report it."""
+
+import re
+from dataclasses import replace
+
+import pytest
+
+from client.cluster_view import build_rows
+from client.node_view import ClockReading
+from client.risks import find_risks
+from client.topology import Address
+from console.advice import advise
+from tests.support.views import node_views
+
+A, B, C, D = ADDRESSES = [Address(f"10.0.0.{host}", 7000) for host in range(1, 5)]  # C copies A, D copies B
+INFO = {"grapevine_settings_revision": "0", "grapevine_parameters": "maxmemory=100,save=60%201"}
+ON_TIME = ClockReading(3600, 0.1)  # our own clock is an hour late
+SAFE = {view.address: replace(view, info=INFO, clock=ON_TIME) for view in node_views(ADDRESSES)}
+
+
+def telling(address, views=SAFE, **info):
+    return {**views, address: replace(views[address], info=views[address].info | info)}
+
+
+def with_router(**info):
+    router = replace(SAFE[A], address=Address("10.0.0.1", 6379), role="router", id="", info=INFO | info)
+    return {**SAFE, router.address: router}
+
+
+def in_zones(zones):
+    views = SAFE
+    for address, zone in zip(ADDRESSES, zones, strict=True):
+        views = telling(address, views, availability_zone=zone.strip())
+    return views
+
+
+def on_hosts(hosts):
+    addresses = [Address(f"10.0.0.{host}", 7000 + at) for at, host in enumerate(hosts)]
+    return {view.address: replace(view, info=INFO) for view in node_views(addresses)}
+
+
+@pytest.mark.parametrize(
+    ("views", "what"),
+    [
+        (SAFE, ""),
+        ({**SAFE, D: "refused"}, ""),
+        (
+            telling(C, grapevine_parameters="maxmemory=100"),
+            "save: 60 1 on .*2:7000, .*; the default on 10.0.0.3",
+        ),
+        (telling(C, grapevine_parameters="maxmemory=9,save=60%201"), "differ in maxmemory"),
+        (with_router(grapevine_parameters=""), ""),
+        (with_router(grapevine_parameters="lease-ms=9000"), "differ in lease-ms"),
+        (telling(C, grapevine_settings_refused="a,b"), "10.0.0.3:7000 cannot apply .* a, b"),
+        ({**SAFE, C: replace(SAFE[C], info={})}, ""),
+        (telling(A, {**SAFE, C: replace(SAFE[C], info={})}, grapevine_settings_count="1"), "older version"),
+        (telling(C, grapevine_login_problem="why"), "login of 10.0.0.3:7000 .* fail: why"),
+        (on_hosts("1213"), "shard of 10.0.0.1:7000 are on the machine 10.0.0.1"),
+        (on_hosts("1111"), ""),
+        (on_hosts("1122"), ""),
+        (in_zones("abac"), "shard of 10.0.0.1:7000 are in the zone a"),
+        (in_zones("aaaa"), ""),
+        (in_zones(" a b"), ""),
+        (telling(A, grapevine_routers_down="id@10.0.0.1:6379"), "router 10.0.0.1:6379 is down.* FORGET id"),
+        (telling(A, with_router(), grapevine_routers_down="id@10.0.0.1:6379"), ""),
+        ({**SAFE, C: replace(SAFE[C], clock=ClockReading(3605, 0.1))}, "10.0.0.3:7000 is 5 s ahead"),
+        ({**SAFE, C: replace(SAFE[C], clock=ClockReading(0, 0.1))}, "10.0.0.3:7000 is 3,600 s behind"),
+        ({**SAFE, C: replace(SAFE[C], clock=ClockReading(3605, 4))}, ""),  # it was slow to answer
+        (telling(A, grapevine_backup_last_status="err"), "cannot take automatic backups"),
+        (telling(A, grapevine_backup_age_seconds=str(27 * 3600)), "no automatic backup for 27 hours"),
+        (telling(A, grapevine_backup_age_seconds=str(25 * 3600)), ""),
+        (telling(B, tls_ca_cert_expires_in_seconds="86400"), "tls-ca-cert-file expires in 1.0 days"),
+        (telling(B, tls_server_cert_expires_in_seconds="-5"), "tls-cert-file has expired"),
+        (telling(B, tls_server_cert_expires_in_seconds=str(31 * 86400)), ""),
+    ],
+)
+def test_each_risk_is_found_once_and_the_console_shows_it(views, what):
+    risks = find_risks(views)
+    assert [bool(re.search(what, str(each))) for each in risks] == [True] * bool(what), risks
+    assert {each.do for each in risks} <= {each.do for each in advise(views, build_rows(views))}

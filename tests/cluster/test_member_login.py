@@ -1,0 +1,123 @@
+"""The members' login at each other, while the clients' password changes."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+import redis
+
+from client.login import MEMBER_USER
+from client.ports import free_ports
+from gossip.state import STATE_FILE
+from tests.cluster.local import HERE, grapevine, kill_leftovers
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.slow
+
+
+class Cluster:
+    """One shard with a replica, from `grapevine up`."""
+
+    def __init__(self, directory: Path, *options: str) -> None:
+        self.directory, self.ports = directory, free_ports(2)
+        words = ("--shards", "1", "--no-router", "--fork", "--port", str(self.ports.start), *options)
+        started = grapevine("up", "--detach", "--dir", str(directory), *words)
+        assert started.returncode == 0, started.stdout + started.stderr
+        self.clients: list[redis.Redis] = []
+
+    def nodes(self, password: str) -> list[redis.Redis]:
+        made = [
+            redis.Redis("127.0.0.1", port, password=password, decode_responses=True) for port in self.ports
+        ]
+        self.clients += made
+        return made
+
+
+@pytest.fixture
+def start(tmp_path: Path) -> Iterator[object]:
+    made: list[Cluster] = []
+
+    def one(*options: str) -> Cluster:
+        made.append(Cluster(tmp_path, *options))
+        return made[0]
+
+    yield one
+    for client in (each for cluster in made for each in cluster.clients):
+        client.close()
+    kill_leftovers(tmp_path)
+
+
+def recipe(heading: str) -> list[list[str]]:
+    """The redis-cli commands under a heading of the manual."""
+    text = (HERE / "docs/operate/security.md").read_text().partition(f"# {heading}\n")[2].split("```")[1]
+    return [
+        line.partition("#")[0].replace("'", "").split() for line in re.findall(r"(?m)^redis-cli (.*)", text)
+    ]
+
+
+def replicates_again(nodes: list[redis.Redis]) -> None:
+    primary = next(each for each in nodes if each.info("replication")["role"] == "master")
+
+    def syncs() -> int:
+        stats = primary.info("stats")
+        return int(stats["sync_full"] + stats["sync_partial_ok"])
+
+    before = syncs()
+    assert primary.client_kill_filter(_type="replica") == 1
+    wait_until(lambda: syncs() > before)
+
+
+def problems(nodes: list[redis.Redis]) -> set[str]:
+    return {each.info("cluster")["grapevine_login_problem"] for each in nodes}
+
+
+def test_a_new_cluster_outlives_the_rotation_of_the_manual(start, tmp_path: Path) -> None:
+    (tmp_path / "password").write_text("OLD\n")
+    cluster = start("--auth")
+    add, remove = recipe("Rotating a password")
+    cluster.nodes("OLD")[0].execute_command(*add)
+    wait_until(
+        lambda: all(len(each.acl_getuser("default")["passwords"]) == 2 for each in cluster.nodes("OLD"))
+    )
+    nodes = cluster.nodes("NEW")
+    nodes[0].execute_command(*remove)
+    wait_until(lambda: all(len(each.acl_getuser("default")["passwords"]) == 1 for each in nodes))
+    replicates_again(nodes)
+    for rules in (["resetpass"], ["off"], ["reset"], ["-psync"], ["-@all"]):
+        with pytest.raises(redis.ResponseError, match="members log in to each other"):
+            nodes[0].execute_command("ACL", "SETUSER", MEMBER_USER, *rules)
+    with pytest.raises(redis.ResponseError, match="members log in to each other"):
+        nodes[0].acl_deluser(MEMBER_USER)
+
+    # The cluster stores the user, for members that are configured with another login.
+    state = tmp_path / f"node-{cluster.ports.start}" / STATE_FILE
+    wait_until(lambda: f"user/{MEMBER_USER}".encode() in state.read_bytes())
+    nodes[0].execute_command("ACL", "SETUSER", MEMBER_USER, ">second")
+    with pytest.raises(redis.ResponseError, match="whatever password the clients have"):
+        nodes[0].config_set("masterauth", "NEW")
+    assert problems(nodes) == {""}
+    assert grapevine("down", "--dir", str(tmp_path)).returncode == 0  # the tools log in as members, too
+
+
+def test_an_existing_cluster_is_warned_and_can_get_its_own_login(start) -> None:
+    cluster = start("--set", "requirepass=OLD", "--set", "masterauth=OLD")
+    nodes = cluster.nodes("OLD")
+    assert (problems(nodes), nodes[0].acl_users()) == ({""}, ["default"])
+    for words in recipe("Rotating a password"):
+        nodes[0].execute_command(*words)
+    wait_until(lambda: problems(nodes) == {"its masterauth is not a password of its user"})
+    status = grapevine("status", "--json", "--url", f"redis://:NEW@127.0.0.1:{cluster.ports.start}")
+    (warning,) = json.loads(status.stdout)["warnings"]
+    assert all(f"127.0.0.1:{port}" in warning for port in cluster.ports)
+
+    once, on_each = recipe("The members' login")
+    nodes[0].execute_command(*once)
+    for node in nodes:
+        wait_until(lambda node=node: MEMBER_USER in node.acl_users())
+        node.execute_command(*on_each)
+    assert problems(nodes) == {""}
+    replicates_again(nodes)

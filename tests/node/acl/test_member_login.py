@@ -1,0 +1,46 @@
+"""Whether a member's login at the others would work."""
+
+from __future__ import annotations
+
+import pytest
+
+from client.login import MEMBER_USER
+from tests.node.acl.parts import OK, WRONG, say
+from tests.support.oracle import Ours
+
+OWN = ("cluster-enabled=yes", f"masteruser={MEMBER_USER}", "masterauth=own", "requirepass=clients")
+
+
+@pytest.mark.parametrize(
+    ("settings", "problem"),
+    [
+        ((), ""),
+        (("masterauth=a",), ""),
+        (("requirepass=a", "masterauth=a"), ""),
+        (("requirepass=a",), "it has no masterauth"),
+        (("requirepass=a", "masteruser=m", "user=m on nopass +@all"), "it has no masterauth"),
+        (("requirepass=a", "masterauth=b"), "its masterauth is not a password of its user"),
+        (("masteruser=m", "masterauth=a"), "its masteruser does not exist"),
+        (("masteruser=m", "masterauth=a", "user=m off >a +@all"), "its user is disabled"),
+        (("masteruser=m", "masterauth=a", "user=m on >a +@all -@dangerous"), "its user may not run REPLCONF"),
+        (("masteruser=m", "masterauth=a", "user=m on >b >a +psync +replconf +ping"), ""),
+        (OWN, ""),
+    ],
+)
+def test_the_problem_of_a_login(settings, problem):
+    assert Ours(*settings).users.member_login_problem(replicates=True) == problem
+
+
+def test_a_member_defines_the_members_user_also_beside_an_aclfile(tmp_path):
+    (tmp_path / "users").write_text("user app on >a +@all\n")
+    node = Ours(*OWN, f"aclfile={tmp_path / 'users'}")
+    member = node.connect()
+    assert say(member, b"AUTH", MEMBER_USER.encode(), b"clients") == WRONG
+    assert say(member, b"AUTH", MEMBER_USER.encode(), b"own") == OK
+    assert say(member, b"ACL", b"LOAD") == OK
+    assert say(member, b"PING") == b"+PONG\r\n"
+    assert say(node.connect(), b"AUTH", b"own") == WRONG
+
+
+def test_a_stand_alone_node_does_not_define_it():
+    assert MEMBER_USER not in Ours(*OWN[1:]).users.accounts

@@ -1,0 +1,180 @@
+"""Which value a member uses: its configuration's, the cluster's, or a local one."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from gossip.settings_register import NO_SETTINGS, SETTINGS_REGISTER, Settings
+from gossip.topology import ShardView, is_shard_register
+from gossip.votes import MessageError
+from node.cluster.applied_settings import AppliedSettings
+from node.config.cluster_parameters import VALUE_BYTES_MAX, compared_values, shared_values, why_not_shared
+from node.config.config import Config, SetError
+from node.config.redis_conf import BY_ANY_NAME, EVERY_PARAMETER
+from tests.support.views import topology_of
+
+
+class Member:
+    def __init__(self, *settings, file=None):
+        self.config = Config.load(file, settings)
+        self.applied = AppliedSettings(self.config)
+
+    def hear(self, settings, members="abc"):
+        self.applied.follow(replace(topology_of({}, (), free=members), settings=settings))
+
+    def decide(self, **values):
+        self.hear(self.applied.decided.changed(values))
+
+    def refuse(self, name, when):
+        def check(_value):
+            if when():
+                raise ValueError("not here")
+
+        self.config.on_change(name, check, now=False)
+
+
+def test_every_parameter_is_shared_or_refused_by_its_name():
+    for name, parameter in BY_ANY_NAME.items():
+        text = parameter.kind.show(parameter.default)
+        if why := why_not_shared(parameter):
+            with pytest.raises(SetError, match=f"^{name.upper()}: it cannot be set for a whole cluster"):
+                shared_values([(name.upper(), text)], {})
+            assert ". " in why, "it says what to do instead"
+            continue
+        member = Member()
+        stored = NO_SETTINGS.changed(shared_values([(name.upper(), text)], {}))
+        member.hear(Settings.from_data(stored.to_data()))
+        assert member.applied.refused == {}
+        assert (member.config.held(parameter.name).source, member.config.show(name)) == ("cluster", text)
+
+
+def test_no_secret_file_address_or_parameter_of_the_start_is_shared():
+    shared = [each for each in EVERY_PARAMETER if not why_not_shared(each)]
+    assert [each.name for each in shared if each.secret or each.hidden or not each.runtime] == []
+    endings = ("-file", "-dir", "-port", "-ip", "-cpulist", "-pass")
+    assert [each.name for each in shared if each.name.endswith(endings) or "announce" in each.name] == []
+
+
+@pytest.mark.parametrize(
+    ("pairs", "text"),
+    [
+        ([("nonesuch", "1")], "unknown"),
+        ([("hz", "1"), ("HZ", "2")], "duplicate"),
+        ([("hz", "many")], "integer"),
+        ([("memcached-nodes", "a:1 " * VALUE_BYTES_MAX)], "at most"),
+        ([("rename-commands", "keys blocked CONFIG blocked")], "nobody could reset it"),
+    ],
+)
+def test_bad_values_are_refused_before_any_vote(pairs, text):
+    with pytest.raises(SetError, match=text):
+        shared_values(pairs, {})
+
+
+def test_the_cluster_overrides_the_file_and_a_local_value_lasts_until_the_next_decision():
+    member = Member("timeout=1")
+    member.config.set_many([("timeout", "2")])
+    seen = []
+    three, reset = {"timeout": "3"}, {"timeout": None}
+    for step in (three, "4", {"hz": "20"}, three, "5", reset, "6", reset):
+        member.decide(**step) if isinstance(step, dict) else member.config.set_many([("timeout", step)])
+        seen.append(member.config.integer("timeout"))
+    assert seen == [3, 4, 4, 3, 5, 1, 6, 1]
+
+
+def test_rewrite_writes_local_values_only_and_a_reset_returns_to_what_it_wrote(tmp_path):
+    file = tmp_path / "node.conf"
+    file.write_text("timeout 1\nhz 11\n")
+    member = Member(file=file)
+    member.decide(timeout="2", hz="12")
+    member.config.set_many([("hz", "13")])
+    member.config.rewrite()
+    assert file.read_text() == "timeout 1\nhz 13\n"
+    member.decide(timeout=None, hz=None)
+    assert (member.config.integer("timeout"), member.config.integer("hz")) == (1, 13)
+
+
+def test_a_new_limit_of_the_container_waits_behind_the_clusters_setting():
+    member = Member("maxmemory=100")
+    member.decide(maxmemory="200")
+    assert not member.config.reconfigure("maxmemory", 300)
+    assert member.config.integer("maxmemory") == 200
+    member.decide(maxmemory=None)
+    assert member.config.integer("maxmemory") == 300
+
+
+def test_output_limits_that_the_cluster_never_named_stay_each_members_own():
+    name = "client-output-buffer-limit"
+    member = Member(f"{name}=replica 7 7 7")
+    first = shared_values([(name, "pubsub 1 1 1")], {})
+    member.decide(**shared_values([(name, "normal 2 2 2")], first))
+    assert member.config.show(name) == "normal 2 2 2 slave 7 7 7 pubsub 1 1 1"
+
+
+def test_a_member_takes_all_of_a_command_or_none_and_tries_again_later():
+    member, broken = Member(), [True]
+    member.refuse("hz", lambda: broken)
+    member.hear(NO_SETTINGS.changed({"maxclients": "50"}).changed({"timeout": "5", "hz": "20"}))
+    assert (member.config.integer("maxclients"), member.config.integer("timeout")) == (50, 0)
+    assert member.applied.refused == {"hz": "not here", "timeout": "hz: not here"}
+    broken.clear()
+    member.decide(maxclients="60")
+    assert (member.applied.refused, member.config.integer("timeout")) == ({}, 5)
+
+
+def test_a_late_member_applies_settings_that_depend_on_later_ones():
+    member = Member()
+    config = member.config
+    member.refuse("write-durability", lambda: not config.flag("appendonly"))
+    member.refuse("hz", lambda: True)
+    decided = NO_SETTINGS.changed({"write-durability": "fsync"}).changed({"appendonly": "yes"})
+    member.hear(decided.changed({"hz": "20"}))
+    assert (config.text("write-durability"), list(member.applied.refused)) == ("fsync", ["hz"])
+
+
+@pytest.mark.parametrize("earlier", [{}, {"timeout": "7"}, {"timeout": None}])
+def test_a_decision_that_is_taken_back_leaves_even_local_values(earlier):
+    member = Member()
+    member.decide(maxclients="50", **earlier)
+    member.config.set_many([("timeout", "9")])
+    before = member.applied.decided
+    member.decide(timeout="1", hz="20")
+    member.hear(member.applied.decided.without(before.revision + 1, before))
+    assert [member.config.integer(name) for name in ("timeout", "hz", "maxclients")] == [9, 10, 50]
+    assert member.applied.decided.by_name == before.by_name
+
+
+def test_settings_of_a_newer_version_are_reported_and_the_others_applied():
+    member = Member()
+    member.hear(NO_SETTINGS.changed({"new": "1", "zone": "a", "timeout": "5"}).changed({"hz": "fast"}))
+    assert sorted(member.applied.refused) == ["hz", "new", "zone"]
+    assert (member.config.integer("timeout"), member.config.text("zone")) == (5, "")
+
+
+def test_a_removed_member_keeps_the_settings_until_it_joins_another_cluster():
+    member = Member()
+    member.decide(timeout="5")
+    member.hear(NO_SETTINGS, members="a")
+    assert member.config.integer("timeout") == 5
+    member.hear(NO_SETTINGS)
+    assert member.config.integer("timeout") == 0
+
+
+def test_the_register_holds_any_bytes_and_is_an_empty_shard_to_older_members():
+    settings = NO_SETTINGS.changed({"a": "\udcff", "b": None})
+    assert Settings.from_data(settings.to_data()) == settings
+    assert ShardView.from_data("settings", settings.to_data()) == ShardView("settings")
+    assert not is_shard_register(SETTINGS_REGISTER)
+    for wrong in ("", {"revision": 1}, {"revision": 1, "settings": [("a", "text", 1)]}):
+        with pytest.raises(MessageError):
+            Settings.from_data(wrong)
+
+
+def test_info_shows_what_differs_from_the_defaults_and_nothing_confidential():
+    config = Config.load(
+        None, ["save=60 1", "hz=20", "requirepass=x", "rename-commands=keys hidden", "zone=a"]
+    )
+    shown = dict(each.split("=") for each in compared_values(config).split(","))
+    assert shown.keys() == {"save", "rename-commands"}
+    assert (shown["save"], shown["rename-commands"][0]) == ("60%201", "#")
