@@ -14,7 +14,7 @@ from chaos.lifecycle.kinds import KINDS, now_ms
 from chaos.lifecycle.model import Failure, Item, Model, Write
 from chaos.lifecycle.region import APP, PATIENCE_S, POLL_S, Region, until
 from client.connection import REFUSALS, Connection, ConnectionLost, NotConnected, WriteOutcome
-from client.resp import ErrorReply, Reply
+from client.resp import ErrorReply, Reply, encode_command
 from client.tls import Stream, close_at_once, open_stream
 from client.topology import Address, moved_target
 from gossip.slots import slot_of
@@ -99,6 +99,8 @@ class Client:
                 if isinstance(reply, ErrorReply):
                     await region.healthy()
                     break
+        elif write.through_proxy:
+            reply = await self._request(region, region.router, write)
         else:
             reply = await self._follow_redirects(region, write)
         if not isinstance(reply, ErrorReply):
@@ -106,7 +108,7 @@ class Client:
         if write.idempotent:
             done = any(text in reply.text.lower() for text in ALREADY_DONE)
             return WriteOutcome.ACKNOWLEDGED if done else WriteOutcome.UNKNOWN, reply
-        if reply.code == "UNKNOWN":
+        if reply.code == "UNKNOWN" or (write.through_proxy and "is unknown" in reply.text):
             return WriteOutcome.UNKNOWN, reply
         if reply.code not in TEMPORARY:
             raise Failure(f"{item}: {write.words[0]!s} answered {reply.text}")
@@ -136,7 +138,19 @@ class Client:
                 connection.abandon()
                 raise NotConnected(refusal.text)
             self._connections[address, database] = connection
-        return await connection.request(*write.words)
+        if not write.transaction:
+            return await connection.request(*write.words)
+        commands = [("MULTI",), *write.transaction, write.words, ("EXEC",)]
+        replies = await connection.pipeline([encode_command(*words) for words in commands])
+        last = replies[-1]
+        if isinstance(last, ErrorReply) and last.code == "EXECABORT":
+            reason = last.text.partition("because of: ")[2]
+            return (
+                ErrorReply(reason)
+                if reason
+                else next(each for each in replies if isinstance(each, ErrorReply))
+            )
+        return last
 
     def close(self) -> None:
         """Ends the connections; the next write makes new ones."""
@@ -190,8 +204,8 @@ class Writers:
 
     async def write(self, writes: Iterable[Write]) -> None:
         """Sends an event's own writes, during `held`."""
-        assert self._holds["key"]
         for write in writes:
+            assert self._holds["key"] or self._holds[write.items[0].kind]
             await self._send(self._clients[0], write)
 
     @asynccontextmanager

@@ -24,6 +24,7 @@ from chaos.lifecycle.kinds import (
     HOURS_MS,
     KINDS,
     TAGS,
+    Accounts,
     ExpiringFields,
     Setting,
     String,
@@ -225,6 +226,26 @@ class Rewrite(Event):
         await region.send_to(region.nodes, "BGSAVE", "SCHEDULE")
         for node in region.nodes:
             await _until_field(region, node, "aof_rewrite_in_progress", "0")
+
+
+class LongRequest(Event):
+    """A transfer outlasts the lease and every timeout, beside an AOF rewrite and a planned failover."""
+
+    name = "long-request"
+    PAUSE_MS: Final = 11_000  # router-timeout-ms is the longest
+
+    async def happen(self, world: World, rng: Random) -> None:
+        region, item = world.region, rng.choice(Accounts().items())
+        primary = next(each for each in region.primaries if _owns(each, item.name.encode()))
+        write = Accounts().transfer(rng, item, self.PAUSE_MS, through_proxy=rng.random() < 0.5)
+        await region.send_to(region.nodes, "CONFIG", "SET", "repl-timeout", 3)
+        await region.send_to([primary], "BGREWRITEAOF")
+        async with world.writers.held((Accounts.name,)), trio.open_nursery() as nursery:
+            nursery.start_soon(world.writers.write, [write])
+            if rng.random() < 0.5:
+                await trio.sleep(rng.random())
+                await region.call(rng.choice(region.replicas_of(primary)), "CLUSTER", "FAILOVER")
+        await region.send_to(region.nodes, "CONFIG", "SET", "repl-timeout", 60)
 
 
 class ChangePersistence(Event):
@@ -662,7 +683,7 @@ EVENTS: Final[dict[str, Event]] = {
         Upgrade(), PlannedFailover(), KillPrimary(), KillReplica(), KillAll(), RestartFromLog(),
         RestartFromSnapshot(), Rewrite(), CutLinks(), Partition(), SlowFullSync(), ScaleOut(), ScaleIn(),
         Backup(), Restore(), RestoreFromLogs(), Flush(), Eviction(), FullDisk(), Promote(), Switch(),
-        Recover(), Tiering(), StopSeveral(), ChangePersistence(), Refused(), Interrupted(),
+        Recover(), Tiering(), StopSeveral(), ChangePersistence(), Refused(), Interrupted(), LongRequest(),
     )
 }  # fmt: skip
 WALKS: Final[dict[str, Event]] = {

@@ -15,7 +15,7 @@ from functools import partial
 from random import Random
 from typing import Any, ClassVar, Final, Literal
 
-from chaos.lifecycle.model import Item, Model, State, Value, Words, Write, with_fields
+from chaos.lifecycle.model import Failure, Item, Model, State, Value, Words, Write, with_fields
 from client.resp import ErrorReply
 
 DATABASES: Final = 3
@@ -172,6 +172,55 @@ class Counter(String):
 
     def changing(self, rng: Random, item: Item) -> Write:
         return replace(super().changing(rng, item), reply=lambda old: int(old.data) + 1 if old else 1)
+
+
+class Accounts(Kind):
+    """Two fields whose sum is 0. A script or a transaction moves an amount between them, and pauses half way.
+
+    Its reply has both balances and a random word, which shows that it answers this request.
+    """
+
+    name, count = "accounts", 24
+    PAUSE: Final = (
+        "local function now() local t = redis.call('TIME') return t[1] * 1e3 + t[2] / 1e3 end"
+        " local stop = now() + ARGV[1] while now() < stop do end "
+    )
+    TRANSFER: Final = (
+        f"local left = redis.call('HINCRBY', KEYS[1], 'from', -ARGV[3]) {PAUSE}"
+        "return {left, ARGV[2], redis.call('HINCRBY', KEYS[1], 'to', ARGV[3])}"
+    )
+
+    def write(self, rng: Random, item: Item) -> Write:
+        return self.transfer(rng, item, rng.choice((0, 0, 0, 8, 30)), through_proxy=rng.random() < 0.6)
+
+    def transfer(self, rng: Random, item: Item, pause_ms: int, *, through_proxy: bool) -> Write:
+        """A transfer that lasts for `pause_ms`."""
+        amount, word = rng.randint(1, 1000), _text(rng)
+
+        def balance(old: State) -> int:
+            return amount + (old.data if old else 0)
+
+        write = Write(
+            (item,),
+            ("EVAL", self.TRANSFER, 1, item.name, pause_ms, word, amount),
+            lambda old: Value(balance(old)),
+            lambda old: [-balance(old), word, balance(old)],
+            through_proxy=through_proxy,
+        )
+        if rng.random() < 0.5:
+            return write
+        pause = ("EVAL", f"{self.PAUSE} return ARGV[2]", 1, item.name, pause_ms, word)
+        first = ("HINCRBY", item.name, "from", -amount)
+        return replace(write, words=("HINCRBY", item.name, "to", amount), transaction=(first, pause))
+
+    def reads(self, item: Item) -> list[Words]:
+        return [("HMGET", item.name, "from", "to")]
+
+    def parse(self, item: Item, replies: list[Any], _model: Model) -> State:
+        source, target = (int(each or 0) for each in replies[0])
+        if source + target != 0:
+            raise Failure(f"{item} shows half a transfer: {source} and {target}")
+        return Value(target) if target else None
 
 
 class HyperLogLog(Key):
@@ -587,6 +636,7 @@ class Setting(Kind):
 KINDS: Final[dict[str, Kind]] = {
     kind.name: kind
     for kind in (
+        Accounts(),
         String(), Counter(), HyperLogLog(), List(), Set(), SortedSet(), Hash(), ExpiringFields(), Stream(),
         ConsumerGroup(), Json(), BloomFilter(), VectorSet(), MemcachedItem(), Tagged(), Document(), Point(),
         Index(), Function(), User(), Setting(),

@@ -60,6 +60,8 @@ class Write:
         reply: the reply that each state would cause, if the model checks it.
         idempotent: it is repeated until it is acknowledged.
         recent: the released program may refuse it, and then it is not repeated.
+        transaction: these commands run before `words` in one MULTI, whose reply is that of the write.
+        through_proxy: it is sent to the router, where clients share connections to the nodes.
     """
 
     items: tuple[Item, ...]
@@ -68,6 +70,8 @@ class Write:
     reply: Callable[[State], Reply] | None = None
     idempotent: bool = False
     recent: bool = False
+    transaction: tuple[Words, ...] = ()
+    through_proxy: bool = False
 
 
 def aged(state: State, now_ms: int) -> State:

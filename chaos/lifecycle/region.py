@@ -32,7 +32,9 @@ PATIENCE_S: Final = 120  # for anything that must happen; only a failing run wai
 POLL_S: Final = 0.1
 ATTEMPTS: Final = 3  # on a busy machine, an unplanned failover can abort a `grapevine` command
 APP: Final = Login("app", "password-of-app")
-SETTINGS: Final = ("appendonly=yes", "save=3600 1", "write-quorum=1", f"cluster-databases={DATABASES}")
+SETTINGS: Final = (
+    "appendonly=yes", "save=3600 1", "write-quorum=1", f"cluster-databases={DATABASES}", "router-mode=proxy",
+)  # fmt: skip
 
 
 async def until(trouble: Callable[[], Awaitable[object]], patience_s: float = PATIENCE_S) -> None:
@@ -60,6 +62,7 @@ class Region:
 
     def __init__(self, directory: Path, port: int, program: Sequence[str], settings: Sequence[str]) -> None:
         self.directory, self.port, self.program, self.settings = directory, port, program, settings
+        self.router = Address("127.0.0.1", port - 1)
         self.memcached = Address("127.0.0.1", port - 2)
         self.nodes: list[NodeView] = []
         self.interruptions: dict[str, Interruption] = {}
@@ -164,7 +167,7 @@ class Region:
         """Starts the cluster, or adopts its processes; the first start creates it."""
         new = read_record(self.directory) is None
         first: tuple[str | int, ...] = (
-            "--shards", 2, "--port", self.port, "--router-port", self.port - 1, "--auth", "--tls",
+            "--shards", 2, "--port", self.port, "--router-port", self.router.port, "--auth", "--tls",
             "--memcached-port", self.memcached.port, *self.options(),
         )  # fmt: skip
         await self.command("up", "--detach", "--dir", self.directory, *(first if new else ()))
