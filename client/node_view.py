@@ -29,12 +29,15 @@ from client.topology import (
     parse_slots,
 )
 from gossip.slots import SLOT_COUNT
+from node.engine.requests.reply import POLL_NAME
 
 COLD_KEY_BYTES = 52  # the RAM for a short key whose value is on disk
 POLL_TIMEOUT_MS: Final = 2_000  # below the default, because one frozen member delays the whole poll
 NO_ENDPOINTS: Final = EndpointPorts()
 # With LOCAL, a proxy reports its own figures and does not ask the primaries.
 QUESTIONS = (("INFO", "DEFAULT", "LOCAL"), ("CLUSTER", "INFO"), ("CLUSTER", "NODES"))
+# Goes ahead of the console's questions, and keeps them out of the slow log.
+POLLING: Final = encode_command("HELLO", 2, "SETNAME", POLL_NAME)
 
 Commands = Sequence[Sequence[str]]
 
@@ -227,7 +230,9 @@ async def observe(address: Address, timeout_ms: float = POLL_TIMEOUT_MS, extra: 
     """
     async with connect(address, timeout_ms) as connection:
         asked_s = time.time()
-        replies = await connection.pipeline([encode_command(*words) for words in (*QUESTIONS, *extra)])
+        ahead = [POLLING] if extra else []
+        questions = [encode_command(*words) for words in (*QUESTIONS, *extra)]
+        replies = (await connection.pipeline([*ahead, *questions]))[len(ahead) :]
         if isinstance(replies[0], ErrorReply) and replies[0].text.startswith("ERR"):
             replies[0] = await connection.request("INFO")  # before version 7, Redis takes only one section
         if isinstance(replies[1], ErrorReply) and _answers_loading(parse_info(replies[0], address)):

@@ -10,6 +10,7 @@ import trio
 
 from client.call import connect
 from client.connection import NoAnswer
+from client.node_view import POLLING
 from client.resp import ErrorReply, encode_command
 from client.topology import Address
 from console.authentication import HttpRefusal
@@ -68,8 +69,8 @@ async def clients(addresses: Iterable[Address]) -> list[dict[str, Any]]:
     async def ask(address: Address) -> None:
         try:
             async with connect(address) as connection:
-                own_id, reply = await connection.pipeline(
-                    [encode_command("CLIENT", "ID"), encode_command("CLIENT", "LIST")]
+                _, own_id, reply = await connection.pipeline(
+                    [POLLING, encode_command("CLIENT", "ID"), encode_command("CLIENT", "LIST")]
                 )
         except NoAnswer:
             return  # the map shows that it is silent

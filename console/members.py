@@ -8,11 +8,11 @@ from dataclasses import dataclass, field
 from functools import cache
 from typing import Final
 
-from client.call import call
+from client.call import connect
 from client.connection import NoAnswer
 from client.failover_history import ElectionReport, parse_accounts
-from client.node_view import QUESTIONS, NodeView, Views, observe_all
-from client.resp import ErrorReply, Reply
+from client.node_view import POLLING, QUESTIONS, NodeView, Views, observe_all
+from client.resp import ErrorReply, Reply, encode_command
 from client.topology import Address, BadView, parse_info
 from node.commands import all_commands
 from router.commands import has_keys
@@ -20,7 +20,7 @@ from router.commands import has_keys
 PAGE_TIMEOUT_MS: Final = 1_000  # one frozen member delays the page this long
 SLOW_LOG_MAX: Final = 30
 FAILOVERS_MAX: Final = 10
-FORWARDED_PER_POLL: Final = 2  # a proxy counts the poll's AUTH and INFO like forwarded requests
+FORWARDED_PER_POLL: Final = 5  # a proxy counts the poll's AUTH, HELLO, INFO, LATENCY and SLOWLOG as forwarded
 
 
 INTERNAL_COMMANDS: Final = frozenset(
@@ -219,7 +219,7 @@ def slow_log_of(view: NodeView) -> Iterable[SlowLogRow]:
     _, reply, _ = view.extra
     for row in reply if isinstance(reply, list) else ():
         match row:
-            case [int(), int(unix_s), int(duration_us), [*words], bytes(client), *_]:
+            case [int(), int(unix_s), int(duration_us), [*words], bytes(address), bytes(name), *_]:
                 arguments = tuple(word for word in words if isinstance(word, bytes))
                 if arguments and arguments[0].lower() in INTERNAL_COMMANDS:
                     continue
@@ -227,8 +227,9 @@ def slow_log_of(view: NodeView) -> Iterable[SlowLogRow]:
                     *QUESTIONS,
                     *PAGE_COMMANDS,
                 ):
-                    continue  # the console's own polling
-                yield SlowLogRow(unix_s, duration_us, arguments, client.decode("utf-8", "replace"))
+                    continue  # the polls of tools, and the console's at a member of 0.6.0
+                client = (address + b" " + name).strip().decode("utf-8", "replace")
+                yield SlowLogRow(unix_s, duration_us, arguments, client)
 
 
 async def denied_commands(members: Views) -> list[str]:
@@ -236,9 +237,9 @@ async def denied_commands(members: Views) -> list[str]:
     for address, view in members.items():
         if isinstance(view, NodeView) and view.role != "router":
             try:
-                info = parse_info(
-                    await call(address, "INFO", "permissions", timeout_ms=PAGE_TIMEOUT_MS), address
-                )
+                async with connect(address, PAGE_TIMEOUT_MS) as connection:
+                    _, reply = await connection.pipeline([POLLING, encode_command("INFO", "permissions")])
+                info = parse_info(reply, address)
             except (NoAnswer, BadView):
                 break  # the next poll asks again, and the node refuses what the page offers in vain
             return [name for name in info.get("denied_commands", "").split(",") if name]

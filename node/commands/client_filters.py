@@ -73,7 +73,10 @@ def read_filters(caller: Session, options: Iterable[tuple[str, list[bytes]]]) ->
         CommandError: a value is wrong.
     """
     filters = {option: _read_filter(caller, option, values) for option, values in options}
-    return lambda other: all(fits(other) != option.startswith("not-") for option, fits in filters.items())
+    return lambda other: (
+        not getattr(other, "is_node_connection", False)  # a proxy's own, which its clients share
+        and all(fits(other) != option.startswith("not-") for option, fits in filters.items())
+    )
 
 
 def _read_filter(caller: Session, option: str, values: list[bytes]) -> Filter:
@@ -136,9 +139,13 @@ def _type_of(session: Session) -> str:
     """normal, pubsub, replica (one of our replicas) or master (our primary)."""
     if session.is_replica:
         return "replica"
-    if session.subscriptions is not None:
+    if _is_subscriber(session):
         return "pubsub"
     return "master" if session.apply_stream else "normal"
+
+
+def _is_subscriber(session: Session) -> bool:
+    return session.subscriptions is not None or getattr(session, "listens", False)  # the latter at a proxy
 
 
 def _is_authenticated(session: Session) -> bool:
@@ -158,7 +165,7 @@ def flags_of(session: Session) -> str:
         ("O" if session.monitors else "")
         + ("S" if session.is_replica else "")
         + ("M" if session.apply_stream else "")
-        + ("P" if session.subscriptions is not None else "")
+        + ("P" if _is_subscriber(session) else "")
         + ("x" if session.in_transaction else "")
         + ("b" if session.blocked and session.steps is None else "")
         + ("" if tracker is None else "t" + "R" * tracker.broken + "B" * (tracker.prefixes is not None))

@@ -16,6 +16,7 @@ from node.commands.secret_arguments import after_keywords, all_from
 from node.commands.table import command
 from node.context import process_of
 from node.engine.requests.reply import OK, ROUTER_NAME, CommandError, Reply, Status
+from node.engine.requests.routers import resume
 from node.version import REDIS_VERSION
 
 if TYPE_CHECKING:
@@ -34,7 +35,21 @@ _HELLO_NEEDS_AUTH = (
 
 def hello(session: Session, args: list[bytes]) -> Reply:
     """HELLO [protocol [AUTH user password] [SETNAME name]]."""
+    if len(args) > 2 and session.name == ROUTER_NAME and args[1] == b"ROUTER":
+        return _from_router(session, args[2:])
     return greet(session, args, unauthenticated=False)
+
+
+def _from_router(session: Session, words: list[bytes]) -> Reply:
+    """HELLO ROUTER RESUME, and HELLO ROUTER CLIENT token address name: see engine/requests/routers.pyx."""
+    match words:
+        case [b"RESUME"]:
+            resume(session)
+        case [b"CLIENT", token, address, name]:
+            process_of(session).slow_commands.name_client(session, integer(token), address, check_name(name))
+        case _:
+            raise CommandError(SYNTAX_ERROR)
+    return OK
 
 
 def greet(session: Session, args: list[bytes], *, unauthenticated: bool) -> dict[bytes, Reply]:
@@ -82,8 +97,10 @@ def greet(session: Session, args: list[bytes], *, unauthenticated: bool) -> dict
     }
     if zone := node.config.text("zone"):
         greeting[b"availability_zone"] = zone.encode()
-    if name == ROUTER_NAME and node.engine.keyspace.tier is not None:
-        greeting[b"tiering"] = 1  # see router/proxy/tiering_connections.py
+    if name == ROUTER_NAME:
+        greeting[b"fences"] = 1  # it knows HELLO ROUTER
+        if node.engine.keyspace.tier is not None:
+            greeting[b"tiering"] = 1  # see router/proxy/tiering_connections.py
     return greeting
 
 

@@ -38,16 +38,23 @@ BY_HANDLER: Final = KeyEvent(source="handler")
 NO_EVENT: Final = KeyEvent(source="none")
 
 
-@dataclass(frozen=True, slots=True)
-class UnlessConditional:
-    """A retry is safe unless one of CONDITIONAL_OPTIONS appears at position `begin` or later."""
-
-    begin: int
-
-
 # A second run changes the reply or the data: SET NX reports which client was first, ZADD INCR adds again.
 COMPARISONS: Final = frozenset({b"ifeq", b"ifne", b"ifdeq", b"ifdne"})
-CONDITIONAL_OPTIONS: Final = COMPARISONS | {b"nx", b"xx", b"get", b"incr", b"gt", b"lt"}
+CONDITIONAL_OPTIONS: Final = COMPARISONS | {b"nx", b"xx", b"get", b"incr", b"gt", b"lt", b"lease"}
+
+
+@dataclass(frozen=True, slots=True)
+class UnlessConditional:
+    """A retry is safe unless one of `options` appears at position `begin` or later."""
+
+    begin: int
+    options: frozenset[bytes] = CONDITIONAL_OPTIONS
+
+
+# A retry is safe unless the first key, which the command overwrites, is also one of its sources.
+UNLESS_OWN_SOURCE: Final = "unless_own_source"
+Retry: TypeAlias = bool | UnlessConditional | Literal["unless_own_source"]
+
 
 # A rule that begins with `split_` also lets a following cluster apply the command to a part of its keys.
 ProxyRule: TypeAlias = Literal[

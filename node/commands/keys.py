@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from node.commands.facts import BY_ARGUMENTS, KeyEvent
+from node.commands.facts import BY_ARGUMENTS, KeyEvent, UnlessConditional
 from node.commands.help import answer_help
 from node.commands.table import KeySpec, command
 
@@ -140,25 +140,25 @@ COMMANDS = (
     _key(
         "expire", -3, "write fast",
         keys=_UPDATE, since="1.0.0", arguments=f"key:key seconds:integer {_CONDITION}",
-        event=KeyEvent("g", "expire", del_only=True), retry=True,
+        event=KeyEvent("g", "expire", del_only=True), retry=UnlessConditional(3),
         summary="Lets a key expire after some seconds.",
     ),
     _key(
         "pexpire", -3, "write fast",
         keys=_UPDATE, since="2.6.0", arguments=f"key:key milliseconds:integer {_CONDITION}",
-        event=KeyEvent("g", "expire", del_only=True), retry=True,
+        event=KeyEvent("g", "expire", del_only=True), retry=UnlessConditional(3),
         summary="Lets a key expire after some milliseconds.",
     ),
     _key(
         "expireat", -3, "write fast",
         keys=_UPDATE, since="1.2.0", arguments=f"key:key unix-time-seconds:unix-time {_CONDITION}",
-        event=KeyEvent("g", "expire", del_only=True), retry=True,
+        event=KeyEvent("g", "expire", del_only=True), retry=UnlessConditional(3),
         summary="Lets a key expire at a Unix time in seconds.",
     ),
     _key(
         "pexpireat", -3, "write fast",
         keys=_UPDATE, since="2.6.0", arguments=f"key:key unix-time-milliseconds:unix-time {_CONDITION}",
-        event=KeyEvent("g", "expire", del_only=True), retry=True,
+        event=KeyEvent("g", "expire", del_only=True), retry=UnlessConditional(3),
         summary="Lets a key expire at a Unix time in milliseconds.",
     ),
     _key(
@@ -236,14 +236,14 @@ COMMANDS = (
         "flushdb", -1, "write",
         categories="keyspace dangerous", since="1.0.0", arguments=_FLUSH, tips=_EVERYWHERE,
         complexity="O(N) in the number of keys in the database",
-        fan_out="all_succeeded",
+        retry=True, fan_out="all_succeeded",
         summary="Deletes every key of the database.",
     ),
     _server(
         "flushall", -1, "write",
         categories="keyspace dangerous", since="1.0.0", arguments=_FLUSH, tips=_EVERYWHERE,
         complexity="O(N) in the number of keys",
-        fan_out="all_succeeded",
+        retry=True, fan_out="all_succeeded",
         internal_flags="all_databases",
         summary="Deletes every key of every database.",
     ),

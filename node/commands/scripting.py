@@ -314,7 +314,7 @@ COMMANDS = (
                 "function|flush", -2, "write noscript",
                 handler=flush_functions, categories="scripting", since="7.0.0", complexity=_PER_LIBRARY,
                 tips=_ALL_SHARDS, arguments="[async=(ASYNC | SYNC)]",
-                fan_out="all_succeeded",
+                retry=True, fan_out="all_succeeded",
                 summary="Drops all libraries.",
             ),
             _scripting(

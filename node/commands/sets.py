@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from node.commands.facts import BY_ARGUMENTS, KeyEvent
+from node.commands.facts import BY_ARGUMENTS, UNLESS_OWN_SOURCE, KeyEvent
 from node.commands.table import KeySpec, command
 
 _set = partial(command, group="set", categories="set")
@@ -122,7 +122,7 @@ COMMANDS = (
         internal_flags="stoppable",
         keys=(KeySpec("OW update"), _SOURCES), since="1.0.0", arguments="destination:key key:key...",
         complexity="O(N) in the size of all the sets",
-        event=KeyEvent("s", "sdiffstore", del_only=True), retry=True, proxy="same_slot",
+        event=KeyEvent("s", "sdiffstore", del_only=True), retry=UNLESS_OWN_SOURCE, proxy="same_slot",
         summary="Stores what is in the first set and in no other one; returns how many members that is.",
     ),
     _set(

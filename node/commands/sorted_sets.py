@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from node.commands.facts import BY_ARGUMENTS, KeyEvent, UnlessConditional
+from node.commands.facts import BY_ARGUMENTS, UNLESS_OWN_SOURCE, KeyEvent, UnlessConditional
 from node.commands.table import KeySpec, command
 
 _sorted_set = partial(command, group="sorted-set", categories="sortedset")
@@ -140,7 +140,7 @@ COMMANDS = (
         keys=_INTO_FROM, since="6.2.0",
         arguments=f"dst:key src:key min:string max:string {_SORTED_BY} {_LIMIT}",
         complexity="O(log N + M log M) with M members stored",
-        event=KeyEvent("z", "zrangestore", del_only=True), retry=True, proxy="same_slot",
+        event=KeyEvent("z", "zrangestore", del_only=True), retry=UNLESS_OWN_SOURCE, proxy="same_slot",
         summary="Stores the result of ZRANGE under another key.",
     ),
     _sorted_set(
@@ -223,7 +223,7 @@ COMMANDS = (
         keys=_INTO_SEVERAL, since="2.0.0",
         arguments=f"destination:key numkeys:integer key:key... {_WEIGHED}",
         complexity=_MERGED,
-        event=KeyEvent("z", "zunionstore", del_only=True), retry=True, proxy="same_slot",
+        event=KeyEvent("z", "zunionstore", del_only=True), retry=UNLESS_OWN_SOURCE, proxy="same_slot",
         summary="Stores the members of any of several sorted sets.",
     ),
     _sorted_set(
@@ -239,7 +239,7 @@ COMMANDS = (
         keys=_INTO_SEVERAL, since="2.0.0",
         arguments=f"destination:key numkeys:integer key:key... {_WEIGHED}",
         complexity="O(N K) in the members of the smallest of K inputs",
-        event=KeyEvent("z", "zinterstore", del_only=True), retry=True, proxy="same_slot",
+        event=KeyEvent("z", "zinterstore", del_only=True), retry=UNLESS_OWN_SOURCE, proxy="same_slot",
         summary="Stores the members that several sorted sets have in common.",
     ),
     _sorted_set(
@@ -261,7 +261,7 @@ COMMANDS = (
         internal_flags="stoppable",
         keys=_INTO_SEVERAL, since="6.2.0", arguments="destination:key numkeys:integer key:key...",
         complexity=_MERGED,
-        event=KeyEvent("z", "zdiffstore", del_only=True), retry=True, proxy="same_slot",
+        event=KeyEvent("z", "zdiffstore", del_only=True), retry=UNLESS_OWN_SOURCE, proxy="same_slot",
         summary="Stores the members of the first of several sorted sets that no other has.",
     ),
     _sorted_set(

@@ -97,7 +97,7 @@ COMMANDS = (
     _stream(
         "xidmprecord", 5, "write denyoom fast",
         keys=_UPDATE, since="8.6.2", arguments="key:key pid:string iid:string stream-id:string",
-        event=NO_EVENT, retry=True,
+        event=NO_EVENT, retry=False,
         summary="Records an idempotent id for an existing entry; used by replication and the AOF.",
     ),
     _stream(

@@ -93,7 +93,7 @@ COMMANDS = (
         since="6.2.0",
         arguments=f"key:key [expiration=({EXPIRY} | PERSIST)]"
         " [lease=(LEASE milliseconds:integer | RELEASE lease:string)]",
-        event=BY_ARGUMENTS, retry=True,
+        event=BY_ARGUMENTS, retry=UnlessConditional(2, frozenset({b"exat", b"pxat", b"lease", b"release"})),
         summary="Returns a key's value and sets or removes its expiry.",
     ),
     _string(

@@ -17,12 +17,13 @@ from typing import TYPE_CHECKING, TypeAlias
 
 from node.commands.facts import (
     COMPARISONS,
-    CONDITIONAL_OPTIONS,
     INTERNAL_FLAGS,
+    UNLESS_OWN_SOURCE,
     ConsoleRule,
     FanOut,
     KeyEvent,
     ProxyRule,
+    Retry,
     UnlessConditional,
 )
 from node.engine.requests.reply import Reply
@@ -133,7 +134,7 @@ class CommandSpec:
         replaced_by, deprecated_since: set together.
         event: the keyspace notification. Required for a write with keys.
         retry: whether the proxy may resend the command when it is unknown whether a node ran it. Required for
-            a write with keys; reads are always resent.
+            a write with keys. Without it, only commands that change no data are resent.
         proxy: how the proxy routes the command. Required if it can have several keys.
         fan_out: set if the proxy sends the command to all primaries.
         console: overrides the console's default rule for asking twice.
@@ -162,7 +163,7 @@ class CommandSpec:
     replaced_by: str = ""
     secrets: GetSecrets | None = None
     event: KeyEvent | None = None
-    retry: bool | UnlessConditional | None = None
+    retry: Retry | None = None
     proxy: ProxyRule | None = None
     fan_out: FanOut | None = None
     console: ConsoleRule | None = None
@@ -201,7 +202,14 @@ class CommandSpec:
     def may_retry(self, words: Sequence[bytes]) -> bool:
         """Whether the row allows the proxy to send this call a second time."""
         if isinstance(self.retry, UnlessConditional):
-            return not any(word.lower() in CONDITIONAL_OPTIONS for word in words[self.retry.begin :])
+            return not any(word.lower() in self.retry.options for word in words[self.retry.begin :])
+        if self.retry == UNLESS_OWN_SOURCE:
+            destination, *sources = (words[at] for at in self.key_positions(words))
+            return destination not in sources
+        if self.retry is None:
+            return self.flags.isdisjoint(("write", "may_replicate")) and (
+                "readonly" in self.flags or not (self.key_specs or "may_replicate" in self.internal_flags)
+            )
         return bool(self.retry)
 
     @property
@@ -310,7 +318,7 @@ def command(
     deprecated_since: str = "",
     replaced_by: str = "",
     event: KeyEvent | None = None,
-    retry: bool | UnlessConditional | None = None,
+    retry: Retry | None = None,
     proxy: ProxyRule | None = None,
     fan_out: FanOut | None = None,
     console: ConsoleRule | None = None,

@@ -153,7 +153,8 @@ CLIENT_PARAMETERS = (
     ),
     Parameter(
         "timeout", Integer(0), 0, unit="s",
-        doc="Close a client connection after this idle time. Replicas and subscribers are exempt. 0: never.",
+        doc="Close a client connection after this idle time. Replicas, subscribers and blocked clients are"
+        " exempt. 0: never.",
     ),
     Parameter(
         "tcp-keepalive", Integer(0), 300, unit="s",

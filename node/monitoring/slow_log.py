@@ -16,6 +16,10 @@ from dataclasses import dataclass, field
 from itertools import accumulate, islice
 from typing import TYPE_CHECKING, Final
 
+from node.context import process_of
+from node.engine.requests.reply import HOST_NOTE, POLL_NAME, ROUTER_NAME
+from node.engine.requests.routers import send_notice
+
 if TYPE_CHECKING:
     from node.config.config import Config
     from node.engine.requests.engine import Engine
@@ -23,9 +27,10 @@ if TYPE_CHECKING:
     from node.engine.requests.session import Session
 
 SAMPLES_KEPT: Final = 160  # per event; the same as in Redis, so that graphs look alike
+UNNAMED_MAX: Final = 1_024  # entries for which a router has yet to name the client
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class LoggedCall:
     """One entry of a log. `amount` is microseconds in the slow log, and bytes in the others."""
 
@@ -48,14 +53,16 @@ class CommandLog:
 
     def add(
         self, unix_s: int, amount: int, words: Sequence[bytes], address: bytes, client_name: bytes
-    ) -> None:
+    ) -> LoggedCall | None:
         """Logs a call if it reaches the threshold, and drops the oldest entries if the log is full."""
         if not 0 <= self.threshold <= amount:
-            return
-        self._calls.appendleft(LoggedCall(self._next_id, unix_s, amount, tuple(words), address, client_name))
+            return None
+        call = LoggedCall(self._next_id, unix_s, amount, tuple(words), address, client_name)
+        self._calls.appendleft(call)
         self._next_id += 1
         while len(self._calls) > self.length_max:
             self._calls.pop()
+        return call
 
     def newest(self, count: int) -> list[LoggedCall]:
         """At most `count` calls; -1 for all."""
@@ -104,6 +111,11 @@ class LatencyMonitor:
         return len(found)
 
 
+def with_user(name: bytes, user: bytes) -> bytes:
+    """An entry's client name with the user. Redis clients would stumble over a further field."""
+    return name if user == b"default" else (name + b" user=" + user).lstrip()
+
+
 class SlowCommands:
     """Records the slow and large commands that the engine reports, for SLOWLOG, COMMANDLOG and LATENCY."""
 
@@ -114,6 +126,8 @@ class SlowCommands:
         self.latency = LatencyMonitor()
         self._engine = engine
         self._clock_us = clock_us
+        self._unnamed: dict[int, tuple[int, bytes, LoggedCall]] = {}  # by token: the session's id, the user
+        self._next_token = 0
         engine.on_slow = self.on_command
         engine.on_large = self.on_large
         engine.on_cycle = self.on_cycle
@@ -163,8 +177,31 @@ class SlowCommands:
         flags = command.spec.flags
         self.latency.add("fast-command" if "fast" in flags else "command", unix_s, duration_us // 1000)
         if "skip_slowlog" not in flags:
-            address = session.address.encode("utf-8", "surrogateescape")
-            self.slow_log.add(unix_s, duration_us, command.spec.redacted(words), address, session.name)
+            self._add(self.slow_log, session, command, duration_us, command.spec.redacted(words))
+
+    def _add(
+        self, log: CommandLog, session: Session, command: Command, amount: int, words: list[bytes]
+    ) -> None:
+        if session.name == POLL_NAME and not command.databases and not command.spec.key_specs:
+            return
+        if session.name == ROUTER_NAME and command.name == "hello":  # the answer to a notice, for one
+            return
+        if session.notes is not None and HOST_NOTE in session.notes:
+            session = process_of(session).pump.sessions.get(session.notes[HOST_NOTE], session)
+        address = session.address.encode("utf-8", "surrogateescape")
+        call = log.add(self._clock_us() // 1_000_000, amount, words, address, session.name)
+        if call is not None and session.name == ROUTER_NAME:
+            call.client_name = with_user(ROUTER_NAME, session.user.name)
+            self._unnamed[self._next_token] = session.id, session.user.name, call
+            self._unnamed.pop(self._next_token - UNNAMED_MAX, None)
+            send_notice(session, command, self._next_token)
+            self._next_token += 1
+
+    def name_client(self, router: Session, token: int, address: bytes, name: bytes) -> None:
+        """Puts a proxy's client in the place of the proxy, in the entry that a notice has announced."""
+        if token in self._unnamed and self._unnamed[token][0] == router.id:
+            _, user, call = self._unnamed.pop(token)
+            call.address, call.client_name = address, with_user(name, user)
 
     def on_large(
         self, session: Session, command: Command, request_bytes: int, reply_bytes: int, words: list[bytes]
@@ -173,10 +210,9 @@ class SlowCommands:
         spec = command.spec
         known = spec.subcommand(words[1]) if spec.subcommands and len(words) > 1 else spec
         words = words[:2] if known is None else known.redacted(words)  # a mistyped ACL SETUSER has passwords
-        address = session.address.encode("utf-8", "surrogateescape")
         for log, size_bytes in ((self.large_requests, request_bytes), (self.large_replies, reply_bytes)):
             if size_bytes:  # a blocking command reports its request and its reply separately
-                log.add(self._clock_us() // 1_000_000, size_bytes, words, address, session.name)
+                self._add(log, session, command, size_bytes, words)
 
     def on_cycle(self, event: str, duration_us: int) -> None:
         """Records background work that delayed all clients for `duration_us`.

@@ -6,7 +6,6 @@ crossslot              Counts the requests that are refused for keys in several 
 databases              SELECT and numbered databases through the proxy.
 dedicated_connections  Unshared node connections for blocking commands and WATCH.
 fan_out                Merges the replies to commands that go to every primary.
-hyperloglog            PFCOUNT of keys on several nodes.
 info                   INFO with the primaries' data added up.
 key_events             Collects keyspace notifications from all primaries.
 memcached              The proxy's memcached port and its cluster-wide commands.
@@ -14,7 +13,10 @@ node_connections       Connections to the nodes, shared by clients with the same
 config_set             CONFIG SET at the proxy, which stands for the whole cluster.
 proxy                  The proxy: serves clients without cluster support inside a router.
 pubsub                 Relays pub/sub messages and MONITOR output to clients.
+repeats                Decides which unanswered requests may run a second time.
+reports                Joins the reports of the router and the primaries: logs, latencies and memory.
 retries                Resends requests after a redirect, a refusal or a broken connection.
+scratch                Runs a command on copies of keys that are on several nodes.
 scripts                Caches Lua scripts and loads them on nodes that lack them.
 search                 Forwards FT commands to one primary, which answers for all shards.
 split                  Splits MSETEX and JSON.MSET by slot.

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 
+from node.commands import find_command
 from node.commands.facts import ProxyRule
 from node.commands.table import CommandSpec
 from router.commands import has_keys, stays
+from router.proxy.reports import JOINS
 
 if TYPE_CHECKING:
     from node.engine.requests.registry import Registry
@@ -50,6 +52,18 @@ def routings_of(registry: Registry, specs: Iterable[CommandSpec], handled_in_pyt
     for number, routing in numbers.items():
         routings[number] = routing
     return bytes(routings)
+
+
+def needs_all_shards(words: Sequence[bytes]) -> bool:
+    """Whether one of several shards could run only a part of this command, as it would in a transaction."""
+    spec = find_command(words)
+    if spec is None or spec.group == "pubsub":  # the proxy's subscribers are at the node that runs it
+        return False
+    if spec.name in ("script|exists", "script|load", "script|show"):  # scripts.py loads them where needed
+        return False
+    if spec.name == "config|set":  # the proxy sends it to the others after EXEC
+        return False
+    return spec.fan_out not in (None, "any_primary") or spec.name in JOINS
 
 
 def _all(specs: Iterable[CommandSpec]) -> Iterator[CommandSpec]:

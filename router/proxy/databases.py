@@ -16,10 +16,10 @@ from typing import TYPE_CHECKING, Final
 
 from client.resp import ErrorReply, ReplyParser, encode_command
 from gossip.slots import slot_of
-from node.commands.arguments import NOT_AN_INTEGER, integer
+from node.commands.arguments import NOT_AN_INTEGER, SYNTAX_ERROR, integer
 from node.engine.requests.reply import CommandError
 from node.slots.databases import PREFIX_DATABASE_KEY
-from router.proxy.fan_out import SLOT_BITS
+from router.proxy.fan_out import SLOT_BITS, first_error
 
 if TYPE_CHECKING:
     from router.proxy.node_connections import NodeConnections
@@ -55,6 +55,12 @@ def selected(word: bytes, count: int) -> int:
     return database
 
 
+def check_flush(words: list[bytes]) -> None:
+    """Raises CommandError for a FLUSHDB that a node refuses. The proxy may delete the keys one by one."""
+    if [word.lower() for word in words[1:]] not in ([], [b"async"], [b"sync"]):
+        raise CommandError(SYNTAX_ERROR)
+
+
 async def are_others_used(retries: Retries, links: NodeConnections, count: int) -> bool:
     """Whether any database beyond 0 has a key.
 
@@ -83,8 +89,10 @@ async def flush(retries: Retries, links: NodeConnections, database: int, request
     size = await retries.ask(links, home, encode_command("DBSIZE"))
     while size.startswith(b":") and int(size[1:]) > AT_ONCE:
         cursor, names = await _page(retries, links, home, cursor, b"*")
-        if names:
-            await retries.ask(links, home, encode_command("UNLINK", *names))
+        if names and (
+            error := first_error([await retries.ask(links, home, encode_command("UNLINK", *names))])
+        ):
+            return error
         if cursor == 0:
             break
     return await retries.ask(links, home, request)
@@ -96,11 +104,10 @@ async def flush_first(retries: Retries, links: NodeConnections) -> bytes:
         cursor = first << SLOT_BITS
         while cursor >> SLOT_BITS <= last:
             cursor, names = await _page(retries, links, first, cursor, b"*")
-            own = [encode_command("UNLINK", name) for name in names if not PREFIX_DATABASE_KEY.match(name)]
-            if own:
-                reply = await retries.ask(links, first, b"".join(own), len(own))
-                if reply.startswith(b"-"):
-                    return reply
+            own = [name for name in names if not PREFIX_DATABASE_KEY.match(name)]
+            unlinks = [(slot_of(name), encode_command("UNLINK", name)) for name in own]
+            if error := first_error(await retries.ask_together(links, first, unlinks)):
+                return error
             if cursor == 0:
                 break
     return b"+OK\r\n"

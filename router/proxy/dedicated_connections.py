@@ -6,26 +6,32 @@ piece over the shared connection, so no other client's command can come between 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from functools import partial
+from math import inf
 from typing import TYPE_CHECKING, Final
 
 import trio
 
 from client.resp import encode_command
-from client.topology import parse_address
+from client.topology import Address, parse_address
 from gossip.slots import slot_of
-from node.engine.proxy.backends import SILENT, UNKNOWN
-from node.engine.requests.reply import CommandError
+from node.commands import find_command
+from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT
+from node.engine.requests.reply import UNBLOCK_NOTE, UNBLOCKED, CommandError
 from router.proxy.databases import are_others_used, prefix_of
-from router.proxy.fan_out import fewest
+from router.proxy.fan_out import all_succeeded, fewest
 from router.proxy.node_connections import BROKEN, Identity, LoginRefused, NodeConnections, send_and_wait
 from router.proxy.retries import (
+    ASKING,
     POLL_INTERVAL_S,
     REFUSALS,
     Broken,
     Retries,
-    is_repeatable,
+    gather,
+    redirection,
     refusal_among,
     timed_out,
 )
@@ -35,7 +41,6 @@ from router.proxy.suspect_requests import suspect_error
 if TYPE_CHECKING:
     from node.engine.proxy.backends import Backend
     from node.engine.proxy.forwarding import Client
-    from node.engine.requests.engine import Engine
     from node.engine.sockets.pump import Pump
 
 NO_SLOT, SEVERAL_SLOTS = -1, -2  # as Client.take_transaction returns them
@@ -89,7 +94,7 @@ def _block_at(words: Sequence[bytes]) -> int | None:
 
 
 def shortened(words: list[bytes], passed_s: float) -> list[bytes]:
-    """The same command, with its timeout reduced by `passed_s`."""
+    """The same command, with its timeout reduced by `passed_s`. With infinity, it times out at once."""
     name = words[0].lower()
     at = _block_at(words) if name in STREAMS else 1 if name in WAITS_FIRST else len(words) - 1
     if at is None:
@@ -99,22 +104,31 @@ def shortened(words: list[bytes], passed_s: float) -> list[bytes]:
         left = float(words[at])
     except ValueError:  # the node reports the error
         return words
-    if left <= 0:  # no timeout
+    if not 0 <= left < inf or (left == 0 and passed_s < inf):  # an error, or no timeout
         return words
     left = max(left - passed_s * unit, 0.001 * unit)
     return [*words[:at], b"%d" % left if unit > 1 else b"%.3f" % left, *words[at + 1 :]]
 
 
 async def send_and_watch(
-    pump: Pump, links: NodeConnections, backend: Backend, request: bytes, replies: int
+    pump: Pump,
+    links: NodeConnections,
+    backend: Backend,
+    request: bytes,
+    replies: int,
+    *,
+    half_closes: bool = False,
 ) -> list[bytes]:
     """`send_and_wait` that gives up a silent primary once another node has replaced it."""
+    is_owner = not request.startswith((ASKING, RECEIPT + ASKING))  # the target of a move may own no slots yet
 
     async def watch() -> None:
+        if half_closes:  # this task begins after the request was written
+            backend.half_close()
         was_gone = False
         while not backend.closing:
             await trio.sleep(POLL_INTERVAL_S)
-            gone = parse_address(backend.address) not in links.owners
+            gone = is_owner and parse_address(backend.address) not in links.owners
             if gone and was_gone:  # a node that lives has had time to redirect the command
                 pump.close(backend, "its node has no slots any more")
             was_gone = gone
@@ -132,11 +146,38 @@ async def send_and_watch(
 
 @dataclass(slots=True)
 class Watch:
-    """A client's WATCH: the connection on which it was sent, and its slot."""
+    """A client's WATCH: the connection on which it was sent, and its slot.
+
+    Attributes:
+        moved: its keys, if they were at the target of a key-by-key migration; otherwise empty.
+    """
 
     backend: Backend
     slot: int
     identity: Identity
+    moved: set[bytes]
+
+
+@dataclass(slots=True)
+class Wait:
+    """A client's blocking command.
+
+    Attributes:
+        backends: the connections on which it waits now.
+        unblocked_with_error: the mode of a CLIENT UNBLOCK; None without one.
+    """
+
+    backends: set[Backend] = field(default_factory=set)
+    unblocked_with_error: bool | None = None
+
+    def stop(self) -> None:
+        """Ends the wait. A node that has already run the command still answers it."""
+        for backend in self.backends:
+            backend.half_close()
+
+    def unblock(self, with_error: bool) -> None:
+        self.unblocked_with_error = with_error
+        self.stop()
 
 
 class DedicatedConnections:
@@ -147,6 +188,7 @@ class DedicatedConnections:
         self._retries = retries
         self._database_count = database_count
         self._watches: dict[Client, Watch] = {}
+        self._waits: dict[Client, Wait] = {}
 
     async def wait(
         self, client: Client, links: NodeConnections, keys: Sequence[bytes], words: list[bytes]
@@ -154,66 +196,129 @@ class DedicatedConnections:
         """Runs a blocking command such as BLPOP. After a failover it blocks on at the new primary."""
         slot = slot_for(client, keys, client.id % 16_384)
         client.wrote_to(slot)
-        reads = words[0].lower() == b"xread"
         if not waits(words):
-            return await self._retries.ask(links, slot, encode_command(*words), repeatable=reads)
-        return await self._wait_at(links, slot, words, None if reads or not keys else keys[0])
+            return await self._retries.ask(links, slot, encode_command(*words))
+        reads = words[0].lower() == b"xread"
+        with self._waiting(client):
+            return await self._wait_at(client, links, slot, words, None if reads or not keys else keys[0])
 
     async def count_copies(self, client: Client, links: NodeConnections, words: list[bytes]) -> bytes:
         """WAIT and WAITAOF: the smallest number among the shards to which the client has written."""
         ranges = links.routes.ranges
         wrote = {owner for first, last, owner in ranges if client.has_written(first, last)}
         slots = [slot for owner, slot in enumerate(links.routes.slots) if owner in wrote or not wrote]
-        replies = [b""] * len(slots)
-
-        async def ask(at: int, slot: int) -> None:
-            replies[at] = await self._wait_at(links, slot, words)
-
-        async with trio.open_nursery() as nursery:
-            for at, slot in enumerate(slots):
-                nursery.start_soon(ask, at, slot)
+        with self._waiting(client):
+            replies = await gather([partial(self._wait_at, client, links, slot, words) for slot in slots])
         return fewest(replies) if replies else timed_out(0, 0)
 
+    async def tell_all(self, links: NodeConnections, words: list[bytes]) -> bytes:
+        """Sends a command to all primaries, on connections where no paused request is ahead of it."""
+
+        async def tell(slot: int) -> bytes:
+            backend = await self._borrow(links, slot, None)
+            if isinstance(backend, bytes):
+                return backend
+            [reply] = await send_and_watch(self._pump, links, backend, encode_command(*words), 1)
+            links.give_back(backend)
+            return b"-ERR %b has gone\r\n" % backend.address.encode() if reply in BROKEN else reply
+
+        replies = await gather([partial(tell, slot) for slot in links.routes.slots])
+        return all_succeeded(replies) if replies else timed_out(0, 0)
+
+    def leaves(self, client: Client) -> None:
+        """The client has closed its sending side. As at a node, it does not wait on: it may be gone."""
+        if client in self._waits:
+            self._waits[client].stop()
+
+    @contextmanager
+    def _waiting(self, client: Client) -> Iterator[None]:
+        self._waits[client] = wait = Wait()
+        client.notes = notes = client.notes or {}
+        notes[UNBLOCK_NOTE] = wait.unblock
+        try:
+            yield
+        finally:
+            del self._waits[client], notes[UNBLOCK_NOTE]
+
     async def _wait_at(
-        self, links: NodeConnections, slot: int, words: list[bytes], takes_from: bytes | None = None
+        self,
+        client: Client,
+        links: NodeConnections,
+        slot: int,
+        words: list[bytes],
+        takes_from: bytes | None = None,
     ) -> bytes:
-        """Runs a blocking command at the current owner of `slot`, and resends it if the owner changes.
+        """Runs a blocking command at the node that has its keys, and resends it if that changes.
 
         Args:
             takes_from: a key of the command, if it is a write.
         Raises:
-            Broken: the write may have run, and was not just waiting at a primary that has been replaced.
+            Broken: the write may have run, and was not just waiting at a primary that has been replaced. Or
+                the client has left, and the command would have to wait.
         """
-        begun_s = trio.current_time()
+        wait, reply = self._waits[client], b""
+        begun_s = served_s = trio.current_time()  # served_s: when a node last let it wait
         while True:
-            backend = await self._borrow(links, slot)
+            target = redirection(reply) if reply.startswith(b"-ASK ") else None
+            backend = await self._borrow(links, slot, target)
             if isinstance(backend, bytes):
                 return backend
-            request = encode_command(*shortened(words, trio.current_time() - begun_s))
-            if takes_from is None:
-                (reply,) = await send_and_watch(self._pump, links, backend, request, 1)
-            else:
-                receipt, reply = await send_and_watch(self._pump, links, backend, RECEIPT + request, 2)
-                if reply in (UNKNOWN, SILENT) and (
-                    receipt in BROKEN or not await self._was_replaced(links, backend, takes_from, slot)
-                ):
-                    raise Broken
-            if reply not in BROKEN and not reply.startswith((*REFUSALS, b"-UNBLOCKED ")):
+            if wait.unblocked_with_error:
                 links.give_back(backend)
+                return b"-%b\r\n" % UNBLOCKED.text
+            sent_s, was_unblocked = trio.current_time(), wait.unblocked_with_error is not None
+            request = encode_command(*shortened(words, inf if was_unblocked else sent_s - begun_s))
+            ahead = [RECEIPT] * (takes_from is not None) + [ASKING] * (target is not None)
+            *receipts, reply = await self._send(client, links, backend, [*ahead, request])
+            is_stopped = client.leaves or (wait.unblocked_with_error is not None and not was_unblocked)
+            if is_stopped or reply in BROKEN or reply.startswith(b"-UNBLOCKED "):
+                self._pump.close(backend, "its wait has ended")
+            else:
+                links.give_back(backend)
+            if reply not in BROKEN and not reply.startswith((*REFUSALS, b"-UNBLOCKED ")):
                 return reply
-            self._pump.close(backend, "the node stopped serving the key")
-            await trio.sleep(RETRY_INTERVAL_S)
+            if reply in (UNKNOWN, SILENT) and client.leaves:
+                raise Broken
+            if reply in (UNKNOWN, SILENT) and takes_from is not None:
+                if receipts[0] in BROKEN or target is not None:
+                    raise Broken
+                if not is_stopped and not await self._was_replaced(links, backend, takes_from, slot):
+                    raise Broken
+            if trio.current_time() - sent_s > POLL_INTERVAL_S:
+                served_s = trio.current_time()
+            refused_ms = int((trio.current_time() - served_s) * 1000)
+            if refused_ms > self._retries.timeout_ms():
+                return timed_out(slot, refused_ms, reply)
+            if target is not None or not reply.startswith(b"-ASK "):
+                await trio.sleep(RETRY_INTERVAL_S)
+
+    async def _send(
+        self, client: Client, links: NodeConnections, backend: Backend, commands: list[bytes]
+    ) -> list[bytes]:
+        """Sends a blocking command and those ahead of it, so that `Wait.stop` can end it."""
+        wait = self._waits[client]
+        wait.backends.add(backend)
+        try:
+            return await send_and_watch(
+                self._pump, links, backend, b"".join(commands), len(commands), half_closes=client.leaves
+            )
+        finally:
+            wait.backends.discard(backend)
 
     async def _was_replaced(self, links: NodeConnections, backend: Backend, key: bytes, slot: int) -> bool:
         """Waits until a node serves the key again. Returns whether that is another one than `backend`'s."""
         await self._retries.ask(links, slot, encode_command("EXISTS", key))
         return links.owner(slot) != parse_address(backend.address)
 
-    async def _borrow(self, links: NodeConnections, slot: int) -> Backend | bytes:
-        """A connection to the slot's owner, or an error reply after the timeout or a refused login."""
+    async def _borrow(self, links: NodeConnections, slot: int, target: Address | None) -> Backend | bytes:
+        """A connection to the slot's owner, or an error reply after the timeout or a refused login.
+
+        Args:
+            target: the node that an ASK has named in the owner's place.
+        """
         with trio.move_on_after(self._retries.timeout_ms() / 1000):
             while True:
-                address = links.owner(slot)
+                address, target = target or links.owner(slot), None
                 if address is not None:
                     try:
                         backend = await links.borrow(address)
@@ -237,18 +342,30 @@ class DedicatedConnections:
             _check_database(watch, links.identity)
             if watch.slot != slot:
                 raise CommandError(CROSSSLOT)
-            reply = b"+OK\r\n" if watch.backend.closing else (await send_and_wait(watch.backend, request))[0]
-            return b"+OK\r\n" if reply in BROKEN else reply  # after a break, EXEC aborts
-        while True:
-            backend = await self._borrow(links, slot)
+            if watch.backend.closing:
+                return b"+OK\r\n"
+            reply = (await send_and_wait(watch.backend, request))[0]
+            if watch.moved or reply in BROKEN or reply.startswith(REFUSALS):
+                self._pump.close(watch.backend, "not all keys can be watched")  # so EXEC aborts
+                return b"+OK\r\n"
+            return reply
+        reply, begun_s = b"", trio.current_time()
+        while (passed_ms := int((trio.current_time() - begun_s) * 1000)) <= self._retries.timeout_ms():
+            target = redirection(reply) if reply.startswith(b"-ASK ") else None
+            backend = await self._borrow(links, slot, target)
             if isinstance(backend, bytes):
                 return backend
-            reply = (await send_and_wait(backend, request))[0]
-            if reply not in BROKEN and not reply.startswith(REFUSALS):
-                self._watches[client] = Watch(backend, slot, links.identity)
+            commands = [ASKING] * (target is not None) + [request]
+            reply = (await send_and_watch(self._pump, links, backend, b"".join(commands), len(commands)))[-1]
+            if reply.startswith(b"+"):
+                self._watches[client] = Watch(backend, slot, links.identity, set(keys) if target else set())
                 return reply
-            self._pump.close(backend, "the node does not own the key")
-            await trio.sleep(RETRY_INTERVAL_S)
+            links.give_back(backend)
+            if reply not in BROKEN and not reply.startswith(REFUSALS):
+                return reply
+            if target is not None or not reply.startswith(b"-ASK "):
+                await trio.sleep(RETRY_INTERVAL_S)
+        return timed_out(slot, passed_ms, reply)
 
     def unwatch(self, client: Client) -> None:
         """Ends the client's WATCH, if any."""
@@ -285,21 +402,25 @@ class DedicatedConnections:
             for name, *arguments in queued:
                 if name.lower() in RUN_TEXTS:
                     links.pool.scripts.run(arguments[0])
+                elif name.lower() == b"script" and len(arguments) == 2 and arguments[0].lower() == b"load":
+                    links.pool.scripts.run(arguments[1])  # for the other nodes
             if client.lead is not None:
                 commands.insert(0, client.lead)
                 client.lead = None
             if watch is None:
-                anywhere = client.id % 16_384 if slot == NO_SLOT else slot
-                harmless = all(_is_harmless(links.pool.engine, words) for words in queued)
-                return await self._retries.ask(
-                    links, anywhere, b"".join(commands), len(commands), repeatable=harmless
-                )
+                return await self._retries.ask(links, max(slot, 0), b"".join(commands), len(commands))
             # The watching connection can change neither its user nor its protocol.
             changed = (watch.identity.name, watch.identity.resp) != (links.identity.name, links.identity.resp)
             if watch.backend.closing or changed:
                 return _nothing_done(client)
+            if watch.moved and watch.moved.issuperset(_keys_of(queued)):  # any other may be at the source
+                commands.insert(0, ASKING)
             links.pool.scripts.ensure_scripts(watch.backend, b"".join(commands))
-            replies = await send_and_wait(watch.backend, b"".join(commands), len(commands))
+            replies = await send_and_watch(
+                self._pump, links, watch.backend, b"".join(commands), len(commands)
+            )
+            if replies[-1] == UNSENT:
+                return _nothing_done(client)
             if replies[-1] in BROKEN:
                 if error := suspect_error(queued):
                     return error
@@ -330,10 +451,10 @@ def _without_select(words: list[bytes], links: NodeConnections) -> list[bytes]:
     return [words[0], b"-1"] if words[1].isdigit() else words  # SELECT -1 fails on every node
 
 
-def _is_harmless(engine: Engine, words: list[bytes]) -> bool:
-    """Whether the command is safe to execute twice."""
-    command = engine.registry.get(words[0].decode("latin-1"))
-    return is_repeatable(words) or (command is not None and "readonly" in command.spec.flags)
+def _keys_of(commands: list[list[bytes]]) -> Iterator[bytes]:
+    for words in commands:
+        spec = find_command(words)
+        yield from () if spec is None else (words[at] for at in spec.key_positions(words))
 
 
 def _nothing_done(client: Client) -> bytes:

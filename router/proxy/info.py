@@ -26,7 +26,8 @@ Sections: TypeAlias = dict[str, list[tuple[str, object]]]
 WAIT_S: Final = 0.2
 FRESH_S: Final = 0.1  # limits the load on the primaries: some clients send INFO on each connection
 FORMER_PRIMARIES_MAX: Final = 1_000
-SUMMED_SECTIONS: Final = frozenset({"memory", "stats", "commandstats", "keyspace"})
+OF_PRIMARIES: Final = ("persistence", "search", "tiering")  # sections about things that a router lacks
+SUMMED_SECTIONS: Final = frozenset({"memory", "stats", "commandstats", "keyspace", *OF_PRIMARIES})
 REQUEST: Final = encode_command("INFO", "server", "prefixes", *sorted(SUMMED_SECTIONS))
 
 GAUGES: Final = (
@@ -44,6 +45,18 @@ COUNTERS: Final = (
     "active_defrag_misses", "active_defrag_key_hits", "active_defrag_key_misses",
 )  # fmt: skip
 SAME_EVERYWHERE: Final = ("maxmemory_policy", "number_of_functions", "number_of_libraries")
+
+# The fields of OF_PRIMARIES, by the beginning of their names. Numbers are added up, except for these.
+PREFIXES: Final = {
+    "persistence": ("rdb_", "aof_"),
+    "search": ("search_",),
+    "tiering": ("tiering_",),
+}
+SMALLEST: Final = ("rdb_last_save_time", "tiering_direct_io")
+LARGEST: Final = (
+    "_enabled", "_in_progress", "_scheduled", "_sec", "_consecutive_failures", "_full",
+    "search_number_of_indexes", "search_number_of_attributes",
+)  # fmt: skip
 
 
 class PrimaryReports:
@@ -113,6 +126,11 @@ class PrimaryReports:
         sums = _memory(present) | {name: _total(ever, name) for name in COUNTERS}
         for section in sections.keys() & {"memory", "stats"}:
             sections[section] = [(name, sums.get(name, own)) for name, own in sections[section]]
+        for section in sections.keys() & OF_PRIMARIES if present else ():
+            names = dict.fromkeys(
+                name for each in present for name in each if name.startswith(PREFIXES[section])
+            )
+            sections[section] += [(name, _joined(name, present)) for name in names]
         if "stats" in sections:
             sections["stats"].append(("grapevine_silent_primaries", len(self._silent)))
         if "commandstats" in sections:
@@ -123,6 +141,14 @@ class PrimaryReports:
 
 def _total(reports: Iterable[Report], name: str) -> int:
     return sum(int(report.get(name, 0)) for report in reports)
+
+
+def _joined(name: str, reports: Iterable[Report]) -> object:
+    """One value for a field of OF_PRIMARIES. Among words, a problem wins."""
+    values = [report[name] for report in reports if name in report]
+    if not all(value.removeprefix("-").isdecimal() for value in values):
+        return next((value for value in values if value not in ("", "ok")), values[0])
+    return (min if name in SMALLEST else max if name.endswith(LARGEST) else sum)(map(int, values))
 
 
 def _pairs(value: str) -> dict[str, float]:

@@ -32,7 +32,7 @@ class KeyEvents:
     Args:
         pass_on: receives each message.
         names: returns the client's current subscriptions, by subscribe command.
-        miss: called when a node's connection broke, so that notifications may be lost.
+        miss: called when a node's connection broke or came late, so that notifications may be lost.
     """
 
     def __init__(
@@ -49,6 +49,7 @@ class KeyEvents:
         self._names = names
         self._miss = miss
         self._subscribers: dict[Address, Backend] = {}
+        self._unreached: set[Address] = set()
         self._owed: dict[Backend, int] = {}  # outstanding confirmations
         self._changed = trio.Event()
         self._ended = False
@@ -58,6 +59,8 @@ class KeyEvents:
 
         Args:
             note: records the change, so that `names` includes it.
+        Raises:
+            LoginRefused: a primary refuses the client's user, so its events would be missing.
         """
         await self._watch_primaries()
         note()  # a primary that joins from now on gets this name with all others
@@ -69,7 +72,14 @@ class KeyEvents:
         """Keeps a connection to each primary, until `end`."""
         while not self._ended:
             await trio.sleep(POLL_INTERVAL_S)
-            await self._watch_primaries()
+            try:
+                await self._watch_primaries()
+            except LoginRefused:
+                self._miss_if_subscribed()
+
+    def _miss_if_subscribed(self) -> None:
+        if any(self._names().values()) and not self._ended:
+            self._miss()
 
     async def _watch_primaries(self) -> None:
         if any(subscriber.closing for subscriber in self._subscribers.values()) and not self._ended:
@@ -79,15 +89,17 @@ class KeyEvents:
             subscriber = self._subscribers.pop(address)
             self._owed.pop(subscriber, None)
             self._pump.close(subscriber, "the node owns no slots")
+        self._unreached.intersection_update(self._links.owners)
         for address in self._links.owners:
             if address in self._subscribers or self._ended:
                 continue
-            try:
-                found = await self._links.open(address)
-            except LoginRefused:  # the client gets that error on its next command with keys
+            found = await self._links.open(address, listens=True)
+            if found is None:  # it may be dead, and then its successor has the events
+                self._unreached.add(address)
                 continue
-            if found is None:
-                continue
+            if address in self._unreached:
+                self._unreached.remove(address)
+                self._miss_if_subscribed()
             if address in self._subscribers or self._ended:  # another task was faster
                 self._pump.close(found, "duplicate connection")
                 continue

@@ -10,6 +10,7 @@ from __future__ import annotations
 import logging
 import socket
 from collections.abc import Callable, Sequence
+from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
@@ -44,6 +45,10 @@ TOO_LONG: Final = "it did not answer in time"
 BROKEN: Final = frozenset({UNSENT, UNKNOWN, SILENT})  # markers that stand in for a missing reply
 SPARE_MAX: Final = 16  # idle connections kept per node for `borrow`
 RETIRED_MS: Final = 250  # how long a node that lost its slots may take to answer pending requests
+FENCES_FIELD: Final = b"$6\r\nfences\r\n:1\r\n"  # in a node's reply to HELLO
+
+# The id of the client for which this task asks the nodes. Their slow logs name it.
+serving: ContextVar[int] = ContextVar("serving", default=0)
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,6 +65,7 @@ class Identity:
         tracking: the client's CLIENT TRACKING commands. A tracking client shares no connections.
         owner: the id of that tracking client; else 0.
         imports: CLIENT IMPORT-SOURCE is on.
+        no_touch: CLIENT NO-TOUCH is on.
     """
 
     name: bytes = b""
@@ -71,6 +77,7 @@ class Identity:
     tracking: tuple[tuple[bytes, ...], ...] = ()
     owner: int = 0
     imports: bool = False
+    no_touch: bool = False
 
     def greeting(self, *, reading: bool = False, connection: int = 0) -> list[bytes]:
         """The commands that set up a connection. The last two may fail.
@@ -94,6 +101,8 @@ class Identity:
             commands.append(encode_command("READONLY"))
         elif self.imports:
             commands.append(encode_command("CLIENT", "IMPORT-SOURCE", "ON"))
+        if self.no_touch:
+            commands.append(encode_command("CLIENT", "NO-TOUCH", "ON"))
         if self.node_database:
             commands.append(encode_command("SELECT", self.node_database))
         if self.database:
@@ -199,7 +208,7 @@ async def send_and_wait(backend: Backend, request: bytes, replies: int = 1) -> l
         if len(got) == replies:
             whole.set()
 
-    backend.ask(request, on_reply, replies)
+    backend.ask(request, on_reply, replies, serving.get())
     await whole.wait()
     return got
 
@@ -240,6 +249,7 @@ class NodeConnections:
         self._tied: dict[
             Backend, Backend
         ] = {}  # a tracked connection <-> its invalidation connection; they close together
+        self._paused_ms = 0  # when CLIENT PAUSE was last in force
         self._ended = False
 
     # --- the shared connections -----------------------------------------------------------------------
@@ -259,10 +269,10 @@ class NodeConnections:
             self._dialing[place] = self.pool.engine.monotonic_now_ms
             self._start(self._keep, place)
         if new and not began:
-            self._forget_copies()
+            self.forget_copies()
         self._connect(new_routes=new)
 
-    def _forget_copies(self) -> None:
+    def forget_copies(self) -> None:
         """Invalidates a tracking client's whole cache, because a node's record of its keys is lost."""
         if self.identity.tracking and self._on_push is not None:
             self._on_push(b">2\r\n$10\r\ninvalidate\r\n_\r\n")
@@ -382,21 +392,25 @@ class NodeConnections:
 
     # --- one connection -------------------------------------------------------------------------------
 
-    async def open(self, address: Address, *, reading: bool = False, shared: bool = False) -> Backend | None:
+    async def open(
+        self, address: Address, *, reading: bool = False, shared: bool = False, listens: bool = False
+    ) -> Backend | None:
         """Opens and sets up a connection. Returns None if the node cannot be reached.
 
         Args:
             reading: the node may be a replica.
             shared: all clients of this identity use it. Otherwise the caller owns it and must close it.
+            listens: it is for subscriptions or MONITOR, whose messages a request's reply must not meet.
         Raises:
             LoginRefused: the node refused the login.
         """
         if (forbidden := self.forbidden) is not None:
             raise LoginRefused(b"-%b\r\n" % forbidden)
         if not self.identity.redirects:
-            return await self._reach(address, self.identity.greeting(reading=reading), shared=shared)
+            greeting = self.identity.greeting(reading=reading)
+            return await self._reach(address, greeting, shared=shared, listens=listens)
         receiver = Identity(self.identity.name, self.identity.password, resp=3)
-        connection = await self._reach(address, receiver.greeting(), on_push=self._on_push)
+        connection = await self._reach(address, receiver.greeting(), listens=True, on_push=self._on_push)
         if connection is None:
             return None
         number = (await send_and_wait(connection, encode_command("CLIENT", "ID")))[0]
@@ -421,6 +435,7 @@ class NodeConnections:
         greeting: list[bytes],
         *,
         shared: bool = False,
+        listens: bool = False,
         on_push: Callable[[bytes], None] | None = None,
     ) -> Backend | None:
         """Opens one connection and sends `greeting` on it."""
@@ -449,6 +464,8 @@ class NodeConnections:
         if replies[-1] in BROKEN or backend.closing:
             self._pump.close(backend, "it does not answer")
             return None
+        if FENCES_FIELD in replies[-2] and not listens:
+            backend.resume()
         if shared:
             self._others.discard(backend)
             if HELLO_FIELD in replies[-2] and not self.identity.owner:
@@ -459,9 +476,14 @@ class NodeConnections:
         """An open connection to that node, shared by all."""
         return self._shared.get((address, False)) or self._passing.get(address)
 
-    def remember(self, address: Address, backend: Backend) -> None:
-        """Shares a connection to an ASK target that is importing slots and owns none yet."""
+    def remember(self, address: Address, backend: Backend) -> Backend:
+        """Shares a connection to an ASK target that owns no slots yet. Returns the connection to use."""
+        shared = self._passing.setdefault(address, backend)
+        if shared is not backend and not shared.closing:  # another task was faster
+            self._pump.close(backend, UNUSED)
+            return shared
         self._passing[address] = backend
+        return backend
 
     @property
     def routes(self) -> SlotOwners:
@@ -520,22 +542,24 @@ class NodeConnections:
         place = next((place for place, each in self._shared.items() if each is session), None)
         if place is not None:
             del self._shared[place]
-            self._forget_copies()
+            self.forget_copies()
             self.apply_routes(self._routes)
         session.fail(SILENT if session.close_reason == TOO_LONG else UNKNOWN)
 
     def tick(self, now_ms: int, timeout_ms: int) -> None:
         """Closes connections whose node has not answered for `timeout_ms`, and retired connections."""
+        if self.pool.engine.paused:  # so are the primaries
+            self._paused_ms = now_ms
         self._given_up = {
             address
             for (address, reading), since_ms in self._dialing.items()
-            if not reading and now_ms - since_ms > timeout_ms
+            if not reading and now_ms - max(since_ms, self._paused_ms) > timeout_ms
         }
         self._unavailable_reason()
         for lanes in list(self._lanes.values()):
             lanes.close_idle(until_ms=now_ms - UNUSED_MS)
         for backend in [*self._in_routes(), *self._passing.values(), *self._retired]:
-            if backend.owed and now_ms - backend.heard_ms > timeout_ms:
+            if backend.owed and now_ms - max(backend.heard_ms, self._paused_ms) > timeout_ms:
                 self._pump.close(backend, TOO_LONG)
         for backend, since_ms in list(self._retired.items()):
             if not backend.owed or now_ms - max(since_ms, backend.heard_ms) > RETIRED_MS:

@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from client.resp import encode_command
+from client.resp import ErrorReply, ReplyParser, encode_command
 from gossip.slots import slot_of
-from node.commands import all_commands
+from node.commands import all_commands, find_command
 from node.commands.arguments import on_or_off, shown
 from node.commands.slot_migration import read_slot
 from node.config.config import StartError
@@ -27,20 +27,36 @@ from node.engine.proxy.forwarding import Client
 from node.engine.proxy.hot import Hot
 from node.engine.proxy.memcached_client import MemcachedClient
 from node.engine.requests.engine import Engine
-from node.engine.requests.reply import CommandError, Failure, Verbatim
+from node.engine.requests.reply import POLL_NAME, CommandError, Failure, Reply, Verbatim
 from node.engine.sockets.pump import Pump
 from node.monitoring.info import LOCAL, collect, format_sections, section_names
 from node.network.boundary import boundary
-from router.proxy import client_tracking, config_set, fan_out, info, search
-from router.proxy.command_routing import routings_of
+from router.proxy import client_tracking, config_set, fan_out, info, reports, search
+from router.proxy.command_routing import needs_all_shards, routings_of
 from router.proxy.crossslot import CrossSlotErrors
-from router.proxy.databases import WITHIN, are_others_used, flush, flush_first, home_of, prefix_of, selected
+from router.proxy.databases import (
+    WITHIN,
+    are_others_used,
+    check_flush,
+    flush,
+    flush_first,
+    home_of,
+    prefix_of,
+    selected,
+)
 from router.proxy.dedicated_connections import DedicatedConnections
-from router.proxy.hyperloglog import count_distinct
 from router.proxy.memcached import WholeCluster
-from router.proxy.node_connections import Identity, LoginRefused, NodeConnections, SlotOwners, routes_of
+from router.proxy.node_connections import (
+    Identity,
+    LoginRefused,
+    NodeConnections,
+    SlotOwners,
+    routes_of,
+    serving,
+)
 from router.proxy.pubsub import COMMANDS, WHILE_SUBSCRIBED, Monitors, Subscription, ping
 from router.proxy.retries import NODE_BROKE, Broken, Retries, timed_out
+from router.proxy.scratch import count_distinct
 from router.proxy.scripts import Scripts
 from router.proxy.split import split
 
@@ -62,7 +78,10 @@ BLOCKING: Final = frozenset(spec.name for spec in all_commands() if "blocking" i
 ENDINGS: Final = frozenset({"exec", "discard", "unwatch"})
 COPIES: Final = frozenset({"wait", "waitaof"})  # they count the copies that have the client's writes
 TRACKING_INFO: Final = frozenset({"client|trackinginfo", "client|getredir"})
-OWN: Final = frozenset({"quit", "discard"})
+OWN: Final = frozenset({"quit", "discard", "debug"})
+OF_A_SLOT: Final = frozenset({"cluster|flushslot", "cluster|countkeysinslot", "cluster|getkeysinslot"})
+PAUSES: Final = frozenset({"client|pause", "client|unpause"})
+DEBUGS_DATA: Final = (b"audit", b"digest", b"reload", b"set-active-expire")
 ONLY_LISTENS: Final = (
     b"ERR Can't execute '%b': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in"
     b" this context"
@@ -70,7 +89,7 @@ ONLY_LISTENS: Final = (
 HANDLED_IN_PYTHON: Final = (
     LOGINS | BLOCKING | ENDINGS | COMMANDS | COPIES | TRACKING_INFO | fan_out.COMMANDS | search.COMMANDS
     | {"role", "watch", "scan", "select", "monitor", "client|tracking", "client|caching"}
-    | {"client|import-source", "cluster|flushslot", "info"}
+    | {"client|import-source", "client|no-touch", "debug", "info"} | OF_A_SLOT | PAUSES | set(reports.JOINS)
 )  # fmt: skip
 
 
@@ -170,6 +189,7 @@ class Proxy:
             pool = Pool(self._engine, self._routings)
             pool.on_retry = self._settle
             pool.handle_in_python = self._handle_in_python
+            pool.needs_all_shards = needs_all_shards
             pool.hot = self.hot
             pool.scripts = self._scripts
             pool.tracked = bool(identity.tracking)
@@ -226,7 +246,11 @@ class Proxy:
                 for links in list(self._links.values()):
                     links.tick(now_ms, timeout_ms // 2)  # half, to leave time for a retry elsewhere
                     for client in links.pool.waiting:
-                        if client.waits_ms and now_ms - client.waits_ms > timeout_ms:
+                        if (
+                            client.waits_ms
+                            and not self._engine.paused
+                            and now_ms - client.waits_ms > timeout_ms
+                        ):
                             client.refuse(
                                 links.refusal[1:-2]
                                 or b"CLUSTERDOWN no node has taken the request for %d ms" % timeout_ms
@@ -255,6 +279,8 @@ class Proxy:
             self.on_login(client, words[0], words[1])
         elif name == "crossslot":  # a report; the client is not blocked
             self._crossslot.record(words[0].decode(), client.address)
+        elif name == "leaves":  # a report
+            self._dedicated.leaves(client)
         elif client.subscribed and name not in WHILE_SUBSCRIBED:
             client.unblock(Failure(ONLY_LISTENS % name.encode()))
         elif name == "role":  # to its clients the proxy is one primary without replicas
@@ -273,10 +299,12 @@ class Proxy:
                 client.discard_transaction()
                 self._dedicated.unwatch(client)
                 return client.finish(b"+OK\r\n")
-            command = self._engine.registry.get(name)
-            assert command is not None
-            assert command.handler is not None
-            reply = command.handler(client, words)
+            if name == "debug" and words[1].lower() in DEBUGS_DATA:
+                raise CommandError(
+                    f"ERR DEBUG {shown(words[1]).upper()} needs data, and this is a router, which holds none:"
+                    " send it to each primary (CLUSTER SLOTS names them)"
+                )
+            reply = _run_here(client, words)
         except CommandError as error:
             return client.unblock(error.failure)
         if name in LOGINS:
@@ -321,7 +349,7 @@ class Proxy:
             self._end(old)
 
     def _unsubscribe(self, client: Client) -> None:
-        client.subscribed = False
+        client.subscribed = client.listens = False
         subscription = self._subscriptions.pop(client, None)
         if subscription is not None:
             subscription.end()
@@ -330,11 +358,15 @@ class Proxy:
         if client.closing:
             return
         links = self._of[client.pool]
+        serving.set(client.id)
         with trio.CancelScope() as scope:
             client.on_resume = lambda _: scope.cancel()  # the client has disconnected
             try:
                 if name == "info":
                     client.unblock(await self._info(client, links, words))
+                    return
+                if name in reports.JOINS:
+                    client.unblock(await self._report(client, links, name, words))
                     return
                 reply = await self._reply(client, links, name, words)
             except CommandError as error:
@@ -344,7 +376,7 @@ class Proxy:
             except LoginRefused as error:
                 reply = error.reply
             except Broken:
-                self._pump.close(client, NODE_BROKE)
+                client.close_after_reply(NODE_BROKE)
                 return
             except Exception:  # a bug must fail only this request, not the router
                 log.exception("%s broke", name)
@@ -366,11 +398,34 @@ class Proxy:
             self._reports.add_to(sections, node_databases=self._node_databases, forwarded=self._data_commands)
         return Verbatim(b"txt", format_sections(sections).encode("utf-8", "surrogateescape"))
 
+    async def _report(self, client: Client, links: NodeConnections, name: str, words: list[bytes]) -> Reply:
+        """A command of reports.JOINS. The router runs it first, and so checks its arguments."""
+        found: dict[str, object] = {}
+        try:
+            own = _run_here(client, words)
+            if client.name == POLL_NAME:  # the console asks each member
+                return own
+            found["router"] = reports.as_resp2(own)
+        except CommandError as error:
+            if not error.failure.text.startswith(reports.NO_SAMPLES.encode()):
+                raise
+        plain = replace(self._for_no_database(links).identity, resp=2, tracking=(), owner=0)
+        links, request = self._links_of(plain), encode_command(*words)
+        routes = links.routes
+        replies = await self._retries.ask_each(links, [(slot, request) for slot in routes.slots])
+        for address, encoded in zip(routes.owners, replies, strict=True):
+            [reply] = ReplyParser().feed(encoded)
+            if not isinstance(reply, ErrorReply):
+                found[f"primary {address}"] = reply
+            elif not reply.text.startswith(reports.NO_SAMPLES):
+                raise CommandError(encoded[1:-2])
+        return reports.JOINS[name](found, words) if found else _run_here(client, words)
+
     async def _reply(self, client: Client, links: NodeConnections, name: str, words: list[bytes]) -> bytes:
         """Executes the command, and returns the encoded reply."""
         match name:
             case "exec":
-                return await self._dedicated.execute(client, links)
+                return await self._execute(client, links)
             case "unwatch":
                 self._dedicated.unwatch(client)
                 return b"+OK\r\n"
@@ -384,6 +439,21 @@ class Proxy:
                 slot = read_slot(words[2])
                 client.wrote_to(slot)
                 return await self._retries.ask(links, slot, encode_command(*words))
+            case "cluster|countkeysinslot" | "cluster|getkeysinslot":
+                _run_here(client, words)  # checks the arguments
+                return await self._retries.ask(links, int(words[2]), encode_command(*words))
+            case "client|pause":
+                # The router holds its clients, so that no paused write delays reads on a shared connection.
+                _run_here(client, words)
+                return await self._dedicated.tell_all(self._for_no_database(links), words)
+            case "client|unpause":
+                reply = await self._dedicated.tell_all(self._for_no_database(links), words)
+                _run_here(client, words)
+                return reply
+            case "client|no-touch":
+                _run_here(client, words)
+                self._move(client, replace(links.identity, no_touch=client.no_touch))
+                return b"+OK\r\n"
             case "client|tracking":
                 return await self._track(client, links, words)
             case "client|import-source":
@@ -404,7 +474,11 @@ class Proxy:
                 self._subscriptions[client] = monitors = Monitors(
                     client, self._push_connections(links), self._pump, self._pump.pubsub_hard_limit_bytes
                 )
-                return await monitors.begin()
+                reply = await monitors.begin()
+                client.listens = not reply.startswith(b"-")
+                if not client.listens:
+                    self._unsubscribe(client)
+                return reply
         if name in BLOCKING:
             command = self._engine.registry.get(name)
             assert command is not None
@@ -423,17 +497,29 @@ class Proxy:
         if name == "pfcount":
             return await self._count_distinct(links, words[1:])
         if name in ("flushall", "flushdb"):
+            check_flush(words)
             for slot in links.routes.slots:
                 client.wrote_to(slot)
         if name in WITHIN and (name == "flushdb" or links.identity.database):
             return await self._ask_database(links, name, words)
         if (command := self._engine.registry.get(name)) is not None and command.spec.splits_by_key:
-            return await split(partial(self._retries.ask, links), client.wrote_to, command.spec, words)
+            return await split(partial(self._retries.ask_each, links), client.wrote_to, command.spec, words)
         if name not in self._data_commands:
             links = self._for_no_database(links)
         reply = await self._ask_everybody(links, words)
         if [word.lower() for word in words[:2]] == [b"config", b"set"] and reply == b"+OK\r\n":
             await config_set.follow(process_of(client), links.identity, words)
+        return reply
+
+    async def _execute(self, client: Client, links: NodeConnections) -> bytes:
+        """EXEC. A CONFIG SET in the transaction has changed one primary, so it follows for all members."""
+        queued = client.queued
+        reply = await self._dedicated.execute(client, links)
+        for words in queued if reply.startswith(b"*") and reply != b"*-1\r\n" else ():
+            if words[0].lower() == b"config" and words[1].lower() == b"set":
+                spread = await self._reply(client, links, "config|set", words)
+                if spread not in reply:  # the transaction has the same OK or the same error
+                    return b"-ERR the transaction has run, but its CONFIG SET failed elsewhere: " + spread[1:]
         return reply
 
     async def _select(self, client: Client, links: NodeConnections, word: bytes) -> bytes:
@@ -474,26 +560,13 @@ class Proxy:
         slots = links.routes.slots
         if not slots:
             return timed_out(0, 0)
-        replies = [b""] * len(slots)
-
-        async def ask(at: int, slot: int) -> None:
-            replies[at] = await self._retries.ask(links, slot, request)
-
-        async with trio.open_nursery() as nursery:
-            for at, slot in enumerate(slots):
-                nursery.start_soon(ask, at, slot)
-        return join(replies)
+        return join(await self._retries.ask_each(links, [(slot, request) for slot in slots]))
 
     async def _count_distinct(self, links: NodeConnections, keys: list[bytes]) -> bytes:
         """PFCOUNT of keys on several nodes."""
-        values = [b""] * len(keys)
-
-        async def fetch(at: int, key: bytes) -> None:
-            values[at] = await self._retries.ask(links, slot_of(key), encode_command("GET", key))
-
-        async with trio.open_nursery() as nursery:
-            for at, key in enumerate(keys):
-                nursery.start_soon(fetch, at, key)
+        values = await self._retries.ask_each(
+            links, [(slot_of(key), encode_command("GET", key)) for key in keys]
+        )
         return fan_out.first_error(values) or count_distinct(values)
 
     async def _scan(self, links: NodeConnections, words: list[bytes]) -> bytes:
@@ -518,10 +591,12 @@ class Proxy:
             self._subscriptions[client] = subscription = Subscription(
                 client, self._push_connections(links), self._pump, self._begin_task, limit_bytes
             )
-        client.subscribed = client.resp == 2
-        await subscription.send(words)
-        if not subscription.count:
-            self._unsubscribe(client)
+        client.subscribed, client.listens = client.resp == 2, True
+        try:
+            await subscription.send(words)
+        finally:
+            if not subscription.count:
+                self._unsubscribe(client)
         return b""
 
     async def _track(self, client: Client, links: NodeConnections, words: list[bytes]) -> bytes:
@@ -562,6 +637,14 @@ class ProxyPort:
     def refusal(text: bytes) -> bytes:
         """Formats an error for this port's clients."""
         return text
+
+
+def _run_here(client: Client, words: list[bytes]) -> Reply:
+    """Runs a command on the router alone. Raises CommandError as its handler does."""
+    spec = find_command(words)
+    assert spec is not None
+    assert spec.handler is not None
+    return spec.handler(client, words)
 
 
 def _enter_database(client: Client, identity: Identity) -> None:

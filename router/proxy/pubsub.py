@@ -99,7 +99,10 @@ class Subscription:
             self._events = KeyEvents(self.links, self._pump, self._pass_on, self._event_names, self._miss)
             self._start(self._events.run)
         known = self._names.setdefault((kind, EVENTS), set())
-        await self._events.send(word, name, partial(known.add if word in ADDS else known.discard, name))
+        try:
+            await self._events.send(word, name, partial(known.add if word in ADDS else known.discard, name))
+        except LoginRefused as error:
+            raise CommandError(error.reply[1:-2]) from None
         head = b"*3" if self._client.resp == 2 else b">3"
         self._client.write(
             b"%b\r\n%b%b:%d\r\n" % (head, encode_bulk(word), encode_bulk(name), self._count(kind))
@@ -129,11 +132,11 @@ class Subscription:
 
     async def _listen(self, slot: int) -> Backend:
         while True:
-            address = self.links.owner(self._client.id % 16_384 if slot == ANY_SLOT else slot)
+            address = self.links.owner(max(slot, 0))  # PUBLISH goes to the owner of slot 0 too
             backend = None
             if address is not None:
                 try:
-                    backend = await self.links.open(address)
+                    backend = await self.links.open(address, listens=True)
                 except LoginRefused as error:
                     raise CommandError(error.reply[1:-2]) from None
             if backend is not None and not backend.closing:
@@ -209,7 +212,7 @@ class Monitors:
         """Starts MONITOR on all primaries, and returns the client's reply. Earlier output is dropped."""
         for address in self.links.owners:
             try:
-                backend = await self.links.open(address)
+                backend = await self.links.open(address, listens=True)
             except LoginRefused as error:
                 return error.reply
             if backend is None:

@@ -1,7 +1,7 @@
 """Resends requests after a redirect, a refusal or a broken connection.
 
-A refused request was not executed, so it is always resent. After a broken connection, only idempotent
-requests are resent; any other ends the client's connection, as it would without a router.
+A refused request was not executed, so it is always resent. After a broken connection, only the requests that
+may run twice are resent (repeats.py); any other ends the client's connection, as it would without a router.
 
 A request that may have caused the failure gets an error instead. That is a suspect (suspect_requests.py), or
 any request that was in flight on two connections that broke. Clients retry after a closed connection, but not
@@ -10,21 +10,22 @@ after an error.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
 import trio
 
 from client.resp import encode_command
 from client.topology import Address, BadView, parse_address
-from node.commands import find_command
 from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT
 from node.network.boundary import boundary
-from router.proxy.node_connections import BROKEN, LoginRefused, NodeConnections, send_and_wait
+from router.proxy.node_connections import BROKEN, LoginRefused, NodeConnections, send_and_wait, serving
+from router.proxy.repeats import Aspect, commands_of, footprint_of, is_repeatable, unrepeatable
 from router.proxy.suspect_requests import NOT_RESENT, suspect_error
 
 if TYPE_CHECKING:
+    from node.engine.proxy.backends import Backend
     from node.engine.proxy.forwarding import Client
     from node.engine.sockets.pump import Pump
 
@@ -38,47 +39,41 @@ SILENCE: Final = (
     b"-ERR the node of slot %d did not answer within %d ms:"
     b" whether it has executed the command is unknown\r\n"
 )
+UNKNOWN_OUTCOME: Final = b": whether a node has executed the command is unknown\r\n"
 LOST_TWICE: Final = NOT_RESENT % b"this request, for the second time"
 LOST_NOTE: Final = "lost"  # in Session.notes: the numbers of the requests that were resent after a break
 NODE_BROKE: Final = "a node broke the connection before it answered"
 ASKING: Final = encode_command("ASKING")
 CACHING: Final = b"*3\r\n$6\r\nCLIENT\r\n$7\r\nCACHING\r\n"  # Client.lead
+# While a slot moves key by key, each request for it may have another node. So they are resent one at a time.
+ONE_AT_A_TIME: Final = (b"-ASK ", b"-TRYAGAIN An earlier request ", b"-TRYAGAIN Multiple keys ")
+UNCONFIRMED: Final = b"-TRYAGAIN not answered: "  # a read that ran, and whose reply the node has dropped
+IN_FLIGHT_MAX: Final = 64  # of `ask_each`
 
-# Memcached requests that are safe to resend, unless they have one of these meta flags: compare cas, set cas,
-# invalidate, mode, create on miss. Redis commands have `retry` in their row.
-REPEATABLE_LINES: Final = frozenset(b"get gets gat gats set touch delete mg me ms md flush_all stats".split())
-UNREPEATABLE_LETTERS: Final = b"CEIMN"
 
+class Unanswered(NamedTuple):
+    """An item of Client.to_resend."""
 
-def commands_of(request: bytes) -> Iterator[list[bytes]]:
-    """The words of each command in a request that `encode_command` has encoded."""
-    at = 0
-    while at < len(request):
-        end = request.index(b"\r", at)  # like the parser, this does not look at the byte after it
-        count, at = int(request[at + 1 : end]), end + 2
-        words = []
-        for _ in range(count):
-            end = request.index(b"\r", at)
-            length = int(request[at + 1 : end])
-            words.append(request[end + 2 : end + 2 + length])
-            at = end + 4 + length
-        yield words
+    number: int
+    slot: int
+    reads: bool
+    request: bytes
+    why: bytes
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether it may have been executed."""
+        return self.why in (UNKNOWN, SILENT) or self.why.startswith(UNCONFIRMED)
+
+    @property
+    def was_executed(self) -> bool:
+        """Whether `why` is its reply: it ran, ahead of an earlier request for its slot."""
+        return self.why not in BROKEN and not self.why.startswith(REFUSALS)
 
 
 def words_of(request: bytes) -> list[bytes]:
     """The words of a request's first command."""
     return next(commands_of(request))
-
-
-def is_repeatable(words: list[bytes]) -> bool:
-    """Whether the command is safe to execute twice."""
-    name = words[0].lower()
-    if name == b"memcached":
-        verb, *rest = words[1].partition(b"\r\n")[0].split()
-        flags = rest[1:] if len(verb) == 2 else []
-        return verb in REPEATABLE_LINES and not any(flag[0] in UNREPEATABLE_LETTERS for flag in flags)
-    spec = find_command(words)
-    return spec is not None and spec.may_retry(words)
 
 
 def redirection(reply: bytes) -> Address | None:
@@ -123,44 +118,58 @@ class Retries:
             self._start(self._settle, client, links)
 
     async def ask(
-        self, links: NodeConnections, slot: int, request: bytes, replies: int = 1, *, repeatable: bool = True
+        self, links: NodeConnections, slot: int, request: bytes, replies: int = 1, *, after: bytes = b""
     ) -> bytes:
         """Sends requests in one piece to the current owner of `slot`, and returns the last reply.
 
         Args:
-            repeatable: the requests are safe to execute twice.
+            after: the owner's refusal, if it has had them already.
         Raises:
-            Broken: they are not repeatable, and it is unknown whether they were executed.
+            Broken: they must not run twice, and it is unknown whether they were executed.
         """
         begun_ms = links.pool.engine.monotonic_now_ms
-        why: bytes | None = b""
-        lost_before = False
+        why, lost_before = after, False
         while True:
-            backend = links.pool.backend(slot)
-            if backend is not None:
-                links.pool.scripts.ensure_scripts(backend, request)
-                got = await send_and_wait(backend, request, replies)
-                last = got[-1]
-                if last not in BROKEN:
-                    why = refusal_among(got)
-                    if why is None:
-                        return last
-                    if why.startswith(b"-ASK "):
-                        last = await ask_there(links, why, request, replies)
-                        if last not in BROKEN and not last.startswith((*REFUSALS, b"-EXECABORT")):
-                            return last
-                if last in (UNKNOWN, SILENT):
-                    if error := _blame(request, last, lost_before=lost_before):
-                        return error
-                    if not repeatable:
-                        raise Broken
-                    lost_before = lost_before or last == UNKNOWN
+            if why.startswith(b"-ASK "):
+                got = await _ask_there(links, why, request, replies)
+            else:
+                got = await _attempt(links, links.pool.backend(slot), request, replies, again=bool(why))
+            last, was_redirected = got[-1], why.startswith(b"-ASK ")
+            if last in (UNKNOWN, SILENT):
+                if error := _blame(request, last, lost_before=lost_before):
+                    return error
+                if not is_repeatable(*commands_of(request)):
+                    if last == SILENT:
+                        return SILENCE % (slot, self.timeout_ms())
+                    raise Broken
+                lost_before = lost_before or last == UNKNOWN
+            why = last if last in BROKEN else refusal_among(got) or b""
+            if not why:
+                return last
             passed_ms = links.pool.engine.monotonic_now_ms - begun_ms
             if passed_ms > self.timeout_ms() or links.pool.unavailable_reason(slot):
-                return links.refusal or timed_out(slot, passed_ms, why or b"")
-            await self._changed(min(max(PAUSE_MS, passed_ms / 4), PAUSE_MAX_MS) / 1000)
+                return links.refusal or timed_out(slot, passed_ms, why)
+            if was_redirected or not why.startswith(b"-ASK "):
+                await self._changed(min(max(PAUSE_MS, passed_ms / 4), PAUSE_MAX_MS) / 1000)
+
+    async def ask_each(self, links: NodeConnections, requests: Sequence[tuple[int, bytes]]) -> list[bytes]:
+        """`ask` for each (slot, request), several at a time. Raises Broken as `ask` does."""
+        return await gather([partial(self.ask, links, slot, request) for slot, request in requests])
+
+    async def ask_together(
+        self, links: NodeConnections, slot: int, requests: Sequence[tuple[int, bytes]]
+    ) -> list[bytes]:
+        """`ask_each` for many requests that may run twice, and that the owner of `slot` should all serve."""
+        if not requests:
+            return []
+        piece = b"".join(request for _, request in requests)
+        got = await _attempt(links, links.pool.backend(slot), piece, len(requests), again=False)
+        if got[-1] in BROKEN or refusal_among(got):
+            return await self.ask_each(links, requests)
+        return got
 
     async def _settle(self, client: Client, links: NodeConnections) -> None:
+        serving.set(client.id)
         with boundary("the retries of a client", partial(self._pump.close, client)):
             await self._resend_all(client, links)
 
@@ -183,82 +192,96 @@ class Retries:
         passed_ms = client.engine.monotonic_now_ms - client.retry_ms
         if not self._answer_hopeless(client, links, passed_ms, lost_before):
             return
-        requests = client.to_resend()
-        if passed_ms > PAUSE_MAX_MS or not any(why in BROKEN for *_, why in requests):
+        requests = _unanswered(client)
+        moving = {each.slot for each in requests if each.why.startswith(ONE_AT_A_TIME)}
+        for each in requests:
+            if each.slot in moving and not await self._resend_alone(client, links, each):
+                return
+        requests = [each for each in requests if each.slot not in moving]
+        if requests and (passed_ms > PAUSE_MAX_MS or not any(each.why in BROKEN for each in requests)):
             await self._changed(min(max(PAUSE_MS, passed_ms / 4), PAUSE_MAX_MS) / 1000)
             if client.closing:
                 return
-        elsewhere = [each for each in requests if each[-1].startswith(b"-ASK ")]
         sent = []
         for number, slot, reads, request, why in requests:
-            if not why.startswith(b"-ASK "):
-                links.pool.scripts.ensure_scripts(links.pool.backend(slot, reads, client), request)
-                sent.append(client.resend(number))
-                if sent[-1] and why == UNKNOWN:
-                    lost_before.add(number)
+            links.pool.scripts.ensure_scripts(links.pool.backend(slot, reads, client), request)
+            sent.append(client.resend(number))
+            if sent[-1] and why == UNKNOWN:
+                lost_before.add(number)
         if sent and not any(sent):  # there is no connection yet
             await self._changed(PAUSE_MS / 1000)
-        if not sent:
-            await self._ask_elsewhere(client, links, elsewhere, lost_before)
+
+    async def _resend_alone(self, client: Client, links: NodeConnections, each: Unanswered) -> bool:
+        """Resends a request, and waits for its final reply. Returns whether the client is still there."""
+        request = each.request
+        if request.startswith(CACHING):  # it and ASKING would each apply to the other
+            request = encode_command(*list(commands_of(request))[1])
+        try:
+            reply = await self.ask(links, each.slot, request, after=each.why)
+        except Broken:
+            self._pump.close(client, NODE_BROKE)
+            return False
+        if not client.closing:
+            client.answer(each.number, reply)
+            if request is not each.request:  # the node may not track the key
+                links.forget_copies()
+        return not client.closing
 
     def _answer_hopeless(
         self, client: Client, links: NodeConnections, passed_ms: int, lost_before: set[int]
     ) -> bool:
         """Answers the requests that must not be resent or have timed out. Returns whether any remain."""
         timeout_ms = self.timeout_ms()
-        for number, _, _, request, why in client.to_resend():
-            if error := _blame(request, why, lost_before=number in lost_before):
-                client.answer(number, error)
-        for number, slot, reads, request, why in client.to_resend():
-            executed = why not in BROKEN and not why.startswith(
-                REFUSALS
-            )  # it ran, but ahead of an earlier request that must be resent
-            harmful = why != UNSENT and not reads and not is_repeatable(words_of(request))
-            if harmful and why == UNKNOWN:
-                self._pump.close(client, NODE_BROKE)
-                return False
-            late = passed_ms > (
-                timeout_ms // 2 if why == SILENT else timeout_ms
-            ) or links.pool.unavailable_reason(slot)
-            if executed and (harmful or late):
-                client.answer(number, why)
-            elif harmful and why == SILENT:
-                client.answer(number, SILENCE % (slot, timeout_ms))
-            elif late:
+        requests = _unanswered(client)
+        errors = {
+            each.number: error
+            for each in requests
+            if (error := _blame(each.request, each.why, lost_before=each.number in lost_before))
+        }
+        final = _final(requests, errors)
+        if any(each.why == UNKNOWN and each.number in final - errors.keys() for each in requests):
+            self._pump.close(client, NODE_BROKE)
+            return False
+        for each in requests:
+            number, slot, _, _, why = each
+            limit_ms = timeout_ms // 2 if why == SILENT else timeout_ms
+            is_late = passed_ms > limit_ms or links.pool.unavailable_reason(slot)
+            if number in errors:
+                client.answer(number, errors[number])
+            elif number in final or (is_late and each.was_executed):
+                client.answer(number, SILENCE % (slot, timeout_ms) if why == SILENT else why)
+            elif is_late and why in (UNKNOWN, SILENT) and not each.reads:
+                client.answer(number, timed_out(slot, passed_ms)[:-2] + UNKNOWN_OUTCOME)
+            elif is_late:
                 client.answer(number, links.refusal or timed_out(slot, passed_ms, why))
         return client.retry_count > 0
 
-    async def _ask_elsewhere(
-        self,
-        client: Client,
-        links: NodeConnections,
-        requests: Iterable[tuple[int, int, bool, bytes, bytes]],
-        lost_before: set[int],
-    ) -> None:
-        """Sends requests that got ASK to the node that is importing their slot."""
-        for number, slot, reads, request, why in requests:
-            if request.startswith(CACHING):  # ASKING would apply to CLIENT CACHING, not to the command
-                client.resend(number)
-                continue
-            reply = await ask_there(links, why, request)
-            if client.closing:
-                return
-            if reply.startswith(REFUSALS):
-                client.resend(number)  # the migration has finished or was aborted
-            elif reply not in BROKEN:
-                client.answer(number, reply)
-            elif error := _blame(request, reply, lost_before=number in lost_before):
-                client.answer(number, error)
-            elif reply == UNSENT or reads or is_repeatable(words_of(request)):
-                if reply == UNKNOWN:
-                    lost_before.add(number)
-                client.resend(number)
-                return  # the later requests must not overtake it
-            elif reply == SILENT:
-                client.answer(number, SILENCE % (slot, self.timeout_ms()))
-            else:
-                self._pump.close(client, NODE_BROKE)
-                return
+
+def _unanswered(client: Client) -> list[Unanswered]:
+    return list(map(Unanswered._make, client.to_resend()))
+
+
+def _final(requests: Sequence[Unanswered], blamed: Iterable[int]) -> set[int]:
+    """The numbers of the requests that may have run, and are not to run again.
+
+    A request that has overtaken a refused write to its key is repeated if it can be, so that it counts last.
+    """
+    if not any(each.is_lost or each.was_executed for each in requests):
+        return set()
+    final = set(blamed)
+    refused_changes: set[Aspect] = set()
+    numbers, footprints = [], []
+    for each in requests:
+        footprint = footprint_of(list(commands_of(each.request))[-1])
+        if each.was_executed and refused_changes.isdisjoint(footprint.observes | footprint.changes):
+            final.add(each.number)
+        if each.is_lost or each.was_executed:
+            numbers.append(each.number)
+            footprints.append(footprint)
+        else:
+            refused_changes |= footprint.changes
+    settled = [at for at, number in enumerate(numbers) if number in final]
+    return {numbers[at] for at in unrepeatable(footprints, settled)}
 
 
 def _blame(request: bytes, why: bytes, *, lost_before: bool) -> bytes | None:
@@ -268,22 +291,54 @@ def _blame(request: bytes, why: bytes, *, lost_before: bool) -> bytes | None:
     return suspect_error(commands_of(request)) or (LOST_TWICE if why == UNKNOWN and lost_before else None)
 
 
-async def ask_there(links: NodeConnections, why: bytes, request: bytes, replies: int = 1) -> bytes:
-    """Sends the request to the node in the ASK reply `why`. Returns the last reply, or one of BROKEN."""
-    address = redirection(why)
-    if address is None:
-        return UNSENT
-    backend = links.known(address)
+async def _attempt(
+    links: NodeConnections, backend: Backend | None, request: bytes, replies: int, *, again: bool
+) -> list[bytes]:
+    """The replies, or one of BROKEN for each that is missing."""
     if backend is None:
+        return [UNSENT]
+    if again and backend.fences:  # other clients' refusals could keep the slot fenced
+        backend.resume()
+    links.pool.scripts.ensure_scripts(backend, request)
+    return await send_and_wait(backend, request, replies)
+
+
+async def _ask_there(links: NodeConnections, why: bytes, request: bytes, replies: int) -> list[bytes]:
+    """`_attempt` at the node in the ASK reply `why`."""
+    address = redirection(why)
+    backend = None if address is None else links.known(address)
+    if address is not None and (backend is None or backend.closing):
         try:
             backend = await links.open(address)
         except LoginRefused as error:
-            return error.reply
-        if backend is None:
-            return UNSENT
-        links.remember(address, backend)
-    links.pool.scripts.ensure_scripts(backend, request)
-    return (await send_and_wait(backend, ASKING + request, replies + 1))[-1]
+            return [error.reply]
+        if backend is not None:
+            backend = links.remember(address, backend)
+    return await _attempt(links, backend, ASKING + request, replies + 1, again=True)
+
+
+async def gather(asks: Sequence[Callable[[], Awaitable[bytes]]]) -> list[bytes]:
+    """Calls them, up to IN_FLIGHT_MAX at a time, and returns their replies in order.
+
+    Raises:
+        Broken: one of them has raised it. The others have run to their end.
+    """
+    replies = [b""] * len(asks)
+    waiting = enumerate(asks)
+
+    async def work() -> None:
+        for at, ask in waiting:
+            try:
+                replies[at] = await ask()
+            except Broken:
+                replies[at] = UNKNOWN
+
+    async with trio.open_nursery() as nursery:
+        for _ in range(min(len(asks), IN_FLIGHT_MAX)):
+            nursery.start_soon(work)
+    if UNKNOWN in replies:
+        raise Broken
+    return replies
 
 
 def refusal_among(replies: Iterable[bytes]) -> bytes | None:

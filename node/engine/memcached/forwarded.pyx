@@ -19,7 +19,10 @@ from node.engine.memory.span cimport Span
 from node.engine.requests.registry cimport FLAG_WRITE, Registry
 from node.engine.requests.replies cimport REPLIES_ON
 from node.engine.requests.resp cimport resp_prefixed
+from node.engine.requests.routers cimport fence
 from node.engine.requests.session cimport Session
+
+from node.engine.requests.reply import HOST_NOTE
 
 cdef extern from "Python.h":
     const Py_ssize_t PY_SSIZE_T_MAX
@@ -50,6 +53,7 @@ cdef Guest _guest_of(Session s):
             return None
         guest = Guest(s.engine, address=s.address, local_address=s.local_address)
         guest.shared = <Memcached?> port.protocol
+        guest.notes = {HOST_NOTE: s.id}
         if s.notes is None:
             s.notes = {}
         s.notes[GUEST] = guest
@@ -74,9 +78,12 @@ cdef int _memcached(Session s) except -1:
         s.engine.slot_calls[s.first_key.slot] -= 1
     guest._process(request.at, request.len_bytes, &taken_bytes, 1)
     guest.swallow_bytes = 0  # the router does not send a value that is too large, so there is nothing to skip
+    if s.postponed_bytes > 0:  # the guest has tried to deliver them, in the middle of this command
+        s.engine.waiters.due = True
     if guest.stalled:
-        return s.reply_error("TRYAGAIN what was asked for has to wait")
+        guest.refused = b"TRYAGAIN what was asked for has to wait"
     if guest.refused is not None:
+        fence(s, guest.refused)
         return s.reply_error_bytes(guest.refused)
     if taken_bytes == 0 or guest.closing:
         del s.notes[GUEST]

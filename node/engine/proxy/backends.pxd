@@ -11,7 +11,7 @@ from node.engine.sockets.pump cimport Pump
 # A request that awaits its reply on a connection.
 cdef struct PendingRequest:
     void *who  # owned: an Requester or a Python callback; NULL: the reply is discarded
-    uint64_t number  # the client's request number
+    uint64_t number  # the client's request number. For a callback: the id of the client that it works for, or 0
     int64_t end_bytes  # the request's end offset in all bytes written to the connection
     bint calls  # the requester is a callback, not a client
 
@@ -44,10 +44,14 @@ cdef class Backend(Session):
     cdef public list lanes  # all connections to its node, itself first, if each serves one client at a time; None: it has no others
     cdef void *holder  # borrowed, and only compared: the client whose requests this lane carries
     cdef bint is_wanted  # another client waits for a lane, so the holder must let this one become idle
+    cdef readonly bint fences  # the node fences the slots of refused requests, and sends notices (requests/routers.pyx)
+    cdef uint64_t resumed_at  # the position of the last RESUME in `pending`
+    cdef int64_t last_clients[2]  # the ids of the clients that got the last reply, and the one before it
 
     cdef bint is_full(self) noexcept
     cdef int put(self, object who, uint64_t number, bint calls, Span request) except -1
     cdef int _on_reply(self, Span reply) except -1
+    cdef int _on_notice(self, bytes notice) except -1
     cdef int _grow(self) except -1
 
 
@@ -66,6 +70,7 @@ cdef class Pool:
     cdef public bint tracked  # the nodes track the keys read here, so the hot-key cache and replicas must not answer
     cdef public object on_retry  # callable(client): all requests that the client must resend are known
     cdef public object handle_in_python  # callable(client, name, words): answers with Client.finish
+    cdef public object needs_all_shards  # callable(words): whether one shard could run only a part of the command
     cdef public object on_lanes_busy  # callable(backend): a client waits for one of its lanes
 
     cdef Backend find(self, int slot, bint reads, Requester client)

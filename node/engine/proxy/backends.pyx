@@ -10,15 +10,19 @@ connections, its *lanes*. A client takes an idle lane, and holds it until its re
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from cpython.object cimport PyObject
 from cpython.ref cimport Py_DECREF, Py_INCREF
-from libc.stdint cimport uint8_t, uint32_t, uint64_t
+from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free
 
 from node.engine.memory.buf cimport buf_append_span
 from node.engine.memory.span cimport Span, span_bytes, span_of
 from node.engine.proxy.frames cimport FRAME_BROKEN, FRAME_MORE, frame_reset, frame_step
 from node.engine.requests.engine cimport Engine
+from node.engine.requests.routers cimport begins, is_refusal_reply
 from node.engine.requests.session cimport Session
+from node.engine.sockets.channels cimport socket_end
 from node.engine.sockets.pump cimport Pump
+
+from node.engine.requests.routers import NOTICE
 
 cdef enum:
     QUEUE_BYTES_MAX = 8 * 1024 * 1024  # the limit on one backend's unsent requests
@@ -27,6 +31,8 @@ cdef enum:
 UNSENT = b"UNSENT"  # in place of a reply: the connection broke before the whole request was sent
 UNKNOWN = b"UNKNOWN"  # the connection broke, and the node may have executed the request
 SILENT = b"SILENT"  # like UNKNOWN, but we closed the connection after a timeout
+
+cdef bytes RESUME = b"*3\r\n$5\r\nHELLO\r\n$6\r\nROUTER\r\n$6\r\nRESUME\r\n"
 
 
 cdef class Requester(Session):
@@ -47,6 +53,28 @@ cdef class Backend(Session):
         self.pool = pool
         self.heard_ms = self.engine.monotonic_ms
         self.scripts = set()
+        self.authenticated = True  # it is no client that has yet to log in
+
+    def resume(self):
+        """Lifts the node's fences. The first call turns fences and notices on, so the node must know them."""
+        self.fences = True
+        self.resumed_at = self.next
+        self.put(None, 0, False, span_of(PyBytes_AS_STRING(RESUME), PyBytes_GET_SIZE(RESUME)))
+        if self.pool is not None:
+            self.pool.version += 1  # each client now awaits its replies, one of which may be a refusal
+
+    def half_close(self):
+        """Closes the sending side after the requests so far. The node then closes, unless it can answer without waiting."""
+        if self.out.used_bytes > self.out_sent:
+            self.on_drained = Backend.half_close
+        elif self.fd >= 0:
+            self.on_drained = None
+            socket_end(self.fd)
+
+    @property
+    def is_node_connection(self):
+        """CLIENT LIST and CLIENT KILL leave it out."""
+        return True
 
     cdef bint is_full(self) noexcept:
         return self.out.used_bytes - self.out_sent > QUEUE_BYTES_MAX or self.next - self.first >= QUEUE_MAX
@@ -92,17 +120,18 @@ cdef class Backend(Session):
         self.room = room
         return 0
 
-    def ask(self, bytes request not None, done, int replies=1):
+    def ask(self, bytes request not None, done, int replies=1, uint64_t client_id=0):
         """Sends a request, or several in one piece.
 
         Args:
             done: called with each raw reply, or with UNSENT, UNKNOWN or SILENT if the connection broke.
             replies: the number of replies to expect.
+            client_id: the client for which they are sent, if any.
         """
         cdef Span whole = span_of(PyBytes_AS_STRING(request), PyBytes_GET_SIZE(request))
-        self.put(done, 0, True, whole)
+        self.put(done, client_id, True, whole)
         for _ in range(replies - 1):
-            self.put(done, 0, True, span_of(NULL, 0))
+            self.put(done, client_id, True, span_of(NULL, 0))
 
     def say(self, bytes request not None):
         """Sends a request that has no ordinary reply, such as SUBSCRIBE."""
@@ -149,26 +178,45 @@ cdef class Backend(Session):
         cdef PendingRequest taken
         self.heard_ms = self.engine.monotonic_ms
         if reply.at[0] == 62 or self.first == self.next:
-            if self.on_push is not None:
+            if self.fences and begins(reply, NOTICE, len(NOTICE)):
+                self._on_notice(span_bytes(reply))
+            elif self.on_push is not None:
                 self.engine.python_calls += 1
                 self.on_push(span_bytes(reply))
             elif reply.at[0] != 62:
                 self.closing = True
                 self.close_reason = "it sent a reply without a request"
             return 0
+        if is_refusal_reply(reply) and self.fences and self.first > self.resumed_at:
+            self.resume()
         pending = &self.pending[self.first & (self.room - 1)]
         taken = pending[0]
         pending.who = NULL
         self.first += 1
+        self.last_clients[1] = self.last_clients[0]
         if taken.who == NULL:
+            self.last_clients[0] = 0
             return 0
         who = <object> <PyObject *> taken.who
         Py_DECREF(who)
         if taken.calls:
+            self.last_clients[0] = <int64_t> taken.number
             self.engine.python_calls += 1
             who(span_bytes(reply))
             return 0
+        self.last_clients[0] = (<Requester> who).id
         return (<Requester> who).answered(taken.number, reply)
+
+    cdef int _on_notice(self, bytes notice) except -1:
+        """Tells the node which client sent the request that it has logged."""
+        cdef bytes request
+        token, behind = notice[len(NOTICE):].replace(b":", b"").split()
+        client = None if self.pump is None else self.pump.sessions.get(self.last_clients[1 if int(behind) else 0])
+        if client is None:
+            return 0
+        words = (b"HELLO", b"ROUTER", b"CLIENT", token, client.address.encode("utf-8", "surrogateescape"), client.name)
+        request = b"*6\r\n" + b"".join([b"$%d\r\n%b\r\n" % (len(word), word) for word in words])
+        return self.put(None, 0, False, span_of(PyBytes_AS_STRING(request), PyBytes_GET_SIZE(request)))
 
     def fail(self, bytes why=UNKNOWN):
         """The connection has ended: notifies every request that awaits a reply.

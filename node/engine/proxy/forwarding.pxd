@@ -76,12 +76,16 @@ cdef class Client(Requester):
     cdef bytes pending_error  # the error for its next request, after it has waited too long
     cdef uint64_t routes  # Pool.version when its requests were sent
     cdef bint read_paused  # reading from its socket is paused
-    cdef bint leaves  # it has closed its sending side
+    cdef readonly bint leaves  # it has closed its sending side
+    cdef bint is_gone  # its connection was reset. The requests that have arrived still run, and their replies are dropped
+    cdef public bint listens  # it has subscriptions, or monitors
     cdef public int home  # the one slot of all its keys, regardless of their names; -1: each key has its own
     cdef public bytes lead  # a command sent just before its next request; the reply is discarded
     cdef uint64_t written[4]  # one bit per group of SLOT_GROUP slots that it has written to
 
+    cdef bint has_work(self) except -1
     cdef bint leave(self) except -1
+    cdef bint _is_paused(self, uint32_t flags) except -1
     cdef int _end_if_answered(self) except -1
     cdef int _next(self, Span input, Py_ssize_t *taken_bytes) except -1
     cdef int _take(self, Span raw) except -1

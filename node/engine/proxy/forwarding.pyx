@@ -12,7 +12,8 @@ A command with keys in several slots is split into one request per key. The repl
 
 A request is resent if a node refused it (its slot has moved, or there was a failover) or its connection broke. It keeps its place
 in the client's order. Meanwhile no new request is taken from this client, or two writes to one key could be reordered. For the
-same reason, requests on old routes are answered before any is sent on new routes.
+same reason, requests on old routes are answered before any is sent on new routes, and a node refuses the requests for a slot that
+are already on their way behind a refused one (requests/routers.pyx).
 
 All queues are bounded. A client has a window of requests in flight (window.pxd). The window is smaller if replies are large,
 because the client may not read them. Further requests wait, and at most RECEIVED_BYTES of them are read.
@@ -22,7 +23,7 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from cpython.object cimport PyObject
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free
-from libc.string cimport memcmp, memset
+from libc.string cimport memset
 
 from node.engine.memory.buf cimport Buf, buf_append, buf_append_span, buf_drop_front, buf_free
 from node.engine.memory.hashing cimport slot_of_span
@@ -31,6 +32,7 @@ from node.engine.proxy.backends cimport Requester, Backend, Pool
 from node.engine.proxy.hot cimport Hot
 from node.engine.proxy.window cimport WINDOW_FIRST, window_answered, window_sent
 from node.engine.requests.authorization cimport forbids, must_log_in, permits, unauthenticated_limits
+from node.engine.requests.engine cimport PAUSE_ALL, PAUSE_NONE, PAUSE_WRITE
 from node.engine.requests.key_positions cimport KeyPositions, find_keys, listed_keys
 from node.engine.requests.leases cimport with_lease
 from node.engine.requests.registry cimport (
@@ -55,6 +57,7 @@ from node.engine.requests.resp cimport (
     resp_bulk,
     resp_prefixed,
 )
+from node.engine.requests.routers cimport EXECUTED_BYTES, begins, is_marked, is_refusal_reply
 from node.engine.requests.session cimport OUTPUT_PAUSE_BYTES, Session
 from node.engine.requests.transaction cimport Transaction, is_queued
 from node.engine.sockets.poller cimport EPOLLIN
@@ -91,25 +94,11 @@ cdef frozenset CHANGES_CONNECTION = frozenset((
     "auth", "hello", "monitor", "asking", "readonly", "readwrite", "replconf",
     "subscribe", "psubscribe", "ssubscribe", "unsubscribe", "punsubscribe", "sunsubscribe",
     "client|capa", "client|import-source", "client|no-evict", "client|no-touch", "client|prefix", "client|reply",
-    "client|setname", "client|tracking",
+    "client|setinfo", "client|setname", "client|tracking",
 ))
+# These are meant for the router's clients, of which a node knows nothing.
+cdef frozenset ACTS_ON_CLIENTS = frozenset(("client|kill", "client|pause", "client|unblock", "client|unpause"))
 cdef frozenset WHOLE_DATABASE = frozenset(("dbsize", "flushdb", "keys", "randomkey", "scan"))
-
-cdef inline bint _begins(Span text, const char *word, Py_ssize_t len_bytes) noexcept:
-    return text.len_bytes >= len_bytes and memcmp(text.at, word, <size_t> len_bytes) == 0
-
-
-cdef bint _is_refusal(Span reply) noexcept:
-    """Whether this error means that the request was not executed, and can be retried here or on another node."""
-    return (
-        _begins(reply, b"-MOVED ", 7)
-        or _begins(reply, b"-ASK ", 5)
-        or _begins(reply, b"-TRYAGAIN ", 10)
-        or _begins(reply, b"-CLUSTERDOWN ", 13)
-        or _begins(reply, b"-LOADING ", 9)
-        or _begins(reply, b"-MASTERDOWN ", 12)
-        or _begins(reply, b"-READONLY ", 10)
-    )
 
 
 # Whether a command that Python handles may write. We do not look for its keys.
@@ -160,8 +149,14 @@ cdef bint _sets_a_guard(Client client, Command command) except -1:
 
 
 # Whether the one node that runs a transaction would give this command a wrong result.
-cdef bint _needs_the_router(Client client, str name) except -1:
-    return len(client.pool.backends) > 1 and (name == "flushall" or (client.home < 0 and name in WHOLE_DATABASE))
+cdef bint _needs_the_router(Client client, Command command) except -1:
+    if command.name in CHANGES_CONNECTION or command.name in ACTS_ON_CLIENTS:
+        return True
+    if len(client.pool.backends) <= 1 or command.first_key > 0:
+        return False
+    if command.name in WHOLE_DATABASE:
+        return client.home < 0
+    return client.pool.needs_all_shards is not None and client.pool.needs_all_shards(client.arguments())
 
 
 # Whether a split command's replies would exceed the output limit with more_bytes. If so, the pump closes the client.
@@ -176,7 +171,7 @@ cdef bint _overflows(Client client, Py_ssize_t more_bytes) except -1:
 
 # Whether a script has used a key of another slot without declaring it.
 cdef bint _is_script_crossslot(Span reply) noexcept:
-    return _begins(reply, b"-ERR Script attempted to access ", 32)
+    return begins(reply, b"-ERR Script attempted to access ", 32)
 
 
 cdef int _report_crossslot(Client client, str name) except -1:
@@ -297,6 +292,9 @@ cdef class Client(Requester):
         ):
             return OWN if self.first == self.next else self._wait_for_replies(0)  # the Session writes the error
         routing = <uint8_t> PyBytes_AS_STRING(self.pool.routings)[command.number]
+        if self.engine.pause_mode != PAUSE_NONE and command.name != "client|unpause":
+            if self._is_paused(self.transaction.some_flags if self.transaction is not None and command.name == "exec" else command.flags):
+                return WAITS
         if self.transaction is not None and is_queued(command):
             return self._queue(command)
         if routing == ROUTING_REFUSED:
@@ -323,7 +321,8 @@ cdef class Client(Requester):
             _report_crossslot(self, command.name)
             return TAKEN
         if slot == NO_KEYS:
-            slot = <int> (self.id & 16383)  # any node can answer it
+            # Any node can answer it. PUBLISH counts the subscribers of its node, and the proxy's are at the owner of slot 0.
+            slot = 0 if command.flags & FLAG_PUBSUB else <int> (self.id & 16383)
         reads = command.flags & (FLAG_READONLY | FLAG_WRITE) == FLAG_READONLY
         if routing == ROUTING_SCRIPT and self.pool.scripts is not None:
             self.pool.scripts.asked_for(self.pool.find(slot, reads, self), command.name, span_bytes(self.argv[1]))
@@ -336,6 +335,12 @@ cdef class Client(Requester):
         else:
             outcome = self._send_one(slot, reads, raw)
         return self._count(command) if outcome == TAKEN else outcome
+
+    cdef bint _is_paused(self, uint32_t flags) except -1:
+        """Stalls the client if CLIENT PAUSE holds a command with these flags."""
+        cdef int mode = self.engine.review_pauses()
+        self.stalled = mode == PAUSE_ALL or (mode == PAUSE_WRITE and flags & (FLAG_WRITE | FLAG_MAY_REPLICATE) != 0)
+        return self.stalled
 
     cdef int _may_ask(self) except -1:
         """Returns TAKEN if the client may send one more request, and otherwise WAITS."""
@@ -512,10 +517,17 @@ cdef class Client(Requester):
         cdef int words = 2 if routing == ROUTING_PAIRS else 1
         cdef bint reads = command.flags & (FLAG_READONLY | FLAG_WRITE) == FLAG_READONLY
         cdef int outcome
-        if routing == ROUTING_PAIRS and self.argc % 2 == 0:
+        cdef bytes refusal = None
+        if self.user.limited and not permits(self, command, self.database):  # a node would refuse only some parts
             if self.first != self.next:
                 return self._wait_for_replies(0)
-            self._reject(command, b"ERR wrong number of arguments for 'mset' command")
+            refusal = _forbids(self, command, False)
+        if refusal is None and routing == ROUTING_PAIRS and self.argc % 2 == 0:
+            if self.first != self.next:
+                return self._wait_for_replies(0)
+            refusal = b"ERR wrong number of arguments for 'mset' command"
+        if refusal is not None:
+            self._reject(command, refusal)
             return TAKEN
         outcome = self._send_parts(1, words, reads, routing)
         return self._count(command) if outcome == TAKEN else outcome
@@ -573,9 +585,7 @@ cdef class Client(Requester):
             refusal = NO_PASSWORD
         if refusal is None and <uint8_t> PyBytes_AS_STRING(self.pool.routings)[command.number] == ROUTING_REFUSED:
             refusal = b"ERR '%b' does not work through a router: send it to each primary" % command.name.encode()
-        if refusal is None and (
-            command.name in CHANGES_CONNECTION or _needs_the_router(self, command.name) or _sets_a_guard(self, command)
-        ):
+        if refusal is None and (_needs_the_router(self, command) or _sets_a_guard(self, command)):
             refusal = b"ERR '%b' inside MULTI does not work through a router: send it on its own" % command.name.encode()
         if refusal is not None:
             self._reject(command, refusal)
@@ -618,6 +628,11 @@ cdef class Client(Requester):
         return False
 
     @property
+    def queued(self):
+        """The commands since MULTI, as lists of words."""
+        return [] if self.transaction is None else self.transaction.queued
+
+    @property
     def transaction_aborted(self):
         """Whether EXEC will refuse: a command could not be queued."""
         return self.transaction is not None and self.transaction.broken
@@ -654,25 +669,26 @@ cdef class Client(Requester):
         if self.waker is not None:
             self.waker(self)
 
+    cdef bint has_work(self) except -1:
+        """Whether a request that it has sent is still to be run or answered."""
+        return (
+            self.first != self.next or self.waits or self.in_waiting or self.in_ready or self.more or self.blocked or self.stalled
+        )
+
     cdef bint leave(self) except -1:
-        """Handles a client that closed its sending side: it gets its replies before we close. False if none are pending."""
-        if self.blocked and (self.command is None or self.command.name != "info"):
-            return False
-        if not self.blocked and (
-            self.first == self.next and self.out.used_bytes == self.out_sent and not self.in_ready and not self.more
-        ):
+        """Handles a client that closed its sending side: its requests run, and it gets the replies. False if none are pending."""
+        if not self.has_work() and self.out.used_bytes == self.out_sent:
             return False
         self.leaves = True
         self._set_reading(False)  # end of input would be reported as readable forever
+        if self.blocked:
+            self.engine.python_calls += 1
+            self.pool.handle_in_python(self, "leaves", [])
         self._end_if_answered()
         return True
 
     cdef int _end_if_answered(self) except -1:
-        if (
-            self.first == self.next
-            and not (self.waits or self.in_waiting or self.in_ready or self.more)  # no work is pending
-            and not (self.blocked or self.stalled or self.retry_count)
-        ):
+        if not self.has_work():
             self.closing = True
             self._speak()
         return 0
@@ -701,7 +717,7 @@ cdef class Client(Requester):
         self.in_flight -= 1
         window_answered(&self.window, number, self.engine.monotonic_ms)
         self.reply_guess = max(reply.len_bytes, self.reply_guess - (self.reply_guess >> 3))
-        if (reply.at[0] == 45 and _is_refusal(reply)) or (self.retry_count and self._overtook(number)):
+        if is_refusal_reply(reply) or (self.retry_count and self._overtook(number)):
             if request.helped:
                 self.pool.hot.refused(request.hot, self.engine.monotonic_ms)
             request.state = RETRY
@@ -718,7 +734,7 @@ cdef class Client(Requester):
         return self._retry_if_settled()
 
     cdef bint _overtook(self, uint64_t number) noexcept:
-        """Whether a node executed this request after refusing an earlier one for the same slot, because it recovered in between."""
+        """Whether a node executed this request after refusing an earlier one for the same slot. Fences make that rare."""
         cdef int slot = self.requests[number & (self.room - 1)].slot
         cdef uint64_t other
         cdef Request *request
@@ -773,6 +789,10 @@ cdef class Client(Requester):
         """Writes the final reply to a request, or buffers it until all earlier requests are answered."""
         cdef Request *request = &self.requests[number & (self.room - 1)]
         cdef Request *head
+        cdef bytes unmarked
+        if reply.at[0] == 45 and is_marked(span_of(reply.at + 1, reply.len_bytes - 1)):
+            unmarked = b"-" + span_bytes(reply)[1 + EXECUTED_BYTES:]
+            reply = span_of(PyBytes_AS_STRING(unmarked), PyBytes_GET_SIZE(unmarked))
         if number == self.first and request.join == ROUTING_OWN:
             if self.pump is not None:
                 self.pump._lend(self)
@@ -917,7 +937,10 @@ cdef class Client(Requester):
 
     def answer(self, uint64_t number, bytes reply not None):
         """Completes a request that awaits a retry, with a reply obtained elsewhere or with a final error."""
-        self._forget_reply(self._lost_request(number))
+        cdef Request *request = self._lost_request(number)
+        self._forget_reply(request)
+        if not request.reads and self.pool.hot is not None:
+            self.pool.hot.wrote(request.slot)
         self._settle(number, span_of(PyBytes_AS_STRING(reply), PyBytes_GET_SIZE(reply)))
         if self.retry_count == 0 and self.waker is not None:
             self.waker(self)

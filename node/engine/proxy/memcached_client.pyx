@@ -44,7 +44,8 @@ from node.engine.memory.hashing cimport slot_of_span
 from node.engine.memory.span cimport Span, span_bytes, span_of
 from node.engine.proxy.forwarding cimport TAKEN, UNFINISHED, WAITS, ROUTING_VALUES, Client, Request
 from node.engine.requests.authorization cimport must_log_in
-from node.engine.requests.registry cimport Command
+from node.engine.requests.engine cimport PAUSE_NONE
+from node.engine.requests.registry cimport FLAG_WRITE, Command
 from node.engine.requests.replies cimport REPLIES_ON, REPLIES_SKIP
 from node.engine.requests.resp cimport resp_bulk, resp_prefixed
 
@@ -125,6 +126,8 @@ cdef class MemcachedClient(Client):
             own.argc = self.argc
             if not (<reads_fn> own.shared.reads_meta)(own):  # invalid; `_answer` parses it again and sends the error
                 return self._answer(line, raw)
+        if self.engine.pause_mode != PAUSE_NONE and self._is_paused(FLAG_WRITE):  # a node holds every MEMCACHED
+            return WAITS
         if VERB_FLUSH_ALL <= line.verb <= VERB_LIST or (line.verb <= VERB_GETS and self._asks_for_nodes()):
             return self._hand_line_to_python(line, raw)
         if self.argc <= first_key:

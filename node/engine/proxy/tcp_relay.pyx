@@ -44,6 +44,7 @@ cdef class Carried(Session):
         """Pairs two connections. Call it on one of them, before the pump adopts them."""
         self.pump = other.pump = pump
         self.other, other.other = other, self
+        self.authenticated = other.authenticated = True  # only the node knows, and closes the client if it has not logged in
 
     cdef Py_ssize_t process(self, const uint8_t *data, Py_ssize_t len_bytes, int command_budget) except -1:
         cdef Carried other = self.other

@@ -29,6 +29,7 @@ from node.engine.requests.registry cimport (
     Command,
 )
 from node.engine.requests.resp cimport resp_line
+from node.engine.requests.routers cimport partial_refusal
 from node.engine.requests.leases cimport with_lease
 from node.engine.memory.span cimport Span, span_bytes, span_of, span_to_int64
 
@@ -198,7 +199,9 @@ cdef class Frame:
 
     cdef bytes _slot_refusal(self, Command command):
         cdef Session session = self.session
-        if session.first_key_index > 0 and not self.any_slots:
+        if session.first_key_index == 0:
+            return partial_refusal(self.caller, session, command)
+        if not self.any_slots:
             if self.slot == ANY_SLOT:
                 self.slot = <int> session.first_key.slot
             elif self.slot != <int> session.first_key.slot:

@@ -244,6 +244,10 @@ class CommandError(Exception):
 # A router gives its connections to nodes this name. Many clients share one, so a node answers a request whose
 # reply exceeds the output limit with an error, and keeps the connection.
 ROUTER_NAME: Final = b"grapevine-router"
+# The name of the connections on which the console polls. The slow log leaves out their questions.
+POLL_NAME: Final = b"grapevine-poll"
+# In Session.notes of a memcached guest: the id of the router's connection that carries its requests.
+HOST_NOTE: Final = "host"
 
 # A handler that returns BLOCKED stores a callback under this key of `session.notes`. CLIENT UNBLOCK calls it:
 # with True to end the wait with UNBLOCKED, with False to end it like a timeout.

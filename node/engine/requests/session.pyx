@@ -59,6 +59,7 @@ from node.engine.requests.resp cimport (
     resp_line,
 )
 from node.engine.requests.replies cimport REPLIES_OFF, REPLIES_ON, REPLIES_SKIP
+from node.engine.requests.routers cimport fence, fence_refusal
 from node.engine.requests.routing cimport ROUTE_SECURE, route_transaction
 from node.engine.memory.span cimport Span, int64_to_bytes, span_bytes, span_of
 from node.engine.structures.effects cimport READER_FEEDS
@@ -630,6 +631,8 @@ cdef class Session(Blocking):
         )
         # A subscriber's error ranks above those about the state of the data.
         refusal = cannot_serve(self, command, flags | FLAG_STALE | FLAG_LOADING if only_listens else flags, FROM_CLIENT)
+        if self.notes is not None and refusal is None:
+            refusal = fence_refusal(self)
         if refusal is not None:
             return self._reject(command, refusal) if refusal else STALLED
         if only_listens:
@@ -687,6 +690,7 @@ cdef class Session(Blocking):
     cdef int _refuse(self, bytes text) except -1:
         """Replies with an error for a command that did not run. Inside MULTI, this also aborts the transaction."""
         self._end_asking()
+        fence(self, text)
         if self.apply_stream:  # the primary expects no replies, and would read an error as a command
             return self.applied.refused(self, span_bytes(self.argv[0])[:64].decode("latin-1").lower(), text)
         if self.transaction is not None:

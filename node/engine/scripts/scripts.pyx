@@ -16,6 +16,7 @@ from node.engine.requests.engine cimport Engine
 from node.engine.requests.frame cimport Frame
 from node.engine.requests.registry cimport FLAG_DENYOOM, FLAG_MAY_REPLICATE, FLAG_WRITE, Command
 from node.engine.requests.resp cimport resp_line
+from node.engine.requests.routers cimport mark_executed
 from node.engine.requests.session cimport Session
 from node.engine.scripts.cache cimport Script, ScriptCache
 from node.engine.scripts.shebang cimport (
@@ -108,6 +109,12 @@ cdef bint _is_counted(lua_State *L) noexcept:
     counted = lua.toboolean(L, -1)
     lua.settop(L, -2)
     return counted
+
+
+cdef bint _is_out_of_service(Engine engine) noexcept:
+    if engine.read_only or engine.keyspace.replica_mode or engine.stale or engine.write_refusal is not None:
+        return True
+    return 0 < engine.lease_until_ms <= engine.monotonic_ms
 
 
 cdef class Compiling:
@@ -320,8 +327,14 @@ cdef class Scripts:
                 frame.abandon()
                 raise
         try:
+            # If the node has stopped it or refused its command before it had written, the script can run elsewhere.
+            was_refused = status != 0 and not frame.wrote and (
+                self.machine.killed or (_is_out_of_service(self.engine) and _is_counted(L))
+            )
             if status != 0 or job.outcome != WRITTEN:
                 self._fail(caller, script, status, mark)
+            if not was_refused:
+                mark_executed(caller, mark)
         finally:
             if self.machine.killed:
                 self._revive()

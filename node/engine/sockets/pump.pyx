@@ -46,6 +46,7 @@ from node.engine.sockets.poller cimport (
 )
 from node.engine.sockets.inflow cimport READ_BYTES
 from node.engine.sockets.outflow cimport why_broken
+from node.engine.requests.routers cimport is_router
 from node.engine.requests.session cimport Session
 from node.engine.memory.smoothed_clock cimport SteadyClock
 from node.engine.sockets.tls cimport tls_accept, tls_established, tls_peer_certificate
@@ -548,6 +549,10 @@ cdef class Pump(Inflow):
         if self.engine.waiters.due:
             self.interrupt()
 
+    def may_idle(self, Session session not None):
+        """Whether `timeout` spares this connection: it listens, or it is a router's, which times its own clients."""
+        return session.subscriptions is not None or session.monitors or is_router(session)
+
     def tick(self):
         """Runs a few times a second: updates the clock, closes idle clients, and resumes paused clients and listeners."""
         cdef Session session
@@ -576,6 +581,7 @@ cdef class Pump(Inflow):
                 and not session.in_ready  # it was just woken, and its reply is pending
                 and not session.is_replica
                 and not session.apply_stream
+                and not self.may_idle(session)
             ):
                 self.close(session, "idle for longer than the parameter timeout allows")
             elif session.out.used_bytes > session.out_sent:

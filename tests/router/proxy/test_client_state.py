@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from collections import Counter
-from contextlib import asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 
 import pytest
 import trio
@@ -21,6 +21,7 @@ from router.proxy.proxy import HANDLED_IN_PYTHON
 from router.server import build_parser, make_router
 from tests.node.replication.parts import Client
 from tests.support.in_process import HANG_UP, code_of, pipeline, start_node, start_scripted
+from tests.support.views import topology_of
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
@@ -76,7 +77,8 @@ async def test_after_a_broken_connection_only_harmless_commands_are_sent_again(n
             "GET k": 2, "INCR k": 1, "RPUSH k v": 1, "SET k v NX": 1, "EVAL x 1 k": 1,
             "XREAD STREAMS k 0": 2, "XREADGROUP GROUP g c STREAMS k >": 1,
             "MULTI, GET k, TTL k, EXEC": 2, "MULTI, GET k, INCR k, EXEC": 1, "MULTI, INCR k, GET k, EXEC": 1,
-            "WATCH k, MULTI, SET k v, EXEC": 1,
+            "WATCH k, MULTI, SET k v, EXEC": 1, "MULTI, LRANGE k 0 -1, DEL k, EXEC": 1,
+            "ZINTERSTORE {k}a 1 {k}b": 2, "ZINTERSTORE k 1 k": 1, "PUBLISH k v": 1, "FUNCTION DELETE f": 1,
         }.items():  # fmt: skip
             received.clear()
             commands = script.split(", ")
@@ -169,3 +171,64 @@ async def test_what_the_proxy_refuses_is_refused_inside_a_transaction_too(nurser
         assert node.config.text("requirepass") == ""
         replies = await pipeline(proxy, "MULTI", "CONFIG SET masteruser requirepass", "PUBLISH a b", "EXEC")
         assert replies[-1] == [b"OK", 0]
+
+
+@asynccontextmanager
+async def talking(address, *lines):
+    async with await trio.open_tcp_stream(address.host, address.port) as stream:
+        client = Client(stream)
+        for line in lines:
+            await client(*line.encode().split())
+        yield client
+
+
+async def test_timeout_closes_only_idle_clients(nursery, tmp_path):
+    node, address = await start_node(nursery, tmp_path)
+    async with proxy_for(address, tmp_path) as (router, proxy), AsyncExitStack() as stack:
+        listeners = [
+            await stack.enter_async_context(talking(port, line))
+            for port in (address, proxy)
+            for line in ("SUBSCRIBE news", "PSUBSCRIBE n*", "MONITOR")
+        ]
+        worker = await stack.enter_async_context(talking(proxy))
+        await worker.send(b"BLPOP", b"jobs", b"0")
+        await until(lambda: any(each.blocked for each in node.pump.sessions.values()))
+        idlers = [await stack.enter_async_context(talking(port, "GET k")) for port in (address, proxy)]
+        node.pump.idle_timeout_s = router.pump.idle_timeout_s = 1
+        for client in idlers:
+            with pytest.raises(trio.BrokenResourceError), trio.fail_after(20):
+                await client.reply()
+        node.pump.idle_timeout_s = router.pump.idle_timeout_s = 0
+        await pipeline(address, "PUBLISH news x", "RPUSH jobs x")
+        with trio.fail_after(20):
+            assert all([await client.reply() for client in (*listeners, worker)])
+
+
+async def test_a_full_router_closes_no_connection_of_a_client_that_has_logged_in(nursery, tmp_path):
+    node, address = await start_node(nursery, tmp_path)
+    async with proxy_for(address, tmp_path) as (router, proxy):
+        for users in (node.users, router.users):
+            users.set_user("default", [">pw"])
+        async with talking(proxy, "AUTH pw", "GET k", "SUBSCRIBE news"):
+            assert all(
+                each.authenticated for each in router.pump.sessions.values() if each.command_count == 0
+            )
+
+
+async def test_a_subscriber_of_key_events_learns_that_a_primary_refuses_it(nursery, tmp_path):
+    node, address = await start_node(nursery, tmp_path)
+    async with proxy_for(address, tmp_path) as (router, proxy):
+        router.users.set_user("app", ["on", ">pw", "&*", "+@all"])
+        async with talking(proxy, "AUTH app pw") as client:
+            assert "WRONGPASS" in str(await client(b"SUBSCRIBE", b"__keyevent@0__:expired"))
+            assert await client(b"PING") == b"PONG"
+            node.users.set_user("app", ["on", ">pw", "&*", "+@all"])
+            assert (await client(b"SUBSCRIBE", b"__keyevent@0__:expired"))[-1] == 1
+            _, stranger = await start_node(nursery, tmp_path)
+            members = {
+                name: {"host": at.host, "port": at.port} for name, at in (("a", address), ("b", stranger))
+            }
+            ranges = [(0, 8191, "s"), (8192, 16_383, "t")]
+            router.proxy.apply_topology(topology_of({"s": "a", "t": "b"}, ranges, voters="a", **members))
+            with pytest.raises(trio.BrokenResourceError), trio.fail_after(20):
+                await client.reply()

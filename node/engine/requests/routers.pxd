@@ -1,0 +1,113 @@
+# What a node and a proxy agree on. routers.pyx describes it.
+from libc.string cimport memcmp
+
+from node.engine.memory.hashing cimport slot_of_span
+from node.engine.memory.span cimport Span, span_bytes, span_is, span_of
+from node.engine.requests.registry cimport Command
+from node.engine.requests.resp cimport resp_line
+from node.engine.requests.session cimport Session
+
+cdef enum:
+    EXECUTED_BYTES = 9  # the length of the mark "EXECUTED "
+
+
+cdef inline bint is_router(Session session) except -1:
+    return session.name == b"grapevine-router"
+
+
+cdef inline bint begins(Span text, const char *word, Py_ssize_t len_bytes) noexcept:
+    return text.len_bytes >= len_bytes and memcmp(text.at, word, <size_t> len_bytes) == 0
+
+
+# Whether an error, without its dash, means that the request was not executed, and can be retried here or on another node.
+cdef inline bint is_refusal(Span error) noexcept:
+    return (
+        begins(error, b"MOVED ", 6)
+        or begins(error, b"ASK ", 4)
+        or begins(error, b"TRYAGAIN ", 9)
+        or begins(error, b"CLUSTERDOWN ", 12)
+        or begins(error, b"LOADING ", 8)
+        or begins(error, b"MASTERDOWN ", 11)
+        or begins(error, b"READONLY ", 9)
+    )
+
+
+cdef inline bint is_refusal_reply(Span reply) noexcept:
+    return reply.at[0] == 45 and is_refusal(span_of(reply.at + 1, reply.len_bytes - 1))
+
+
+# Whether an error has the mark of `mark_executed`.
+cdef inline bint is_marked(Span error) noexcept:
+    if not begins(error, b"EXECUTED ", EXECUTED_BYTES):
+        return False
+    while begins(error, b"EXECUTED ", EXECUTED_BYTES):
+        error = span_of(error.at + EXECUTED_BYTES, error.len_bytes - EXECUTED_BYTES)
+    return is_refusal(error)
+
+
+# Marks the reply that begins at `mark`, if a router could take it for a refusal.
+cdef inline int mark_executed(Session session, Py_ssize_t mark) except -1:
+    cdef Span error
+    cdef bytes text
+    if session.out.used_bytes <= mark or session.out.data[mark] != 45 or session.running_script_or_multi:
+        return 0
+    error = span_of(session.out.data + mark + 1, session.out.used_bytes - mark - 3)
+    if is_router(session) and (is_refusal(error) or is_marked(error)):
+        text = b"EXECUTED " + span_bytes(error)
+        session.rewind(mark)
+        resp_line(&session.out, 45, span_of(<const char *> text, len(text)))
+    return 0
+
+
+# Called for each error that refuses the request in argv.
+cdef inline int fence(Session session, bytes error) except -1:
+    if session.first_key_index > 0 and session.library_name == b"grapevine-router":
+        if is_refusal(span_of(<const char *> error, len(error))):
+            if session.notes is None:
+                session.notes = {}
+            session.notes.setdefault("fenced slots", set()).add(session.first_key.slot)
+    return 0
+
+
+# The error for a request that would overtake a refused one; otherwise None.
+cdef inline bytes fence_refusal(Session session):
+    if session.notes is None or session.first_key_index == 0 or session.running_script_or_multi:
+        return None
+    slots = session.notes.get("fenced slots")
+    if slots is None or session.first_key.slot not in slots:
+        return None
+    return b"TRYAGAIN An earlier request for this slot was refused"
+
+
+# The error for a script's command that would take this shard for the whole database; otherwise None.
+cdef inline bytes partial_refusal(Session caller, Session session, Command command):
+    cdef int slot
+    if not command.databases or not is_router(caller):
+        return None
+    if command.name != "flushall":
+        if session.key_prefix is not None or command.name not in ("dbsize", "flushdb", "keys", "randomkey", "scan"):
+            return None
+        slot = _slot_of_pattern(session, command)
+        if slot >= 0 and session.engine.slot_owner[slot] == session.engine.self_owner:
+            return None
+    for slot in range(16384):
+        if 0 <= session.engine.slot_owner[slot] != session.engine.self_owner:
+            return (
+                b"ERR '%b' in a script would reach one shard only: send it to the router on its own, match a hash tag of the"
+                b" script's keys, or use a database that is on one shard (SELECT 1)" % command.name.encode()
+            )
+    return None
+
+
+# The slot of all keys that the pattern of KEYS or SCAN can match; -1 if they may be in any.
+cdef inline int _slot_of_pattern(Session session, Command command) except -2:
+    cdef bytes pattern = span_bytes(session.argv[1]) if command.name == "keys" else b""
+    cdef int index
+    if command.name == "scan":
+        for index in range(2, session.argc - 1, 2):
+            if span_is(session.argv[index], "MATCH"):
+                pattern = span_bytes(session.argv[index + 1])
+    head, closed, _rest = pattern.partition(b"}")
+    if not closed or not head.partition(b"{")[2] or len(head.translate(None, b"*?[\\")) != len(head):
+        return -1
+    return <int> slot_of_span(span_of(<const char *> pattern, len(pattern)))

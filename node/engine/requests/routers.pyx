@@ -1,0 +1,48 @@
+"""What a node does for a proxy's connection, which carries the requests of many clients and has the name ROUTER_NAME.
+
+A proxy resends a request that was refused with MOVED, TRYAGAIN or the like. Two rules make that safe:
+
+- A script can return any error. If that looks like a refusal, the node puts EXECUTED in front, and the proxy removes it.
+- After a refusal, the node *fences* the slot on this connection: it refuses the later requests for it too, so that none overtakes
+  the refused one. The proxy lifts the fences with HELLO ROUTER RESUME, once it sends nothing behind a refused request.
+
+Only the proxy knows which client sent a request. When a request enters the slow log, the node pushes a notice behind its reply,
+and the proxy answers with HELLO ROUTER CLIENT. HELLO carries these words because every user may send it.
+
+Fences and notices begin with the first RESUME, so a router that does not know them gets none.
+"""
+
+from cpython.object cimport PyObject
+
+from node.engine.requests.registry cimport Command
+from node.engine.requests.session cimport Session
+
+from node.engine.requests.reply import ROUTER_NAME
+
+NOTICE = b">3\r\n+logged\r\n"  # followed by the entry's token, and by how many replies came after the logged request's
+
+
+def resume(Session session not None):
+    """HELLO ROUTER RESUME: lifts the fences."""
+    session.library_name = ROUTER_NAME
+    if session.notes is not None:
+        session.notes.pop("fenced slots", None)
+        if not session.notes:
+            session.notes = None  # the hot path looks no further
+
+
+def send_notice(Session session not None, Command command not None, long long token):
+    """Asks the router for the client of the command that has just been timed. Does nothing if the router would not understand."""
+    cdef bint is_behind = False
+    cdef bytes notice
+    if session.library_name != ROUTER_NAME:
+        return
+    if command.brief and not session.running_script_or_multi and session.command is command:
+        # The time of a brief command may be taken only when the next command begins.
+        is_behind = session.engine.registry.find(session.argv[0]) != <void *> <PyObject *> command
+    notice = b"%b:%d\r\n:%d\r\n" % (NOTICE, token, is_behind)
+    if session.engine.has_room_to_push(len(notice)):
+        session.postponed_bytes += len(notice)  # not at once, where it could become a part of a held reply
+        session.pushed_bytes += len(notice)
+        session.engine.observer.postpone(session, notice)
+        session.engine.waiters.due = True

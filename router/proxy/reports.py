@@ -1,0 +1,147 @@
+"""Joins the reports of the router and the primaries: logs, latencies and memory.
+
+The proxy answers some commands itself and forwards the others, so each process has only a part.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import accumulate, chain
+from typing import Any, Final, TypeAlias
+
+from node.engine.requests.reply import OK, Reply, Verbatim
+
+# For each process, the router first: its name, and its reply as in RESP2.
+Reports: TypeAlias = Mapping[str, Any]
+Join: TypeAlias = Callable[[Reports, Sequence[bytes]], Reply]
+
+USUAL_COUNT: Final = 10
+
+
+def as_resp2(reply: Reply) -> object:
+    """A handler's reply, as client.resp would parse it."""
+    match reply:
+        case Verbatim():
+            return reply.data
+        case dict():
+            return [as_resp2(each) for pair in reply.items() for each in pair]
+        case list():
+            return [as_resp2(each) for each in reply]
+        case float():
+            return repr(reply).encode()
+    return reply
+
+
+def _pairs(row: Sequence[Any]) -> dict[Any, Any]:
+    return dict(zip(row[::2], row[1::2], strict=True))
+
+
+def _done(_reports: Reports, _words: Sequence[bytes]) -> Reply:
+    return OK
+
+
+def _total(reports: Reports, _words: Sequence[bytes]) -> Reply:
+    return int(sum(reports.values()))
+
+
+def _texts(reports: Reports, _words: Sequence[bytes]) -> Reply:
+    return Verbatim(b"txt", b"\n".join(b"# %b\n%b" % (name.encode(), text) for name, text in reports.items()))
+
+
+def _first(entries: list[Any], words: Sequence[bytes]) -> list[Any]:
+    """As many entries as the command asks for; a negative count means all."""
+    count = int(words[2]) if len(words) > 2 else USUAL_COUNT
+    return entries if count < 0 else entries[:count]
+
+
+def _newest_calls(reports: Reports, words: Sequence[bytes]) -> Reply:
+    """Times are whole seconds. Within one, each process's newest entry comes first, the router's last."""
+    ranked = [
+        (-entry[1], age, -place, entry)
+        for place, entries in enumerate(reports.values())
+        for age, entry in enumerate(entries)
+    ]
+    return _first([entry for *_, entry in sorted(ranked, key=lambda each: each[:3])], words)
+
+
+def _denials(reports: Reports, words: Sequence[bytes]) -> Reply:
+    if words[2:] and words[2].lower() == b"reset":
+        return OK
+    entries = [_pairs(entry) for entry in chain.from_iterable(reports.values())]
+    for entry in entries:
+        entry[b"age-seconds"] = float(entry[b"age-seconds"])
+    entries.sort(key=lambda entry: entry[b"age-seconds"])
+    return [] if words[2:] and int(words[2]) < 0 else _first(entries, words)
+
+
+def _latest(reports: Reports, _words: Sequence[bytes]) -> Reply:
+    events: dict[bytes, list[Any]] = {}
+    for name, *sample, worst_ms in chain.from_iterable(reports.values()):
+        _, *known, known_ms = events.get(name, [name, *sample, worst_ms])
+        events[name] = [name, *max(sample, known), max(worst_ms, known_ms)]
+    return list(events.values())
+
+
+def _history(reports: Reports, _words: Sequence[bytes]) -> Reply:
+    worst_of_each_second = dict(sorted(chain.from_iterable(reports.values())))
+    return [list(sample) for sample in worst_of_each_second.items()]
+
+
+def _histograms(reports: Reports, _words: Sequence[bytes]) -> Reply:
+    calls: dict[bytes, Counter[int]] = {}
+    for report in reports.values():
+        for name, entry in _pairs(report).items():
+            calls.setdefault(name, Counter()).update(dict(_buckets(_pairs(entry)[b"histogram_usec"])))
+    joined: dict[bytes, Any] = {}
+    for name, counts in calls.items():
+        bounds = sorted(counts)
+        so_far = dict(zip(bounds, accumulate(counts[bound] for bound in bounds), strict=True))
+        joined[name] = {b"calls": counts.total(), b"histogram_usec": so_far}
+    return joined
+
+
+def _buckets(cumulative: Sequence[int]) -> Iterator[tuple[int, int]]:
+    before = 0
+    for bound, so_far in _pairs(cumulative).items():
+        yield bound, so_far - before
+        before = so_far
+
+
+def _memory_stats(reports: Reports, _words: Sequence[bytes]) -> Reply:
+    """The primaries' sums, as in INFO. Ratios are weighted by each primary's memory."""
+    own, *rows = map(_pairs, reports.values())
+    rows = rows or [own]
+    used = sum(row[b"total.allocated"] + 1 for row in rows)
+    joined: dict[bytes, Any] = {
+        name: sum(row.get(name, 0) for row in rows)
+        if isinstance(value, int)
+        else sum(float(row.get(name, 0)) * (row[b"total.allocated"] + 1) for row in rows) / used
+        for name, value in rows[0].items()
+    }
+    joined[b"keys.bytes-per-key"] = (
+        joined[b"keys.count"] and joined[b"dataset.bytes"] // joined[b"keys.count"]
+    )
+    return joined
+
+
+JOINS: Final[dict[str, Join]] = {
+    "slowlog|get": _newest_calls,
+    "slowlog|len": _total,
+    "slowlog|reset": _done,
+    "commandlog|get": _newest_calls,
+    "commandlog|len": _total,
+    "commandlog|reset": _done,
+    "acl|log": _denials,
+    "latency|latest": _latest,
+    "latency|history": _history,
+    "latency|histogram": _histograms,
+    "latency|reset": _total,
+    "latency|doctor": _texts,
+    "latency|graph": _texts,
+    "memory|doctor": _texts,
+    "memory|malloc-stats": _texts,
+    "memory|stats": _memory_stats,
+    "memory|purge": _done,
+}
+NO_SAMPLES: Final = "ERR No samples available"  # LATENCY GRAPH, of a process that has not seen the event

@@ -1,0 +1,320 @@
+"""Through the proxy, a command acts on all that its client means, or on nothing."""
+
+from __future__ import annotations
+
+import socket
+from contextlib import ExitStack, closing
+from itertools import product
+
+import pytest
+
+from bench.harness.samples import rows, sample
+from client.resp import ReplyParser, encode_command
+from router.commands import has_keys
+from router.proxy import command_routing
+from router.proxy.proxy import HANDLED_IN_PYTHON
+from router.proxy.reports import JOINS
+from router.proxy.retries import REFUSALS
+from tests.cluster.local import running_cluster
+from tests.support.oracle import Ours, Wire
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.slow
+
+OK = b"+OK\r\n"
+KEYS = ("a", "b")  # one on each shard
+ROUTINGS = {spec.name: command_routing.routing_of(spec, HANDLED_IN_PYTHON) for spec in rows()}
+# What the router answers alone: about the connection, the router, or what all members know.
+ANSWERED_ALONE = {
+    "acl", "asking", "client", "cluster", "command", "echo", "grapevine", "invalidate", "lolwut",
+    "module", "multi", "ping", "quit", "readonly", "readwrite", "shutdown", "time",
+}  # fmt: skip
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    settings = ("router-mode=proxy", "appendonly=no")
+    shape = {"shards": 2, "replicas": 0, "settings": settings, "memcached": True, "secured": False}
+    with running_cluster(tmp_path_factory.mktemp("cluster"), **shape) as made:
+        made.node(made.router_port).execute_command("ACL SETUSER app on >x ~b +@all &*")
+        wait_until(lambda: all("app" in made.node(port).acl_users() for port in made.all_ports()), "the user")
+        yield made
+
+
+class Talk:
+    def __init__(self, port):
+        self.socket = socket.create_connection(("127.0.0.1", port), 30)
+        self.wire = Wire(self.socket)
+
+    def __call__(self, line, *more):
+        return self.wire.call(*line.encode().split(), *(each.encode() for each in more))
+
+    def value(self, line):
+        return ReplyParser().feed(self(line))[0]
+
+    def send(self, *lines):
+        self.socket.sendall(b"".join(encode_command(*line.split()) for line in lines))
+
+    def rest(self):
+        return b"".join(iter(lambda: self.socket.recv(1 << 16), b""))
+
+    def close(self):
+        self.socket.close()
+
+
+@pytest.fixture
+def connect(cluster):
+    with ExitStack() as stack:
+        yield lambda port=cluster.router_port: stack.enter_context(closing(Talk(port)))
+
+
+@pytest.fixture
+def say(connect):
+    made = connect()
+    assert [made("FLUSHALL"), made("MSET a 1 b 1 {db1}:a 1")] == [OK, OK]
+    return made
+
+
+def test_each_command_without_keys_has_a_rule(say):
+    for spec in rows():
+        if ROUTINGS[spec.name] == command_routing.OWN and not has_keys(spec) and spec.word != "help":
+            is_known = spec.name.partition("|")[0] in ANSWERED_ALONE
+            assert is_known or b"send it to each primary" in say.wire.call(*sample(spec)), spec.name
+
+
+def test_the_router_refuses_what_a_node_refuses_and_changes_nothing(say, connect):
+    node, refused = Ours(), 0
+    left_out = {"multi", "monitor", "quit", "reset", "memcached", "hello", "auth", "client|reply"}
+    for spec in rows():
+        if ROUTINGS[spec.name] in (command_routing.OWN, command_routing.ONE, command_routing.SCRIPT):
+            continue
+        if spec.name in left_out or spec.group in ("search", "cluster") or "subscribe" in spec.name:
+            continue
+        keys = iter("abababab")
+        right = sample(spec, lambda each, keys=keys: next(keys).encode() if each.kind == "key" else b"1")
+        if spec.splits_by_key:
+            right = [*right, b"b", *right[2:]]
+        first = spec.name.count("|") + 1
+        wrong = [[*right, word] for word in (b"1", b"nonsense")]
+        wrong += [
+            [*right[:at], word, *right[at + 1 :]] for at in range(first, len(right)) for word in (b"-2", b"?")
+        ]
+        for words in wrong:
+            expected = node.connect().feed(encode_command(*words))
+            if expected.startswith(
+                (b"-ERR syntax", b"-ERR wrong", b"-ERR value", b"-ERR invalid", b"-ERR time")
+            ):
+                refused += 1
+                assert connect().wire.call(*words).startswith(b"-"), words
+                assert (say.value("MGET a b {db1}:a"), say.value("DBSIZE")) == ([b"1"] * 3, 3), words
+    assert refused > 100
+
+
+@pytest.mark.parametrize("line", ["MSET b 2 a 2", "DEL b a", "UNLINK b a", "MSETEX 2 b 2 a 2", "FLUSHDB"])
+def test_one_forbidden_key_refuses_the_command(say, connect, line):
+    app = connect()
+    assert app("AUTH app x") == OK
+    assert app(line).startswith(b"-NOPERM")
+    assert say.value("MGET a b") == [b"1", b"1"] or line == "FLUSHDB"
+
+
+@pytest.mark.parametrize("second", ["{b}j $ {", "{b}j $[ 1", "{b}new $.x 1", "b $ 1"])
+def test_one_wrong_part_refuses_json_mset(say, second):
+    assert say("JSON.MSET {a}j $ {} {b}j $ {}") == OK
+    assert say(f"JSON.MSET {{a}}j $.x 1 {second}").startswith(b"-")
+    assert say.value("JSON.GET {a}j") == b"{}"
+    assert say("JSON.MSET {a}j $.x 1 {b}j $.x 2") == OK
+
+
+@pytest.mark.parametrize(
+    "call", ["'KEYS','*'", "'SCAN',0", "'DBSIZE'", "'RANDOMKEY'", "'FLUSHDB'", "'FLUSHALL'"]
+)
+def test_a_script_does_not_take_one_shard_for_the_database(cluster, say, connect, call):
+    script = f"return redis.call({call})"
+    assert b"SELECT 1" in say("EVAL", script, "0")
+    assert b"SELECT 1" in say("EVAL", script, "1", "a")
+    assert say.value("DBSIZE") == 3
+    assert say("SELECT 1") == OK
+    assert say("EVAL", script, "0").startswith(b"-") == ("FLUSHALL" in call)
+    assert not connect(cluster.port)("EVAL", script, "0").startswith(b"-")
+
+
+def test_a_script_may_match_the_tag_of_its_keys(say):
+    assert say("SET {a}x 1") == OK
+    for call in ("'KEYS',ARGV[1])", "'SCAN',0,'MATCH',ARGV[1],'COUNT',99999)[2]"):
+        script = f"return redis.call({call}"
+        assert say("EVAL", script, "1", "a", "{a}*") == b"*1\r\n$4\r\n{a}x\r\n"
+        assert all(say("EVAL", script, "1", "a", each).startswith(b"-") for each in ("{b}*", "*{a}", "{a*}"))
+
+
+def test_a_transaction_refuses_what_one_shard_cannot_do(say):
+    for spec in rows():
+        if (
+            spec.fan_out == "all_succeeded" and spec.name not in ("script|load", "config|set")
+        ) or spec.name in JOINS:
+            replies = say.wire.pipeline([[b"MULTI"], sample(spec), [b"EXEC"]])
+            assert replies[-1].startswith(b"-EXECABORT"), spec.name
+
+
+def test_config_set_in_a_transaction_reaches_all_primaries(cluster, say):
+    assert [say(line) for line in ("MULTI", "CONFIG SET slowlog-max-len 200", "EXEC")][-1] == b"*1\r\n" + OK
+    assert all(
+        cluster.node(port).config_get("slowlog-max-len").popitem()[1] == "200" for port in cluster.ports
+    )
+
+
+def test_no_error_of_a_script_makes_it_run_again(say):
+    errors = [each[1:].decode() + "1 x:1" for each in (*REFUSALS, b"-EXECUTED ", b"-EXECUTED ASK ")]
+    ends = (
+        "return {err=ARGV[1]}",
+        "error({err=ARGV[1]})",
+        "local e=redis.pcall('LLEN',KEYS[1]) e.err=ARGV[1] error(e)",
+    )
+    for runs, (error, end) in enumerate(product(errors, ends), 2):
+        assert say("EVAL", f"redis.call('INCR',KEYS[1]) {end}", "1", "a", error).startswith(
+            b"-" + error.encode()
+        )
+        assert say("EVAL_RO", end, "1", "a", error).startswith(b"-" + error.encode())
+        assert say.value("GET a") == b"%d" % runs
+
+
+def test_nothing_overtakes_a_refused_request(cluster, connect):
+    node = connect(cluster.port)
+    assert b"fences" in node("HELLO 2 SETNAME grapevine-router")
+    lines = ("GET a", "GET b", "HELLO ROUTER RESUME", "GET b")
+    assert node(lines[0]).startswith(b"-MOVED")
+    source, target = (connect(port) for port in cluster.ports)
+    slot, (here, there) = (
+        source.value("CLUSTER KEYSLOT b"),
+        (each.value("CLUSTER MYID") for each in (source, target)),
+    )
+    assert [source("SET b 1"), node(lines[2])] == [OK, OK]
+    assert target(f"CLUSTER SETSLOT {slot} IMPORTING {here.decode()}") == OK
+    assert source(f"CLUSTER SETSLOT {slot} MIGRATING {there.decode()}") == OK
+    try:
+        assert [node(line)[:4] for line in ("GET {b}gone", *lines[1:])] == [
+            b"-ASK",
+            b"-TRY",
+            b"+OK\r",
+            b"$1\r\n",
+        ]
+        client = connect()
+        client.send("RENAME b {b}new", "SET b 2")
+        wait_until(lambda: source.value("INFO errorstats").count(b"TRYAGAIN"), "the refusal")
+        assert source.value("GET b") == b"1"
+    finally:
+        assert [each(f"CLUSTER SETSLOT {slot} STABLE") for each in (source, target)] == [OK, OK]
+    client.socket.shutdown(socket.SHUT_WR)
+    assert client.rest() == OK * 2
+    assert source.value("MGET b {b}new") == [b"2", b"1"]
+
+
+@pytest.mark.parametrize("mode", ["WRITE", "ALL"])
+def test_a_pause_holds_the_clients_of_router_and_nodes(cluster, say, connect, mode):
+    clients = [connect(), connect(), connect(cluster.port), connect(cluster.memcached_port)]
+    assert say(f"CLIENT PAUSE 600000 {mode}") == OK
+    try:
+        for client, lines in zip(
+            clients, (["SET a 2"], ["MULTI", "SET a 2", "EXEC"], ["SET b 2"]), strict=False
+        ):
+            client.send(*lines)
+        clients[-1].socket.sendall(b"set a 0 0 1\r\n2\r\n")
+        if mode == "WRITE":
+            assert all(say.value("MGET a b") == [b"1", b"1"] for _ in range(20))
+        clients[0].socket.settimeout(0.1)
+        with pytest.raises(TimeoutError):
+            clients[0].socket.recv(100)
+        clients[0].socket.settimeout(30)
+    finally:
+        assert say("CLIENT UNPAUSE") == OK
+    assert all(client.socket.recv(100).startswith((OK, b"STORED")) for client in clients)
+
+
+@pytest.mark.parametrize(("mode", "reply"), [("TIMEOUT", b"*-1\r\n"), ("ERROR", b"-UNBLOCKED")])
+def test_unblock(cluster, say, connect, mode, reply):
+    waiter = connect()
+    number = waiter.value("CLIENT ID")
+    waiter.send("BLPOP {b}list 0")
+    wait_until(lambda: cluster.node(cluster.port).info()["blocked_clients"], "the wait")
+    assert say.value(f"CLIENT UNBLOCK {number} {mode}") == 1
+    assert waiter.socket.recv(100).startswith(reply)
+    assert [say.value("RPUSH {b}list x"), waiter.value("LLEN {b}list")] == [1, 1]
+
+
+def test_a_client_that_has_left_pops_only_what_is_there(say, connect):
+    client = connect()
+    client.send("RPUSH {b}list x", "BLPOP {b}list 0", "BLPOP {b}list 0")
+    client.socket.shutdown(socket.SHUT_WR)
+    assert client.rest() == b":1\r\n*2\r\n$7\r\n{b}list\r\n$1\r\nx\r\n"
+    assert [say.value("RPUSH {b}list y"), say.value("LLEN {b}list")] == [1, 1]
+
+
+def test_client_commands_see_clients_only(cluster, say, connect):
+    listener = connect()
+    listener("SUBSCRIBE news")
+    assert say.value("PUBLISH news x") == 1
+    assert all(
+        b"addr=127.0.0.1:%d fd" % cluster.router_port in line
+        for line in say.value("CLIENT LIST").splitlines()
+    )
+    assert say.value("CLIENT KILL TYPE pubsub") == 1
+
+
+def test_no_touch_reaches_the_nodes(say):
+    assert say("CLIENT NO-TOUCH ON") == OK
+    assert b"flags=T" in [say(line) for line in ("MULTI", "CLIENT INFO", "EXEC")][-1].replace(
+        b"flags=x", b"flags="
+    )
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_reports_cover_the_primaries(cluster, say, protocol):
+    stats = say.value("MEMORY STATS")
+    assert stats[stats.index(b"keys.count") + 1] == 3
+    assert say.value(f"CLUSTER COUNTKEYSINSLOT {say.value('CLUSTER KEYSLOT a')}") == 1
+    assert b"mset" in say("LATENCY HISTOGRAM")
+    say(f"HELLO {protocol}")
+    assert all(b"%d" % port in say("MEMORY DOCTOR") for port in cluster.ports)
+    wait_until(lambda: all(each in say("INFO") for each in (b"tiering_enabled:0", b"rdb_saves:0")), "INFO")
+    for spec in rows():
+        if spec.name in JOINS and spec.name != "latency|graph":
+            assert not say.wire.call(*sample(spec)).startswith(b"-"), spec.name
+
+
+@pytest.mark.parametrize("threshold_us", [0, 2_000])
+def test_the_slow_log_names_the_client(cluster, say, connect, threshold_us):
+    slow = "for i = 1, 3000000 do end"
+    app, other = connect(), connect()
+    assert [app("AUTH app x"), app("CLIENT SETNAME worker"), other("AUTH app x")] == [OK] * 3
+    assert [say(f"CONFIG SET slowlog-log-slower-than {threshold_us}"), say("SLOWLOG RESET")] == [OK, OK]
+    try:
+        for lines in (["EVAL"], ["MULTI", "EVAL", "EXEC"], ["WATCH b", "MULTI", "EVAL", "EXEC"]):
+            other.send(*["GET b"] * 5)
+            app.wire.pipeline(
+                [
+                    [b"EVAL", slow.encode(), b"1", b"b"] if each == "EVAL" else each.encode().split()
+                    for each in lines
+                ]
+            )
+    finally:
+        assert say("CONFIG SET slowlog-log-slower-than 10000") == OK
+    expected = [[b"%b:%d" % (b"127.0.0.1", app.socket.getsockname()[1]), b"worker user=app"]] * 3
+    for asker in (say, connect(cluster.port)):
+
+        def named(asker=asker):
+            return [entry[4:] for entry in asker.value("SLOWLOG GET -1") if entry[3][0] == b"EVAL"]
+
+        wait_until(lambda: named() == expected, "the names", describe=named)
+
+
+def test_the_slow_log_names_a_memcached_client_and_no_poll(cluster, say, connect):
+    client, poll = connect(cluster.memcached_port), connect(cluster.port)
+    poll("HELLO 2 SETNAME grapevine-poll")
+    assert [say("CONFIG SET slowlog-log-slower-than 0"), say("SLOWLOG RESET")] == [OK, OK]
+    client.socket.sendall(b"incr b 1\r\n")
+    assert client.socket.recv(100) == b"2\r\n"
+    poll("CLUSTER NODES"), poll("GET b")
+    assert say("CONFIG SET slowlog-log-slower-than 10000") == OK
+    entries = say.value("SLOWLOG GET -1")
+    assert [entry[3] for entry in entries if entry[5] == b"grapevine-poll"] == [[b"GET", b"b"]]
+    assert b"127.0.0.1:%d" % client.socket.getsockname()[1] in [entry[4] for entry in entries], entries
