@@ -1,0 +1,251 @@
+"""The cluster, and what is done to it: cut node connections, moving slots and failovers."""
+
+from __future__ import annotations
+
+import os
+import selectors
+import signal
+import socket
+import sys
+import threading
+from collections import Counter
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, contextmanager, suppress
+from pathlib import Path
+from random import Random
+from subprocess import STDOUT, Popen
+
+import redis
+
+from client.ports import free_ports
+from gossip.slots import slot_of
+from tests.cluster.local import HERE, LocalCluster, running_cluster
+from tests.cluster.proxy_differential.clients import DEADLINE_S, Client
+from tests.cluster.proxy_differential.dialects import SCRIPT, TAGS, USER, Binary, Resp, Text
+from tests.cluster.slot_moves import until_over
+from tests.support.memcached import real_memcached
+from tests.support.oracle import RedisServer
+from tests.support.waiting import wait_until
+
+MOVES = ("move_by_key", "move_at_once")
+BREAKS = ("cut_request", "cut_reply", "hand_over", "crash")
+SETTINGS = ("write-durability=quorum", "appendonly=no")
+SLOTS = [slot_of(tag.encode()) for tag in (*TAGS, "{db1}")]
+
+# A router whose connections to the nodes lead through the wires.
+WIRED_ROUTER = """
+import sys
+from router import server
+from router.proxy import node_connections
+
+dial, offset = node_connections._dial, int(sys.argv[1])
+node_connections._dial = lambda address: dial(address._replace(port=address.port + offset))
+sys.exit(server.main(sys.argv[2:]))
+"""
+
+
+class Wires:
+    """Relays the router's connections to the nodes, and cuts one at any byte."""
+
+    def __init__(self, ports: list[int]) -> None:
+        self.offset = free_ports(len(ports)).start - ports[0]
+        self._selector = selectors.DefaultSelector()
+        for port in ports:
+            listener = socket.create_server(("127.0.0.1", port + self.offset))
+            self._selector.register(listener, selectors.EVENT_READ, port)
+        self._cut: tuple[bool, float] | None = None
+        self._is_open = True
+        self._thread = threading.Thread(target=self._run)
+        self._thread.start()
+
+    def close(self) -> None:
+        self._is_open = False
+        self._thread.join()
+        for key in list(self._selector.get_map().values()):
+            key.fileobj.close()
+        self._selector.close()
+
+    def cut(self, *, request: bool, share: float) -> None:
+        """Passes only this share of the next piece in one direction, and then ends its connection."""
+        self._cut = request, share
+        wait_until(lambda: self._cut is None, "traffic to cut", within_s=DEADLINE_S)
+
+    def _run(self) -> None:
+        while self._is_open:
+            for key, _ in self._selector.select(0.1):
+                if isinstance(key.data, int):
+                    self._accept(key.fileobj, key.data)
+                elif key.fileobj.fileno() >= 0:
+                    self._relay(key.fileobj, *key.data)
+
+    def _accept(self, listener: socket.socket, port: int) -> None:
+        router, _ = listener.accept()
+        try:
+            node = socket.create_connection(("127.0.0.1", port))
+        except OSError:
+            router.close()
+            return
+        for source, sink in ((router, node), (node, router)):
+            source.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            self._selector.register(source, selectors.EVENT_READ, (sink, source is router))
+
+    def _relay(self, source: socket.socket, sink: socket.socket, is_request: bool) -> None:
+        with suppress(OSError):
+            piece = source.recv(1 << 16)
+            if not piece and is_request:  # the node may still reply
+                sink.shutdown(socket.SHUT_WR)
+                self._selector.unregister(source)
+                return
+            if piece and self._cut is not None and self._cut[0] == is_request:
+                (_, share), self._cut = self._cut, None
+                sink.sendall(piece[: round(len(piece) * share)])
+            elif piece:
+                sink.sendall(piece)
+                return
+        for end in (source, sink):
+            with suppress(KeyError):
+                self._selector.unregister(end)
+            end.close()
+
+
+class Arena:
+    """Two shards with a replica each behind a proxy, and the peers.
+
+    Attributes:
+        counts: requests, outcomes and faults so far.
+    """
+
+    def __init__(self, cluster: LocalCluster, wires: Wires, ports: dict[str, tuple[int, int]]) -> None:
+        self.cluster, self._wires, self._ports = cluster, wires, ports
+        self.counts: Counter[str] = Counter()
+        self._chance = Random()
+
+    def play(self, seed: int, faults: list[str], *, batches: int, pause_s: float = 0) -> None:
+        """Injects the faults in turn. Before and after each, the clients send so many batches in all."""
+        self._chance.seed(seed)
+        moods = {"rough": not set(faults).isdisjoint(BREAKS), "moving": bool(faults)}
+        kinds = (Resp, Resp, Resp, Text, Binary)
+        done, progress = threading.Event(), threading.Semaphore(0)
+
+        def work(number: int) -> Counter[str]:
+            dialect = kinds[number](Random(f"{seed} {number}"))
+            try:
+                with closing(
+                    Client(f"{seed}.{number}", dialect, self._ports[dialect.name], **moods)
+                ) as client:
+                    client.has_crashes = "crash" in faults
+                    while not done.wait(pause_s):
+                        client.step()
+                        progress.release()
+                    client.compare_data()
+                    return client.counts
+            finally:
+                done.set()
+                progress.release(batches)
+
+        with ThreadPoolExecutor(len(kinds)) as pool:
+            workers = [pool.submit(work, number) for number in range(len(kinds))]
+            try:
+                for fault in (*faults, None):
+                    while progress.acquire(blocking=False):
+                        pass
+                    if not all(not done.is_set() and progress.acquire() for _ in range(batches)):
+                        break
+                    if fault is not None:
+                        getattr(self, fault)()
+                        self.counts[fault] += 1
+            finally:
+                done.set()
+                for worker in workers:
+                    self.counts += worker.result()
+                self.cluster.close()
+
+    def cut_request(self) -> None:
+        self._wires.cut(request=True, share=self._chance.choice((0, 1, self._chance.random())))
+
+    def cut_reply(self) -> None:
+        self._wires.cut(request=False, share=self._chance.choice((0, self._chance.random())))
+
+    def _replica_of(self, primary: int) -> int:
+        return int(self.cluster.node(primary).info("replication")["slave0"]["port"])
+
+    def hand_over(self) -> None:
+        replica = self.cluster.node(self._replica_of(self._chance.choice(self.cluster.primaries()).port))
+        _insist(replica, "CLUSTER FAILOVER")
+        wait_until(lambda: replica.role()[0] == b"master", "the failover", within_s=DEADLINE_S)
+        self.cluster.whole(DEADLINE_S)
+
+    def crash(self) -> None:
+        port = self._chance.choice(self.cluster.primaries()).port
+        os.kill(self.cluster.pid(port), signal.SIGKILL)
+        self.cluster.whole(DEADLINE_S)
+
+    def _some_move(self) -> tuple[int, redis.Redis, redis.Redis]:
+        slot, ports = self._chance.choice(SLOTS), [each.port for each in self.cluster.primaries()]
+        rows = self.cluster.node(ports[0]).execute_command("CLUSTER SLOTS")
+        owner = next(row[2][1] for row in rows if row[0] <= slot <= row[1])
+        return slot, self.cluster.node(owner), self.cluster.node(sum(ports) - owner)
+
+    def move_at_once(self) -> None:
+        slot, source, target = self._some_move()
+        _insist(source, "CLUSTER MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", _id_of(target))
+        assert until_over(source)["state"] == b"success"
+        self.cluster.whole(DEADLINE_S)
+
+    def move_by_key(self) -> None:
+        slot, source, target = self._some_move()
+        _insist(target, "CLUSTER SETSLOT", slot, "IMPORTING", _id_of(source))
+        _insist(source, "CLUSTER SETSLOT", slot, "MIGRATING", _id_of(target))
+        port = target.connection_pool.connection_kwargs["port"]
+        while keys := source.execute_command("CLUSTER GETKEYSINSLOT", slot, 3):
+            source.execute_command("MIGRATE", "127.0.0.1", port, "", 0, 60_000, "REPLACE", "KEYS", *keys)
+        for node in (target, source):
+            _insist(node, "CLUSTER SETSLOT", slot, "NODE", _id_of(target))
+        self.cluster.whole(DEADLINE_S)
+
+
+def _id_of(node: redis.Redis) -> bytes:
+    return node.execute_command("CLUSTER MYID")
+
+
+def _insist(node: redis.Redis, *words: object) -> None:
+    """A node may not have heard of the last change yet."""
+    errors = []
+
+    def is_accepted() -> bool:
+        try:
+            node.execute_command(*words)
+        except redis.RedisError as error:
+            errors.append(error)
+            return False
+        return True
+
+    wait_until(is_accepted, str(words), within_s=DEADLINE_S, describe=lambda: errors[-1])
+
+
+@contextmanager
+def arena(directory: Path) -> Iterator[Arena]:
+    with ExitStack() as stack:
+        shape = {"shards": 2, "replicas": 1, "settings": SETTINGS, "secured": False}
+        cluster = stack.enter_context(running_cluster(directory / "cluster", **shape))
+        wires = stack.enter_context(closing(Wires(cluster.ports)))
+        port, memcached_port = free_ports(2)
+        words = [f"--port={port}", f"--join=127.0.0.1:{cluster.port}", f"--dir={directory / 'router'}"]
+        settings = ("router-mode=proxy", f"memcached-port={memcached_port}", "router-timeout-ms=60000")
+        command = [sys.executable, "-c", WIRED_ROUTER, str(wires.offset), *words]
+        log = stack.enter_context((directory / "router.log").open("wb"))
+        router = stack.enter_context(
+            Popen([*command, *(f"--set={each}" for each in settings)], cwd=HERE, stdout=log, stderr=STDOUT)
+        )
+        stack.callback(router.terminate)
+        peer, cache = stack.enter_context(RedisServer()), stack.enter_context(real_memcached())
+        for node in (cluster.node(peer.port), cluster.node(port, socket_timeout=DEADLINE_S)):
+            _insist(node, "ACL SETUSER", *USER)
+            _insist(node, "SCRIPT LOAD", SCRIPT)
+        for each in (*cluster.ports, port):
+            wait_until(lambda each=each: USER[0] in cluster.node(each).acl_users(), "the user")
+        ports = {"resp": (port, peer.port), **dict.fromkeys(("text", "binary"), (memcached_port, cache.port))}
+        yield Arena(cluster, wires, ports)
+        assert router.poll() is None
+        assert "Traceback" not in (directory / "router.log").read_text()

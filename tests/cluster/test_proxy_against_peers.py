@@ -1,0 +1,37 @@
+"""Random requests give the same replies and data through the proxy as in Redis and memcached."""
+
+import shutil
+
+import pytest
+
+from tests.cluster.proxy_differential.faults import MOVES, arena
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.long,
+    pytest.mark.oracle,
+    pytest.mark.skipif(not all(map(shutil.which, ("redis-server", "memcached"))), reason="needs the peers"),
+]
+
+
+@pytest.fixture(scope="module")
+def playing(tmp_path_factory):
+    with arena(tmp_path_factory.mktemp("arena")) as made:
+        yield made
+
+
+def test_in_a_quiet_cluster(playing):
+    playing.play(1, [], batches=1_000)
+
+
+def test_while_slots_move(playing):
+    playing.play(2, [*MOVES] * 4, batches=30)
+
+
+def test_while_node_connections_break(playing):
+    playing.play(3, ["cut_request", "cut_reply"] * 40, batches=10)
+    assert playing.counts["unknown outcomes"]
+
+
+def test_while_primaries_fail_over(playing):
+    playing.play(4, ["hand_over", "move_by_key", "crash", "move_at_once", "cut_reply"], batches=30)
