@@ -46,6 +46,15 @@ async def cluster_settings(members: Views) -> dict[str, str]:
     return await _cluster_config(members, "GET")
 
 
+async def settings_at(address: Address) -> dict[str, str]:
+    """The settings that override this process's configuration at its next start.
+
+    A stand-alone or older process has none. Raises Refused if it does not answer.
+    """
+    reply = await _ask(address, "GRAPEVINE", "CONFIG", "GET")
+    return _as_dict(reply) if isinstance(reply, list) else {}
+
+
 async def set_in_cluster(members: Views, pairs: Sequence[tuple[str, str]]) -> list[str]:
     """Sets parameters for all members. Returns a sentence for each member that has not confirmed that.
 
@@ -95,6 +104,10 @@ async def _cluster_config(members: Views, *words: str) -> dict[str, str]:
     reply = await _ask(address, "GRAPEVINE", "CONFIG", *words)
     if not isinstance(reply, list):
         raise Refused(reply.text.removeprefix("ERR ") if isinstance(reply, ErrorReply) else f"{reply!r:.80}")
+    return _as_dict(reply)
+
+
+def _as_dict(reply: Sequence[Reply]) -> dict[str, str]:
     texts = [word.decode(errors="surrogateescape") for word in reply if isinstance(word, bytes)]
     return dict(zip(texts[::2], texts[1::2], strict=True))
 

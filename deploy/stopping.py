@@ -17,6 +17,7 @@ from client.call import call, call_ok
 from client.connection import NoAnswer
 from client.errors import Failed
 from client.node_view import NodeView
+from client.settings import settings_at
 from client.topology import Address, BadView, parse_info
 
 DATA_FILES: Final = ("appendonly", "appenddirname", "appendfilename", "dbfilename")
@@ -54,14 +55,15 @@ async def finds_data_again(address: Address, then: Mapping[str, str] | None = No
     """Whether the node saves its data, and its next process loads those files.
 
     Args:
-        then: the parameters of the next process, which a launcher starts after SIGTERM. None: the node gets
-            SHUTDOWN, and starts with its present parameters.
+        then: the configuration of the next process, which a launcher starts after SIGTERM. None: the node
+            gets SHUTDOWN, and starts with its present parameters.
     Raises:
         Failed: the node cannot be asked.
     """
     now = await _parameters(address, "save", AT_SIGTERM, *DATA_FILES)
     if then is None:
         return saves_data(now)
+    then = {**then, **await settings_at(address)}
     return saves_at_sigterm(now) and all(now.get(name) == then[name] for name in DATA_FILES)
 
 

@@ -16,7 +16,7 @@ import trio
 
 from client.errors import Failed
 from client.node_view import NodeView
-from client.settings import cluster_settings, member_with_settings
+from client.settings import settings_at
 from client.topology import Address
 from deploy.access import enter_own
 from deploy.commands.scale import scaling_alone
@@ -146,10 +146,9 @@ class RollingRestart:
             )
         if others := {view.version for view in views.values()} - {GRAPEVINE_VERSION}:
             self._reporter.note(f"the launcher still starts version {min(others)}, not {GRAPEVINE_VERSION}")
-        if member_with_settings(views) is not None:
-            given = last_settings([each for each in settings if each not in old_settings])
+        if given := last_settings([each for each in settings if each not in old_settings]):
             names = {BY_ANY_NAME[name].name for name in given if name in BY_ANY_NAME}
-            for name in sorted(names & (await cluster_settings(views)).keys()):
+            for name in sorted(names & (await settings_at(min(views))).keys()):
                 self._reporter.note(
                     f"warning: the cluster's setting of {name} overrides the new value, until you run"
                     f" grapevine config reset {name}"

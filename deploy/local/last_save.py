@@ -11,6 +11,7 @@ import trio
 
 from client.errors import Failed
 from client.node_view import NodeView, observe_all
+from client.settings import settings_at
 from deploy.local.password import own_config
 from deploy.local.plan import MEMCACHED, ClusterPlan, ProcessPlan
 from deploy.stopping import Unsaved, find_unsaved, finds_data_again, saves_at_sigterm
@@ -43,15 +44,19 @@ class LastSave:
         """Asks the nodes. It takes a few times ASK_MS at most."""
         found, then = cls(plan, _has_asked=True), _next_parameters(plan)
         nodes = {plan.address_of(each.port): each for each in plan.nodes()}
-        dumps = {}
-        if then is not None and then["appendonly"] != "yes" and then["dbfilename"]:
-            dumps = {at: plan.process_directory(node) / then["dbfilename"] for at, node in nodes.items()}
+        dump_name = then["dbfilename"] if then is not None else ""
+        dumps = {at: plan.process_directory(node) / dump_name for at, node in nodes.items() if dump_name}
         written = {path: _written_ns(path) for path in dumps.values()}
         views: list[NodeView] = []
         with trio.move_on_after(ASK_MS / 1000 * 1.5):
             views = [
                 each for each in (await observe_all(nodes, ASK_MS)).values() if isinstance(each, NodeView)
             ]
+        with trio.move_on_after(ASK_MS / 1000), suppress(Failed):  # else the configuration decides
+            if then is not None and views:
+                then |= await settings_at(views[0].address)
+        if then is not None and then["appendonly"] == "yes":
+            dumps = {}
         configured = plan.engine != MEMCACHED and (then is None or saves_at_sigterm(then))
         keeps = dict.fromkeys(nodes, configured)
 

@@ -222,3 +222,18 @@ def test_a_later_member_has_the_settings_at_its_first_reply_and_status_names_a_d
         ]
         node.execute_command("CLUSTER", "FORGET", member_id)
         wait_until(lambda: not warnings(cluster))
+
+
+@pytest.mark.long
+def test_restart_and_down_know_that_a_setting_overrides_the_configuration(tmp_path) -> None:
+    with running_cluster(tmp_path, shards=1, replicas=0, settings=("appendonly=no",)) as cluster:
+        cluster.node(cluster.port).set("k", "v")
+        shared(cluster.node(cluster.port), "SET", "appendonly", "yes", "timeout", "500")
+        wait_until(lambda: cluster.node(cluster.port).info("persistence").get("aof_base_size"))
+        done = grapevine("restart", "--dir", str(tmp_path), "--set", "timeout=9")
+        assert done.returncode == 0, done.stdout + done.stderr
+        assert "setting of timeout overrides the new value" in " ".join(done.stdout.split())
+        assert cluster.node(cluster.port).get("k") == b"v"
+        cluster.close()
+        assert "the data stays" in " ".join(grapevine("down", "--dir", str(tmp_path)).stdout.split())
+        assert up(cluster).returncode == 0
