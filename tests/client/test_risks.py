@@ -4,13 +4,15 @@ import re
 from dataclasses import replace
 
 import pytest
+import trio
 
 from client.cluster_view import build_rows
-from client.node_view import ClockReading
+from client.node_view import ClockReading, observe
 from client.risks import find_risks
 from client.topology import Address
 from console.advice import advise
 from tests.support.views import node_views
+from tests.support.wrong_clock import AHEAD_S, NodeAhead
 
 A, B, C, D = ADDRESSES = [Address(f"10.0.0.{host}", 7000) for host in range(1, 5)]  # C copies A, D copies B
 INFO = {"grapevine_settings_revision": "0", "grapevine_parameters": "maxmemory=100,save=60%201"}
@@ -78,3 +80,9 @@ def test_each_risk_is_found_once_and_the_console_shows_it(views, what):
     risks = find_risks(views)
     assert [bool(re.search(what, str(each))) for each in risks] == [True] * bool(what), risks
     assert {each.do for each in risks} <= {each.do for each in advise(views, build_rows(views))}
+
+
+def test_a_view_tells_how_far_the_members_clock_is_ahead():
+    with NodeAhead() as node:
+        clock = trio.run(observe, Address("127.0.0.1", node.port), 30_000).clock
+    assert abs(clock.ahead_s - AHEAD_S) <= clock.error_s + 0.01

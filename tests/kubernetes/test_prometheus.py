@@ -29,10 +29,10 @@ from node.tiering.file import FILE_NAME
 from tests.cluster.local import running_cluster
 from tests.kubernetes.monitoring import ALARMS, DASHBOARD, TIERING, expand, follow
 from tests.support.certificates import Authority
-from tests.support.held_clock import HeldClock
 from tests.support.oracle import NodeServer
 from tests.support.tiering import value_of
 from tests.support.waiting import wait_until
+from tests.support.wrong_clock import NodeAhead
 
 pytestmark = [
     pytest.mark.slow,
@@ -180,8 +180,7 @@ def prepare_trouble(cluster, prometheus, spare_port):
     for line in lines:
         cluster.node(line.address.port).config_set("zone", "")
     with ExitStack() as late, prometheus.expecting("ClocksDiffer"):
-        clock = late.enter_context(HeldClock())
-        late.enter_context(NodeServer(f"--set=http-port={spare_port}", clock=clock))
+        late.enter_context(NodeAhead(f"--set=http-port={spare_port}"))
     wait_until(lambda: not prometheus.firing(), within_s=60, describe=prometheus.firing)
 
 
