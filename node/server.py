@@ -16,6 +16,7 @@ import logging
 import os
 import random
 import secrets
+import ssl
 import sys
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -338,9 +339,9 @@ class Node:
             set() if self.service is None else {each.host for each in self.service.topology.members.values()}
         )
 
-    def _primary_address(self) -> Address | None:
+    def _primary_address(self) -> tuple[Address, ssl.SSLContext | None] | None:
         target = self.replication.target
-        return None if target is None else Address(target.host, target.port)
+        return None if target is None else (Address(target.host, target.port), self.member_tls.to_primary)
 
     def _node_addresses(self) -> list[Address]:
         """Of the cluster's other live nodes."""

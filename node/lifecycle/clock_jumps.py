@@ -8,6 +8,7 @@ evidence, and then takes the machine's time at once. docs/operate/clocks.md has 
 from __future__ import annotations
 
 import logging
+import ssl
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
@@ -19,6 +20,7 @@ import trio
 from client.call import call
 from client.connection import NoAnswer
 from client.login import Login, acting_as
+from client.tls import using_tls
 from client.topology import Address, BadView, parse_info
 from node.engine.data.survey import expiring_hashes
 from node.engine.sockets.pump import Pump, boottime_ms
@@ -68,7 +70,7 @@ class ClockJumps:
     """Watches the expiry clock of a node. Start `run` as a task, and call `tick` on each beat.
 
     Args:
-        primary: returns the address of the node's primary, if it has one.
+        primary: returns the address of the node's primary, if it has one, and the TLS for that address.
         members: returns the addresses of the cluster's other live nodes.
         login: returns this node's login at those.
     """
@@ -76,7 +78,7 @@ class ClockJumps:
     def __init__(
         self,
         pump: Pump,
-        primary: Callable[[], Address | None],
+        primary: Callable[[], tuple[Address, ssl.SSLContext | None] | None],
         members: Callable[[], Sequence[Address]],
         login: Callable[[], Login],
     ) -> None:
@@ -150,7 +152,9 @@ class ClockJumps:
 
         with acting_as(self._login()):
             if (primary := self._primary()) is not None:  # its clock has made this node's deadlines
-                await ask(primary, if_steady=False)
+                address, tls = primary
+                with using_tls(tls):
+                    await ask(address, if_steady=False)
             if not found:
                 async with trio.open_nursery() as nursery:
                     for address in self._members()[:WITNESSES_MAX]:

@@ -71,6 +71,7 @@ class MemberTls:
 
     Attributes:
         replication: the context for the link to a primary; None without TLS.
+        to_primary: the same for client/tls.py.
     """
 
     def __init__(self, config: Config) -> None:
@@ -79,6 +80,7 @@ class MemberTls:
             StartError: TLS is wanted, and a certificate or another parameter cannot be used.
         """
         self.replication: TlsContext | None = None
+        self.to_primary: ssl.SSLContext | None = None
         self._config = config
         self._is_member = config.flag("cluster-enabled") or config.flag("replication-group")
         try:
@@ -110,7 +112,9 @@ class MemberTls:
                 "nodes that use TLS with each other need tls-ca-cert-file to verify certificates"
             )
         compiled = self._compiled() if ca and (replicates or speaks) else None
-        speak_tls(self._context(alone=not ca) if speaks else None)
+        context = self._context(alone=not ca) if speaks or replicates else None
+        speak_tls(context if speaks else None)
+        self.to_primary = context if replicates else None
         self.replication = compiled if replicates else None
         _present = compiled if speaks else None
 

@@ -12,6 +12,7 @@ import redis
 from client.ports import free_ports
 from node.lifecycle.clock_jumps import Jump, reason_to_follow
 from tests.cluster.local import grapevine, process
+from tests.support.certificates import Authority
 from tests.support.waiting import wait_until
 
 HOUR_S, HOUR_MS = 3_600, 3_600_000
@@ -80,6 +81,22 @@ def test_a_standalone_node_forgets_the_time_of_its_start_and_keeps_its_ttls(tmp_
         node.wait_for_log("follows slowly")
         assert node.client.exists("session", "at") == 2
         assert node.client.info("server")["grapevine_clock_offset_ms"] < -HOUR_MS
+
+
+@pytest.mark.slow
+def test_a_replica_asks_its_primary_as_it_replicates_from_it(tmp_path, library):
+    authority, tls_port = Authority(tmp_path, "ca"), str(free_ports(1).start)
+    certificate, key = authority.vouch("node")
+    tls = ("--tls-cert-file", certificate, "--tls-key-file", key, "--tls-ca-cert-file", authority.file)
+    with ExitStack() as stack:
+        primary = Machine(stack, tmp_path, library, 0, *tls, "--tls-port", tls_port)
+        primary.client.set("session", 1, ex=HOUR_S)
+        link = ("--tls-replication", "yes", "--replicaof", "127.0.0.1", tls_port)
+        replica = Machine(stack, tmp_path, library, -2 * HOUR_S, *tls, *link)
+        wait_until(lambda: replica.client.info("replication")["master_link_status"] == "up")
+        replica.set_clock(0)
+        replica.wait_for_log("other nodes have that time")
+        assert replica.client.ttl("session") <= HOUR_S
 
 
 @pytest.mark.long
