@@ -2,7 +2,7 @@
 # Process 1 of a test machine, in new mount, pid, cgroup, IPC and UTS namespaces: makes its root, and becomes systemd.
 # The root is an overlay of the host's, so all changes go to DISK. systemd sees only the units of the test, and
 # cannot write to /proc/sys or /sys.
-#   boot.sh DISK
+#   boot.sh DISK [STAND-IN]
 set -eu
 disk=$1
 root=$disk/root
@@ -12,7 +12,7 @@ cd "$root"
 mount -t proc proc proc
 mount --bind -o ro proc/sys proc/sys
 mount -t sysfs -o ro sysfs sys
-mount -t cgroup2 cgroup2 sys/fs/cgroup
+[ $# = 2 ] || mount -t cgroup2 cgroup2 sys/fs/cgroup
 for each in run tmp dev; do mount -t tmpfs -o mode=755 tmpfs $each; done
 chmod 1777 tmp
 for each in null zero full random urandom tty; do cp -a /dev/$each dev/; done
@@ -30,7 +30,16 @@ if [ ! -e test-units ]; then
     cp usr/lib/systemd/system/systemd-journald.service usr/lib/systemd/system/systemd-journald.socket test-units/
     printf '[Journal]\nStorage=volatile\nReadKMsg=no\nAudit=no\n' >etc/systemd/journald.conf
 fi
+if [ $# = 2 ]; then
+    mkdir -p "$disk/../opt" && mount --bind "$disk/../opt" opt # so pip installs each wheel once
+    for each in init systemctl journalctl; do
+        rm -f usr/bin/$each
+        { echo '#!/usr/bin/python3' && cat "$2"; } >usr/bin/$each
+        chmod 755 usr/bin/$each
+    done
+fi
 pivot_root . run/old
 umount -l /run/old
+[ $# = 1 ] || exec env -i /usr/bin/init
 exec env -i container=test SYSTEMD_UNIT_PATH=/etc/systemd/system:/test-units \
     /usr/lib/systemd/systemd --system --unit=multi-user.target --log-target=journal

@@ -2,11 +2,13 @@
 
 import os
 import re
+import shlex
 import shutil
+import signal
 import subprocess
 import sys
 import time
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -29,12 +31,16 @@ tar -C "$(dirname "$2")" -c "$(basename "$2")" | ssh "${3%:}" tar -x --no-same-o
 """
 
 
+# INIT=stand-in replaces systemd by init.py, and so makes no cgroup. Its machines share /opt.
+STAND_IN = os.environ.get("INIT") == "stand-in"
+
+
 def cgroup_root():
     for line in Path("/proc/mounts").read_text().splitlines():
         _, place, kind, *_ = line.split()
         if kind == "cgroup2" and os.access(place, os.W_OK):
             return Path(place, Path("/proc/self/cgroup").read_text().rpartition("0::/")[2].strip())
-    pytest.skip("systemd needs a writable cgroup2 hierarchy")
+    pytest.skip("systemd needs a writable cgroup2 hierarchy; INIT=stand-in does not")
 
 
 class Machine:
@@ -44,7 +50,7 @@ class Machine:
         self.number, self.address = number, f"10.0.0.{number}"
         self._place, self._wheels = place, wheels
         self._disk = place / self.address
-        self._cgroup = cgroup_root() / name(number)
+        self._cgroup = None if STAND_IN else cgroup_root() / name(number)
         self._unshare = None
         ip("-n", name(number), "addr", "add", f"{self.address}/24", "dev", "eth0")
 
@@ -56,13 +62,15 @@ class Machine:
                 ["mount", "-t", "tmpfs", "-o", "mode=755,size=1g", "tmpfs", self._disk], check=True
             )
             shutil.copytree(self._wheels, self._disk / "upper/wheels")
-        self._cgroup.mkdir()
         unshare = "unshare --mount --pid --cgroup --ipc --uts --fork --kill-child"
-        script = f'echo $$ >"$0/cgroup.procs" && exec {unshare} sh "$1" "$2"'
+        words = [*unshare.split(), "sh", HERE / "boot.sh", self._disk]
+        if self._cgroup is None:
+            words.append(HERE / "init.py")
+        else:
+            self._cgroup.mkdir()
+            words = ["sh", "-c", 'echo $$ >"$0/cgroup.procs" && exec "$@"', self._cgroup, *words]
         with inside(self.number):
-            self._unshare = subprocess.Popen(
-                ["sh", "-c", script, self._cgroup, HERE / "boot.sh", self._disk], stdin=subprocess.DEVNULL
-            )
+            self._unshare = subprocess.Popen(words, stdin=subprocess.DEVNULL)
         children = Path(f"/proc/{self._unshare.pid}/task/{self._unshare.pid}/children")
         init = int(wait_until(children.read_text))
         wait_until(lambda: Path(f"/proc/{init}/root/run/systemd/private").exists(), "systemd")
@@ -79,7 +87,7 @@ class Machine:
             self._unshare.kill()  # process 1 follows it (--kill-child), and with that all others
         self._unshare.wait()
         self._unshare = None
-        for group, _, _ in os.walk(self._cgroup, topdown=False):
+        for group, _, _ in os.walk(self._cgroup, topdown=False) if self._cgroup else ():
             wait_until(lambda group=group: _removed(group), f"{group} to be empty")
 
     def destroy(self):
@@ -99,6 +107,8 @@ def _removed(group):
 class Workstation:
     """Runs shell commands in the hub's namespace. What a block exports stays for the later ones."""
 
+    ca_file = ""  # of the clients in `load` and `losing_no_write`
+
     def __init__(self, place, programs):
         self.home = place / "workstation"
         (self.home / "bin").mkdir(parents=True)
@@ -107,6 +117,7 @@ class Workstation:
             (self.home / "bin" / program).chmod(0o755)
         path = f"{self.home}/bin:{Path(sys.executable).parent}:{os.environ['PATH']}"
         self._environment = {"PATH": path, "MACHINES": str(place), "HOME": str(self.home)}
+        self._environment["AWS_EC2_METADATA_DISABLED"] = "true"
         self._exports = ""
 
     def run(self, script, *, check=True, quiet=False):
@@ -122,9 +133,50 @@ class Workstation:
         assert done.returncode == 0 or not check, done.stdout
         return done.stdout
 
+    def succeeds(self, *scripts):
+        """Like `run`, for redis-cli too, which exits with 0 after an error reply."""
+        text = "".join(map(self.run, scripts))
+        assert not re.search(r"^(ERR|NOAUTH|NOPERM|WRONGPASS|MOVED|LOADING)|AUTH failed", text, re.MULTILINE)
+        return text
 
-def blocks(heading):
-    """The shell blocks of a section of docs/operate/several-machines.md."""
-    page = (ROOT / "docs/operate/several-machines.md").read_text()
-    section = page.partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
-    return re.findall(r"^```sh\n(.*?)^```", section, re.MULTILINE | re.DOTALL)
+    def _start(self, script, **options):
+        with inside(HUB):
+            return subprocess.Popen(
+                ["bash", "-e", "-c", f"{self._exports}exec {script}"], cwd=self.home, env=self._environment,
+                text=True, **options,
+            )  # fmt: skip
+
+    @contextmanager
+    def serving(self, command, ready):
+        """Runs a command in the foreground until it has printed `ready` and the block ends. Then Ctrl-C."""
+        print(f"\n$ {command}", flush=True)
+        output = self.home / f"output-{time.monotonic_ns()}"
+        with output.open("w") as file:
+            process = self._start(command, stdin=subprocess.DEVNULL, stdout=file, stderr=file)
+        with process:
+            try:
+                wait_until(lambda: process.poll() is not None or ready in output.read_text(), within_s=120)
+                assert process.poll() is None, output.read_text()
+                yield
+            finally:
+                process.send_signal(signal.SIGINT)
+                print(f"[{process.wait(120)}] {output.read_text()}", flush=True)
+        assert process.returncode in (0, 130)
+
+    def _client(self, action, keys, routers):
+        words = [sys.executable, HERE / "writer.py", action, keys, self.ca_file, *(routers or ["127.0.0.1"])]
+        return shlex.join(map(str, words))
+
+    def load(self, action, keys, *routers):
+        """`fill` or `check` of writer.py."""
+        self.run(self._client(action, keys, routers), quiet=True)
+
+    @contextmanager
+    def losing_no_write(self, *routers):
+        with self._start(self._client("write", 0, routers), stdin=-1, stdout=-1) as writer:
+            assert writer.stdout.readline() == "writing\n"
+            yield
+            report = writer.communicate()[0]
+        print(report)
+        assert report.endswith("lost: []\n")
+        assert not report.startswith("0 ")

@@ -9,20 +9,21 @@ import subprocess
 import sys
 import zipfile
 from collections import defaultdict
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
 from deploy.wheel import build_wheel
-from tests.cluster.namespaces import HUB, inside, ip, machines, name
-from tests.machines.machine import HERE, ROOT, SCP, SSH, Machine, Workstation, blocks
-from tests.pythons import NOT_SOURCES
+from tests.cluster.namespaces import HUB, ip, machines, name
+from tests.machines.machine import HERE, ROOT, SCP, SSH, Machine, Workstation
+from tests.machines.recipes import blocks
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.machines
 
-KEYS = 300
+KEYS = 30_000  # so many that a new replica answers LOADING for a while
+NOT_PACKED = shutil.ignore_patterns(".*", "__pycache__", "build", "dist", "tests", "docs", "*.egg-info")
 PYTHON = "/usr/bin/python3"
 
 
@@ -33,7 +34,7 @@ def wheels(tmp_path_factory):
     if os.geteuid() != 0 or not shutil.which("systemctl") or version != str(sys.version_info[:2]):
         pytest.skip(f"the machines need root, systemd, and {PYTHON} with venv in the tests' version")
     place = tmp_path_factory.mktemp("wheels")
-    wheel = build_wheel(shutil.copytree(ROOT, place / "checkout", ignore=NOT_SOURCES), place / "dist")
+    wheel = build_wheel(shutil.copytree(ROOT, place / "checkout", ignore=NOT_PACKED), place / "dist")
     shutil.rmtree(place / "checkout")
     subprocess.run([sys.executable, "-m", "pip", "download", "-q", "-d", place, f"{wheel}[s3]"], check=True)
     return place
@@ -72,29 +73,11 @@ class Cluster:
         return found
 
     def fill(self):
-        (self.station.home / "set").write_text("".join(f"set key:{n} {n}\n" for n in range(KEYS)))
-        (self.station.home / "get").write_text("".join(f"get key:{n}\n" for n in range(KEYS)))
-        assert self.cli("<set").count("OK") == KEYS
+        self.station.ca_file = self.station.home / self.directory / "tls/ca.crt"
+        self.station.load("fill", KEYS, self.host)
 
     def check_keys(self):
-        assert [line for line in self.cli("<get").splitlines() if line.isdecimal()] == list(
-            map(str, range(KEYS))
-        )
-
-    @contextmanager
-    def losing_no_write(self, *routers):
-        place = self.station.home / self.directory
-        words = [sys.executable, HERE / "writer.py", place / "tls/ca.crt", *routers]
-        environment = {"REDISCLI_AUTH": (place / "password").read_text().strip()}
-        with inside(HUB):
-            writer = subprocess.Popen(words, stdin=-1, stdout=-1, text=True, env=environment)
-        with writer:
-            assert writer.stdout.readline() == "writing\n"
-            yield
-            report = writer.communicate()[0]
-        print(report)
-        assert report.endswith("lost: []\n")
-        assert not report.startswith("0 ")
+        self.station.load("check", KEYS, self.host)
 
 
 def test_three_machines(tmp_path, wheels):
@@ -109,7 +92,7 @@ def test_three_machines(tmp_path, wheels):
         shutil.copytree(wheels / "dist", station.home / "dist")
         cluster = Cluster(station, "cluster", "10.0.0.2")
 
-        create, show = blocks("Create the cluster")
+        create, show = blocks("several-machines", "Create the cluster")
         assert station.run(create).endswith("OK\n")
         station.run(show)
         cluster.whole(3, 3)
@@ -119,14 +102,14 @@ def test_three_machines(tmp_path, wheels):
         station.run("ssh root@10.0.0.1 systemctl reload grapevine@7000 grapevine-router@6379")
 
         # A changed wheel makes this an upgrade, too.
-        (change,) = blocks("Change parameters or upgrade")
+        (change,) = blocks("several-machines", "Change parameters or upgrade")
         newer = shutil.copy(next((station.home / "dist").iterdir()), station.home)
         with zipfile.ZipFile(newer, "a") as wheel:
             wheel.comment = b"newer"
         station.run(f"grapevine setup --wheel {newer}")
         (station.home / "cluster/environment").write_bytes("AWS_REGION=here\r\n".encode("utf-16"))
         before = station.run("ssh root@10.0.0.2 readlink /opt/grapevine").strip()
-        with cluster.losing_no_write("10.0.0.1", "10.0.0.2", "10.0.0.3"):
+        with station.losing_no_write("10.0.0.1", "10.0.0.2", "10.0.0.3"):
             assert station.run(change).count(f"maxmemory '{1 << 30}' -> '{2 << 30}'") == 9
         running = station.run("ssh root@10.0.0.2 ps -e -o args", quiet=True)
         assert (running.count("/opt/grapevine-"), running.count(before)) == (3, 0), running
@@ -149,12 +132,12 @@ def test_three_machines(tmp_path, wheels):
             cluster.whole(3, 3)
             cluster.check_keys()
 
-        (add,) = blocks("Add a machine")
-        with cluster.losing_no_write("10.0.0.1", "10.0.0.2", "10.0.0.3"):
+        (add,) = blocks("several-machines", "Add a machine")
+        with station.losing_no_write("10.0.0.1", "10.0.0.2", "10.0.0.3"):
             assert "warning" not in station.run(add)
         cluster.whole(4, 4)
 
-        (replace,) = blocks("Replace a machine")
+        (replace,) = blocks("several-machines", "Replace a machine")
         save_journal(station, hosts[1], tmp_path)
         hosts[1].destroy()
         wait_until(
@@ -163,6 +146,19 @@ def test_three_machines(tmp_path, wheels):
         assert "ERR" not in station.run(replace)
         cluster.whole(4, 4)
         cluster.check_keys()
+        assert "10.0.0.1:" not in cluster.cli("info cluster")  # nor its router
+
+        # Three of the four machines are lost for good.
+        for number in (3, 4, 5):
+            save_journal(station, hosts[number], tmp_path)
+            hosts[number].destroy()
+        find, save, recover = blocks("recovery", "Steps", {"10.0.0.1": "10.0.0.2"})
+        wait_until(lambda: "cannot reach a majority" in station.run(find, check=False), within_s=90)
+        station.run(save)
+        station.run(f"{recover.strip()} --yes")
+        wait_until(lambda: "cluster_state:ok" in cluster.cli("cluster info"))
+        assert int(cluster.cli("-p 7000 dbsize")) + int(cluster.cli("-p 7001 dbsize")) > KEYS / 3
+        cluster.fill()
     assert [log.name for log in tmp_path.glob("*.journal") if "Traceback" in log.read_text()] == []
 
 
@@ -186,7 +182,7 @@ def test_containers(tmp_path, wheels):
         ip("-n", name(HUB), "addr", "add", "172.30.77.1/24", "dev", "br0")
         stack.callback(station.run, "docker compose --project-directory containers down")
         cluster = Cluster(station, "containers", "172.30.77.9")
-        create, upgrade = blocks("Containers on one host")
+        create, upgrade = blocks("several-machines", "Containers on one host")
         assert station.run(create).endswith("OK\n")
         cluster.whole(3, 1)
         cluster.fill()

@@ -1,6 +1,10 @@
-"""A client that writes and reads back until its input ends. It prints the acknowledged writes that are gone.
+"""The client of the recipes' tests. The password is in REDISCLI_AUTH.
 
-Arguments: the CA's file, and the addresses of routers. The password is in REDISCLI_AUTH.
+    writer.py write|fill|check KEYS CA-FILE ROUTER...
+
+`write` writes until its input ends, and prints the acknowledged writes that are gone. `fill` sets KEYS
+keys, and `check` fails unless all are there. Without a CA's file the client uses no TLS. A router is
+HOST[:PORT], and port 26379 is a Sentinel port.
 """
 
 import os
@@ -8,23 +12,28 @@ import sys
 
 from redis.cluster import ClusterNode, RedisCluster
 from redis.exceptions import RedisClusterException, RedisError
+from redis.sentinel import Sentinel
 
 from bench.harness.writer import Writer
 from chaos.checkers.losses import missing_writes
 
 
 def connect():
-    return RedisCluster(
-        startup_nodes=[ClusterNode(host, 6379) for host in sys.argv[2:]], socket_timeout=5,
-        ssl=True, ssl_ca_certs=sys.argv[1], password=os.environ["REDISCLI_AUTH"],
-    )  # fmt: skip
+    ca_file, *routers = sys.argv[3:]
+    places = [(host, int(port or 6379)) for host, _, port in (each.partition(":") for each in routers)]
+    options = {"socket_timeout": 5, "password": os.environ.get("REDISCLI_AUTH")}
+    if ca_file:
+        options |= {"ssl": True, "ssl_ca_certs": ca_file}
+    if places[0][1] == 26379:
+        return Sentinel(places).master_for("mymaster", **options)
+    return RedisCluster(startup_nodes=[ClusterNode(*each) for each in places], **options)
 
 
 def entry(number):
     return b"written:%d" % number, b"%d" % number
 
 
-def main():
+def write():
     with (
         connect() as cache,
         Writer(
@@ -41,5 +50,18 @@ def main():
     print(f"{len(written)} writes, {len(writer.errors)} errors, lost: {lost}")
 
 
+def fill_or_check(*, fills):
+    values = {f"key:{number}": b"%01000d" % number for number in range(int(sys.argv[2]))}
+    with connect() as cache, cache.pipeline(transaction=False) as batch:
+        for key, value in values.items():
+            batch.execute_command(*(("SET", key, value) if fills else ("GET", key)))
+        replies = batch.execute()
+    wrong = sum(reply not in (True, value) for reply, value in zip(replies, values.values(), strict=True))
+    assert not wrong, f"{wrong} keys are missing or differ"
+
+
 if __name__ == "__main__":
-    main()
+    if sys.argv[1] == "write":
+        write()
+    else:
+        fill_or_check(fills=sys.argv[1] == "fill")

@@ -1,0 +1,26 @@
+"""A recipe in docs/operate is run by a test, or this file says why it is not."""
+
+import re
+from pathlib import Path
+
+from tests.machines.recipes import PAGES, sections
+
+NEEDS_KUBERNETES = "it needs a Kubernetes; tests/kubernetes takes the same steps with its own names"
+ELSEWHERE = {
+    **{("kubernetes", heading): NEEDS_KUBERNETES for heading in sections("kubernetes")},
+    ("elasticache-api", "In Kubernetes"): NEEDS_KUBERNETES,
+    ("monitoring", "Alarms"): "it needs a Kubernetes with the Prometheus Operator",
+    ("one-machine", "systemd and containers"): "it compiles the engine; test_page.py starts the same units",
+    ("troubleshooting", "Undo a FLUSHALL"): "tests/cluster/test_interruptions.py runs it",
+    ("monitoring", "Status"): "a synopsis",
+    ("one-machine", "A cluster"): "a synopsis",
+    ("one-machine", "Single processes"): "a synopsis",
+    ("upgrading", "Rolling restart"): "a synopsis",
+}
+
+
+def test_each_section_with_commands_is_run():
+    code = "".join(path.read_text() for path in Path(__file__).parent.glob("test_*.py"))
+    run = set(re.findall(r'\b(?:blocks|commands)\(\s*"([\w-]+)",\s*"([^"]+)"', code))
+    written = {(page.stem, heading) for page in PAGES.glob("*.md") for heading in sections(page.stem)}
+    assert written - run == ELSEWHERE.keys()
