@@ -1,6 +1,6 @@
 """Finds what works today and will hurt later: at a failover, a reconnect, a restore or a date. No I/O.
 
-`grapevine status` and the console show these as warnings. deploy/monitoring/alarms.yaml has a rule for each.
+`grapevine status` and the console show these as warnings. deploy/monitoring/alarms.yaml has a rule for most.
 """
 
 from __future__ import annotations
@@ -47,6 +47,7 @@ def find_risks(members: Views) -> list[Risk]:
         *_differences([each for each in clustered if has_settings(each)]),
         *_dead_routers(clustered),
         *_clocks(clustered),
+        *_installations(views),
         *(risk for view in views for risk in (*_backups(view), *_certificates(view), *_crossslot(view))),
     ]
 
@@ -141,6 +142,17 @@ def _clocks(views: Sequence[NodeView]) -> Iterator[Risk]:
                 f"the clock of {view.address} is {abs(apart_s):,.0f} s {side} the other members'",
                 "Keys expire at the wrong time there. Synchronize the machines' clocks.",
             )
+
+
+def _installations(views: Sequence[NodeView]) -> Iterator[Risk]:
+    if len(stemmers := _grouped(views, "grapevine_stemmer")) > 1:
+        yield Risk(
+            "nodes differ in PyStemmer: "
+            + "; ".join(f"{release} on {_named(members)}" for release, members in sorted(stemmers.items())),
+            "They find different documents. Install the release that the package requires, and restart them.",
+        )
+    if in_memory := [each for each in views if each.number("tiering_dir_in_memory")]:
+        yield Risk(f"tiering-dir of {_named(in_memory)} is in RAM", "It saves no memory. Choose an SSD.")
 
 
 def _backups(view: NodeView) -> Iterator[Risk]:

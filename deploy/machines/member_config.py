@@ -64,6 +64,7 @@ def check_shared(shared: Config, members: Sequence[Member]) -> None:
             raise PlanError(f"http-port {first}: the processes need {first} to {max(ports)}; choose others")
     if shared.integer("router-database") and shared.text("router-mode") != "proxy":
         raise PlanError("router-database needs router-mode proxy")
+    shared.lines(shared.given)  # raises ConfigError for a value that no file can hold
     if shared.user_lines or not shared.given.isdisjoint(_CHECKED_BY_NODES):
         _check_as_node(shared)
 

@@ -45,6 +45,9 @@ def on_hosts(hosts):
     ("views", "what"),
     [
         (SAFE, ""),
+        (telling(A, grapevine_stemmer="3.1"), ""),
+        (telling(B, telling(A, grapevine_stemmer="3.1"), grapevine_stemmer="2.2"), "differ in PyStemmer"),
+        (telling(A, tiering_dir_in_memory="1"), "is in RAM"),
         ({**SAFE, D: "refused"}, ""),
         (
             telling(C, grapevine_parameters="maxmemory=100"),

@@ -111,6 +111,7 @@ def test_only_a_new_cluster_gives_its_members_a_login_of_their_own(tmp_path):
         ("--set requirepass=secret", "the file `password`"),
         ("--set bind=0.0.0.0", "list of machines"),
         ("--set write-durability=fsync", "needs appendonly yes"),
+        ("--set appendfilename=\udcff", "cannot hold the value"),
         ("--set router-database=1", "needs router-mode proxy"),
         ("--set http-port=6999", "6999 to 7001"),
         ("--dir new", "name either the machines"),
