@@ -17,9 +17,11 @@ import trio
 from trio.lowlevel import Abort, RunVar, Task, current_task, reschedule, wait_task_rescheduled
 
 from node.engine.memory.checkpoints import Job, is_halted
+from node.engine.requests.engine import Engine
 
 # A shutdown or a change of the primary stops a request that has run this long, if it has not written.
 STOP_AFTER_MS: Final = 1000
+RECENT_MS: Final = 1000
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -98,7 +100,15 @@ def release_held() -> bool:
     return True
 
 
-async def run_job(function: Callable[[], T]) -> T:
+def recent_halt_ms(engine: Engine, now_ms: int) -> int:
+    """The duration of the last long request if it has just ended, so that another may follow; otherwise 0.
+
+    Each wait of a held task then costs a whole request. Work with deadlines pauses the clients first.
+    """
+    return engine.last_halt_ms if now_ms - engine.halt_ended_ms < RECENT_MS else 0
+
+
+async def run_as_request(function: Callable[[], T]) -> T:
     """Runs `function` as a request, so that it can halt. Returns or raises what it does."""
     job = Job(function)
     while not job.done and is_halted():

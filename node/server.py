@@ -60,7 +60,7 @@ from node.config.system_call_filter import is_permitted
 from node.context import InfoSection
 from node.engine.files.log_writer import LogWriter
 from node.engine.memory.alloc import keep_pages
-from node.engine.memory.checkpoints import stop_halted
+from node.engine.memory.checkpoints import stop_halted, when_open
 from node.engine.requests.reply import CommandError
 from node.engine.requests.session import Session
 from node.engine.scripts.scripts import scripts_in
@@ -70,7 +70,7 @@ from node.engine_factory import assemble_engine, observe
 from node.event_loop import drive_pump
 from node.follow.manager import FollowManager
 from node.follow.sockets import SourceSockets
-from node.halting import STOP_AFTER_MS, despite_halts, hold_during_halts, run_job
+from node.halting import STOP_AFTER_MS, despite_halts, hold_during_halts, run_as_request
 from node.lifecycle.clock_jumps import ClockJumps
 from node.lifecycle.crash_report import crash_fields
 from node.lifecycle.daemon import log_to_stderr, settled
@@ -100,7 +100,7 @@ from node.version import GRAPEVINE_VERSION, REDIS_VERSION
 from node.write_refusals import Reason, WriteRefusals
 
 IDLE_COMMANDS: Final = 5  # per beat; replicas' acknowledgements and a primary's pings do not count as load
-ABANDON_S: Final = 1.5  # longer than STOP_AFTER_MS, so that a script that can be stopped ends in order
+ABANDON_MS: Final = 1500  # longer than STOP_AFTER_MS, so that a script that can be stopped ends in order
 log = logging.getLogger("grapevine.node")
 
 
@@ -220,7 +220,7 @@ class Node:
         self.loaded = trio.Event()  # set once the data on disk is in memory
         self.searches = False  # the node discovers its cluster itself, as a pod does; set before `run`
         self._stop = trio.Event()
-        self._stop_asked_s = 0.0
+        self._stop_asked_ms = 0
         self._drain_scope = trio.CancelScope()  # limits the wait for replicas at shutdown
         self._waits_to_stop = False  # inside `_drain_scope`, and not aborted
         self._aborted = False  # since the last signal
@@ -255,7 +255,7 @@ class Node:
             self._drain_scope.cancel("told to end now")
         self._loading.cancel("told to end")
         if not self._stop.is_set():
-            self._stop_asked_s = trio.current_time()
+            self._stop_asked_ms = boottime_ms()
         self._stop.set()
 
     @property
@@ -432,17 +432,22 @@ class Node:
         """Keeps the lease while a long request is halted, and ends one that prevents a shutdown."""
         if self.cluster is not None:
             self.cluster.shard_role.during_halt()
+        when_open(self._after_halt)
         if not self._stop.is_set() or nursery.cancel_scope.cancel_called:
             return
         stop_halted(b"TRYAGAIN the request was stopped: the node shuts down", STOP_AFTER_MS)
         if scripts_in(self.engine).running is None or self.persistence.must_save:
             return
-        timeout_s = 0 if self.persistence.discards else self.config.integer("shutdown-timeout")
-        if trio.current_time() - self._stop_asked_s >= timeout_s + ABANDON_S:
+        timeout_ms = 0 if self.persistence.discards else 1000 * self.config.integer("shutdown-timeout")
+        since_ms = max(self._stop_asked_ms, self.engine.monotonic_now_ms)  # the engine has the script's start
+        if boottime_ms() - since_ms >= timeout_ms + ABANDON_MS:
             # Half a script must reach neither the disk nor a client, so the orderly steps are skipped.
             log.warning("a script does not end: the node stops without it, and none of its writes are kept")
             report_stopping(self.config)
             nursery.cancel_scope.cancel()
+
+    def _after_halt(self) -> None:
+        self.replication.excuse(self.engine.last_halt_ms)
 
     def _own_address(self) -> Address:
         host = addresses_to_bind(self.config)[0]
@@ -586,7 +591,7 @@ class Node:
             self.housekeeping.tick()
             # An idle node has no work left after one step, and so needs no turn of the other task.
             is_due = self.housekeeping.more or self.housekeeping.rest_ms(boottime_ms())
-            if is_due or await run_job(self.housekeeping.step):
+            if is_due or await run_as_request(self.housekeeping.step):
                 self._housekeeping_due.set()
 
     async def _do_housekeeping(self) -> None:
@@ -598,7 +603,7 @@ class Node:
                 rest_ms = self.housekeeping.rest_ms(boottime_ms())
                 if rest_ms > 0:
                     await trio.sleep(rest_ms / 1000)
-                elif await run_job(self.housekeeping.step):
+                elif await run_as_request(self.housekeeping.step):
                     await trio.lowlevel.checkpoint()
                 else:
                     break

@@ -29,6 +29,7 @@ from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import ShardView, shard_register
 from node.cluster.endpoints import member_address
 from node.cluster.shard_register import step_down_change
+from node.halting import recent_halt_ms
 from node.slots.slot_register import nomination
 
 if TYPE_CHECKING:
@@ -42,7 +43,6 @@ LONG_CATCH_UP_MS: Final = 4000  # the most that long requests add to the first o
 # The limit from the request for promises to the decision. It equals Redis's limit for a manual failover. A
 # voter's disk may stall for a second, and holding clients is better than refusing them.
 VOTES_MS: Final = 5000
-RECENT_MS: Final = 1000  # a long request that ended within this time may be followed by another
 SUCCESSOR_LEADS_MS: Final = 250  # after this we redirect clients even if the successor does not lead yet
 PAUSE_MS: Final = VOTES_MS + SUCCESSOR_LEADS_MS  # the longest pause for clients; 20 - 30 ms is typical
 SEEN_MS: Final = 500  # the limit for a decided nomination to show in the local topology
@@ -106,7 +106,7 @@ class PlannedFailover:
         node = self._node
         if self._successor not in self._shard.in_sync:
             raise NotReady("it is not in sync")
-        halted_ms = node.engine.last_halt_ms if self._began_ms - node.engine.halt_ended_ms < RECENT_MS else 0
+        halted_ms = recent_halt_ms(node.engine, self._began_ms)
         if halted_ms:
             self._hold_clients()
         await node.background_jobs.within(CATCH_UP_MS, self._dial())

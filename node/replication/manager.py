@@ -46,6 +46,7 @@ log = logging.getLogger("grapevine.replication")
 
 FOREVER_MS: Final = 1 << 62  # for a pause that only `unpause` ends
 DRAIN_POLL_MS: Final = 1
+EXCUSED_MS_MIN: Final = 100  # timeouts are whole seconds, and must still end behind many shorter requests
 
 
 class ReplicationManager:
@@ -543,6 +544,15 @@ class ReplicationManager:
     # --- driving ------------------------------------------------------------------------------------------
     def _wake(self) -> None:
         self.wake()
+
+    def excuse(self, halted_ms: int) -> None:
+        """Nothing was read during a long request, so its time does not count as silence of our peers."""
+        if halted_ms < EXCUSED_MS_MIN:
+            return
+        for replica in self.feeder.source.attached():
+            replica.heard_ms = min(replica.heard_ms + halted_ms, self._clock_ms())
+        if self._link.deadline_ms is not None and self._link.state is not LinkState.RESTING:
+            self._link.deadline_ms += halted_ms
 
     def tick(self, now_ms: int) -> int:
         """Does the work that is due. Returns the latest time for the next call; now means next turn."""

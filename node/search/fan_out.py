@@ -17,7 +17,7 @@ from gossip.slots import SLOT_COUNT
 from node.cluster.endpoints import member_address
 from node.engine.requests.reply import CommandError, Reply
 from node.follow.slot_set import from_ranges
-from node.halting import run_job
+from node.halting import run_as_request
 from node.search.gathering import Gathering, ShardAnswer, ShardRequest, unpack
 from node.search.node_indexes import Steps, timed_out
 
@@ -215,7 +215,7 @@ class FanOut:
         with contextlib.closing(steps):
             while True:
                 async with self._turn:
-                    is_done, result = await run_job(partial(_take_step, steps))
+                    is_done, result = await run_as_request(partial(_take_step, steps))
                     if is_done:
                         return cast("T", result)
 

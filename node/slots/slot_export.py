@@ -35,6 +35,7 @@ from node.engine.data.rdb import SnapshotError
 from node.engine.data.snapshot import SnapshotBusy
 from node.engine.requests.reply import CommandError
 from node.engine.requests.slot_changes import SlotChanges
+from node.halting import recent_halt_ms
 from node.shard_state import sent_with_slots
 from node.slots.move_rules import may_export, too_old
 from node.slots.slot_register import gift, handover
@@ -357,7 +358,6 @@ class SlotExport:
         if problem := too_old(node.topology, node.id, self.target_id):  # an older member has joined since
             raise MigrationAborted(problem)
         mark = f"{self.name} {self._target_shard} {write_ranges(self.ranges)}"
-        await node.service.propose(shard_register(shard.id), gift(node.id, shard, mark))
         change = handover(self._slots, shard.id, self._target_shard, self._may_give)
         began_ms = 0
 
@@ -366,7 +366,10 @@ class SlotExport:
             began_ms = node.service.now_ms()
             await self._hold(began_ms)
 
+        if recent_halt_ms(node.engine, node.service.now_ms()):
+            node.engine.pause(node.service.now_ms() + HOLD_MS, True, "failover")
         try:
+            await node.service.propose(shard_register(shard.id), gift(node.id, shard, mark))
             try:
                 await node.service.propose(SLOTS_REGISTER, change, timeout_ms=VOTES_MS, half_way=hold)
             except NoMajority as error:
@@ -379,6 +382,7 @@ class SlotExport:
                 self.held_ms = node.service.now_ms() - began_ms
             node.observe()
             node.engine.release_slots(list(self.ranges))
+            node.engine.unpause("failover")
             node.replication.pump.resume_stalled()
 
     async def _hold(self, began_ms: int) -> None:

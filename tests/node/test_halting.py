@@ -6,17 +6,21 @@ import os
 import re
 import signal
 import socket
+import ssl
 import subprocess
 import sys
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager, suppress
 
 import pytest
+import redis
 import trio
 
+from client.ports import free_port
 from node.engine.memory.checkpoints import EngineClosed, Job, is_halted, when_open, with_checkpoints
 from node.event_loop import drive_pump
-from node.halting import despite_halts, hold_during_halts, run_job
-from tests.support.long_commands import LONG, PATTERN
+from node.halting import despite_halts, hold_during_halts, run_as_request
+from tests.support.certificates import Authority
+from tests.support.long_commands import LONG, PATTERN, running
 from tests.support.oracle import NodeServer, Ours
 from tests.support.protocol import request
 from tests.support.waiting import wait_until
@@ -97,9 +101,9 @@ async def test_a_job_returns_or_raises_after_its_halts():
     ours, halts = Ours(), 0
     async with trio.open_nursery() as nursery:
         await nursery.start(drive_pump, ours.pump, count_halt)
-        assert await run_job(lambda: 7) == 7
+        assert await run_as_request(lambda: 7) == 7
         with pytest.raises(LookupError):
-            await run_job(work)
+            await run_as_request(work)
         nursery.cancel_scope.cancel()
 
 
@@ -179,3 +183,81 @@ def test_random_sequences_agree_with_redis_when_they_halt_at_every_checkpoint():
     command = [sys.executable, "-m", "tests.support.collections_oracle", "--sequences", "8", "--seed", "1"]
     done = subprocess.run(command, env=os.environ | modes, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+def spin(duration_ms):
+    return (
+        b"local function now() local t = redis.call('TIME') return t[1] * 1e3 + t[2] / 1e3 end"
+        b" local stop = now() + %d while now() < stop do end return 1" % duration_ms
+    )
+
+
+@pytest.mark.slow
+@pytest.mark.alone
+def test_the_time_of_a_halt_counts_against_neither_replicas_nor_clients():
+    with NodeServer() as primary, primary.connect() as wire, ExitStack() as stack:
+        stack.enter_context(NodeServer(f"--set=replicaof=127.0.0.1 {primary.port}"))
+        assert wire.pipeline([[b"SET", b"a", b"1"], [b"WAIT", b"1", b"0"]])[1] == b":1\r\n"
+        limits = b"min-replicas-to-write 1 min-replicas-max-lag 2 timeout 2 repl-timeout 2"
+        wait_until(lambda: b"lag=0" in wire.call(b"INFO", b"replication"))
+        assert wire.call(b"CONFIG", b"SET", *limits.split()) == b"+OK\r\n"
+        other = stack.enter_context(primary.connect())
+        assert other.call(b"PING") == b"+PONG\r\n"
+        assert wire.pipeline([[b"EVAL", spin(3200), b"0"], [b"SET", b"a", b"2"]]) == [b":1\r\n", b"+OK\r\n"]
+        assert other.call(b"SET", b"a", b"3") == b"+OK\r\n"
+
+
+@pytest.mark.slow
+def test_a_short_script_does_not_cut_a_shutdown_short():
+    with (
+        NodeServer("--set=shutdown-timeout=60") as primary,
+        NodeServer(f"--set=replicaof=127.0.0.1 {primary.port}") as replica,
+        primary.connect() as wire,
+        socket.create_connection(("127.0.0.1", primary.port)) as ending,
+    ):
+        assert wire.pipeline([[b"SET", b"a", b"1"], [b"WAIT", b"1", b"0"]])[1] == b":1\r\n"
+        os.kill(replica.pid, signal.SIGSTOP)
+        try:
+            wire.call(b"SET", b"a", b"2")
+            ending.sendall(b"SHUTDOWN NOSAVE\r\n")
+            for _ in range(20):
+                assert wire.call(b"EVAL_RO", spin(100), b"0") == b":1\r\n"
+        finally:
+            os.kill(replica.pid, signal.SIGCONT)
+        assert primary.wait_ended() == 0
+
+
+@pytest.mark.slow
+def test_the_first_command_of_a_tls_client_may_halt(tmp_path):
+    port = free_port()
+    certificate, key = Authority(tmp_path, "ca").vouch("server")
+    settings = (
+        f"tls-port={port}",
+        f"tls-cert-file={certificate}",
+        f"tls-key-file={key}",
+        "tls-auth-clients=no",
+    )
+    with (
+        NodeServer(*(f"--set={each}" for each in settings)) as server,
+        redis.Redis(port=server.port, protocol=2) as client,
+    ):
+        client.sadd("long", LONG)
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        tls = context.wrap_bio(incoming, outgoing)
+        with socket.create_connection(("127.0.0.1", port), timeout=60) as connection:
+            with suppress(ssl.SSLWantReadError):
+                tls.do_handshake()
+            connection.sendall(outgoing.read())
+            while tls.version() is None:
+                incoming.write(connection.recv(1 << 16))
+                with suppress(ssl.SSLWantReadError):
+                    tls.do_handshake()
+            tls.write(request([b"sscan", b"long", b"0", b"match", b"*" + b"x" * 8000 + b"y"]))
+            connection.sendall(outgoing.read())  # together with the end of the handshake
+            slow_id = running(client, "sscan")
+        for _ in range(3):
+            client.ping()
+        client.client_kill_filter(_id=slow_id)
+        assert client.scard("long") == 1

@@ -36,8 +36,8 @@ log = logging.getLogger("grapevine.engine")
 cdef enum:
     HTTP_LOGGED_EVERY_MS = 60_000
 
-# Sources of a client pause: a primary during a failover or without its first lease, CLIENT PAUSE, FAILOVER of a stand-alone node,
-# a shutdown, and the start of a backup. PAUSED_BY_FAILOVER is the index of the first.
+# Sources of a client pause: a primary during a failover or without its first lease, CLIENT PAUSE, FAILOVER of a stand-alone node
+# or a member's handover of slots, a shutdown, and the start of a backup. PAUSED_BY_FAILOVER is the index of the first.
 PAUSE_OWNERS_BY_NAME = ("leadership", "client", "failover", "shutdown", "backup")
 
 

@@ -677,7 +677,7 @@ cdef class Session(Blocking):
         return DISPATCHED
 
     cdef int wait_for_halt(self) except -1:
-        if not self.waits_for_halt:
+        if not (self.stalled and self.waits_for_halt):
             self.engine.behind_halt.append(self)
         self.stalled = self.waits_for_halt = True
         return STALLED

@@ -54,7 +54,7 @@ cdef inline ssize_t receive(Session session, void *into, Py_ssize_t *asked_bytes
 cdef int _continue_steps(Inflow inflow, Session session) except -1:
     if progress.halted:
         return session.wait_for_halt()
-    if session in inflow._leaving and inflow.engine.monotonic_ms - session.active_ms > ABANDONED_MS:
+    if session in inflow._leaving and inflow.engine.monotonic_ms - max(session.active_ms, inflow.engine.halt_ended_ms) > ABANDONED_MS:
         inflow.close(session, "closed by the client")
     return 0 if session.stalled or session.fd < 0 else session.take_step()
 
@@ -109,6 +109,7 @@ cdef class Inflow(Outflow):
                 continue
             read_due = session.read_due
             session.in_ready = session.read_due = False
+            session.waits_for_halt &= session.stalled
             count += 1
             if session.fd >= 0:
                 try:
@@ -186,7 +187,7 @@ cdef class Inflow(Outflow):
             return self._defer(session, EPOLLIN) if session.tls != NULL and tls_unread(session.tls) else 0
         if progress.halted and (session.parser.arriving != NULL or session.waiting_bytes() >= READ_BYTES):
             session.wait_for_halt()
-        if waits_briefly(session) and (session.waiting_bytes() >= READ_BYTES or session.parser.arriving != NULL):
+        if session.waits_for_halt or (waits_briefly(session) and session.waiting_bytes() >= READ_BYTES):
             session.input_paused = True
             return self._want(session, session.interest)
         self._begin_slice(session)

@@ -170,7 +170,7 @@ cdef class Outflow(Connections):
             session.in_unsent = False
             if session.in_halt:
                 self._queue_replies(session)
-            elif session.fd >= 0:
+            elif session.fd >= 0 and not session.waits_for_halt:  # a failed send would discard its waiting commands
                 self._send(session)
                 if self._weighs:
                     self._weigh(session)

@@ -114,6 +114,11 @@ cdef int _send_all(Pump pump) except -1:
     return 0
 
 
+# For how long a long request has kept the node from reading what this client may have sent.
+cdef inline int64_t _unread_ms(Engine engine, Session session) noexcept:
+    return engine.last_halt_ms if engine.halt_ended_ms > session.active_ms else 0
+
+
 # Sockets and channels take turns at being first.
 cdef bint _next_newcomer(Pump pump, epoll_event *event) except -1:
     if pump._turn_number & 1:
@@ -294,6 +299,7 @@ cdef class Pump(Inflow):
         waiting, self.engine.behind_halt = self.engine.behind_halt, []
         for session in waiting:
             session.resume()
+            session.waits_for_halt = session.in_ready  # until `_run_ready` has run its commands
         return 0
 
     cdef int after_halt(self, int64_t halted_ms) except -1:
@@ -301,6 +307,7 @@ cdef class Pump(Inflow):
         cdef Engine engine = self.engine
         self._is_overtime = False
         self._catch_up_until_ms = engine.monotonic_ms + halted_ms + 1
+        self._behind_ms = engine.monotonic_ms
         engine.counters.commands += engine.commands_in_halt
         engine.commands_in_halt = 0
         while self._closed_in_halt:
@@ -475,6 +482,10 @@ cdef class Pump(Inflow):
         self._served.sessions += 1
         if session.in_halt or self._is_overtime:
             self._defer(session, events)
+        elif session.fd >= 0 and session.waits_for_halt:
+            # Its commands run before a reset can discard them. The rest stays in the socket, so that TCP slows the client down.
+            session.input_paused = True
+            self._want(session, 0)
         elif session.fd >= 0:
             try:
                 self._event(session, events)
@@ -499,11 +510,11 @@ cdef class Pump(Inflow):
         cdef int64_t deadline_us = clock_us(CLOCK_BOOTTIME) + NEWCOMERS_US
         while _next_newcomer(self, &event):
             session = <Session> <PyObject *> event.data.ptr
-            if self.on_certificate is None or self._identify(session):
+            if session.in_halt or self.on_certificate is None or self._identify(session):
                 self._serve(session, event.events)  # the first command may arrive with the end of the handshake
-            if session.fd >= 0 and tls_established(session.tls):
+            if session in self._newcomers and tls_established(session.tls):  # a turn of its own halt may have let it in
                 self._let_in(session)
-            if clock_us(CLOCK_BOOTTIME) >= deadline_us:
+            if self._is_overtime or clock_us(CLOCK_BOOTTIME) >= deadline_us:
                 if self.poller.newcomers_wait() or self.tunnels.newcomers_wait():
                     self._behind_ms = self.engine.monotonic_ms
                 break
@@ -575,7 +586,7 @@ cdef class Pump(Inflow):
                 session.resume()
             if (
                 idle_ms > 0
-                and self.engine.monotonic_ms - session.active_ms > idle_ms
+                and self.engine.monotonic_ms - session.active_ms > idle_ms + _unread_ms(self.engine, session)
                 and not session.blocked
                 and not session.stalled
                 and not session.in_ready  # it was just woken, and its reply is pending

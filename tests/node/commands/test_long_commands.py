@@ -4,6 +4,7 @@ import json
 import random
 import re
 import socket
+import struct
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
@@ -47,6 +48,14 @@ def sent(server, *commands):
         yield connection
 
 
+def with_input(client):
+    return [
+        each
+        for each in client.client_list()
+        if int(each["qbuf"]) and each["cmd"] not in ("sscan", "client|list")
+    ]
+
+
 def test_the_walk_names_every_command():
     walked = set()
     for line in lines(REQUESTS):
@@ -64,14 +73,40 @@ def test_data_waits_in_order_of_arrival_and_the_command_can_be_killed(server, cl
         slow_id = running(client, "sscan")
         waiting = []
         for number in range(5):
-            waiting.append(stack.enter_context(sent(server, [b"ping"], [b"incr", b"other"])))
-            assert waiting[number].recv(100) == b"+PONG\r\n"
+            waiting.append(stack.enter_context(sent(server, [b"incr", b"other"])))
+            wait_until(lambda count=number + 1: len(with_input(client)) == count, "the command has arrived")
         waiting[-1].shutdown(socket.SHUT_WR)
         assert client.ping()
         assert not any(map(is_answered, waiting))
         assert client.client_kill_filter(_id=slow_id) == 1
         assert [each.recv(100) for each in waiting] == [b":%d\r\n" % number for number in range(1, 6)]
         assert slow.recv(100) == b""
+
+
+@pytest.mark.parametrize("first", [[], [[b"ping"]], [[b"select", b"0"]]], ids=str)
+def test_commands_of_a_client_that_has_left_during_a_halt_run(server, client, first):
+    with sent(server, ENDLESS_READ):
+        slow_id = running(client, "sscan")
+        with sent(server, *first, [b"set", b"k", b"1"]) as leaving:
+            wait_until(lambda: with_input(client), "the command has arrived")
+            leaving.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))  # a reset
+        for _ in range(3):
+            client.ping()
+        client.client_kill_filter(_id=slow_id)
+    wait_until(lambda: client.get("k"), "the write")
+
+
+def test_steps_keep_up_beside_long_requests(server, client):
+    client.eval("for i = 1, 300000 do redis.call('SET', 'k' .. i, 1) end", 0)
+    spin = b"local stop = os.clock() + 0.1 while os.clock() < stop do end return redis.call('incr', 'n')"
+    with (
+        sent(server, [b"keys", b"none*"], [b"incrby", b"n", b"0"]) as steps,
+        sent(server, *[[b"eval", spin, b"0"]] * 40),
+        steps.makefile("rb") as file,
+    ):
+        assert file.readline() == b"*0\r\n"
+        assert int(file.readline()[1:]) < 25
+        client.execute_command("client", "kill", "type", "normal")
 
 
 def test_every_command_is_answered_during_a_halt_if_and_only_if_its_row_says_so(server, client):
