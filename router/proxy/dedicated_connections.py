@@ -344,7 +344,7 @@ class DedicatedConnections:
                 raise CommandError(CROSSSLOT)
             if watch.backend.closing:
                 return b"+OK\r\n"
-            reply = (await send_and_wait(watch.backend, request))[0]
+            [reply] = await send_and_watch(self._pump, links, watch.backend, request, 1)
             if watch.moved or reply in BROKEN or reply.startswith(REFUSALS):
                 self._pump.close(watch.backend, "not all keys can be watched")  # so EXEC aborts
                 return b"+OK\r\n"

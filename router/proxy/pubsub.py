@@ -144,6 +144,8 @@ class Subscription:
                 backend.on_resume = partial(self._lost, slot, backend.on_resume)
                 self._backends[slot] = backend
                 return backend
+            if self._client.leaves:
+                self._miss()
             await trio.sleep(RETRY_INTERVAL_S)
 
     def _lost(self, slot: int, also: Callable[[Session], None] | None, session: Session) -> None:

@@ -19,6 +19,7 @@ import trio
 from client.resp import encode_command
 from client.topology import Address, BadView, parse_address
 from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT
+from node.engine.proxy.forwarding import after_loss
 from node.network.boundary import boundary
 from router.proxy.node_connections import BROKEN, LoginRefused, NodeConnections, send_and_wait, serving
 from router.proxy.repeats import Aspect, commands_of, footprint_of, is_repeatable, unrepeatable
@@ -39,7 +40,6 @@ SILENCE: Final = (
     b"-ERR the node of slot %d did not answer within %d ms:"
     b" whether it has executed the command is unknown\r\n"
 )
-UNKNOWN_OUTCOME: Final = b": whether a node has executed the command is unknown\r\n"
 LOST_TWICE: Final = NOT_RESENT % b"this request, for the second time"
 LOST_NOTE: Final = "lost"  # in Session.notes: the numbers of the requests that were resent after a break
 NODE_BROKE: Final = "a node broke the connection before it answered"
@@ -128,7 +128,7 @@ class Retries:
             Broken: they must not run twice, and it is unknown whether they were executed.
         """
         begun_ms = links.pool.engine.monotonic_now_ms
-        why, lost_before = after, False
+        why, lost_before, may_have_run = after, False, False
         while True:
             if why.startswith(b"-ASK "):
                 got = await _ask_there(links, why, request, replies)
@@ -142,13 +142,12 @@ class Retries:
                     if last == SILENT:
                         return SILENCE % (slot, self.timeout_ms())
                     raise Broken
-                lost_before = lost_before or last == UNKNOWN
+                lost_before, may_have_run = lost_before or last == UNKNOWN, True
             why = last if last in BROKEN else refusal_among(got) or b""
-            if not why:
-                return last
             passed_ms = links.pool.engine.monotonic_now_ms - begun_ms
-            if passed_ms > self.timeout_ms() or links.pool.unavailable_reason(slot):
-                return links.refusal or timed_out(slot, passed_ms, why)
+            if not why or passed_ms > self.timeout_ms() or links.pool.unavailable_reason(slot):
+                reply = (links.refusal or timed_out(slot, passed_ms, why)) if why else last
+                return after_loss(reply) if may_have_run else reply
             if was_redirected or not why.startswith(b"-ASK "):
                 await self._changed(min(max(PAUSE_MS, passed_ms / 4), PAUSE_MAX_MS) / 1000)
 
@@ -250,8 +249,6 @@ class Retries:
                 client.answer(number, errors[number])
             elif number in final or (is_late and each.was_executed):
                 client.answer(number, SILENCE % (slot, timeout_ms) if why == SILENT else why)
-            elif is_late and why in (UNKNOWN, SILENT) and not each.reads:
-                client.answer(number, timed_out(slot, passed_ms)[:-2] + UNKNOWN_OUTCOME)
             elif is_late:
                 client.answer(number, links.refusal or timed_out(slot, passed_ms, why))
         return client.retry_count > 0

@@ -46,6 +46,7 @@ cdef struct Request:
     uint8_t join  # ROUTING_*
     bint muted  # CLIENT REPLY suppresses its reply
     bint reads  # a replica may serve it
+    bint was_lost  # a node may have executed it before its connection broke
     bint led  # Client.lead precedes it, and has its own reply
     uint64_t hot  # the hash of a hot key whose reply is to be cached (hot.pyx); otherwise 0
     uint32_t writes  # the slot's write count when it was sent

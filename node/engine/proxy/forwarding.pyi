@@ -4,6 +4,8 @@ from node.engine.sockets.pump import Pump
 
 GUARDS: frozenset[str]
 
+def after_loss(reply: bytes) -> bytes: ...
+
 class Client(Session):
     """A client that sees the whole cluster as one server. See forwarding.pyx."""
 

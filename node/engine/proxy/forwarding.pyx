@@ -63,6 +63,7 @@ from node.engine.requests.transaction cimport Transaction, is_queued
 from node.engine.sockets.poller cimport EPOLLIN
 from node.engine.sockets.pump cimport Pump
 
+from node.engine.proxy.backends import UNSENT
 from node.engine.requests.reply import NO_REPLY
 
 cdef enum:
@@ -99,6 +100,13 @@ cdef frozenset CHANGES_CONNECTION = frozenset((
 # These are meant for the router's clients, of which a node knows nothing.
 cdef frozenset ACTS_ON_CLIENTS = frozenset(("client|kill", "client|pause", "client|unblock", "client|unpause"))
 cdef frozenset WHOLE_DATABASE = frozenset(("dbsize", "flushdb", "keys", "randomkey", "scan"))
+
+
+def after_loss(bytes reply not None):
+    """The reply for a write that was resent after a broken connection. If a node refuses it now, the first attempt may have run."""
+    if reply.startswith((b"-CLUSTERDOWN ", b"-EXECABORT ", b"-MISCONF ", b"-NOREPLICAS ", b"-OOM ")):
+        return reply[:-2] + b" (whether an earlier attempt was executed is unknown)\r\n"
+    return reply
 
 
 # Whether a command that Python handles may write. We do not look for its keys.
@@ -752,6 +760,7 @@ cdef class Client(Requester):
         request = &self.requests[number & (self.room - 1)]
         self.in_flight -= 1
         request.state = RETRY
+        request.was_lost |= why != UNSENT
         self.retry_count += 1
         self._keep_reply(request, span_of(PyBytes_AS_STRING(why), PyBytes_GET_SIZE(why)))
         return self._retry_if_settled()
@@ -789,10 +798,14 @@ cdef class Client(Requester):
         """Writes the final reply to a request, or buffers it until all earlier requests are answered."""
         cdef Request *request = &self.requests[number & (self.room - 1)]
         cdef Request *head
-        cdef bytes unmarked
-        if reply.at[0] == 45 and is_marked(span_of(reply.at + 1, reply.len_bytes - 1)):
-            unmarked = b"-" + span_bytes(reply)[1 + EXECUTED_BYTES:]
-            reply = span_of(PyBytes_AS_STRING(unmarked), PyBytes_GET_SIZE(unmarked))
+        cdef bytes error
+        if reply.at[0] == 45:
+            error = span_bytes(reply)
+            if is_marked(span_of(reply.at + 1, reply.len_bytes - 1)):
+                error = b"-" + error[1 + EXECUTED_BYTES:]
+            elif request.was_lost and not request.reads:
+                error = after_loss(error)
+            reply = span_of(PyBytes_AS_STRING(error), PyBytes_GET_SIZE(error))
         if number == self.first and request.join == ROUTING_OWN:
             if self.pump is not None:
                 self.pump._lend(self)

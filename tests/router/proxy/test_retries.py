@@ -159,3 +159,19 @@ async def test_only_a_waiting_write_moves_to_the_successor(cluster, monkeypatch,
     cluster.promote("b")
     assert await cluster.outcome() == (1 if was_waiting else CLOSED)
     assert cluster.received.count("b") == was_waiting
+
+
+@pytest.mark.parametrize("lines", ["SET k v", "MULTI|SET k v|EXEC"])
+@pytest.mark.parametrize("error", [b"-NOREPLICAS few\r\n", b"-OOM full\r\n"])
+async def test_a_refusal_of_the_second_attempt_does_not_deny_the_first(cluster, lines, error):
+    for replies in ([None, error], [error]):
+        cluster.replies["a"] = list(replies)
+        await cluster.send(lines)
+        assert ("is unknown" in str(await cluster.outcome(lines.count("|") + 1))) == (None in replies)
+
+
+async def test_a_subscriber_that_leaves_does_not_wait_for_a_dead_node(cluster):
+    cluster.kill("a")
+    await cluster.send("SUBSCRIBE news")
+    await cluster.client.stream.send_eof()
+    assert await cluster.outcome() == CLOSED
