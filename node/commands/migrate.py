@@ -4,6 +4,7 @@
 
 Other clients are served during the transfer, so a key may change after its DUMP. Such a key is sent again,
 this time with all clients blocked, as Redis does for every key. Otherwise a busy counter would never move.
+A key that was deleted meanwhile is deleted there too. Until then, no client is sent there for it with ASK.
 
 Redis and Valkey reject each other's format of field TTLs. If the target rejects such a hash, it is resent in
 the other dialect.
@@ -11,6 +12,7 @@ the other dialect.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -136,6 +138,15 @@ class _Move:
 
     async def run(self, keys: Sequence[bytes], *, last_dialect: bool = False) -> Reply:
         """Moves the keys. Those that changed meanwhile are resent at the end, blocking all clients."""
+        present = partial(self._engine.keyspace.exists, self._client.database)
+        places = Counter((self._client.database, key) for key in keys if present(key))
+        self._jobs.keys_in_transit += places
+        try:
+            return await self._run(keys, last_dialect=last_dialect)
+        finally:
+            self._jobs.keys_in_transit -= places
+
+    async def _run(self, keys: Sequence[bytes], *, last_dialect: bool) -> Reply:
         order = self._order
         watch = self._session()
         watch.watch(list(keys))
@@ -278,16 +289,19 @@ class _Move:
         """Moves one key while all clients are blocked. Returns the target's error, or ''."""
         greeting, greeted = self._greeting()
         state = self._state(key)
-        if state is None:
-            return ""  # deleted meanwhile; the target keeps its older copy, which no client has read yet
-        command = b"".join(self._restore(key, state, replace=True))
+        if state is not None:
+            command = b"".join(self._restore(key, state, replace=True))
+        else:  # deleted meanwhile
+            command = encode_command(b"DEL", key)
+            if self._engine.cluster:
+                greeting, greeted = greeting + encode_command(b"ASKING"), greeted + 1
         order = self._order
         try:
             said = self._jobs.ask_at_once(order.host, order.port, greeting + command, greeted + 1, _WAIT_MS)
         except OSError:
             raise CommandError(_NO_ANSWER) from None
         (answer,) = _answers(said, greeted, 1)
-        if not answer.startswith(b"+"):
+        if answer.startswith(b"-"):
             return answer[1:].decode("utf-8", "replace")
         self._do(b"DEL", key)
         return ""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import socket
 from contextlib import ExitStack, closing
 from itertools import product
@@ -207,6 +208,30 @@ def test_nothing_overtakes_a_refused_request(cluster, connect):
     client.socket.shutdown(socket.SHUT_WR)
     assert client.rest() == OK * 2
     assert source.value("MGET b {b}new") == [b"2", b"1"]
+
+
+@pytest.mark.parametrize(("meanwhile", "value"), [(["DEL b"], None), (["DEL b", "APPEND b 2"], b"2")])
+def test_a_key_that_is_deleted_during_its_migration_does_not_come_back(
+    cluster, say, connect, meanwhile, value
+):
+    source, target, mover = (connect(port) for port in (*cluster.ports, cluster.port))
+    slot = source.value("CLUSTER KEYSLOT b")
+    assert target(f"CLUSTER SETSLOT {slot} IMPORTING {source.value('CLUSTER MYID').decode()}") == OK
+    assert source(f"CLUSTER SETSLOT {slot} MIGRATING {target.value('CLUSTER MYID').decode()}") == OK
+    try:
+        assert target("CLIENT PAUSE 60000 WRITE") == OK
+        mover.send(f"MIGRATE 127.0.0.1 {cluster.ports[1]} b 0 60000")
+        wait_until(
+            lambda: re.search(rb"qbuf=[1-9]\d\b.*cmd=(NULL|restore)", target("CLIENT LIST")), "RESTORE"
+        )
+        assert [say(line) for line in meanwhile] == [b":1\r\n"] * len(meanwhile)
+        assert source.value("GET b") == value
+        assert target("CLIENT UNPAUSE") == OK
+        assert mover.socket.recv(100) == OK
+        assert say.value("GET b") == value
+    finally:
+        assert [target("CLIENT UNPAUSE"), say("DEL b")[:1]] == [OK, b":"]
+        assert [each(f"CLUSTER SETSLOT {slot} STABLE") for each in (source, target)] == [OK, OK]
 
 
 @pytest.mark.parametrize("mode", ["WRITE", "ALL"])

@@ -10,7 +10,7 @@ from node.engine.requests.call cimport ROUTE_ASKING, ROUTE_READONLY, Call
 from node.engine.requests.engine cimport HOLDS_ALL, HOLDS_WRITES, LEAVING, Engine
 from node.engine.data.keyspace cimport Key
 from node.engine.memory.hashing cimport slot_of_span
-from node.engine.memory.span cimport span_of, span_to_int64
+from node.engine.memory.span cimport span_bytes, span_of, span_to_int64
 from node.engine.requests.hot_keys cimport HotKeys
 from node.engine.requests.key_positions cimport KeyPositions, find_keys, listed_keys
 from node.engine.requests.registry cimport (
@@ -109,7 +109,7 @@ cdef bytes _route_moving(Call call, Transaction transaction, int modes):
         database = _database_after(call, words, database)
         if command.name != "clusterscan":
             keys.update([(database, words[index]) for index in command.spec.key_positions(words)])
-    missing = sum([not call.keyspace.exists(*place) for place in keys])
+    missing = sum([not call.keyspace.exists(*place) and not _is_in_transit(engine, place) for place in keys])
     if missing == 0 or (engine.importing[transaction.slot] and len(keys) == 1):
         return None
     if missing < <int> len(keys) or engine.migrating_to[transaction.slot] < 0:
@@ -194,5 +194,11 @@ cdef int _missing_keys(Call call, list indices) except -1:
     for index in indices:
         key = call.keyspace.locate(call.argv[index])
         if call.keyspace.find_key(call.database, &key) == NULL:
-            missing += 1
+            missing += not _is_in_transit(call.engine, (call.database, span_bytes(call.argv[index])))
     return missing
+
+
+# Whether MIGRATE is sending the key. If a client has deleted it since, the target has an outdated copy, so it still counts as here.
+cdef bint _is_in_transit(Engine engine, tuple place) except -1:
+    jobs = getattr(engine.context, "jobs", None)
+    return jobs is not None and place in jobs.keys_in_transit
