@@ -27,8 +27,10 @@ def servers(directory):
     options = ["--set", "client-query-buffer-limit=1mb"]
     options += ["--set", "client-output-buffer-limit=normal 8mb 0 0 pubsub 1mb 0 0"]
     with targets(grapevine_kind(), directory, *options) as found:
-        with redis.Redis("127.0.0.1", found["proxy"].probe_port) as admin:  # the router keeps its own limit
+        with redis.Redis("127.0.0.1", found["proxy"].probe_port) as admin:
             admin.config_set("client-output-buffer-limit", "normal 0 0 0")
+            limit = "normal 8mb 0 0"  # for the router alone
+            admin.execute_command("GRAPEVINE CONFIG LOCAL", "client-output-buffer-limit", limit)
         yield found
 
 
