@@ -67,6 +67,8 @@ class Settings:
                 return NO_SETTINGS
             case {"revision": int(revision), "settings": [*rows]}:
                 return cls(revision, dict(map(_setting, rows)))
+            case {"primary": _, **rest} if rest.keys().isdisjoint(("revision", "settings")):
+                return NO_SETTINGS  # a recovery by 0.6.0 has rewritten it as the shard that it looks like
         raise MessageError(f"register '{SETTINGS_REGISTER}' holds no revision and settings")
 
 

@@ -40,9 +40,9 @@ async def repair_placement(address: Address, reporter: Reporter, stop: trio.Even
         _warn(views, reporter, f"No replica moves while the cluster is not healthy: {'; '.join(troubles)}")
         return
     names = {each.id: each.address for each in views}
-    nodes, may_swap = _copies(views), await _writes_without_a_replica(views)
+    nodes, no_swap = _copies(views), await _why_no_swap(views)
     for _ in views:  # the members choose roles too, and older ones may undo a repair
-        repair = next_repair(nodes, may_swap=may_swap)
+        repair = next_repair(nodes, may_swap=not no_swap)
         if repair is None:
             break
         if stop.is_set():
@@ -71,7 +71,7 @@ async def repair_placement(address: Address, reporter: Reporter, stop: trio.Even
     if dry_run:
         shards = {each.id: each.shard for each in nodes}
         views = [replace(each, primary_id=shards[each.id]) if each.id in shards else each for each in views]
-    why = "" if may_swap else "Writes need every replica, so none can swap its shard. "
+    why = f"No replica swaps its shard, because {no_swap}. " if no_swap else ""
     _warn(
         views, reporter, f"{why}Add a node on another machine or in another zone, and run grapevine rebalance"
     )
@@ -117,15 +117,18 @@ def _copies(views: Collection[NodeView]) -> list[Copy]:
     ]
 
 
-async def _writes_without_a_replica(views: Sequence[NodeView]) -> bool:
-    """Whether every shard with replicas accepts writes while one of them is missing."""
+async def _why_no_swap(views: Sequence[NodeView]) -> str:
+    """'' if every shard with replicas accepts writes while one of them is missing."""
     for primary in views:
         if primary.owned and (replicas := sum(each.primary_id == primary.id for each in views)):
-            values = await parameters(primary.address)
+            try:
+                values = await parameters(primary.address)
+            except Failed as error:
+                return f"writes may need every replica ({error})"
             quorum = int(values["write-quorum"]) - 1 if values["write-durability"] != "async" else 0
             if max(quorum, int(values["min-replicas-to-write"])) >= replicas:
-                return False
-    return True
+                return "writes need every replica"
+    return ""
 
 
 def _warn(views: Sequence[NodeView], reporter: Reporter, remedy: str) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import secrets
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
 from client.login import MEMBER_USER
@@ -31,14 +31,28 @@ def for_existing_cluster(changes: Sequence[str], before: Sequence[str]) -> tuple
     """The changes that a cluster can take once it exists, and a message if the user should know of the rest.
 
     Such a cluster has its user `default` already, and its members may log in as that. A login that was
-    generated for them stays, unless the changes name their user, to give it another password.
+    generated for them stays, unless the changes name both a user and a password.
     """
     kept = [each for each in changes if not each.startswith(_DEFAULT_USER) or each in before]
     left_out = "the line for the user default is ignored, because the cluster has that user: use ACL SETUSER"
     message = left_out if len(kept) < len(changes) else ""
-    if last_settings(before).get("masteruser") == MEMBER_USER != last_settings(changes).get("masteruser"):
+    named = last_settings(changes)
+    if last_settings(before).get("masteruser") == MEMBER_USER and not _replaces_login(named, before):
         kept = [each for each in kept if _LOGIN.isdisjoint(last_settings([each]))]
+        if not _LOGIN.isdisjoint(named):
+            ignored = (
+                f"masteruser and masterauth are ignored, because the members log in as {MEMBER_USER}. For"
+                f" another password of theirs, set both masteruser={MEMBER_USER} and masterauth"
+            )
+            message = "; ".join(filter(None, (message, ignored)))
     return tuple(kept), message
+
+
+def _replaces_login(named: Mapping[str, str], before: Sequence[str]) -> bool:
+    """Whether changes name a whole login. One generated for a `user default` line overrides the file's."""
+    overrides_a_file = any(each.startswith(f"user={MEMBER_USER} ") for each in before)
+    is_whole = {"masteruser", "masterauth"} <= named.keys()
+    return is_whole and (named["masteruser"] == MEMBER_USER or not overrides_a_file)
 
 
 def with_changes(before: Sequence[str], changes: Sequence[str]) -> tuple[str, ...]:

@@ -32,7 +32,7 @@ from client.connection import NoAnswer
 from client.login import MEMBER_USER, acting_as
 from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import USER_PREFIX
-from node.acl.member_login import is_own, login_problem
+from node.acl.member_login import ALL_RIGHTS, is_own, login_problem
 from node.acl.rules import Account, CommandCatalogue, RuleError, has_blanks, joined_selectors
 from node.acl.user_lists import all_users, read_list, register_of, with_user
 from node.acl.users import DEFAULT, NO_DEFAULT, NO_SPACES
@@ -179,16 +179,17 @@ class ClusterUsers:
 
         def is_due() -> bool:
             formed = self._confirmed.is_set() and bool(service.topology.ranges())
-            return formed and is_own(users.member_login) and MEMBER_USER not in users.decided
+            return formed and users.defines_member_user
 
         def change(present: str | None) -> str:
             if present is None and MEMBER_USER not in users.accounts:
                 raise ChangeRefused("this member does not have that user")
             return _register_value(users.accounts[MEMBER_USER]) if present is None else present
 
-        while True:
-            while not is_due():
+        while users.defines_member_user:
+            if not is_due():
                 await service.wait_changed(service.topology.version)
+                continue
             await trio.sleep(random.uniform(RETRY_S, SHARE_S * len(service.topology.members)))
             if is_due():
                 try:
@@ -286,10 +287,15 @@ class ClusterUsers:
         return value
 
     def _check_member_user(self, changed: Account | None) -> None:
-        """Refuses a change of the members' own user that would lock this member out."""
-        login = self._users.member_login
-        works = is_own(login) and not login_problem(login, self._users.accounts.get(MEMBER_USER))
-        if works and (problem := login_problem(login, changed)):
+        """Refuses a change of the members' own user that would lock this member out, or restrict it."""
+        login, present = self._users.member_login, self._users.accounts.get(MEMBER_USER)
+        if not is_own(login) or present is None or login_problem(login, present):
+            return
+        problem = login_problem(login, changed)
+        full = Account(MEMBER_USER).changed(ALL_RIGHTS, self.catalogue).permissions[0].describe()
+        if changed and present.permissions[0].describe() == full != changed.permissions[0].describe():
+            problem = problem or "it needs all permissions"
+        if problem:
             raise ChangeRefused(
                 f"the members log in to each other as {MEMBER_USER}, and this one could not afterwards:"
                 f" {problem}. Change masteruser or masterauth on every member first"

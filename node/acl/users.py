@@ -81,6 +81,9 @@ class Users:
         self.on_certified: Callable[[Session], None] = lambda _session: None
         self.watchers: list[Callable[[], None]] = []  # called after each change that affects logins
         self.on_login: Callable[[Session, bytes, bytes], None] = lambda _session, _name, _password: None
+        is_member = config.flag("cluster-enabled") or config.flag("replication-group")
+        # Only the configuration defines the members' user: CONFIG SET must not create one with all rights.
+        self._own_login = self.member_login if is_member and is_own(self.member_login) else None
         self.put(Account.default())
         for name in ("protected-mode", "masterauth"):
             config.after_change(name, self._guard)
@@ -91,8 +94,6 @@ class Users:
         self._load_configured()
         self._admit_members()
         config.on_change("masterauth", self._check_masterauth, now=False)
-        for name in ("masteruser", "masterauth"):
-            config.after_change(name, self._admit_members)
         self._requirepass_changed = False
         self._as_included: set[str] = set()  # the descriptions of the users that included files define
         if config.text("requirepass") and self.accounts[DEFAULT].nopass:
@@ -156,14 +157,14 @@ class Users:
         return login_problem(login, account, FOR_REPLICATION if replicates else ())
 
     @property
-    def _defines_member_user(self) -> bool:
-        is_member = self._config.flag("cluster-enabled") or self._config.flag("replication-group")
-        return is_member and is_own(self.member_login) and MEMBER_USER not in self.decided
+    def defines_member_user(self) -> bool:
+        """Whether the members' own user comes from this member's configuration, and not from the cluster."""
+        return self._own_login is not None and MEMBER_USER not in self.decided
 
     def _check_masterauth(self, _password: object) -> None:
         """Keeps a change of the clients' password from reaching members that have their own."""
         login, account = self.member_login, self.accounts.get(MEMBER_USER)
-        if is_own(login) and MEMBER_USER in self.decided and login_problem(login, account, ()):
+        if is_own(login) and account is not None and login_problem(login, account, ()):
             raise ValueError(
                 f"the members log in as {MEMBER_USER}, whatever password the clients have. To change theirs,"
                 f" first run ACL SETUSER {MEMBER_USER} on >PASSWORD"
@@ -171,9 +172,9 @@ class Users:
 
     def _admit_members(self) -> None:
         """Lets the other members log in as we do, until the cluster has decided their user."""
-        if self._defines_member_user:
+        if self._own_login is not None and self.defines_member_user:
             known = self.accounts.get(MEMBER_USER) or Account(MEMBER_USER).changed(ALL_RIGHTS, self.catalogue)
-            self.put(known.changed([password_rule(self.member_login)], self.catalogue))
+            self.put(known.changed([password_rule(self._own_login)], self.catalogue))
 
     # --- logins --------------------------------------------------------------------------------------
 
@@ -291,7 +292,7 @@ class Users:
             default.enabled = present.enabled
         wanted = {**accounts, DEFAULT: default}
         self.configured = frozenset(accounts)
-        kept = self.decided | ({MEMBER_USER} if self._defines_member_user else set())
+        kept = self.decided | ({MEMBER_USER} if self.defines_member_user else set())
         self.remove(self.accounts.keys() - wanted.keys() - kept)
         for name in wanted.keys() - self.decided:
             self.put(wanted[name])

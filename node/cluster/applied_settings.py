@@ -11,7 +11,7 @@ from collections.abc import Mapping
 
 from gossip.settings_register import NO_SETTINGS, Setting, Settings
 from gossip.topology import Topology
-from node.config.cluster_parameters import why_not_shared
+from node.config.cluster_parameters import CONFIDENTIAL, why_not_shared
 from node.config.config import Config, HeldValue, SetError
 from node.config.redis_conf import BY_ANY_NAME
 
@@ -84,7 +84,10 @@ class AppliedSettings:
                 how = (
                     "by the cluster's setting" if held.source == "cluster" else "without a cluster's setting"
                 )
-                log.info("%s is %r %s; it was %r", name, show(held.value), how, show(old.value))
+                now, then = (
+                    "(not shown)" if name in CONFIDENTIAL else show(each.value) for each in (held, old)
+                )
+                log.info("%s is %r %s; it was %r", name, now, how, then)
         return True
 
     def _value_for(self, name: str, setting: Setting | None) -> HeldValue:

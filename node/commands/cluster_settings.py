@@ -37,6 +37,8 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
     word, rest = args[2].lower(), args[3:]
     if word in (b"set", b"local", b"reset") and rest:
         _admit(session, "config|set", rest)
+        if not session.may_block:
+            raise CommandError("ERR GRAPEVINE CONFIG cannot change parameters in a script or a transaction")
         if word == b"local":
             return change(session, args[1:])
         settings = _settings(session)

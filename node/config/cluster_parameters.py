@@ -40,8 +40,8 @@ _NOT_SHARED: Final = {
     "cluster-allow": "a wrong value would cut off the vote that corrects it. Put it into each process's"
     " configuration",
 }
-# A rename of these would also block the command that takes it back.
-_NEEDED_TO_RESET: Final = frozenset({"config", "grapevine", "auth", "hello"})
+# A rename of these would also block `grapevine config reset`.
+_NEEDED_TO_RESET: Final = frozenset({"config", "grapevine", "auth", "hello", "info", "cluster"})
 
 # Members may differ in these without surprising anybody at a failover: they tune, or help to diagnose.
 _HARMLESS: Final = (
@@ -50,8 +50,8 @@ _HARMLESS: Final = (
     *("shutdown-on-", "memcached-nodes"),
 )
 _ALIKE_FROM_START: Final = frozenset({"databases", "cluster-databases", "lease-ms", "probe-interval-ms"})
-# INFO has more readers than CONFIG GET, so it shows only a checksum of these.
-_CONFIDENTIAL: Final = frozenset(
+# INFO and the log have more readers than CONFIG GET, so they do not show these.
+CONFIDENTIAL: Final = frozenset(
     {"rename-commands", "snapshot-target", "client-allow", "http-allow", "cluster-allow"}
 )
 
@@ -121,7 +121,9 @@ def compared_values(config: Config) -> str:
     for each in COMPARED:
         value = config.show(each.name) or ""
         if value != each.kind.show(each.default):
+            if each.name == "rename-commands":  # a checksum would let a reader test guesses of the new names
+                value = " ".join(value.split()[::2])
             data = value.encode(errors="surrogateescape")
-            hides = each.name in _CONFIDENTIAL or len(value) > _SHOWN_CHARACTERS_MAX
+            hides = each.name in CONFIDENTIAL or len(value) > _SHOWN_CHARACTERS_MAX
             fields.append(f"{each.name}={f'#{zlib.crc32(data):08x}' if hides else quote(data, safe='')}")
     return ",".join(fields)

@@ -87,7 +87,16 @@ def test_a_new_cluster_outlives_the_rotation_of_the_manual(start, tmp_path: Path
     nodes[0].execute_command(*remove)
     wait_until(lambda: all(len(each.acl_getuser("default")["passwords"]) == 1 for each in nodes))
     replicates_again(nodes)
-    for rules in (["resetpass"], ["off"], ["reset"], ["-psync"], ["-@all"]):
+    for rules in (
+        ["resetpass"],
+        ["off"],
+        ["reset"],
+        ["-psync"],
+        ["-@all"],
+        ["-relay"],
+        ["resetkeys"],
+        ["db=0"],
+    ):
         with pytest.raises(redis.ResponseError, match="members log in to each other"):
             nodes[0].execute_command("ACL", "SETUSER", MEMBER_USER, *rules)
     with pytest.raises(redis.ResponseError, match="members log in to each other"):

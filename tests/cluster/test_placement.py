@@ -6,6 +6,7 @@ import json
 
 import pytest
 
+from tests.cluster.access import PASSWORD
 from tests.cluster.local import grapevine, running_cluster
 from tests.support.waiting import wait_until
 
@@ -40,8 +41,15 @@ def test_replicas_swap_their_shards_and_no_key_is_lost(tmp_path) -> None:
 
         node = cluster.node(cluster.port)
         node.execute_command("GRAPEVINE", "CONFIG", "SET", "write-durability", "quorum")
-        assert "Writes need every replica" in " ".join(grapevine("rebalance", *port).stdout.split())
+        assert "writes need every replica" in " ".join(grapevine("rebalance", *port).stdout.split())
         node.execute_command("GRAPEVINE", "CONFIG", "RESET", "write-durability")
+
+        node.execute_command("ACL", "SETUSER", "mover", "on", f">{PASSWORD}", "~*", "+@all", "-config")
+        done = grapevine("rebalance", "--user", "mover", *port)
+        assert (done.returncode, "writes may need every replica" in " ".join(done.stdout.split())) == (
+            0,
+            True,
+        )
 
         for words in (("scale", *port), ("rebalance", *port), ("scale", "--dir", str(tmp_path))):
             crowd()

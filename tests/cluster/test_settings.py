@@ -146,6 +146,9 @@ def test_it_takes_the_rights_of_config_and_logs_no_secret(cluster: LocalCluster)
     for words in (("SET", "hz", "5"), ("LOCAL", "hz", "5"), ("RESET", "hz"), ("GET",)):
         with pytest.raises(redis.exceptions.NoPermissionError):
             shared(viewer, *words)
+    for word in ("local", "set"):
+        with pytest.raises(redis.ResponseError, match="in a script"):
+            node.eval(f"return redis.call('grapevine', 'config', '{word}', 'hz', '5')", 0)
     shared(node, "LOCAL", "slowlog-log-slower-than", "0")
     with pytest.raises(redis.ResponseError):
         shared(node, "SET", "masterauth", "hush")

@@ -243,6 +243,9 @@ def test_a_new_release_gives_its_members_a_password_of_their_own() -> None:
     keys = objects["Secret/a-grapevine-gossip"]["data"]
     assert len(base64.b64decode(keys["member-password"])) == 64
     assert keys["member-password"] != keys["gossip.keys"]
+    assert objects["Secret/a-grapevine-gossip"]["metadata"]["annotations"] == {
+        "helm.sh/resource-policy": "keep"
+    }
 
 
 def test_strict_clients_and_helm_test_accept_the_generated_secrets(tmp_path: Path) -> None:

@@ -113,3 +113,17 @@ def test_requirepass_alone_gives_a_working_cluster(tmp_path: Path) -> None:
             assert replica.info("replication")["master_link_status"] == "up"
     finally:
         grapevine("down", *directory)
+
+
+@pytest.mark.parametrize(
+    ("changes", "taken"),
+    [
+        (("masterauth=new",), False),
+        (("masteruser=mine",), False),
+        (("masteruser=mine", "masterauth=new"), True),
+        ((f"masteruser={MEMBER_USER}", "masterauth=new"), True),
+    ],
+)
+def test_another_login_for_members_with_their_own_is_taken_whole_or_reported(changes, taken):
+    kept, message = for_existing_cluster(changes, with_member_login(("requirepass=a",), own=True))
+    assert (kept, "are ignored" in message) == ((changes, False) if taken else ((), True))

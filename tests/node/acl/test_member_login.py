@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from client.login import MEMBER_USER
+from node.config.config import SetError
 from tests.node.acl.parts import OK, WRONG, say
 from tests.support.oracle import Ours
 
@@ -44,3 +45,11 @@ def test_a_member_defines_the_members_user_also_beside_an_aclfile(tmp_path):
 
 def test_a_stand_alone_node_does_not_define_it():
     assert MEMBER_USER not in Ours(*OWN[1:]).users.accounts
+
+
+def test_config_set_creates_no_user_and_adds_no_password():
+    node = Ours("cluster-enabled=yes")
+    node.config.set_many([("masteruser", MEMBER_USER), ("masterauth", "mine")])
+    assert MEMBER_USER not in node.users.accounts
+    with pytest.raises(SetError, match="first run ACL SETUSER"):
+        Ours(*OWN).config.set_many([("masterauth", "typo")])

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from client.node_view import QUESTIONS
 from gossip.settings_register import NO_SETTINGS, SETTINGS_REGISTER, Settings
 from gossip.topology import ShardView, is_shard_register
 from gossip.votes import MessageError
@@ -65,6 +66,7 @@ def test_no_secret_file_address_or_parameter_of_the_start_is_shared():
         ([("hz", "many")], "integer"),
         ([("memcached-nodes", "a:1 " * VALUE_BYTES_MAX)], "at most"),
         ([("rename-commands", "keys blocked CONFIG blocked")], "nobody could reset it"),
+        *(([("rename-commands", f"{words[0]} blocked")], "nobody could reset it") for words in QUESTIONS),
     ],
 )
 def test_bad_values_are_refused_before_any_vote(pairs, text):
@@ -166,6 +168,7 @@ def test_the_register_holds_any_bytes_and_is_an_empty_shard_to_older_members():
     assert Settings.from_data(settings.to_data()) == settings
     assert ShardView.from_data("settings", settings.to_data()) == ShardView("settings")
     assert not is_shard_register(SETTINGS_REGISTER)
+    assert Settings.from_data(ShardView("settings", epoch=9).to_data()) == NO_SETTINGS  # after their recovery
     for wrong in ("", {"revision": 1}, {"revision": 1, "settings": [("a", "text", 1)]}):
         with pytest.raises(MessageError):
             Settings.from_data(wrong)
@@ -178,3 +181,10 @@ def test_info_shows_what_differs_from_the_defaults_and_nothing_confidential():
     shown = dict(each.split("=") for each in compared_values(config).split(","))
     assert shown.keys() == {"save", "rename-commands"}
     assert (shown["save"], shown["rename-commands"][0]) == ("60%201", "#")
+
+
+def test_the_log_names_each_change_but_no_confidential_value(caplog):
+    caplog.set_level("INFO")
+    Member().decide(**{"timeout": "5", "rename-commands": "keys hush"})
+    assert ("timeout is '5'" in caplog.text, "rename-commands is" in caplog.text) == (True, True)
+    assert "hush" not in caplog.text

@@ -5,7 +5,8 @@
 {{- $installed := lookup "v1" "Secret" .Release.Namespace (print $name "-gossip") }}
 apiVersion: v1
 kind: Secret
-{{ include "grapevine.metadata" (dict "root" . "suffix" "-gossip") }}
+{{- /* The volumes outlive an uninstallation, and hold the hash of the members' password. */}}
+{{ include "grapevine.metadata" (dict "root" . "suffix" "-gossip" "annotations" (dict "helm.sh/resource-policy" "keep")) }}
 data:
   gossip.keys: {{ dig "data" "gossip.keys" (randBytes 32 | sha256sum | b64enc) $installed | quote }}
   {{- /* The members' own login. An installation without one goes on with the clients' password. */}}
