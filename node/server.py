@@ -397,7 +397,9 @@ class Node:
                 self.settings = ClusterSettings(self.config, service, lambda: self.users.member_login)
                 with self.persistence.before_loading():
                     self.settings.apply()
-            found = await self.persistence.find()
+            found = await self.persistence.find(
+                log_is_switched=self.settings is not None and self.settings.applied.decides("appendonly")
+            )
             self.replication.begin_loading()
             replica_of = None
             if service is not None:  # a member votes while it loads its data

@@ -475,7 +475,7 @@ class Node:
         """
         with self.persistence.before_loading():
             self._settings.follow(self._process.topology)
-        found = await self.persistence.find()
+        found = await self.persistence.find(log_is_switched=self._settings.decides("appendonly"))
         self.replication.begin_loading()
         self.cluster.remember(self.persistence.found)
         return found

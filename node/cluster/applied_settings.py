@@ -41,6 +41,10 @@ class AppliedSettings:
         self._apply(settings)
         return True
 
+    def decides(self, name: str) -> bool:
+        """Whether the cluster has ever set or reset this parameter."""
+        return name in self.decided.by_name
+
     def _apply(self, settings: Settings) -> None:
         self.decided, self.refused = settings, {}
         due: dict[str, Setting | None] = {}

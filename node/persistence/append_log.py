@@ -207,6 +207,11 @@ class AppendLog:
         return self.directory / f"{self._config.text('appendfilename')}.manifest"
 
     @property
+    def _outdated_path(self) -> Path:
+        """Holds a copy of the manifest of a log that a later snapshot has overtaken."""
+        return self.manifest_path.with_suffix(".outdated")
+
+    @property
     def on(self) -> bool:
         """Whether the log is on."""
         return self._writer is not None
@@ -284,6 +289,25 @@ class AppendLog:
         """Records the files from which the data in memory was loaded."""
         self.manifest, self._has_read_manifest = manifest, True
         self._other_bytes = self._rewritten_bytes = total_bytes
+
+    async def mark_outdated(self) -> None:
+        """Call it after a snapshot. If the log is off, it records that the log's files hold older data."""
+        try:
+            found = await self._blocking(LogManifest.read, self._files, self.manifest_path)
+            if found is not None and not self.on:
+                await self._blocking(found.write, self._files, self._outdated_path)
+        except (OSError, BadLogManifest) as error:
+            log.warning("cannot mark the log in %s as older than the snapshot: %s", self.directory, error)
+
+    async def is_outdated(self, manifest: LogManifest) -> bool:
+        """Whether `mark_outdated` has marked this manifest. Raises as `LogManifest.read`."""
+        marked: LogManifest | None = await self._blocking(LogManifest.read, self._files, self._outdated_path)
+        return marked == manifest
+
+    def _unmark(self) -> None:
+        if self._files.size(self._outdated_path) is not None:
+            self._files.remove(self._outdated_path)
+            self._files.sync_directory(self.directory)
 
     async def adopt(self, path: Path) -> None:
         """Makes a snapshot file the base of a new log. It must hold exactly the data in memory.
@@ -543,8 +567,12 @@ class AppendLog:
         return size_bytes * 100 >= max(1, self._rewritten_bytes) * (100 + percentage)
 
     async def _save(self, manifest: LogManifest) -> None:
+        def write() -> None:
+            manifest.write(self._files, self.manifest_path)
+            self._unmark()
+
         try:
-            await self._blocking(manifest.write, self._files, self.manifest_path)
+            await self._blocking(write)
         except OSError:
             self._has_read_manifest = False  # it may be in place, if only the flush of the directory failed
             raise

@@ -34,7 +34,7 @@ from node.persistence.data_files import DataFiles
 from node.persistence.disk import NO_ROOM, Blocking, Files
 from node.persistence.loading import Loader, LoadError, adopt_state
 from node.persistence.log_loading import LogLoader, lacking
-from node.persistence.manifest import LogManifest
+from node.persistence.manifest import BadLogManifest, LogManifest
 from node.persistence.paced_snapshot import PacedSnapshot
 from node.persistence.rules import RETRY_S, due, parse_rules
 from node.persistence.saving import SaveCancelled, write_snapshot
@@ -376,8 +376,12 @@ class Persistence(DataFiles):
         self._save_at_end = self._ends_anyway = True
 
     # --- startup and shutdown -----------------------------------------------------------------------------
-    async def find(self) -> bool:
+    async def find(self, *, log_is_switched: bool = False) -> bool:
         """Looks for data to load and puts its position in `found`. False if there is none.
+
+        Args:
+            log_is_switched: the cluster decides `appendonly`. It may then be on although no new log has
+                replaced one that was turned off, so a later snapshot wins.
 
         Raises:
             LoadError: a file is unreadable or invalid.
@@ -400,6 +404,10 @@ class Persistence(DataFiles):
             with self._saying_how_to_go_without(log=True):
                 self._manifest = await self._log_loader.read_manifest()
             single = Path(self._config.text("dir")) / self._config.text("appendfilename")
+            if log_is_switched and self._manifest is not None and await self._is_overtaken(self._manifest):
+                log.warning("the log in %s is not loaded, because the snapshot is newer", self.log.directory)
+                self._manifest = None
+                return await self._find_snapshot()
             if self._manifest is not None:
                 with self._saying_how_to_go_without(log=True):
                     self.found = await self._log_loader.scan(self._manifest)
@@ -421,6 +429,18 @@ class Persistence(DataFiles):
                     self.log.manifest_path,
                     ", ".join(path.name for path in paths),
                 )
+        return await self._find_snapshot()
+
+    async def _is_overtaken(self, manifest: LogManifest) -> bool:
+        try:
+            is_outdated = await self.log.is_outdated(manifest)
+        except (OSError, BadLogManifest) as error:
+            raise LoadError(
+                f"cannot tell whether the log in {self.log.directory} is current: {error}"
+            ) from error
+        return is_outdated and self.has_file and await self._size(self.path) is not None
+
+    async def _find_snapshot(self) -> bool:
         if not self.has_file or await self._size(self.path) is None:
             self._loading = None
             return False
@@ -629,6 +649,8 @@ class Persistence(DataFiles):
                 raise SnapshotError("dbfilename is empty")
             while written is None:
                 written = await self._write_once(save)
+            if not self.log.on and any(map(self._config.flag, ("cluster-enabled", "replication-group"))):
+                await self.log.mark_outdated()
         except SaveCancelled:
             return f"{path} is not written: it was cancelled"
         except OSError as error:

@@ -240,3 +240,49 @@ def test_restart_and_down_know_that_a_setting_overrides_the_configuration(tmp_pa
         cluster.close()
         assert "the data stays" in " ".join(grapevine("down", "--dir", str(tmp_path)).stdout.split())
         assert up(cluster).returncode == 0
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("log_is_replaced", [False, True])
+def test_a_crash_after_the_log_is_turned_on_again_loads_the_newest_files(tmp_path, log_is_replaced) -> None:
+    port = free_ports(1).start
+    words = ("node", "--cluster", "--port", str(port), "--dir", str(tmp_path))
+    files = tmp_path / "appendonlydir"
+
+    def answer(*command: object) -> object:
+        try:
+            with connect(port) as client:
+                return client.execute_command(*command)
+        except redis.RedisError:
+            return None
+
+    def switch(value: str) -> None:
+        assert answer("GRAPEVINE", "CONFIG", "SET", "appendonly", value, "appendfsync", "always") is not None
+
+        def is_done() -> bool:
+            info = answer("INFO")
+            busy = info["aof_rewrite_in_progress"] or info["aof_rewrite_scheduled"]
+            return not busy and info["aof_enabled"] == (value == "yes")
+
+        wait_until(is_done)
+
+    with process(*words, log=tmp_path / "log") as node:
+        wait_until(lambda: answer("CLUSTER", "ADDSLOTSRANGE", 0, 16383))
+        wait_until(lambda: answer("SET", "k", "in the old log"))
+        switch("yes")
+        switch("no")
+        assert answer("SET", "k", "in the snapshot") and answer("SAVE")  # noqa: PT018
+        before = {each: each.read_bytes() for each in files.iterdir()}
+        switch("yes")
+        assert answer("SET", "k", "in the new log")
+        wait_until(lambda: answer("WAITAOF", 1, 0, 100)[0])
+        node.kill()
+    if not log_is_replaced:  # as if the first rewrite had not ended
+        for each, data in before.items():
+            each.write_bytes(data)
+    for _ in range(2):
+        with process(*words, log=tmp_path / "log") as node:
+            found = wait_until(lambda: answer("GET", "k"), describe=(tmp_path / "log").read_text)
+            assert found == (b"in the new log" if log_is_replaced else b"in the snapshot")
+            assert not list(files.glob("*.outdated"))
+            node.kill()

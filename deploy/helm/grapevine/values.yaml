@@ -74,7 +74,7 @@ s3: # the store: for backups, for `grapevine restore` in a pod, and for the mana
   existingSecret: "" # with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; default: the role of the service account
 
 gossip:
-  existingSecret: "" # with the key gossip.keys; default: generated at installation
+  existingSecret: "" # with the key gossip.keys, and member-password for a login of the members' own; default: generated at installation
 
 auth:
   enabled: false
