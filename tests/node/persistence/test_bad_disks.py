@@ -129,7 +129,7 @@ def test_small_files_are_old_or_new(tmp_path, fault):
             results = write("new")
         state, config = disk.directory / "state", disk.directory / "new" / "auth.conf"
         assert state.read_bytes() == (b"new" if results[0] == b"written" else b"old") * 5000
-        assert 'requirepass "new"' in config.read_text() if results[1] == b"written" else not config.exists()
+        assert "requirepass new\n" in config.read_text() if results[1] == b"written" else not config.exists()
 
 
 @pytest.mark.parametrize(("encrypted", "torn"), [(False, False), (True, True)])
