@@ -32,7 +32,9 @@ def start(unit):
         environment |= re.findall(r"^(\w+)=(.*)$", Path(file.lstrip("-")).read_text(), re.MULTILINE)
     Path("/var/lib", settings["StateDirectory"]).mkdir(parents=True, exist_ok=True)
     with (RUN / f"{unit}.log").open("a") as log:
-        child = subprocess.Popen(settings["ExecStart"].split(), env=environment, stdout=log, stderr=log)
+        child = subprocess.Popen(
+            settings["ExecStart"].split(), env=environment, stdout=log, stderr=log, start_new_session=True
+        )
     (RUN / f"{unit}.pid").write_text(str(child.pid))
     return child
 
