@@ -43,7 +43,7 @@ class Jump:
 
     Attributes:
         offset_ms: the node's own expiry clock. It is positive after a jump backward.
-        at_boot: the jump came within BOOT_MS of the start.
+        at_boot: the process is younger than BOOT_MS.
         has_ttls: a key or a hash field has a time to live.
         others_ms: the expiry clock of the node's primary; failing that, those of the steady members.
     """
@@ -83,8 +83,7 @@ class ClockJumps:
         login: Callable[[], Login],
     ) -> None:
         self._pump, self._primary, self._members, self._login = pump, primary, members, login
-        self._started_ms = boottime_ms()
-        self._unsteady_until_ms = 0
+        self._started_ms = self._steady_from_ms = boottime_ms()
         self._jumped = trio.Event()
 
     def tick(self) -> None:
@@ -95,7 +94,7 @@ class ClockJumps:
         """For the server section of INFO."""
         offset_ms = self._offset_ms()
         yield "grapevine_clock_offset_ms", offset_ms
-        yield "grapevine_clock_steady", int(not offset_ms and boottime_ms() >= self._unsteady_until_ms)
+        yield "grapevine_clock_steady_ms", 0 if offset_ms else max(0, boottime_ms() - self._steady_from_ms)
 
     async def run(self) -> None:
         """Handles each jump, until cancelled."""
@@ -106,10 +105,12 @@ class ClockJumps:
 
     async def _settle(self) -> None:
         """Returns when the expiry clock is the machine's again."""
-        at_boot, pause_s = boottime_ms() - self._started_ms < BOOT_MS, RETRY_S
-        while self._offset_ms():
-            others_ms = await self._ask_others()
-            self._unsteady_until_ms = boottime_ms() + STEADY_MS
+        jumped_ms, pause_s = boottime_ms(), RETRY_S
+        while offset_ms := self._offset_ms():
+            # A node that has started since the jump knows only the new time. Its word must not delete keys.
+            others_ms = await self._ask_others(boottime_ms() - jumped_ms if offset_ms < 0 else 0)
+            self._steady_from_ms = boottime_ms() + STEADY_MS
+            at_boot = boottime_ms() - self._started_ms < BOOT_MS
             if not (offset_ms := self._offset_ms()):
                 return
             jumped = f"the clock has jumped by {-offset_ms / 1000:+.0f} s"
@@ -136,7 +137,8 @@ class ClockJumps:
             for number in range(keyspace.shown_count)
         )
 
-    async def _ask_others(self) -> list[int]:
+    async def _ask_others(self, steady_ms_min: int) -> list[int]:
+        """For `Jump.others_ms`. A member counts if its clock has been steady for longer than this."""
         found: list[int] = []
 
         async def ask(address: Address, *, if_steady: bool) -> None:
@@ -145,7 +147,8 @@ class ClockJumps:
             except (NoAnswer, BadView) as error:
                 log.debug("cannot compare the clock with %s: %s", address, error)
                 return
-            is_steady = info.get("grapevine_clock_steady", "1") == "1"
+            steady = info.get("grapevine_clock_steady_ms", "")  # 0.6.0 does not report its jumps
+            is_steady = steady.isdecimal() and int(steady) > steady_ms_min
             wall_us, offset = info.get("server_time_usec", ""), info.get("grapevine_clock_offset_ms", "0")
             if (is_steady or not if_steady) and wall_us.isdecimal() and offset.removeprefix("-").isdecimal():
                 found.append(int(wall_us) // 1000 + int(offset) - time.time_ns() // 1_000_000)

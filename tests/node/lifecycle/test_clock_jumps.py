@@ -127,4 +127,7 @@ def test_members_that_start_ahead_or_behind_lose_no_key_in_a_failover(tmp_path, 
             machine.set_clock(2 * HOUR_S)
             machine.wait_for_log("follows slowly")
         lead(right)
+        newcomer = Machine(stack, tmp_path, library, 2 * HOUR_S, *joining)  # it knows only the wrong time
+        asked = newcomer.client.info("stats")["total_connections_received"]
+        wait_until(lambda: newcomer.client.info("stats")["total_connections_received"] > asked + 2)
         assert right.client.exists("session")
