@@ -33,6 +33,7 @@ class Job:
     Attributes:
         target, keep: snapshot-target and snapshot-retention-limit.
         cluster: its id; '' for a stand-alone node.
+        heeds_cgroup: `memory-limit` is `auto`, so the process stays below the cgroup's limit.
         name: the backup that is due; '': only list the backups.
         tls: the arguments of client.tls.trusting; None without TLS. verify: check the nodes' certificates.
     """
@@ -47,6 +48,7 @@ class Job:
     key_file: str = ""
     tls: dict[str, str] | None = field(default=None, repr=False)
     verify: bool = True
+    heeds_cgroup: bool = True
 
     @property
     def memory_bytes(self) -> int:
@@ -81,6 +83,7 @@ def job_of(config: Config, cluster: str, name: str, primaries: Sequence[Address]
         [(each.host, each.port) for each in primaries],
         config.text("masteruser"), password_of(config), config.text(PARAMETER),
         None if context is None else tls, context is None or context.verify_mode != ssl.CERT_NONE,
+        config.integer("memory-limit") < 0,
     )  # fmt: skip
 
 

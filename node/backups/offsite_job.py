@@ -153,9 +153,10 @@ def main() -> None:
         signal.signal(number, signal.SIG_IGN)
     with suppress(OSError):  # without memory, the kernel should kill this process and not the node
         Path("/proc/self/oom_score_adj").write_text("1000")
-    if (limit := Cgroup().limit()) is not None:
+    job = Job(**json.loads(sys.stdin.readline()))
+    if job.heeds_cgroup and (limit := Cgroup().limit()) is not None:
         threading.Thread(target=_end_before_the_limit, args=(limit,), daemon=True).start()
-    _report(trio.run(_until_orphaned, Job(**json.loads(sys.stdin.readline()))))
+    _report(trio.run(_until_orphaned, job))
 
 
 if __name__ == "__main__":

@@ -37,7 +37,7 @@ QUICK_BEAT_MS: Final = 10  # for snapshots and loading, whose growth the pump do
 CGROUP_BEAT_MS: Final = 5 * IDLE_BEAT_MS  # a container can be resized
 WORK_S: Final = 0.002  # time limit of one step per check; ten times that when the reserve is half used
 TRIM_SHARE: Final = 0.1  # malloc_trim visits every free block, so it may use only this share of the time
-MAKE_ROOM_S: Final = 20.0  # to evict keys for a child process
+MAKE_ROOM_S: Final = 45.0  # to evict keys for a child process
 SLICE_ELEMENTS: Final = 500
 WARNING_EVERY_MS: Final = 10_000
 _EVENTS: Final = tuple(f"memory_limit_{name}" for name in (*(step.value for step in Step), "queries_refused"))
@@ -147,23 +147,45 @@ class MemoryKeeper:
         The kernel may kill the node along with a child that exceeds the limit: Kubernetes asks it to, and
         systemd stops the whole service by default.
         """
-        budget, usage = self.budget, self._usage
-        if budget is not None and self._cgroup_limit is not None:
-            fixed_bytes = usage.process + usage.outside + budget.share_bytes * 2
-            if fixed_bytes + size_bytes > budget.limit_bytes:  # no key is evicted in vain
-                yield False
-                return
-        self._expected_outside_bytes = usage.outside + size_bytes
         try:
-            with trio.move_on_after(MAKE_ROOM_S) as waited:
-                while self._cgroup_limit is not None and self.budget is not None:
-                    self.check()
-                    if not self.budget.at_brink(self._usage):
-                        break
-                    await trio.sleep(FULL_BEAT_MS / 1000)
-            yield not waited.cancelled_caught
+            yield await self._make_room(size_bytes)
         finally:
             self._expected_outside_bytes = 0
+
+    async def _make_room(self, size_bytes: int) -> bool:
+        """Takes the room in steps, so that eviction keeps up and no write is refused."""
+        self.check()
+        if (budget := self.budget) is None or self._cgroup_limit is None:
+            return True
+        if size_bytes > budget.free_bytes(self._usage) + self._evictable_bytes(budget):
+            return False
+        self._expected_outside_bytes = self._usage.outside
+        wanted_bytes, step_bytes = self._usage.outside + size_bytes, budget.share_bytes // 4
+        with trio.move_on_after(MAKE_ROOM_S):
+            while True:
+                if budget.free_bytes(self._usage) < -step_bytes:
+                    await trio.sleep(QUICK_BEAT_MS / 1000)
+                elif self._expected_outside_bytes == wanted_bytes:
+                    return True
+                else:
+                    self._expected_outside_bytes = min(
+                        self._expected_outside_bytes + step_bytes, wanted_bytes
+                    )
+                self.check()
+        self._expected_outside_bytes = 0
+        return False
+
+    def _evictable_bytes(self, budget: Budget) -> int:
+        """An estimate, which takes all keys to have the same size."""
+        policy, keyspace = self._config.text("maxmemory-policy"), self._engine.keyspace
+        if policy == "noeviction" or not self._config.integer("maxmemory"):
+            return 0
+        keys_bytes = self._usage.keys
+        if policy.startswith("volatile"):
+            databases = range(keyspace.shown_count)
+            expiring = sum(map(keyspace.expiring, databases))
+            keys_bytes = keys_bytes * expiring // max(1, sum(map(keyspace.size, databases)))
+        return min(keys_bytes, max(0, self._usage.data - budget.share_bytes))
 
     def info_fields(self) -> Iterator[tuple[str, object]]:
         """For the memory section of INFO."""

@@ -1,6 +1,7 @@
 """The backup process never takes its cgroup to the limit, where the kernel would kill the node too."""
 
 import json
+import math
 import subprocess
 import sys
 
@@ -37,6 +38,22 @@ async def test_keys_give_way_and_a_child_that_cannot_fit_is_refused(nursery, tmp
     async with node.memory.room_for(500 * MB) as has_room:
         assert not has_room
     assert await pipeline(address, "DBSIZE") == [before]
+
+
+@pytest.mark.parametrize(
+    "setting", ["maxmemory=0", "maxmemory-policy=noeviction", "maxmemory-policy=volatile-lru"]
+)
+async def test_a_node_that_cannot_evict_refuses_the_child_and_no_write(
+    nursery, tmp_path, monkeypatch, setting
+):
+    monkeypatch.setattr(keeper, "Cgroup", lambda: OwnCgroup(tmp_path))
+    monkeypatch.setattr(keeper, "MAKE_ROOM_S", math.inf)
+    node, address = await start_node(nursery, tmp_path, "maxmemory=1gb", setting)
+    await pipeline(address, *(f"SETRANGE {number} {MB // 8} x" for number in range(200)))
+    free_bytes = node.memory.budget.limit_bytes - node.memory._measure().total
+    async with node.memory.room_for(free_bytes) as has_room:
+        assert not has_room
+        assert await pipeline(address, "SET a 1", "DBSIZE") == [b"OK", 201]
 
 
 @pytest.mark.slow
