@@ -491,6 +491,8 @@ class Users:
         lines = [line for line in self.lines() if line not in self._as_included]
         password = self._config.text("requirepass")
         is_included = DEFAULT in self._config.included_users
+        if not is_included:  # an untouched `default` would override a password that an included file gets
+            lines = [line for line in lines if line != f"user {DEFAULT} {Account.default().describe()}"]
         if password and "requirepass" not in self._config.on_command_line and not is_included:
             # A line that only repeats the file's `requirepass` would override a later edit of that.
             plain = Account.default().changed([f">{password}"], self.catalogue)
@@ -521,6 +523,7 @@ class Users:
 
     def _set_requirepass(self) -> None:
         self._requirepass_changed = True
+        self._as_included = {line for line in self._as_included if line.split()[1] != DEFAULT}
         self._require_password()
 
     def _require_password(self) -> None:

@@ -127,6 +127,7 @@ class Config:
         self.user_lines: list[str] = []  # `NAME RULES...`, from lines that begin with `user`
         self.typed_users: dict[str, str] = {}  # those of the command line, by name
         self.included_users: dict[str, str] = {}  # those of the files that `file` includes, by name
+        self._replaced_users: list[str] = []  # whose included line the file itself replaces
         self._users_changed = False
         self.like_redis = False  # uses Redis's defaults, and paths are relative to `dir`
         self._modules: list[str] = []  # the paths in `loadmodule` lines
@@ -246,6 +247,10 @@ class Config:
                 for group in IGNORED
                 for each in group.parameters
                 if self._values[each.name] != each.default
+            ),
+            *(
+                f"the included line for the user {name} is ignored, because {self.file} has one too."
+                for name in self._replaced_users
             ),
             *(["save is ignored, because dbfilename is empty."] if saves_nowhere else []),
             *(
@@ -530,6 +535,7 @@ class Config:
             self.included_users[name] = line
         elif self.included_users.get(name) in self.user_lines:
             self.user_lines.remove(self.included_users[name])
+            self._replaced_users.append(name)
         self.user_lines.append(line)
 
     def _load_value(

@@ -30,7 +30,7 @@ commonAnnotations: {} # for all objects
 
 # Parameters of nodes and routers (docs/reference/parameters.md), such as `maxmemory-policy: allkeys-lfu`.
 # A list gives one line per item. A change restarts the pods one at a time.
-# The chart refuses unknown parameters and invalid values.
+# The chart refuses unknown parameters and invalid values. Quote a value as in redis.conf if it has a quote or " #".
 config: {}
 
 resources: # of each node. Avoid a CPU limit: a throttled node loses its lease

@@ -87,7 +87,7 @@ def test_a_deleted_user_is_not_written_back_and_default_stays(ours):
     with pytest.raises(RuleError, match="spaces"):
         ours.users.set_user("a b", [])
     assert ours.users.delete(["app", "none"]) == 1
-    assert [line.split()[0] for line in ours.config.user_lines] == ["default"]
+    assert (list(ours.users.accounts), ours.config.user_lines) == (["default"], [])  # it needs no line
 
 
 @pytest.mark.parametrize(

@@ -132,7 +132,8 @@ def test_a_rewrite_saves_changes_of_included_users_and_copies_no_others(tmp_path
         node = Ours(file=file)
         assert node.call(b"ACL", b"SETUSER", b"a", rule) == node.call(b"CONFIG", b"REWRITE") == OK
         assert Ours(file=file).users.lines() == node.users.lines()
-    assert "user b" not in file.read_text()
+    assert [line.split()[1] for line in file.read_text().splitlines() if line.startswith("user")] == ["a"]
+    assert "included line for the user a is ignored" in Config.load(file).ignored()[0]
     node.call(b"ACL", b"DELUSER", b"c")
     assert b"'c' would return" in node.call(b"CONFIG", b"REWRITE")
     users.write_text(users.read_text().replace("user c on\n", ""))
@@ -146,3 +147,17 @@ def test_a_user_that_no_line_can_hold_stops_the_rewrite(tmp_path, words):
     node = Ours(file=file)
     assert node.call(b"ACL", b"SETUSER", *words) == OK
     assert b"cannot hold" in node.call(b"CONFIG", b"REWRITE")
+
+
+def test_a_rewrite_keeps_a_password_of_default_that_requirepass_once_gave(tmp_path):
+    (users := tmp_path / "users.conf").write_text("user default on ~* &* +@all\n")
+    (file := tmp_path / "node.conf").write_text(f"requirepass p0\ninclude {users}\n")
+    node = Ours(file=file)
+    for line in (
+        b"AUTH p0",
+        b"CONFIG SET requirepass p1",
+        b"ACL SETUSER default resetpass >p0",
+        b"CONFIG REWRITE",
+    ):
+        assert node.call(*line.split()) == OK
+    assert Ours(file=file).call(b"AUTH", b"p0") == OK
