@@ -56,6 +56,11 @@ def test_groups_and_their_changes(station):
         follow(station, commands("elasticache-api", "More commands"))
         follow(station, commands("elasticache-api", "Auto scaling"))
         assert station.run(f"{WITH_TOKEN} get greeting") == "hello\n"
+
+
+def test_tokens(station):
+    (station.home / "keys").write_text("[default]\naws_access_key_id=any\naws_secret_access_key=any\n")
+    with managing(station, "grapevine manage --credentials keys"):
         follow(station, commands("elasticache-api", "Tokens instead of passwords"))
         assert "hello" not in station.run(f"{WITH_TOKEN} get greeting")
 

@@ -240,6 +240,8 @@ def test_a_single_node_with_tls_or_encrypted_files(station):
     node, client = commands("security", "TLS")
     with station.serving(node, "ready"):
         assert station.run(f"echo set a 1 | {client}") == "OK\n"
+        assert station.run(commands("security", "Passwords")[-1].replace("redis-cli", client)) == "OK\n"
+        assert station.run(f"REDISCLI_AUTH=SECRET {client} get a") == "1\n"
     make_key, node = commands("security", "Files on disk")
     station.run(make_key)
     with station.serving(node, "ready"):
@@ -290,7 +292,7 @@ def test_passwords_and_settings(station):
     station.run("export -n REDISCLI_AUTH\n")
     station.run("grapevine up --detach --shards 1")
     local.fill()
-    for_members, for_default, _standalone = commands("security", "Passwords")
+    for_members, for_default, _ = commands("security", "Passwords")
     local.at_each(for_members)
     station.succeeds(for_default)
     station.run("export REDISCLI_AUTH=SECRET\n")
@@ -306,4 +308,17 @@ def test_passwords_and_settings(station):
         assert "noeviction" in station.succeeds(*blocks("settings", "Settings of a cluster"))
         local.ask("client kill type replica")
         local.healthy()
+    local.check_keys()
+
+
+def test_undoing_a_flushall(local):
+    local.run("grapevine up --detach --fork --shards 2 --set appendonly=yes --set aof-timestamp-enabled=yes")
+    local.fill()
+    until_s = int(time.time())
+    wait_until(lambda: time.time() >= until_s + 1, "the next second")
+    local.at_each("redis-cli FLUSHALL", "primary")
+    values = {"2026-03-01 11:59:59": time.strftime("%F %T", time.localtime(until_s))}
+    for command in commands("troubleshooting", "Undo a FLUSHALL", values):
+        for port in local.ports("primary") if "each primary" in command else [7000]:
+            local.station.succeeds(command.replace("7000", str(port)))
     local.check_keys()

@@ -11,7 +11,6 @@ ELSEWHERE = {
     ("elasticache-api", "In Kubernetes"): NEEDS_KUBERNETES,
     ("monitoring", "Alarms"): "it needs a Kubernetes with the Prometheus Operator",
     ("one-machine", "systemd and containers"): "it compiles the engine; test_page.py starts the same units",
-    ("troubleshooting", "Undo a FLUSHALL"): "tests/cluster/test_interruptions.py runs it",
     ("monitoring", "Status"): "a synopsis",
     ("one-machine", "A cluster"): "a synopsis",
     ("one-machine", "Single processes"): "a synopsis",
