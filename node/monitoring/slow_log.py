@@ -27,6 +27,11 @@ if TYPE_CHECKING:
     from node.engine.requests.session import Session
 
 SAMPLES_KEPT: Final = 160  # per event; the same as in Redis, so that graphs look alike
+# What the console asks on connections with the name POLL_NAME.
+POLLED: Final = frozenset({
+    "hello", "info", "client|id", "client|list", "cluster|info", "cluster|nodes", "cluster|failover-log",
+    "latency|histogram", "slowlog|get",
+})  # fmt: skip
 UNNAMED_MAX: Final = 1_024  # entries for which a router has yet to name the client
 
 
@@ -113,7 +118,7 @@ class LatencyMonitor:
 
 def with_user(name: bytes, user: bytes) -> bytes:
     """An entry's client name with the user. Redis clients would stumble over a further field."""
-    return name if user == b"default" else (name + b" user=" + user).lstrip()
+    return name if user == b"default" and b"user=" not in name else (name + b" user=" + user).lstrip()
 
 
 class SlowCommands:
@@ -182,7 +187,7 @@ class SlowCommands:
     def _add(
         self, log: CommandLog, session: Session, command: Command, amount: int, words: list[bytes]
     ) -> None:
-        if session.name == POLL_NAME and not command.databases and not command.spec.key_specs:
+        if session.name == POLL_NAME and command.name in POLLED:
             return
         if session.name == ROUTER_NAME and command.name == "hello":  # the answer to a notice, for one
             return

@@ -16,6 +16,8 @@ if TYPE_CHECKING:
 
 OWN, ONE, VALUES, SUM, PAIRS, IN_PYTHON, MERGED, SCRIPT, REFUSED = range(9)  # as in forwarding.pxd
 
+OF_A_SLOT: Final = frozenset({"cluster|flushslot", "cluster|countkeysinslot", "cluster|getkeysinslot"})
+
 ROUTINGS: Final[dict[ProxyRule, int]] = {
     "same_slot": ONE,
     "any_node": ONE,
@@ -57,13 +59,15 @@ def routings_of(registry: Registry, specs: Iterable[CommandSpec], handled_in_pyt
 def needs_all_shards(words: Sequence[bytes]) -> bool:
     """Whether one of several shards could run only a part of this command, as it would in a transaction."""
     spec = find_command(words)
-    if spec is None or spec.group == "pubsub":  # the proxy's subscribers are at the node that runs it
+    if spec is None:
         return False
+    if spec.group == "pubsub":  # a transaction without keys runs at the node of the proxy's subscribers
+        return spec.name.startswith("pubsub|shard")
     if spec.name in ("script|exists", "script|load", "script|show"):  # scripts.py loads them where needed
         return False
     if spec.name == "config|set":  # the proxy sends it to the others after EXEC
         return False
-    return spec.fan_out not in (None, "any_primary") or spec.name in JOINS
+    return spec.fan_out not in (None, "any_primary") or spec.name in JOINS or spec.name in OF_A_SLOT
 
 
 def _all(specs: Iterable[CommandSpec]) -> Iterator[CommandSpec]:

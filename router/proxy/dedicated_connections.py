@@ -6,6 +6,7 @@ piece over the shared connection, so no other client's command can come between 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -57,6 +58,9 @@ RECEIPT: Final = encode_command("HELLO")
 WAITS_FIRST: Final = frozenset({b"blmpop", b"bzmpop"})
 STREAMS: Final = frozenset({b"xread", b"xreadgroup"})
 COPIES: Final = frozenset({b"wait", b"waitaof"})
+WHOLE_NUMBER: Final = re.compile(rb"0|[1-9]\d*")
+DECIMAL: Final = re.compile(rb"(\d+\.?\d*|\.\d+)([eE][-+]?\d+)?")
+TIMEOUT_MAX: Final = 1e12
 
 
 def one_slot(keys: Sequence[bytes], otherwise: int) -> int:
@@ -84,13 +88,13 @@ def waits(words: Sequence[bytes]) -> bool:
 
 
 def _block_at(words: Sequence[bytes]) -> int | None:
-    for at, word in enumerate(words[:-1]):
-        match word.lower():
-            case b"streams":
-                return None
-            case b"block":
-                return at + 1
-    return None
+    """The position of a stream read's timeout. The values of other options may be any word."""
+    at, found = 1, None
+    while at + 1 < len(words) and (option := words[at].lower()) != b"streams":
+        if option == b"block":
+            found = at + 1
+        at += {b"group": 3, b"noack": 1}.get(option, 2)
+    return found
 
 
 def shortened(words: list[bytes], passed_s: float) -> list[bytes]:
@@ -100,11 +104,10 @@ def shortened(words: list[bytes], passed_s: float) -> list[bytes]:
     if at is None:
         return words
     unit = 1000 if name in STREAMS or name in COPIES else 1
-    try:
-        left = float(words[at])
-    except ValueError:  # the node reports the error
+    if not (WHOLE_NUMBER if unit > 1 else DECIMAL).fullmatch(words[at]):  # the node judges it
         return words
-    if not 0 <= left < inf or (left == 0 and passed_s < inf):  # an error, or no timeout
+    left = float(words[at])
+    if left > TIMEOUT_MAX or (left == 0 and passed_s < inf):  # perhaps an error, or no timeout
         return words
     left = max(left - passed_s * unit, 0.001 * unit)
     return [*words[:at], b"%d" % left if unit > 1 else b"%.3f" % left, *words[at + 1 :]]
@@ -263,6 +266,14 @@ class DedicatedConnections:
             backend = await self._borrow(links, slot, target)
             if isinstance(backend, bytes):
                 return backend
+            is_late = (
+                client.was_held
+                or (reply and target is None)
+                or trio.current_time() - begun_s > POLL_INTERVAL_S
+            )
+            if client.leaves and takes_from is not None and is_late:  # it would take what came after it left
+                links.give_back(backend)
+                raise Broken
             if wait.unblocked_with_error:
                 links.give_back(backend)
                 return b"-%b\r\n" % UNBLOCKED.text
@@ -398,6 +409,12 @@ class DedicatedConnections:
                 _check_database(watch, links.identity)
             queued = [_without_select(words, links) for words in queued]
             await self._check_flush(links, queued)
+            is_elsewhere = links.owner(max(slot, 0) if watch is None else watch.slot) != links.owner(0)
+            if is_elsewhere and any(words[0].lower() == b"pubsub" for words in queued):
+                raise CommandError(
+                    "EXECABORT Transaction discarded because of: the shard of its keys does not have the"
+                    " router's subscribers; send PUBSUB on its own"
+                )
             commands = [encode_command(*words) for words in ([b"MULTI"], *queued, [b"EXEC"])]
             for name, *arguments in queued:
                 if name.lower() in RUN_TEXTS:

@@ -457,7 +457,9 @@ class NodeConnections:
         replies = [UNKNOWN]
         with trio.move_on_after(DIAL_S):
             replies = await send_and_wait(backend, b"".join(greeting), len(greeting))
-        refusal = next((each for each in replies[:-2] if each.startswith(b"-")), None)
+        # CLIENT NO-TOUCH may be from before a login as a user who lacks it.
+        errors = (each for each in replies[:-2] if each.startswith(b"-") and b"'client|no-touch'" not in each)
+        refusal = next(errors, None)
         if refusal is not None:
             self._pump.close(backend, "the node refused the login")
             raise LoginRefused(refusal)

@@ -8,6 +8,7 @@ a request about the connection     the router's own engine answers it
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import replace
 from functools import partial
@@ -32,7 +33,7 @@ from node.engine.sockets.pump import Pump
 from node.monitoring.info import LOCAL, collect, format_sections, section_names
 from node.network.boundary import boundary
 from router.proxy import client_tracking, config_set, fan_out, info, reports, search
-from router.proxy.command_routing import needs_all_shards, routings_of
+from router.proxy.command_routing import OF_A_SLOT, needs_all_shards, routings_of
 from router.proxy.crossslot import CrossSlotErrors
 from router.proxy.databases import (
     WITHIN,
@@ -55,7 +56,7 @@ from router.proxy.node_connections import (
     serving,
 )
 from router.proxy.pubsub import COMMANDS, WHILE_SUBSCRIBED, Monitors, Subscription, ping
-from router.proxy.retries import NODE_BROKE, Broken, Retries, timed_out
+from router.proxy.retries import NODE_BROKE, Broken, Retries, gather, timed_out
 from router.proxy.scratch import count_distinct
 from router.proxy.scripts import Scripts
 from router.proxy.split import split
@@ -79,7 +80,6 @@ ENDINGS: Final = frozenset({"exec", "discard", "unwatch"})
 COPIES: Final = frozenset({"wait", "waitaof"})  # they count the copies that have the client's writes
 TRACKING_INFO: Final = frozenset({"client|trackinginfo", "client|getredir"})
 OWN: Final = frozenset({"quit", "discard", "debug"})
-OF_A_SLOT: Final = frozenset({"cluster|flushslot", "cluster|countkeysinslot", "cluster|getkeysinslot"})
 PAUSES: Final = frozenset({"client|pause", "client|unpause"})
 DEBUGS_DATA: Final = (b"audit", b"digest", b"reload", b"set-active-expire")
 ONLY_LISTENS: Final = (
@@ -412,8 +412,19 @@ class Proxy:
         plain = replace(self._for_no_database(links).identity, resp=2, tracking=(), owner=0)
         links, request = self._links_of(plain), encode_command(*words)
         routes = links.routes
-        replies = await self._retries.ask_each(links, [(slot, request) for slot in routes.slots])
+        changes = name.endswith(("|reset", "|purge")) or words[-1].lower() == b"reset"
+
+        async def ask(slot: int) -> bytes:
+            with trio.move_on_after(math.inf if changes else reports.WAIT_S):
+                return await self._retries.ask(links, slot, request)
+            return timed_out(slot, 0)
+
+        replies = await gather([partial(ask, slot) for slot in routes.slots])
         for address, encoded in zip(routes.owners, replies, strict=True):
+            if encoded.startswith(b"-CLUSTERDOWN") and not changes:  # monitoring must work in an outage
+                if reports.JOINS[name] is reports.texts:
+                    found[f"primary {address}"] = b"It does not answer.\n"
+                continue
             [reply] = ReplyParser().feed(encoded)
             if not isinstance(reply, ErrorReply):
                 found[f"primary {address}"] = reply
@@ -503,7 +514,7 @@ class Proxy:
         if name in WITHIN and (name == "flushdb" or links.identity.database):
             return await self._ask_database(links, name, words)
         if (command := self._engine.registry.get(name)) is not None and command.spec.splits_by_key:
-            return await split(partial(self._retries.ask_each, links), client.wrote_to, command.spec, words)
+            return await split(partial(self._retries.ask_each, links), client, command.spec, words)
         if name not in self._data_commands:
             links = self._for_no_database(links)
         reply = await self._ask_everybody(links, words)

@@ -17,6 +17,7 @@ Reports: TypeAlias = Mapping[str, Any]
 Join: TypeAlias = Callable[[Reports, Sequence[bytes]], Reply]
 
 USUAL_COUNT: Final = 10
+WAIT_S: Final = 2.0  # a primary that takes longer is left out, unless the command changes something
 
 
 def as_resp2(reply: Reply) -> object:
@@ -45,7 +46,8 @@ def _total(reports: Reports, _words: Sequence[bytes]) -> Reply:
     return int(sum(reports.values()))
 
 
-def _texts(reports: Reports, _words: Sequence[bytes]) -> Reply:
+def texts(reports: Reports, _words: Sequence[bytes]) -> Reply:
+    """A paragraph for each process."""
     return Verbatim(b"txt", b"\n".join(b"# %b\n%b" % (name.encode(), text) for name, text in reports.items()))
 
 
@@ -137,10 +139,10 @@ JOINS: Final[dict[str, Join]] = {
     "latency|history": _history,
     "latency|histogram": _histograms,
     "latency|reset": _total,
-    "latency|doctor": _texts,
-    "latency|graph": _texts,
-    "memory|doctor": _texts,
-    "memory|malloc-stats": _texts,
+    "latency|doctor": texts,
+    "latency|graph": texts,
+    "memory|doctor": texts,
+    "memory|malloc-stats": texts,
     "memory|stats": _memory_stats,
     "memory|purge": _done,
 }

@@ -14,15 +14,14 @@ from router.proxy.scratch import content_of, run_apart
 
 if TYPE_CHECKING:
     from node.commands.table import CommandSpec
+    from node.engine.proxy.forwarding import Client
 
 ROOT_PATHS: Final = (b"$", b".")
 
 AskEach = Callable[[Sequence[tuple[int, bytes]]], Awaitable[list[bytes]]]  # requests, each with its slot
 
 
-async def split(
-    ask: AskEach, wrote_to: Callable[[int], None], spec: CommandSpec, words: list[bytes]
-) -> bytes:
+async def split(ask: AskEach, client: Client, spec: CommandSpec, words: list[bytes]) -> bytes:
     """Runs a command with keys of several slots.
 
     A read becomes one request per key, and the replies are joined in order. A write becomes one request per
@@ -39,38 +38,45 @@ async def split(
     options = words[positions[-1] + spec.key_specs[0].step :]
     if any(word.lower() in (b"nx", b"xx") for word in options):  # no node sees all the keys
         raise CommandError(CROSSSLOT)
-    if spec.group == "json" and (error := await _try_documents(ask, words, positions)):
+    if spec.group == "json" and (error := await _try_documents(ask, client, words, positions)):
         return error
     by_slot: dict[int, list[int]] = {}
     for at in positions:
         by_slot.setdefault(slot_of(words[at]), []).append(at)
     for slot in by_slot:
-        wrote_to(slot)
+        client.wrote_to(slot)
     writes = [(slot, encode_command(*spec.part(words, chosen))) for slot, chosen in by_slot.items()]
     return fan_out.all_succeeded(await ask(writes))
 
 
-async def _try_documents(ask: AskEach, words: list[bytes], positions: list[int]) -> bytes | None:
+async def _try_documents(
+    ask: AskEach, client: Client, words: list[bytes], positions: list[int]
+) -> bytes | None:
     """The error that one node would give this JSON.MSET, whose parts can each be wrong on their own.
 
-    It runs the command on copies. A document that is only replaced needs no copy, just its type.
+    It runs the command on copies. A document that is only replaced needs no copy, just its type. For a key
+    that the user may not read, only the new value is checked.
     """
     edited = {words[at] for at in positions if words[at + 1] not in ROOT_PATHS}
-    keys = list(dict.fromkeys(words[at] for at in positions))
-    found = await ask(
-        [(slot_of(key), encode_command("JSON.GET" if key in edited else "JSON.TYPE", key)) for key in keys]
-    )
+    reads = {words[at]: [b"JSON.GET" if words[at] in edited else b"JSON.TYPE", words[at]] for at in positions}
+    reads = {key: read for key, read in reads.items() if _permits(client, read)}
+    found = await ask([(slot_of(key), encode_command(*read)) for key, read in reads.items()])
     copies: list[Sequence[bytes]] = []
-    for key, reply in zip(keys, found, strict=True):
+    for key, reply in zip(reads, found, strict=True):
         if reply.startswith(b"-WRONGTYPE"):
             copies.append((b"SET", key, b""))
-        elif reply.startswith(b"-NOPERM"):  # the user may only write, so the nodes judge paths and types
-            words = [
-                b"$" if at - 1 in positions and words[at - 1] == key else each
-                for at, each in enumerate(words)
-            ]
         elif reply.startswith(b"-"):
             return reply
         elif key in edited and (text := content_of(reply)) is not None:
             copies.append((b"JSON.SET", key, b"$", text))
-    return fan_out.first_error([run_apart([*copies, words])])
+    tried = list(words)
+    for at in positions:
+        if words[at] not in reads:
+            tried[at + 1] = b"$"
+    return fan_out.first_error([run_apart([*copies, tried])])
+
+
+def _permits(client: Client, words: list[bytes]) -> bool:
+    command = client.engine.registry.get(words[0].decode().lower())
+    assert command is not None
+    return not client.user.limited or client.user.check(command, words, client.database)[0] == 0

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import re
+import signal
 import socket
 from contextlib import ExitStack, closing
 from itertools import product
@@ -13,6 +15,7 @@ from bench.harness.samples import rows, sample
 from client.resp import ReplyParser, encode_command
 from router.commands import has_keys
 from router.proxy import command_routing
+from router.proxy.dedicated_connections import waits
 from router.proxy.proxy import HANDLED_IN_PYTHON
 from router.proxy.reports import JOINS
 from router.proxy.retries import REFUSALS
@@ -155,6 +158,8 @@ def test_a_transaction_refuses_what_one_shard_cannot_do(say):
         ) or spec.name in JOINS:
             replies = say.wire.pipeline([[b"MULTI"], sample(spec), [b"EXEC"]])
             assert replies[-1].startswith(b"-EXECABORT"), spec.name
+    for line in ("CLUSTER FLUSHSLOT 15495", "PUBSUB SHARDCHANNELS", "PUBSUB NUMPAT", "CLIENT LIST"):
+        assert [say(each) for each in ("MULTI", "GET a", line, "EXEC")][-1].startswith(b"-EXECABORT"), line
 
 
 def test_config_set_in_a_transaction_reaches_all_primaries(cluster, say):
@@ -272,6 +277,51 @@ def test_a_client_that_has_left_pops_only_what_is_there(say, connect):
     client.socket.shutdown(socket.SHUT_WR)
     assert client.rest() == b":1\r\n*2\r\n$7\r\n{b}list\r\n$1\r\nx\r\n"
     assert [say.value("RPUSH {b}list y"), say.value("LLEN {b}list")] == [1, 1]
+
+
+def test_a_pop_of_a_client_that_left_during_a_pause_takes_nothing(say, connect):
+    worker, producer = connect(), connect()
+    number = worker.value("CLIENT ID")
+    assert [say("RPUSH {b}list job"), say("CLIENT PAUSE 600000 WRITE")] == [b":1\r\n", OK]
+    try:
+        worker.send("BLPOP {b}list 0")
+        worker.socket.shutdown(socket.SHUT_WR)
+        wait_until(lambda: b"qbuf=0" not in producer(f"CLIENT LIST ID {number}"), "the held request")
+    finally:
+        assert say("CLIENT UNPAUSE") == OK
+    assert (worker.rest(), say.value("LLEN {b}list")) == (b"", 1)
+
+
+def test_blocking_commands_are_read_as_a_node_reads_them(say):
+    assert [say("RPUSH {a}l x"), say("XGROUP CREATE {a}s block 0 MKSTREAM")] == [b":1\r\n", OK]
+    for line in ("BLPOP {a}l 1_0", "XREAD BLOCK 1.5 STREAMS {a}s 0", "WAIT 0 1.5", "BLPOP {a}l 1e99"):
+        assert say(line).startswith(b"-ERR"), line
+    assert say.value("XREADGROUP GROUP block 500 STREAMS {a}s >") is None
+    assert waits(b"XREADGROUP GROUP streams c NOACK BLOCK 0 STREAMS s >".split())
+    assert not waits(b"XREADGROUP GROUP block 500 STREAMS s >".split())
+
+
+def test_a_user_who_may_only_write(cluster, say, connect):
+    assert say("ACL SETUSER writer on >x ~* +@write") == OK
+    wait_until(
+        lambda: all("writer" in cluster.node(port).acl_users() for port in cluster.all_ports()), "user"
+    )
+    client = connect()
+    assert [client("CLIENT NO-TOUCH ON"), client("AUTH writer x")] == [OK, OK]
+    assert client("JSON.MSET " + " ".join(f"j{number} $ {{}}" for number in range(2_000))) == OK
+    assert client("JSON.MSET j0 $.x 1 j1 $.x {").startswith(b"-SYNTAXERR")
+    assert say.value("JSON.GET j0") == b"{}"
+    assert b"json." not in say("ACL LOG 100")
+
+
+def test_reports_go_on_without_a_silent_primary(cluster, say):
+    pid = cluster.pid(cluster.port)
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        assert b"It does not answer" in say("MEMORY DOCTOR")
+    finally:
+        os.kill(pid, signal.SIGCONT)
+    cluster.whole()
 
 
 def test_client_commands_see_clients_only(cluster, say, connect):

@@ -78,6 +78,7 @@ cdef class Client(Requester):
     cdef uint64_t routes  # Pool.version when its requests were sent
     cdef bint read_paused  # reading from its socket is paused
     cdef readonly bint leaves  # it has closed its sending side
+    cdef readonly bint was_held  # since then, a pause or a retry has delayed its requests
     cdef bint is_gone  # its connection was reset. The requests that have arrived still run, and their replies are dropped
     cdef public bint listens  # it has subscriptions, or monitors
     cdef public int home  # the one slot of all its keys, regardless of their names; -1: each key has its own

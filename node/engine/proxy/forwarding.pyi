@@ -13,6 +13,7 @@ class Client(Session):
     subscribed: bool
     listens: bool
     leaves: bool
+    was_held: bool
     home: int
     lead: bytes | None
     in_flight: int

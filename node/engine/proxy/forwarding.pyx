@@ -98,7 +98,7 @@ cdef frozenset CHANGES_CONNECTION = frozenset((
     "client|setinfo", "client|setname", "client|tracking",
 ))
 # These are meant for the router's clients, of which a node knows nothing.
-cdef frozenset ACTS_ON_CLIENTS = frozenset(("client|kill", "client|pause", "client|unblock", "client|unpause"))
+cdef frozenset ACTS_ON_CLIENTS = frozenset(("client|kill", "client|list", "client|pause", "client|unblock", "client|unpause"))
 cdef frozenset WHOLE_DATABASE = frozenset(("dbsize", "flushdb", "keys", "randomkey", "scan"))
 
 
@@ -348,6 +348,7 @@ cdef class Client(Requester):
         """Stalls the client if CLIENT PAUSE holds a command with these flags."""
         cdef int mode = self.engine.review_pauses()
         self.stalled = mode == PAUSE_ALL or (mode == PAUSE_WRITE and flags & (FLAG_WRITE | FLAG_MAY_REPLICATE) != 0)
+        self.was_held |= self.stalled and self.leaves
         return self.stalled
 
     cdef int _may_ask(self) except -1:
@@ -688,6 +689,7 @@ cdef class Client(Requester):
         if not self.has_work() and self.out.used_bytes == self.out_sent:
             return False
         self.leaves = True
+        self.was_held |= self.stalled or self.retry_ms != 0
         self._set_reading(False)  # end of input would be reported as readable forever
         if self.blocked:
             self.engine.python_calls += 1
@@ -767,6 +769,7 @@ cdef class Client(Requester):
 
     cdef int _retry_if_settled(self) except -1:
         if self.retry_count and self.in_flight == 0:
+            self.was_held |= self.leaves
             if self.retry_ms == 0:
                 self.retry_ms = max(self.engine.monotonic_ms, 1)
             self.engine.python_calls += 1
