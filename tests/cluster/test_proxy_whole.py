@@ -205,6 +205,7 @@ def test_nothing_overtakes_a_refused_request(cluster, connect):
             b"$1\r\n",
         ]
         client = connect()
+        assert [client(line) for line in ("MULTI", "DEL b", "SET b 1", "EXEC")][-1] == b"*2\r\n:1\r\n" + OK
         client.send("RENAME b {b}new", "SET b 2")
         wait_until(lambda: source.value("INFO errorstats").count(b"TRYAGAIN"), "the refusal")
         assert source.value("GET b") == b"1"

@@ -191,6 +191,8 @@ cdef int _missing_keys(Call call, list indices) except -1:
     cdef Key key
     if call.keyspace.shown_count > 1 and getattr(call, "in_transaction", False):
         return 0  # a queued SELECT may change the database, so EXEC decides
+    if call.running_script_or_multi and (<object> call).id >= 0:
+        return 0  # EXEC has found all its keys here, so an earlier command of the transaction has deleted this one
     for index in indices:
         key = call.keyspace.locate(call.argv[index])
         if call.keyspace.find_key(call.database, &key) == NULL:
