@@ -118,16 +118,24 @@ class Retries:
             self._start(self._settle, client, links)
 
     async def ask(
-        self, links: NodeConnections, slot: int, request: bytes, replies: int = 1, *, after: bytes = b""
+        self,
+        links: NodeConnections,
+        slot: int,
+        request: bytes,
+        replies: int = 1,
+        *,
+        after: bytes = b"",
+        since_ms: int = 0,
     ) -> bytes:
         """Sends requests in one piece to the current owner of `slot`, and returns the last reply.
 
         Args:
             after: the owner's refusal, if it has had them already.
+            since_ms: when their timeout began, if not now.
         Raises:
             Broken: they must not run twice, and it is unknown whether they were executed.
         """
-        begun_ms = links.pool.engine.monotonic_now_ms
+        begun_ms = since_ms or links.pool.engine.monotonic_now_ms
         why, lost_before, may_have_run = after, False, False
         while True:
             if why.startswith(b"-ASK "):
@@ -216,7 +224,7 @@ class Retries:
         if request.startswith(CACHING):  # it and ASKING would each apply to the other
             request = encode_command(*list(commands_of(request))[1])
         try:
-            reply = await self.ask(links, each.slot, request, after=each.why)
+            reply = await self.ask(links, each.slot, request, after=each.why, since_ms=client.retry_ms)
         except Broken:
             self._pump.close(client, NODE_BROKE)
             return False

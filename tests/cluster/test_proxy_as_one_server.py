@@ -158,4 +158,7 @@ def test_with_one_shard_a_transaction_may_flush_unless_other_databases_would_go(
         assert [say(line) for line in ("SELECT 1", "SET c 1", "SELECT 0", *flush)][-1].startswith(
             b"-EXECABORT"
         )
+        script = "EVAL return(redis.call('FLUSHDB')) 0"
+        assert b"other databases" in say(script)
         assert say("DBSIZE") == b":2\r\n"
+        assert [say("DEL {db1}:c"), say(script), say("DBSIZE")] == [b":1\r\n", OK, b":0\r\n"]

@@ -9,6 +9,7 @@ from node.engine.requests.session cimport Session
 
 cdef enum:
     EXECUTED_BYTES = 9  # the length of the mark "EXECUTED "
+    SAMPLE_KEYS = 4096  # a slot with more keys is taken for a prefix database
 
 
 cdef inline bint is_router(Session session) except -1:
@@ -88,7 +89,7 @@ cdef inline bytes partial_refusal(Session caller, Session session, Command comma
         if session.key_prefix is not None or command.name not in ("dbsize", "flushdb", "keys", "randomkey", "scan"):
             return None
         slot = _slot_of_pattern(session, command)
-        if slot >= 0 and session.engine.slot_owner[slot] == session.engine.self_owner:
+        if slot >= 0 and session.engine.slot_owner[slot] == session.engine.self_owner and session.engine.migrating_to[slot] < 0:
             return None
     for slot in range(16384):
         if 0 <= session.engine.slot_owner[slot] != session.engine.self_owner:
@@ -96,7 +97,19 @@ cdef inline bytes partial_refusal(Session caller, Session session, Command comma
                 b"ERR '%b' in a script would reach one shard only: send it to the router on its own, match a hash tag of the"
                 b" script's keys, or use a database that is on one shard (SELECT 1)" % command.name.encode()
             )
+    if command.name == "flushdb" and session.database == 0 and _may_have_prefix_databases(session):
+        return b"ERR 'flushdb' in a script would also empty the other databases: send it to the router on its own"
     return None
+
+
+cdef inline bint _may_have_prefix_databases(Session session) except -1:
+    cdef bytes prefix
+    for number in range(1, session.engine.context.config.integer("databases")):
+        prefix = b"{db%d}:" % number
+        names = session.keyspace.keys_in_slot(0, slot_of_span(span_of(<const char *> prefix, len(prefix))), SAMPLE_KEYS)
+        if len(names) == SAMPLE_KEYS or [name for name in names if name.startswith(prefix)]:
+            return True
+    return False
 
 
 # The slot of all keys that the pattern of KEYS or SCAN can match; -1 if they may be in any.

@@ -175,3 +175,9 @@ async def test_a_subscriber_that_leaves_does_not_wait_for_a_dead_node(cluster):
     await cluster.send("SUBSCRIBE news")
     await cluster.client.stream.send_eof()
     assert await cluster.outcome() == CLOSED
+
+
+async def test_the_requests_for_a_moving_slot_share_one_timeout(cluster):
+    cluster.replies["a"] = [b"-TRYAGAIN Multiple keys request during rehashing of slot\r\n"] * 10_000
+    await cluster.send("|".join(["GET k"] * 30))
+    assert "CLUSTERDOWN" in str(await cluster.outcome(30))  # 30 timeouts would exceed its patience
