@@ -10,7 +10,7 @@ from libc.stdint cimport INT64_MAX, int64_t, uint64_t
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 
-from node.engine.memory.checkpoints cimport CHECK_WORK, begin_work, checkpoint, end_work, require_open
+from node.engine.memory.checkpoints cimport begin_work, end_work, require_open
 from node.engine.memory.decimals cimport parse_decimal
 from node.engine.requests.admission cimport WOKEN, cannot_serve
 from node.engine.requests.authorization cimport forbids
@@ -24,24 +24,25 @@ from node.engine.requests.waiters cimport PAIRS_MAX, Wait
 
 from node.engine.requests.reply import BLOCKED, NO_REPLY, NULL_ARRAY, CommandError
 
+cdef int64_t CATCH_UP_MS = 15  # too short to halt, or the steps of several clients would make up for each other
+
 _NOT_A_TIMEOUT = b"ERR timeout is not a float or out of range"
 _NEGATIVE = b"ERR timeout is negative"
 _TOO_LONG = b"ERR timeout is out of range"
 
 
-# Behind back-to-back long requests, one step after each would take minutes. So the steps get half of the time that they have waited.
-def _with_fair_share(Blocking session, steps, int64_t seen_ms):
+# Behind back-to-back long requests, one step after each would take minutes. So the next step makes up for some of the wait.
+def _catching_up(Blocking session, steps, int64_t seen_ms):
     cdef Engine engine = session.engine
     cdef uint64_t until_ticks
     try:
         while True:
             until_ticks = 0
             if engine.halted_ms != seen_ms:
-                until_ticks = engine.tick_source() + <uint64_t> ((engine.halted_ms - seen_ms) * 500 * engine.ticks_per_us)
+                until_ticks = engine.tick_source() + <uint64_t> (min(engine.halted_ms - seen_ms, CATCH_UP_MS) * 1000 * engine.ticks_per_us)
                 seen_ms = engine.halted_ms
             next(steps)
             while until_ticks and engine.tick_source() < until_ticks and not (<object> session).stalled:
-                checkpoint(CHECK_WORK + 1)
                 next(steps)
             yield
     except StopIteration as end:
@@ -253,7 +254,7 @@ cdef class Blocking(Call):
                 next(steps)
         except StopIteration as end:
             return end.value
-        self.steps = _with_fair_share(self, steps, self.engine.halted_ms)
+        self.steps = _catching_up(self, steps, self.engine.halted_ms)
         self.waker(self)
         return BLOCKED
 

@@ -60,13 +60,15 @@ cdef int _continue_steps(Inflow inflow, Session session) except -1:
 
 
 # No event announces input that is buffered in OpenSSL. Its deferred one is dropped while the session's input is paused.
-cdef int _resume_input(Inflow inflow, Session session) except -1:
-    if session.input_paused and not waits_briefly(session):
+# Returns whether the pause has ended. The socket must then be read at once: its event might only come in the next halt.
+cdef bint _resume_input(Inflow inflow, Session session) except -1:
+    cdef bint resumes = session.input_paused and not waits_briefly(session)
+    if resumes:
         session.input_paused = False
         inflow._want(session, session.interest | EPOLLIN)
     if session.tls != NULL and tls_unread(session.tls) and session not in inflow._newcomers:
         inflow._defer(session, EPOLLIN)
-    return 0
+    return resumes
 
 
 cdef class Inflow(Outflow):
@@ -120,7 +122,7 @@ cdef class Inflow(Outflow):
                         session.run_buffered(self.commands_per_turn)
                     self._after(session)
                     if session.fd >= 0:
-                        _resume_input(self, session)
+                        read_due |= _resume_input(self, session)
                     if read_due and session.fd >= 0 and not self._is_overtime:
                         session.slow = False
                         self._readable(session)

@@ -281,13 +281,14 @@ cdef class Pump(Inflow):
         self._running = True
         self._readbuf += READ_BYTES
         try:
+            _send_all(self)  # first, because nothing is sent to a client whose next command waits
             if serves:
                 count = self.poller.poll_events(events, EVENTS_PER_TURN)
                 self._turn_number += 1
                 self._run_ready(self._ready, WOKEN_US)
                 self._run_ready(self._unfinished, LONG_WORK_US)
                 self._serve_events(events, count if count >= 0 else _poll_failed(), clock_us(CLOCK_BOOTTIME) + TURN_US)
-            _send_all(self)
+                _send_all(self)
         finally:
             self._running, self._reader = running, reader
             self._readbuf -= READ_BYTES
@@ -298,6 +299,9 @@ cdef class Pump(Inflow):
         cdef Session session
         waiting, self.engine.behind_halt = self.engine.behind_halt, []
         for session in waiting:
+            if session.fd >= 0 and not session.in_ready:  # steps too, or long requests that take turns would never let them run
+                session.in_ready = True
+                self._ready.append(session)
             session.resume()
             session.waits_for_halt = session.in_ready  # until `_run_ready` has run its commands
         return 0

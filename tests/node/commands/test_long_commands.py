@@ -8,6 +8,7 @@ import struct
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from threading import Event
 
 import pytest
 import redis
@@ -89,24 +90,50 @@ def test_commands_of_a_client_that_has_left_during_a_halt_run(server, client, fi
         slow_id = running(client, "sscan")
         with sent(server, *first, [b"set", b"k", b"1"]) as leaving:
             wait_until(lambda: with_input(client), "the command has arrived")
+            leaving.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            leaving.sendall(b"set later 1\r\n")
             leaving.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))  # a reset
         for _ in range(3):
             client.ping()
         client.client_kill_filter(_id=slow_id)
-    wait_until(lambda: client.get("k"), "the write")
+    wait_until(lambda: client.exists("k", "later") == 2, "the writes")
 
 
-def test_steps_keep_up_beside_long_requests(server, client):
-    client.eval("for i = 1, 300000 do redis.call('SET', 'k' .. i, 1) end", 0)
-    spin = b"local stop = os.clock() + 0.1 while os.clock() < stop do end return redis.call('incr', 'n')"
-    with (
-        sent(server, [b"keys", b"none*"], [b"incrby", b"n", b"0"]) as steps,
-        sent(server, *[[b"eval", spin, b"0"]] * 40),
-        steps.makefile("rb") as file,
-    ):
-        assert file.readline() == b"*0\r\n"
-        assert int(file.readline()[1:]) < 25
-        client.execute_command("client", "kill", "type", "normal")
+@contextmanager
+def long_requests(server, client, form):
+    """Two clients take turns at long requests, and count them in the key `n`."""
+    client.mset({"a": "ab" * 2000, "b": "ba" * 2000})
+    spin = b"local stop = os.clock() + 0.04 while os.clock() < stop do end"
+    long = [b"eval", spin, b"0"] if form == "script" else [b"lcs", b"a", b"b", b"len"]
+    done = Event()
+
+    def loop():
+        with server.connect() as wire:
+            while not done.is_set():
+                wire.pipeline([[b"multi"], long, [b"incr", b"n"], [b"exec"]])
+
+    with ThreadPoolExecutor() as pool:
+        loops = [pool.submit(loop) for _ in range(2)]
+        try:
+            wait_until(lambda: int(client.get("n") or 0) > 2, "long requests")
+            yield
+        finally:
+            done.set()
+        for each in loops:
+            each.result()
+
+
+@pytest.mark.parametrize("form", ["command", "script"])
+def test_nobody_starves_beside_long_requests_that_take_turns(server, client, form):
+    client.eval("for i = 1, 200000 do redis.call('SET', 'k' .. i, 1) end", 0)
+    with long_requests(server, client, form):
+        before = int(client.get("n"))
+        assert client.keys("none*") == []
+        assert client.set("large", bytes(1 << 20))
+        with sent(server) as eager:
+            while not is_answered(eager):  # it never waits for a reply
+                eager.sendall(b"incr eager\r\n")
+                assert int(client.get("n")) - before < 200
 
 
 def test_every_command_is_answered_during_a_halt_if_and_only_if_its_row_says_so(server, client):
