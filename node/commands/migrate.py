@@ -136,13 +136,18 @@ class _Move:
         self._own.asking = True
         return self._own.feed(encode_command(*words))
 
-    async def run(self, keys: Sequence[bytes], *, last_dialect: bool = False) -> Reply:
+    async def run(self, keys: Sequence[bytes]) -> Reply:
         """Moves the keys. Those that changed meanwhile are resent at the end, blocking all clients."""
-        present = partial(self._engine.keyspace.exists, self._client.database)
-        places = Counter((self._client.database, key) for key in keys if present(key))
+        if self._order.copy:
+            return await self._run(keys, last_dialect=False)
+        database, in_transit = self._client.database, self._jobs.keys_in_transit
+        # Another MIGRATE's DEL would look like a client's, and we would delete the key at the target.
+        while any((database, key) in in_transit for key in keys):
+            await self._jobs.pause(_RETRY_INTERVAL_MS)
+        places = Counter((database, key) for key in keys if self._engine.keyspace.exists(database, key))
         self._jobs.keys_in_transit += places
         try:
-            return await self._run(keys, last_dialect=last_dialect)
+            return await self._run(keys, last_dialect=False)
         finally:
             self._jobs.keys_in_transit -= places
 
@@ -187,7 +192,7 @@ class _Move:
                 problem = problem or self._move_at_once(key)
         if other_dialect:
             self._valkey_dialect = not self._valkey_dialect
-            await self.run(other_dialect, last_dialect=True)
+            await self._run(other_dialect, last_dialect=True)
         if problem:
             raise CommandError(_REFUSED + problem)
         return OK
@@ -285,13 +290,23 @@ class _Move:
                 line.abandon()
         return said[0]
 
+    def _was_deleted(self, key: bytes) -> bool:
+        """Whether the key is gone while this node still serves it. The target's copy is outdated then."""
+        if self._engine.keyspace.exists(self._client.database, key):
+            return False
+        return (
+            not self._session().feed(encode_command(b"EXISTS", key)).startswith((b"-MOVED", b"-ASK", b"-TRY"))
+        )
+
     def _move_at_once(self, key: bytes) -> str:
         """Moves one key while all clients are blocked. Returns the target's error, or ''."""
         greeting, greeted = self._greeting()
         state = self._state(key)
         if state is not None:
             command = b"".join(self._restore(key, state, replace=True))
-        else:  # deleted meanwhile
+        elif not self._was_deleted(key):
+            return ""
+        else:
             command = encode_command(b"DEL", key)
             if self._engine.cluster:
                 greeting, greeted = greeting + encode_command(b"ASKING"), greeted + 1

@@ -216,7 +216,9 @@ def test_nothing_overtakes_a_refused_request(cluster, connect):
     assert source.value("MGET b {b}new") == [b"2", b"1"]
 
 
-@pytest.mark.parametrize(("meanwhile", "value"), [(["DEL b"], None), (["DEL b", "APPEND b 2"], b"2")])
+@pytest.mark.parametrize(
+    ("meanwhile", "value"), [([], b"1"), (["DEL b"], None), (["DEL b", "APPEND b 2"], b"2")]
+)
 def test_a_key_that_is_deleted_during_its_migration_does_not_come_back(
     cluster, say, connect, meanwhile, value
 ):
@@ -230,10 +232,12 @@ def test_a_key_that_is_deleted_during_its_migration_does_not_come_back(
         wait_until(
             lambda: re.search(rb"qbuf=[1-9]\d\b.*cmd=(NULL|restore)", target("CLIENT LIST")), "RESTORE"
         )
+        second = connect(cluster.port)
+        second.send(f"MIGRATE 127.0.0.1 {cluster.ports[1]} b 0 60000 REPLACE")
         assert [say(line) for line in meanwhile] == [b":1\r\n"] * len(meanwhile)
         assert source.value("GET b") == value
         assert target("CLIENT UNPAUSE") == OK
-        assert mover.socket.recv(100) == OK
+        assert (mover.socket.recv(100), second.socket.recv(100)) == (OK, b"+NOKEY\r\n")
         assert say.value("GET b") == value
     finally:
         assert [target("CLIENT UNPAUSE"), say("DEL b")[:1]] == [OK, b":"]
