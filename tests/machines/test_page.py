@@ -80,7 +80,9 @@ class Cluster:
         self.station.load("check", KEYS, self.host)
 
 
-def test_three_machines(tmp_path, wheels):
+@pytest.fixture
+def site(tmp_path, wheels):
+    """A workstation with the wheel, and five empty machines by their numbers."""
     with machines(5), ExitStack() as stack:
         ip("-n", name(HUB), "addr", "add", "10.0.0.254/24", "dev", "br0")
         hosts = {number: Machine(number, tmp_path, wheels) for number in range(1, 6)}
@@ -90,76 +92,92 @@ def test_three_machines(tmp_path, wheels):
             each.boot()
         stack.callback(lambda: [save_journal(station, each, tmp_path) for each in hosts.values()])
         shutil.copytree(wheels / "dist", station.home / "dist")
-        cluster = Cluster(station, "cluster", "10.0.0.2")
-
-        create, show = blocks("several-machines", "Create the cluster")
-        assert station.run(create).endswith("OK\n")
-        station.run(show)
-        cluster.whole(3, 3)
-        cluster.fill()
-        assert "NOAUTH" in station.run("env -u REDISCLI_AUTH redis-cli -h 10.0.0.1 --tls --insecure get a")
-        assert station.run("ssh root@10.0.0.1 find /etc/grapevine -type f -perm /007") == ""
-        station.run("ssh root@10.0.0.1 systemctl reload grapevine@7000 grapevine-router@6379")
-
-        # A changed wheel makes this an upgrade, too.
-        (change,) = blocks("several-machines", "Change parameters or upgrade")
-        newer = shutil.copy(next((station.home / "dist").iterdir()), station.home)
-        with zipfile.ZipFile(newer, "a") as wheel:
-            wheel.comment = b"newer"
-        station.run(f"grapevine setup --wheel {newer}")
-        (station.home / "cluster/environment").write_bytes("AWS_REGION=here\r\n".encode("utf-16"))
-        before = station.run("ssh root@10.0.0.2 readlink /opt/grapevine").strip()
-        with station.losing_no_write("10.0.0.1", "10.0.0.2", "10.0.0.3"):
-            assert station.run(change).count(f"maxmemory '{1 << 30}' -> '{2 << 30}'") == 9
-        running = station.run("ssh root@10.0.0.2 ps -e -o args", quiet=True)
-        assert (running.count("/opt/grapevine-"), running.count(before)) == (3, 0), running
-        pid = station.run("ssh root@10.0.0.2 systemctl show --value -p MainPID grapevine@7000").strip()
-        assert "AWS_REGION=here\0" in station.run(f"ssh root@10.0.0.2 cat /proc/{pid}/environ", quiet=True)
-        cluster.whole(3, 3)
-
-        # A power failure, a reboot, and then a new machine at the address that all others joined first.
-        for lose in (hosts[3].power_off, hosts[1].destroy):
-            lose()
-            wait_until(
-                lambda: [m["role"] for m in cluster.status()["members"]].count("primary") == 3, within_s=90
-            )
-            wait_until(lambda: "cluster_state:ok" in cluster.cli("cluster info"))
-            lose.__self__.boot()
-            if lose == hosts[1].destroy:
-                station.run(
-                    "scp -rq cluster/10.0.0.1 root@10.0.0.1: && ssh root@10.0.0.1 sh 10.0.0.1/provision"
-                )
-            cluster.whole(3, 3)
-            cluster.check_keys()
-
-        (add,) = blocks("several-machines", "Add a machine")
-        with station.losing_no_write("10.0.0.1", "10.0.0.2", "10.0.0.3"):
-            assert "warning" not in station.run(add)
-        cluster.whole(4, 4)
-
-        (replace,) = blocks("several-machines", "Replace a machine")
-        save_journal(station, hosts[1], tmp_path)
-        hosts[1].destroy()
-        wait_until(
-            lambda: [m["role"] for m in cluster.status()["members"]].count("primary") == 4, within_s=90
-        )
-        assert "ERR" not in station.run(replace)
-        cluster.whole(4, 4)
-        cluster.check_keys()
-        assert "10.0.0.1:" not in cluster.cli("info cluster")  # nor its router
-
-        # Three of the four machines are lost for good.
-        for number in (3, 4, 5):
-            save_journal(station, hosts[number], tmp_path)
-            hosts[number].destroy()
-        find, save, recover = blocks("recovery", "Steps", {"10.0.0.1": "10.0.0.2"})
-        wait_until(lambda: "cannot reach a majority" in station.run(find, check=False), within_s=90)
-        station.run(save)
-        station.run(f"{recover.strip()} --yes")
-        wait_until(lambda: "cluster_state:ok" in cluster.cli("cluster info"))
-        assert int(cluster.cli("-p 7000 dbsize")) + int(cluster.cli("-p 7001 dbsize")) > KEYS / 3
-        cluster.fill()
+        yield station, hosts
     assert [log.name for log in tmp_path.glob("*.journal") if "Traceback" in log.read_text()] == []
+
+
+def test_three_machines(tmp_path, site):
+    station, hosts = site
+    cluster = Cluster(station, "cluster", "10.0.0.2")
+
+    create, show = blocks("several-machines", "Create the cluster")
+    assert station.run(create).endswith("OK\n")
+    station.run(show)
+    cluster.whole(3, 3)
+    cluster.fill()
+    assert "NOAUTH" in station.run("env -u REDISCLI_AUTH redis-cli -h 10.0.0.1 --tls --insecure get a")
+    assert station.run("ssh root@10.0.0.1 find /etc/grapevine -type f -perm /007") == ""
+    station.run("ssh root@10.0.0.1 systemctl reload grapevine@7000 grapevine-router@6379")
+
+    # A changed wheel makes this an upgrade, too.
+    (change,) = blocks("several-machines", "Change parameters or upgrade")
+    newer = shutil.copy(next((station.home / "dist").iterdir()), station.home)
+    with zipfile.ZipFile(newer, "a") as wheel:
+        wheel.comment = b"newer"
+    station.run(f"grapevine setup --wheel {newer}")
+    (station.home / "cluster/environment").write_bytes("AWS_REGION=here\r\n".encode("utf-16"))
+    before = station.run("ssh root@10.0.0.2 readlink /opt/grapevine").strip()
+    with station.losing_no_write("10.0.0.1", "10.0.0.2", "10.0.0.3"):
+        assert station.run(change).count(f"maxmemory '{1 << 30}' -> '{2 << 30}'") == 9
+    running = station.run("ssh root@10.0.0.2 ps -e -o args", quiet=True)
+    assert (running.count("/opt/grapevine-"), running.count(before)) == (3, 0), running
+    pid = station.run("ssh root@10.0.0.2 systemctl show --value -p MainPID grapevine@7000").strip()
+    assert "AWS_REGION=here\0" in station.run(f"ssh root@10.0.0.2 cat /proc/{pid}/environ", quiet=True)
+    cluster.whole(3, 3)
+
+    # A power failure, a reboot, and then a new machine at the address that all others joined first.
+    for lose in (hosts[3].power_off, hosts[1].destroy):
+        lose()
+        wait_until(
+            lambda: [m["role"] for m in cluster.status()["members"]].count("primary") == 3, within_s=90
+        )
+        wait_until(lambda: "cluster_state:ok" in cluster.cli("cluster info"))
+        lose.__self__.boot()
+        if lose == hosts[1].destroy:
+            station.run("scp -rq cluster/10.0.0.1 root@10.0.0.1: && ssh root@10.0.0.1 sh 10.0.0.1/provision")
+        cluster.whole(3, 3)
+        cluster.check_keys()
+
+    (add,) = blocks("several-machines", "Add a machine")
+    with station.losing_no_write("10.0.0.1", "10.0.0.2", "10.0.0.3"):
+        assert "warning" not in station.run(add)
+    cluster.whole(4, 4)
+
+    (replace,) = blocks("several-machines", "Replace a machine")
+    save_journal(station, hosts[1], tmp_path)
+    hosts[1].destroy()
+    wait_until(lambda: [m["role"] for m in cluster.status()["members"]].count("primary") == 4, within_s=90)
+    assert "ERR" not in station.run(replace)
+    cluster.whole(4, 4)
+    cluster.check_keys()
+    assert "10.0.0.1:" not in cluster.cli("info cluster")  # nor its router
+
+
+def test_recovery(tmp_path, site):
+    """Two of three machines are lost for good."""
+    station, hosts = site
+    cluster = Cluster(station, "cluster", "10.0.0.1")
+    create, _ = blocks("several-machines", "Create the cluster")
+    station.run(create)
+    cluster.whole(3, 3)
+    cluster.fill()
+    for number in (2, 3):
+        save_journal(station, hosts[number], tmp_path)
+        hosts[number].destroy()
+
+    find, save, recover, replace = blocks("recovery", "Steps")
+    wait_until(lambda: "cannot reach a majority" in station.run(find, check=False), within_s=90)
+    station.run(save)
+    station.run(f"{recover.strip()} --yes")
+    wait_until(lambda: "cluster_state:ok" in cluster.cli("cluster info"))
+    assert int(cluster.cli("-p 7000 dbsize")) + int(cluster.cli("-p 7001 dbsize")) > KEYS / 3
+    cluster.fill()
+
+    with station.losing_no_write("10.0.0.1"):
+        station.run(replace)
+    members = cluster.whole(3, 3)
+    assert {each["address"].rpartition(":")[0] for each in members} == {"10.0.0.1", "10.0.0.4", "10.0.0.5"}
+    cluster.check_keys()
 
 
 def save_journal(station, machine, place):
