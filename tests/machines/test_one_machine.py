@@ -26,7 +26,9 @@ READY = "grapevine console"  # among the last words of `grapevine up`
 
 
 class Local:
-    """The cluster in `.cluster` of a workstation."""
+    """The cluster in `.cluster` of a workstation, or the one that `status` finds."""
+
+    status = "grapevine status --json"
 
     def __init__(self, station):
         self.station, self.run = station, station.run
@@ -38,7 +40,7 @@ class Local:
         return self.run(f"redis-cli -p {port} {words}", quiet=True).strip()
 
     def members(self, *roles):
-        status = json.loads(self.run("grapevine status --json", check=False, quiet=True))
+        status = json.loads(self.run(self.status, check=False, quiet=True))
         return [each for each in status["members"] if each["role"] in roles]
 
     def ports(self, *roles):
@@ -57,7 +59,7 @@ class Local:
         self.healthy()
 
     def healthy(self):
-        wait_until(lambda: '"healthy": true' in self.run("grapevine status --json", check=False, quiet=True))
+        wait_until(lambda: '"healthy": true' in self.run(self.status, check=False, quiet=True))
 
     def fill(self):
         self.station.load("fill", KEYS)
@@ -211,28 +213,90 @@ def certificates(station, *names):
         authority.vouch(name)
 
 
-@pytest.mark.parametrize("mode", ["enabled", "disabled"])
+def configure(station, port, *lines):
+    with (station.home / f"{port}.conf").open("a") as file:
+        file.writelines(f"{line}\n" for line in lines)
+
+
+def supervised(station, kind, port, *lines):
+    """A process with a file of its own, which starts again after SHUTDOWN, as under systemd."""
+    configure(station, port, f"port {port}", "join 127.0.0.1:7000 127.0.0.1:7001", "logfile node.log")
+    configure(station, port, f"requirepass {PASSWORD}", f"masterauth {PASSWORD}", *lines)
+    loop = f"while :; do grapevine {kind} --dir {port} --config {port}.conf & wait $!; done"
+    return station.serving(
+        f"bash -ec 'trap \"kill \\$!; wait; exit 0\" INT; echo started; {loop}'", "started"
+    )
+
+
+@pytest.mark.parametrize("mode", ["cluster-enabled", "replication-group"])
 def test_enabling_tls(local, mode):
+    """A cluster has cluster clients, and a replication group has Sentinel clients."""
     station = local.station
     certificates(station, "node")
-    station.run(f"grapevine up --detach --fork --shards 1 --cluster-mode {mode}")
-    router = "127.0.0.1" if mode == "enabled" else "127.0.0.1:26379"
-    station.load("fill", KEYS, router)
+    local.status += " --port 7000"
+    ports, sentinels = (7000, 7001, 7002, 7003), {7002: 26379, 7003: 26380}
+    by_sentinel = mode == "replication-group"
+    plain = [f"127.0.0.1:{port}" for port in (sentinels.values() if by_sentinel else sentinels)]
+    secure = plain[:1] if by_sentinel else ["127.0.0.1:7102", "127.0.0.1:7103"]
     listen, encrypt = commands("security", "Enabling TLS without downtime")
-    with station.losing_no_write(router):
-        key = f"{os.urandom(32).hex()}\n"
-        for lines in (f"none\n{key}", f"{key}none\n", key):
-            local.use_gossip_keys(lines)
-        for port in local.ports("primary", "replica", "router"):
-            station.succeeds(listen.replace("7000", str(port)).replace("7100", str(port + 100)))
-        local.at_each(encrypt)
-        local.ask("client kill type replica")
-        local.healthy()
-    station.load("check", KEYS, router)
-    by_port, by_url = commands(
-        "security", "The command line", {"7000": 7100, "user:password@host": f"default:{PASSWORD}@localhost"}
-    )
-    station.succeeds(by_port, f"SSL_CERT_FILE=ca.crt {by_url}")
+
+    def disable_plain_port(port):
+        configure(station, port, "port 0", f"cluster-port {port + 10_000}")
+
+    with ExitStack() as processes:
+        for port in ports:
+            kind, line = (
+                ("router", f"sentinel-port {sentinels[port]}")
+                if port in sentinels
+                else ("node", f"{mode} yes")
+            )
+            processes.enter_context(supervised(station, kind, port, line))
+        station.run("grapevine scale --shards 1 --replicas 1 -u redis://127.0.0.1:7000")
+        wait_until(lambda: len(local.members("router")) == 2, "both routers")
+        station.load("fill", KEYS, *plain)
+        with ExitStack() as secure_clients:
+            with station.losing_no_write(*plain):
+                key = f"{os.urandom(32).hex()}\n"
+                for lines in (f"none\n{key}", f"{key}none\n", key):
+                    local.use_gossip_keys(lines)
+                for port in ports:
+                    own = listen.replace("7000", str(port)).replace("7100", str(port + 100))
+                    station.succeeds(own)
+                    parameters = re.findall(r"tls-\S+ \S+", f"{own} {encrypt}")
+                    parameters.append(f"gossip-key-file {station.home}/gossip.keys")
+                    configure(station, port, *parameters)
+                local.at_each(encrypt)
+                local.ask("client kill type replica")
+                local.status = "grapevine status --json --port 7100 --cacert ca.crt"
+                local.healthy()
+                if by_sentinel:
+                    disable_plain_port(7002)
+                    local.ask("shutdown", 7002)
+                    ping = "redis-cli -p 26379 --tls --cacert ca.crt ping"
+                    wait_until(lambda: "PONG" in station.run(ping, check=False, quiet=True), within_s=60)
+                    local.healthy()
+                station.load("check", KEYS, *plain)  # the clients that have not moved yet
+                station.ca_file = station.home / "ca.crt"
+                secure_clients.enter_context(station.losing_no_write(*secure))
+            for port in ports:
+                disable_plain_port(port)
+            assert "all 4 processes" in station.run(
+                "grapevine restart -u rediss://localhost:7100 --cacert ca.crt"
+            )
+        for port in ports:
+            assert "refused" in station.run(f"redis-cli -p {port} ping", check=False, quiet=True)
+        station.load("check", KEYS, *(plain if by_sentinel else secure))
+
+        # A new member finds the cluster with the same `join`.
+        lines = [each.replace("7103", "7104") for each in parameters]
+        processes.enter_context(supervised(station, "router", 7004, "port 0", *lines))
+        wait_until(lambda: 7104 in local.ports("router"), "the new router", within_s=60)
+        by_port, by_url = commands(
+            "security",
+            "The command line",
+            {"7000": 7100, "user:password@host": f"default:{PASSWORD}@localhost"},
+        )
+        station.succeeds(by_port, f"SSL_CERT_FILE=ca.crt {by_url}")
 
 
 def test_a_single_node_with_tls_or_encrypted_files(station):

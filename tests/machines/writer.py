@@ -22,11 +22,10 @@ def connect():
     ca_file, *routers = sys.argv[3:]
     places = [(host, int(port or 6379)) for host, _, port in (each.partition(":") for each in routers)]
     options = {"socket_timeout": 5, "password": os.environ.get("REDISCLI_AUTH")}
-    if ca_file:
-        options |= {"ssl": True, "ssl_ca_certs": ca_file}
+    tls = {"ssl": True, "ssl_ca_certs": ca_file} if ca_file else {}
     if places[0][1] == 26379:
-        return Sentinel(places).master_for("mymaster", **options)
-    return RedisCluster(startup_nodes=[ClusterNode(*each) for each in places], **options)
+        return Sentinel(places, sentinel_kwargs=tls).master_for("mymaster", **options, **tls)
+    return RedisCluster(startup_nodes=[ClusterNode(*each) for each in places], **options, **tls)
 
 
 def entry(number):
