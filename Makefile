@@ -49,7 +49,7 @@ pythons: ## build the wheel for Python 3.11 to 3.14, conda-forge's too, and run 
 	@$(BIN)/python -m tests.pythons $(ARGS)
 
 # It needs root, systemd, iproute2, util-linux and redis-cli. The Compose file's test needs docker-compose, but no Docker engine.
-machines: ## follow docs/operate/several-machines.md word for word, on machines made of namespaces
+machines: ## run the recipes of docs/operate word for word, in namespaces; INIT=stand-in needs no cgroups
 	$(PREPARE) test wheel
 	@$(BIN)/python -m pytest -s -m machines -o faulthandler_timeout=3600 $(or $(ARGS),tests/machines)
 

@@ -366,7 +366,7 @@ class SlotExport:
             began_ms = node.service.now_ms()
             await self._hold(began_ms)
 
-        if recent_halt_ms(node.engine, node.service.now_ms()):
+        if recent_halt_ms(node.engine, node.service.now_ms()) > DRAIN_MS // 10:
             node.engine.pause(node.service.now_ms() + HOLD_MS, True, "failover")
         try:
             await node.service.propose(shard_register(shard.id), gift(node.id, shard, mark))

@@ -36,7 +36,7 @@ cdef class Session(Blocking):
     cdef Py_ssize_t in_at
     cdef readonly bint stalled  # CLIENT PAUSE: the command stays in inbuf until the pause ends
     cdef object disk_wait  # what the next command waits or has waited for (tiering/tier.pyx); None: nothing
-    cdef bint waits_for_halt  # it is `stalled` until another client's halted request has ended
+    cdef bint waits_for_halt  # its next command came during another client's halt and has not run; its socket is left alone
     cdef bint in_halt  # its input or output is in use by the halted request, so the pump leaves both alone
     cdef bint more  # stopped because a budget was spent, not because input ran out
     cdef public str close_reason
@@ -80,7 +80,7 @@ cdef class Session(Blocking):
     cdef bint in_ready
     cdef bint slow  # its last input took long to execute, so its next input waits behind quick clients
     cdef bint read_due  # it is `in_ready` because such a read was postponed
-    cdef bint input_paused  # its socket is not read, because much input waits behind a command that waits for the disk
+    cdef bint input_paused  # its socket is not read, because its next command waits for the disk or for a halt
     cdef bint in_unsent
     cdef bint in_census  # see sockets/census.pyx
     cdef Py_ssize_t counted_bytes  # this session's share of the census totals
