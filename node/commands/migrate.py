@@ -189,7 +189,9 @@ class _Move:
             if arrived:
                 self._do(b"DEL", *arrived)
             for key in restless:
-                problem = problem or self._move_at_once(key)
+                refusal = await self._delete_there(key) if self._was_deleted(key) else ""
+                refusal = refusal or self._move_at_once(key)  # a client may have written it again meanwhile
+                problem = problem or refusal
         if other_dialect:
             self._valkey_dialect = not self._valkey_dialect
             await self._run(other_dialect, last_dialect=True)
@@ -298,18 +300,22 @@ class _Move:
             not self._session().feed(encode_command(b"EXISTS", key)).startswith((b"-MOVED", b"-ASK", b"-TRY"))
         )
 
+    async def _delete_there(self, key: bytes) -> str:
+        """Returns the target's error, or ''.
+
+        It gets the client's whole timeout. A DEL that we gave up could run after a client's write there.
+        """
+        asking = [encode_command(b"ASKING")] * self._engine.cluster
+        answers = await self._ask(b"".join([*asking, encode_command(b"DEL", key)]), len(asking) + 1)
+        return answers[-1][1:].decode("utf-8", "replace") if answers[-1].startswith(b"-") else ""
+
     def _move_at_once(self, key: bytes) -> str:
         """Moves one key while all clients are blocked. Returns the target's error, or ''."""
         greeting, greeted = self._greeting()
         state = self._state(key)
-        if state is not None:
-            command = b"".join(self._restore(key, state, replace=True))
-        elif not self._was_deleted(key):
+        if state is None:
             return ""
-        else:
-            command = encode_command(b"DEL", key)
-            if self._engine.cluster:
-                greeting, greeted = greeting + encode_command(b"ASKING"), greeted + 1
+        command = b"".join(self._restore(key, state, replace=True))
         order = self._order
         try:
             said = self._jobs.ask_at_once(order.host, order.port, greeting + command, greeted + 1, _WAIT_MS)

@@ -230,7 +230,7 @@ def test_a_key_that_is_deleted_during_its_migration_does_not_come_back(
         assert target("CLIENT PAUSE 60000 WRITE") == OK
         mover.send(f"MIGRATE 127.0.0.1 {cluster.ports[1]} b 0 60000")
         wait_until(
-            lambda: re.search(rb"qbuf=[1-9]\d\b.*cmd=(NULL|restore)", target("CLIENT LIST")), "RESTORE"
+            lambda: re.search(rb"qbuf=[1-9]\d\b.*cmd=(NULL|restore|del)", target("CLIENT LIST")), "RESTORE"
         )
         second = connect(cluster.port)
         second.send(f"MIGRATE 127.0.0.1 {cluster.ports[1]} b 0 60000 REPLACE")
