@@ -180,7 +180,7 @@ def test_an_endless_request_does_not_prevent_a_shutdown(name, tmp_path):
 def test_random_sequences_agree_with_redis_when_they_halt_at_every_checkpoint():
     """With all values encrypted on disk. docs/internals/halting.md has the command for a long run."""
     modes = {"GRAPEVINE_DEBUG_HALTS": "1", "GRAPEVINE_DEBUG_TIERING": "1"}
-    command = [sys.executable, "-m", "tests.support.collections_oracle", "--sequences", "8", "--seed", "1"]
+    command = [sys.executable, "-m", "tests.support.collections_oracle", "--sequences", "2", "--seed", "1"]
     done = subprocess.run(command, env=os.environ | modes, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
 

@@ -19,7 +19,7 @@ LINES = (
     f"{MIGRATE} AUTH {'s3cret' * 50}", "ACL SETUSER other on >s3cret", "ACL DRYRUN default AUTH s3cret",
     f"COMMAND GETKEYS {MIGRATE} AUTH s3cret", f"COMMAND GETKEYSANDFLAGS {MIGRATE} AUTH s3cret",
     "FOLLOW START 127.0.0.1:0 USER me PASSWORD s3cret", "CLUSTER RECOVERY APPLY s3cret",
-    "ACL GETUSER s3cret", "ACL DELUSER s3cret",
+    "ACL GETUSER s3cret", "ACL DELUSER s3cret", "GRAPEVINE CONFIG SET masterauth s3cret",
     *(f"CONFIG SET timeout 0 {name} s3cret" for name, parameter in BY_ANY_NAME.items() if parameter.secret),
 )  # fmt: skip
 COMMANDS = [line.encode().split() for line in LINES]

@@ -200,7 +200,7 @@ async def test_large_slots_go_in_pieces(shards, autojump_clock, monkeypatch):
     assert shards.target.engine.effects.offset < 5_000 * 250, "a piece was sent twice"
 
 
-async def test_a_move_waits_for_a_running_script(shards, autojump_clock, monkeypatch):
+async def test_a_move_waits_until_a_snapshot_can_begin(shards, autojump_clock):
     def busy_until(end_s, then):
         def run(argument):
             shards.reach("busy")
@@ -212,9 +212,8 @@ async def test_a_move_waits_for_a_running_script(shards, autojump_clock, monkeyp
 
     replication = shards.source.replication
     replication.snapshot_of = busy_until(0.15, replication.snapshot_of)
-    monkeypatch.setattr(slot_export.SlotExport, "_is_halted", lambda _: trio.current_time() < 0.25)
     await assert_moved(shards, await move(shards))
-    assert trio.current_time() >= 0.25
+    assert trio.current_time() >= 0.15
 
 
 async def test_a_flush_during_a_move_brings_no_key_back(shards, autojump_clock):
