@@ -4,14 +4,17 @@ import json
 import math
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
+import trio
 
 from node.memory import keeper
 from node.memory.cgroup import CgroupLimit
 from tests.support.in_process import pipeline, start_node
 
 MB = 1 << 20
+ROOT = Path(__file__).parents[3]
 
 
 class OwnCgroup:
@@ -26,8 +29,24 @@ class OwnCgroup:
         return self._limit
 
 
-async def test_keys_give_way_and_a_child_that_cannot_fit_is_refused(nursery, tmp_path, monkeypatch):
-    monkeypatch.setattr(keeper, "Cgroup", lambda: OwnCgroup(tmp_path))
+@pytest.mark.slow
+def test_keys_give_way_and_a_child_that_cannot_fit_is_refused(tmp_path):
+    """In a process of its own, because the budget's shares grow with the size that earlier tests leave."""
+    script = f"from {__name__} import *; trio.run(make_room_in, Path({str(tmp_path)!r}))"
+    done = subprocess.run(
+        [sys.executable, "-c", script], cwd=ROOT, capture_output=True, text=True, check=False
+    )
+    assert done.returncode == 0, done.stderr
+
+
+async def make_room_in(directory: Path):
+    keeper.Cgroup = lambda: OwnCgroup(directory)
+    async with trio.open_nursery() as nursery:
+        await make_room(nursery, directory)
+        nursery.cancel_scope.cancel()
+
+
+async def make_room(nursery, tmp_path):
     node, address = await start_node(nursery, tmp_path, "maxmemory=1gb", "maxmemory-policy=allkeys-lru")
     await pipeline(address, *(f"SETRANGE {number} {MB // 8} x" for number in range(400)))
     (before,) = await pipeline(address, "DBSIZE")
