@@ -60,8 +60,11 @@ class Setup:
         """A load of `seconds`, and the server's processor time per request in us."""
         before_ns = cpu_ns(server.pid)
         with self.probe.start(server.port, seed=time.monotonic_ns() % (1 << 31), **options) as load:
-            time.sleep(self.seconds)
-            phase = load.end_phase("load")
+            while True:
+                time.sleep(self.seconds)
+                phase = load.end_phase("load")
+                if phase.requests:  # a busy machine may not run the load at all in a short phase
+                    break
         return phase, (cpu_ns(server.pid) - before_ns) / 1000 / phase.requests
 
 
