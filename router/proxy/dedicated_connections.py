@@ -31,6 +31,7 @@ from router.proxy.retries import (
     REFUSALS,
     Broken,
     Retries,
+    final_reply,
     gather,
     redirection,
     refusal_among,
@@ -445,7 +446,7 @@ class DedicatedConnections:
             if watch.identity == links.identity:  # otherwise it is not fit for the clients of these links
                 del self._watches[client]
                 links.give_back(watch.backend)  # EXEC ends the watch, whatever its reply
-            return _nothing_done(client) if refusal_among(replies) else replies[-1]
+            return _nothing_done(client) if refusal_among(replies) else final_reply(replies)
         finally:
             self.unwatch(client)
 

@@ -154,7 +154,7 @@ class Retries:
             why = last if last in BROKEN else refusal_among(got) or b""
             passed_ms = links.pool.engine.monotonic_now_ms - begun_ms
             if not why or passed_ms > self.timeout_ms() or links.pool.unavailable_reason(slot):
-                reply = (links.refusal or timed_out(slot, passed_ms, why)) if why else last
+                reply = (links.refusal or timed_out(slot, passed_ms, why)) if why else final_reply(got)
                 return after_loss(reply) if may_have_run else reply
             if was_redirected or not why.startswith(b"-ASK "):
                 await self._changed(min(max(PAUSE_MS, passed_ms / 4), PAUSE_MAX_MS) / 1000)
@@ -349,6 +349,15 @@ async def gather(asks: Sequence[Callable[[], Awaitable[bytes]]]) -> list[bytes]:
 def refusal_among(replies: Iterable[bytes]) -> bytes | None:
     """The first reply that refuses a request without executing it, such as MOVED or TRYAGAIN."""
     return next((reply for reply in replies if reply.startswith(REFUSALS)), None)
+
+
+def final_reply(replies: Sequence[bytes]) -> bytes:
+    """The last reply. An aborted EXEC names the cause, because the router answered QUEUED for the node."""
+    if replies[-1].startswith(b"-EXECABORT "):
+        for reply in replies[:-1]:
+            if reply.startswith(b"-"):
+                return b"-EXECABORT Transaction discarded because of: " + reply[1:]
+    return replies[-1]
 
 
 class Broken(Exception):

@@ -162,6 +162,16 @@ def test_a_transaction_refuses_what_one_shard_cannot_do(say):
         assert [say(each) for each in ("MULTI", "GET a", line, "EXEC")][-1].startswith(b"-EXECABORT"), line
 
 
+@pytest.mark.parametrize("first", ["PING", "WATCH a"])
+def test_a_transaction_that_only_the_node_refuses_names_the_cause(say, first):
+    assert say("CONFIG SET min-replicas-to-write 1") == OK
+    try:
+        replies = [say(each) for each in (first, "MULTI", "SET a 1", "EXEC")]
+    finally:
+        assert say("CONFIG SET min-replicas-to-write 0") == OK
+    assert replies[-1].startswith(b"-EXECABORT Transaction discarded because of: NOREPLICAS ")
+
+
 def test_config_set_in_a_transaction_reaches_all_primaries(cluster, say):
     assert [say(line) for line in ("MULTI", "CONFIG SET slowlog-max-len 200", "EXEC")][-1] == b"*1\r\n" + OK
     assert all(
