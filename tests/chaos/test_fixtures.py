@@ -66,6 +66,8 @@ def test_a_frozen_primary_is_silent_and_is_replaced(grapevine_cluster):
 
 def test_the_same_cluster_is_whole_and_empty_after_a_fault(grapevine_cluster):
     port = grapevine_cluster.port
+    grapevine_cluster.failover()
+    assert grapevine_cluster._use().port == port
     with plain(grapevine_cluster) as client:
         client.mset(KEYS)
     grapevine_cluster.kill_primary(wait=False)
