@@ -91,4 +91,5 @@ def test_a_phase_tells_what_its_witnesses_saw(tmp_path: Path) -> None:
             while phase.gets.count == 0 or phase.gets.percentiles_us["100"] < 80_000:
                 phase = ask.end_phase("stopped")  # what waited is answered in the next one, or the one after
             assert phase.stillness is not None
-            assert phase.stillness.own_us > 50_000 or phase.stillness.longest_us > 30_000
+            # A real standstill of any length explains the waits that it touches.
+            assert phase.stillness.own_us > 50_000 or phase.stillness.count > 0

@@ -70,7 +70,9 @@ def open_socket(port: int, timeout_s: float = 30) -> socket.socket:
     connection = trusting(ca).wrap_socket(connection)
     try:
         connection.sendall(f"AUTH {PASSWORD}\r\n".encode())
-        assert connection.recv(256) == b"+OK\r\n"
+        if not (reply := connection.recv(256)):
+            raise ConnectionResetError(f"port {port} closed the connection during AUTH")
+        assert reply == b"+OK\r\n", reply
     except BaseException:
         connection.close()
         raise

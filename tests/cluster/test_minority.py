@@ -32,6 +32,13 @@ def own_key(cluster: LocalCluster, shard: int) -> str:
     raise AssertionError("no key for the shard")
 
 
+def refuses_writes(port: int, key: str) -> bool:
+    try:
+        return "-CLUSTERDOWN" in raw(port, f"SET {key} x")[0]
+    except ConnectionError:  # a node closes the clients of the turn in which its lease ends
+        return False
+
+
 def test_a_primary_that_lost_the_voters_stops(tmp_path: Path) -> None:
     with running_cluster(tmp_path, restart=False) as cluster:
         key = own_key(cluster, 0)
@@ -41,7 +48,7 @@ def test_a_primary_that_lost_the_voters_stops(tmp_path: Path) -> None:
             if port != survivor.port:  # and not the router: two of seven are a majority of nothing
                 kill(prove(Address("127.0.0.1", port), cluster.pid(port)))
         wait_until(
-            lambda: "-CLUSTERDOWN" in raw(survivor.port, f"SET {key} x")[0],
+            lambda: refuses_writes(survivor.port, key),
             "the primary stops",
             within_s=LEASE_LIMIT_S,
             describe=cluster.logs,
@@ -69,7 +76,7 @@ def test_frozen_voters_thaw_and_service_goes_on(own_cluster: LocalCluster) -> No
         freeze(target)
     try:
         wait_until(
-            lambda: "-CLUSTERDOWN" in raw(survivor.port, f"SET {key} x")[0],
+            lambda: refuses_writes(survivor.port, key),
             "the primary stops",
             within_s=LEASE_LIMIT_S,
             describe=own_cluster.logs,

@@ -86,7 +86,8 @@ async def world(tmp_path, monkeypatch):
     world.account = ServiceAccount(tmp_path)
     await world.api.open()
     yield world
-    await world.api._api._session.aclose()
+    if session := world.api._api._session:  # kr8s has none after a login that a timeout has cancelled
+        await session.aclose()
     world.server.shutdown()
     world.server.server_close()
 
