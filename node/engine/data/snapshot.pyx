@@ -528,79 +528,68 @@ cdef class Snapshot(EntryObserver):
 
     cpdef bint step(self, int64_t budget_entries) except -1:
         """Delivers about budget_entries more; True while there is more. Raises what the sink raised."""
-        cdef Database *database
-        cdef uint64_t words[GATHER_MAX]
-        cdef uint32_t found, index, following
-        cdef Entry *entry
-        cdef _Large large
-        cdef int cold
         require_open()
         self.waits_for_disk = False
         if self.failure is not None:
             failure, self.failure = self.failure, None
             raise failure
-        while not self.done:
-            if len(self.larges) > 0:
-                if budget_entries <= 0:
-                    return True
-                large = self.larges[0]
-                try:
-                    if large.step(self.sink, &budget_entries):
-                        return True
-                except BaseException:
-                    self.close()
-                    raise
-                self.larges.pop(0)
-                self.delivered += 1
-                if self.sink.full():  # it may hold a whole RESTORE, and would refuse the next entry
-                    return True
-                continue
-            if self.cold is not None:
-                try:
-                    cold = self.cold.step(self, &budget_entries)
-                except BaseException:
-                    self.close()
-                    raise
-                if cold == COLD_WAITS or (cold == COLD_READING and self.at_database == self.pinned_count):
-                    self.waits_for_disk = True
-                    self.sink.end_step()
-                if cold == COLD_MORE or self.waits_for_disk:
-                    return True
-            if self.at_database == self.pinned_count:
-                self.close()
-                break
-            if budget_entries <= 0:
+        try:
+            return _step(self, budget_entries)
+        except BaseException:
+            self.close()
+            raise
+
+
+cdef bint _step(Snapshot snapshot, int64_t budget_entries) except -1:
+    cdef Database *database
+    cdef uint64_t words[GATHER_MAX]
+    cdef uint32_t found, index, following
+    cdef Entry *entry
+    cdef int cold
+    while not snapshot.done:
+        if len(snapshot.larges) > 0:
+            if budget_entries <= 0 or (<_Large> snapshot.larges[0]).step(snapshot.sink, &budget_entries):
                 return True
-            budget_entries -= 1
-            database = self.pinned[self.at_database]
-            if self.at_slot % GROUP_SLOTS == 0 and database.group_count[self.at_slot // GROUP_SLOTS] == 0:
-                self.at_slot += GROUP_SLOTS
-            elif database.table[self.at_slot].root.count == 0 or not self.chooses(self.at_slot):
-                self.at_slot += 1
-                self.at_position = 0
-            else:
-                found = table_gather(&database.table[self.at_slot], self.at_position, words, GATHER_MAX, &following)
-                if found > GATHER_MAX:
-                    raise RuntimeError(f"slot {self.at_slot}: {found} entries share one bucket")
-                for index in range(found):  # the cache misses of one bucket overlap
-                    __builtin_prefetch(word_entry(words[index]))
-                    __builtin_prefetch(<uint8_t *> word_entry(words[index]) + 64)
-                for index in range(found):
-                    entry = word_entry(words[index])
-                    if entry.epoch < self.epoch:
-                        try:
-                            self.deliver_word(self.at_database, self.at_slot, entry)
-                        except BaseException:
-                            self.close()
-                            raise
-                        budget_entries -= 1
-                        if self.sink.full():  # the entries delivered from this bucket are stamped, so the next step skips them
-                            return True
-                self.at_position = following
-                if following == 0:
-                    self.at_slot += 1
-            if self.at_slot >= SLOT_COUNT:
-                self.at_database += 1
-                self.at_slot = 0
-                self.at_position = 0
-        return False
+            snapshot.larges.pop(0)
+            snapshot.delivered += 1
+            if snapshot.sink.full():  # it may hold a whole RESTORE, and would refuse the next entry
+                return True
+            continue
+        if snapshot.cold is not None:
+            cold = snapshot.cold.step(snapshot, &budget_entries)
+            if cold == COLD_WAITS or (cold == COLD_READING and snapshot.at_database == snapshot.pinned_count):
+                snapshot.waits_for_disk = True
+                snapshot.sink.end_step()
+            if cold == COLD_MORE or snapshot.waits_for_disk:
+                return True
+        if snapshot.at_database == snapshot.pinned_count:
+            snapshot.close()
+            break
+        if budget_entries <= 0:
+            return True
+        budget_entries -= 1
+        database = snapshot.pinned[snapshot.at_database]
+        following = 0
+        if database.group_count[snapshot.at_slot // GROUP_SLOTS] == 0:
+            snapshot.at_slot |= GROUP_SLOTS - 1
+        elif database.table[snapshot.at_slot].root.count > 0 and snapshot.chooses(snapshot.at_slot):
+            found = table_gather(&database.table[snapshot.at_slot], snapshot.at_position, words, GATHER_MAX, &following)
+            if found > GATHER_MAX:
+                raise RuntimeError(f"slot {snapshot.at_slot}: {found} entries share one bucket")
+            for index in range(found):  # the cache misses of one bucket overlap
+                __builtin_prefetch(word_entry(words[index]))
+                __builtin_prefetch(<uint8_t *> word_entry(words[index]) + 64)
+            for index in range(found):
+                entry = word_entry(words[index])
+                if entry.epoch < snapshot.epoch:
+                    snapshot.deliver_word(snapshot.at_database, snapshot.at_slot, entry)
+                    budget_entries -= 1
+                    if snapshot.sink.full():  # the entries delivered from this bucket are stamped, so the next step skips them
+                        return True
+        snapshot.at_position = following
+        if following == 0:
+            snapshot.at_slot += 1
+        if snapshot.at_slot == SLOT_COUNT:
+            snapshot.at_database += 1
+            snapshot.at_slot = 0
+    return False

@@ -217,3 +217,24 @@ def test_slots_and_databases_are_checked() -> None:
         Snapshot(keyspace, Collected().sink(), databases=[16])
     with pytest.raises((OverflowError, IndexError)):
         Snapshot(keyspace, Collected().sink(), slots=[-1])
+
+
+@pytest.mark.parametrize("slot", [0, 1, 63, 64])
+@pytest.mark.parametrize("shifted", [False, True])
+def test_no_key_is_skipped_after_the_slot_under_the_cursor_is_emptied(slot: int, shifted: bool) -> None:
+    keyspace = Keyspace(cluster=True, hash_key=HASH_KEY, clock_ms=1_000)
+    tags = {keyspace.slot_of(b"%d" % number): number for number in range(120_000)}
+    emptied, later = ([b"{%d}%d" % (tags[each], number) for number in range(200)] for each in (slot, 128))
+    for name in emptied + later:
+        keyspace.set(0, name, b"v")
+    got = Collected()
+    snapshot = Snapshot(keyspace, got.sink())
+    while len(got) < 100:
+        snapshot.step(1)
+    if shifted:
+        keyspace.shift_slot(0, 1, slot)
+    for name in emptied:
+        keyspace.delete(0, name)
+    while snapshot.step(100):
+        pass
+    assert len(got) == 400
