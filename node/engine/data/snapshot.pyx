@@ -38,9 +38,9 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 
 from node.engine.memory.buf cimport buf_free
 from node.engine.memory.checkpoints cimport require_open
-from node.engine.structures.chunks cimport List, ListChunk, back_bytes, chunk_bytes, list_release, list_words
+from node.engine.structures.chunks cimport List, ListChunk, back_bytes, chunk_bytes, list_chunk, list_release, list_words
 from node.engine.structures.delivery cimport delivery_abandon, delivery_begin, delivery_end, delivery_take
-from node.engine.memory.directory cimport word_block, word_count
+from node.engine.memory.directory cimport word_block, word_count, word_of
 from node.engine.memory.entry cimport (
     ENCODING_OBJECT,
     ENTRY_TAGGED,
@@ -60,11 +60,14 @@ from node.engine.memory.entry cimport (
 )
 from node.engine.data.keyspace cimport GROUP_SLOTS
 from node.engine.data.tag_metadata cimport tag_meta_text
+from node.engine.structures.groups cimport cursor_pending, pending_seek, stream_group_at
+from node.engine.structures.ordered cimport OrderedCursor, ordered_next
 from node.engine.structures.large cimport object_count
 from node.engine.structures.members cimport Members, members_walk
 from node.engine.memory.run cimport Item, item_text, run_next
 from node.engine.memory.span cimport span_bytes, span_of
-from node.engine.structures.stream cimport Stream, stream_release, stream_words
+from node.engine.structures.stream cimport Stream, stream_node, stream_release, stream_words
+from node.engine.structures.stream_id cimport id_of
 from node.engine.structures.stream_delivery cimport (
     StreamDelivery,
     stream_delivery_end,
@@ -80,6 +83,7 @@ from node.engine.data.rdb_values import SnapshotError
 
 cdef enum:
     LARGE_MEMBERS = 512  # a larger collection is delivered in pieces
+    LARGE_BYTES = 4 << 20  # and so is one with a few long elements
     PIECE_BYTES = 65536  # the piece size for a module type's output
     PIECE_ELEMENTS = 256  # the piece size for a stream's groups; the sink's `full` is checked after each piece
 
@@ -142,10 +146,37 @@ cdef class CallbackSink(SnapshotSink):
 
 
 cdef bint _is_large(Entry *entry) noexcept:
-    return (
-        entry_encoding(entry) == ENCODING_OBJECT
-        and object_count(<Object *> entry_object(entry)) > LARGE_MEMBERS
-    )
+    if entry_encoding(entry) != ENCODING_OBJECT:
+        return False
+    cdef Object *value = <Object *> entry_object(entry)
+    return object_count(value) > LARGE_MEMBERS or (value.used_bytes > LARGE_BYTES and not is_module_type(value.type))
+
+
+# Only a complete delivery repairs the bits of abandoned ones, and with all bits spoiled none can begin (delivery.pyx).
+cdef void _repair_delivery_bits(Object *value) noexcept:
+    cdef Entry *found[GATHER_MAX]
+    cdef Stream *stream = <Stream *> value
+    cdef OrderedCursor pending
+    cdef uint64_t cursor = 0
+    cdef uint32_t index
+    cdef bint more = True
+    if value.type == TYPE_LIST:
+        for index in range((<List *> value).directory.count):
+            list_chunk(<List *> value, index).bits = value.polarity
+    elif value.type == TYPE_STREAM:
+        for index in range(stream.nodes.count):
+            stream_node(stream, index).bits = value.polarity
+        for index in range(stream.groups.count):
+            more = pending_seek(&stream_group_at(stream, index).pending, id_of(0, 0), &pending)
+            while more:
+                cursor_pending(&pending).held = word_of(word_block(cursor_pending(&pending).held), value.polarity)
+                more = ordered_next(&pending)
+    else:
+        while more:
+            for index in range(members_walk(<Members *> value, &cursor, found)):
+                found[index].epoch = value.polarity
+            more = cursor != 0
+    value.spoiled = 0
 
 
 cdef class _Large:
@@ -187,6 +218,8 @@ cdef class _Large:
             self.saver = new_saver(value)
             self.delivery.saver = <void *> self.saver
             self.count = 0
+        elif value.spoiled == 0xFF:
+            _repair_delivery_bits(value)
         if not delivery_begin(&self.delivery, value, sink.early_limit_bytes()):
             self.leave_stream()
             return False

@@ -11,6 +11,7 @@ from node.engine.data.digest import digest
 from node.engine.data.rdb import SnapshotError, SnapshotWriter
 from tests.node.engine.data.running_snapshot import Running
 from tests.support.oracle import Ours
+from tests.support.tiering import building
 
 KEYS = (b"h1", b"h2", b"s1", b"s2", b"z1", b"l1", b"x1", b"small", b"moved")
 
@@ -365,3 +366,32 @@ def test_a_table_of_many_segments_goes_one_by_one(step: int) -> None:
         assert before - used < 80_000
         before = used
     assert keyspace.memory()["used_bytes"] == empty
+
+
+def _assert_comes_in_pieces(ours: Ours) -> None:
+    running = Running(ours.engine.keyspace)
+    ours.call(b"EXPIRE", b"k", b"100")
+    running.step(100)
+    first_bytes = len(running.data)
+    while running.step(1 << 20):
+        pass
+    assert first_bytes < len(running.data) // 2
+    assert digest(running.loaded()) == running.wanted
+
+
+@pytest.mark.parametrize("name", ["list", "hash", "stream"])
+def test_a_few_long_elements_come_in_pieces(name: str) -> None:
+    ours = Ours()
+    ours.pipeline(building(name, b"k", 50, b"v" * 100_000))
+    _assert_comes_in_pieces(ours)
+
+
+@pytest.mark.parametrize("name", ["list", "hash", "set", "zset", "stream"])
+def test_a_collection_comes_in_pieces_after_many_abandoned_snapshots(name: str) -> None:
+    ours = Ours()
+    ours.pipeline(building(name, b"k", 2000))
+    for _ in range(16):  # each uses up one of eight bits
+        abandoned = Running(ours.engine.keyspace)
+        abandoned.step(100)
+        abandoned.writer.close()
+    _assert_comes_in_pieces(ours)
