@@ -110,8 +110,8 @@ cdef enum:
     PACKED_INT32 = 2
     PACKED_LZF = 3
 
-cdef uint64_t STRING_BYTES_MAX = 512 << 20  # Redis's proto-max-bulk-len: no client could have written more
-cdef uint64_t MODULE_STRING_BYTES_MAX = 6 * STRING_BYTES_MAX  # a stored byte of JSON is up to six bytes of text
+cdef uint64_t STRING_BYTES_MAX = 0xFFFFFF00ULL  # what an entry can hold. proto-max-bulk-len may be raised, and limits no stream node
+cdef uint64_t UNPACKED_BYTES_MAX = 512 << 20  # lower, because these bytes are allocated without having arrived
 cdef Py_ssize_t KEPT_BUFFER_BYTES = 1 << 20  # a larger buffer is freed after use
 
 # type in the file: (our type, the piece it begins with)
@@ -838,9 +838,8 @@ cdef class ValueReader:
             return False
         if special:
             return self._packed(<int> length, value)
-        cdef uint64_t limit_bytes = MODULE_STRING_BYTES_MAX if self._piece == PIECE_MODULE_FIELD else STRING_BYTES_MAX
-        if length > limit_bytes:
-            raise self._damage(f"a string of {length} bytes is longer than {limit_bytes}")
+        if length > STRING_BYTES_MAX:
+            raise self._damage(f"a string of {length} bytes is longer than {STRING_BYTES_MAX}")
         if not self._fixed(<Py_ssize_t> length, &at):
             return False
         value[0] = span_of(at, <Py_ssize_t> length)
@@ -857,9 +856,9 @@ cdef class ValueReader:
         if form == PACKED_LZF:
             if not self._plain_length(&packed_bytes) or not self._plain_length(&plain_bytes):
                 return False
-            if packed_bytes > STRING_BYTES_MAX or plain_bytes > STRING_BYTES_MAX:
+            if packed_bytes > UNPACKED_BYTES_MAX or plain_bytes > UNPACKED_BYTES_MAX:
                 raise self._damage(
-                    f"a string of {plain_bytes} bytes (packed {packed_bytes}) is longer than {STRING_BYTES_MAX}"
+                    f"a string of {plain_bytes} bytes (packed {packed_bytes}) is longer than {UNPACKED_BYTES_MAX}"
                 )
             if plain_bytes > packed_bytes * LZF_GROWTH_MAX:
                 raise self._damage(f"{packed_bytes} bytes of LZF cannot become {plain_bytes}")

@@ -385,7 +385,7 @@ def test_a_checksum_of_zero_is_not_checked() -> None:
         (finished(b"\x19\x01h" + b"\xff" * 8), "expiry of -1 ms"),
         (finished(b"\x17\x01h" + b"\x0d\0\0\0\x02\0" + b"\x81f\x02\x81v\x02\xff"), "packed hash"),
         (finished(b"\x00\x81" + b"\xff" * 8), "a string of 18446744073709551615 bytes is longer"),
-        (finished(b"\x00\x80\x7f\xff\xff\xff"), "a string of 2147483647 bytes is longer"),
+        (finished(b"\x00\x80\xff\xff\xff\xff"), "a string of 4294967295 bytes is longer"),
         (finished(b"\x00\x82"), "0x82 does not begin a length"),
         (finished(b"\x00\xc4"), "0xc4 does not begin a string"),
         (finished(b"\x00\x01k\xc3\x02\x7fab"), "0x7f|2 bytes of LZF cannot become 1|packed"),
@@ -434,6 +434,13 @@ def test_noise_is_refused_or_waits_for_more(noise: bytes, piece_bytes: int) -> N
             decoder.feed(b"REDIS0011"[9 if at else 0 :] + noise[at : at + piece_bytes])
     except SnapshotError as error:
         assert "at byte" in str(error)  # noqa: PT017  # both outcomes are fine
+
+
+@pytest.mark.parametrize("head", [b"\x00\x01k", b"\x01\x01l\x01", b"\x13\x01x\x01\x10" + bytes(16)])
+def test_a_string_may_exceed_the_default_size_of_an_argument(head: bytes) -> None:
+    decoder = Decoder(Keyspace(clock_ms=NOW_MS), keep_expired=True)
+    assert decoder.feed(b"REDIS0011" + head + b"\x80" + (600 << 20).to_bytes(4, "big") + b"abc") == b""
+    assert not decoder.done
 
 
 def test_an_announced_length_allocates_nothing() -> None:
