@@ -147,7 +147,7 @@ cdef class _CommandSink(SnapshotSink):
             resp_bulk(&self.out, entry_string(entry, scratch))
             if expire_ms != EXPIRY_NONE:
                 _word(&self.out, "PXAT")
-                _number(&self.out, expire_ms)
+                _number(&self.out, expire_ms or 1)  # SET refuses 0
             return 0
         self.payload.used_bytes = 0
         write_payload(&self.payload, entry, FIELDS_REDIS)
@@ -157,7 +157,7 @@ cdef class _CommandSink(SnapshotSink):
         resp_prefixed(&self.out, 42, 5 if expire_ms == EXPIRY_NONE else 6)
         _word(&self.out, "RESTORE")
         resp_bulk(&self.out, key)
-        _number(&self.out, 0 if expire_ms == EXPIRY_NONE else expire_ms)
+        _number(&self.out, 0 if expire_ms == EXPIRY_NONE else expire_ms or 1)  # 0 would mean no expiry
         resp_bulk(&self.out, span_of(self.payload.data, self.payload.used_bytes))
         _word(&self.out, "REPLACE")
         if expire_ms != EXPIRY_NONE:

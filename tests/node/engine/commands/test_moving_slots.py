@@ -241,3 +241,15 @@ def test_what_a_slot_costs_is_counted_when_somebody_wants_to_know() -> None:
     assert source.slot_costs(slot) == (0, len(request), len(b"+OK\r\n"))
     source.measure_slots(False)
     assert source.slot_costs(slot) is None
+
+
+@pytest.mark.parametrize("write", [b"SET", b"RPUSH"])
+def test_a_key_that_expired_at_time_zero_arrives_expired(write: bytes) -> None:
+    source, target = engine(b"a" * 16), engine(b"b" * 16)
+    Session(source).feed(encode_command(write, b"k", b"v"))
+    assert source.keyspace.expire_at(0, b"k", 0)  # as memcached's `md k I T-1` leaves it
+    writer, arriving = SlotWriter(source.keyspace, SLOTS, limit_bytes=1 << 30), arriving_session(target, 1)
+    assert not writer.step(1 << 20)
+    arriving.feed(writer.take())
+    assert arriving.applied_failure == ""
+    assert not target.keyspace.exists(1, b"k")
