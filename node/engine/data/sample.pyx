@@ -9,7 +9,7 @@ Source: Knuth, The Art of Computer Programming, volume 2, 3.4.2, algorithm S.
 from libc.stdint cimport uint32_t, uint64_t
 from libc.stdlib cimport calloc, free, malloc
 
-from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly
+from node.engine.memory.checkpoints cimport ITEM_WORK, LOOKUP_WORK, checkpoint, checkpoint_quietly
 from node.engine.structures.members cimport members_count, members_random, members_walk
 from node.engine.memory.table cimport GATHER_MAX
 
@@ -38,6 +38,7 @@ cdef Entry *sample_one(Keyspace keyspace, Members *members) except? NULL:
             return entry
     while True:
         count = members_walk(members, &cursor, found)
+        checkpoint(ITEM_WORK * (count + 1))
         for index in range(count):
             if not keyspace.is_expired(found[index]):
                 seen += 1
@@ -52,7 +53,7 @@ cdef Entry **sample_several(Keyspace keyspace, Members *members, int64_t live_co
     if chosen == NULL:
         raise MemoryError(f"no memory to pick {count} members")
     try:
-        if count * SPARSE < live_count:
+        if count * SPARSE < live_count and live_count * SPARSE > members_count(members):  # and few draws meet expired members
             _pick(keyspace, members, count, chosen)
         else:
             _select(keyspace, members, live_count, count, chosen)
@@ -75,9 +76,9 @@ cdef int _pick(Keyspace keyspace, Members *members, int64_t count, Entry **chose
         raise MemoryError(f"no memory to pick {count} members")
     while done < count:
         checkpoint_quietly(LOOKUP_WORK)
-        entry = sample_one(keyspace, members)
-        if entry == NULL:
-            break
+        entry = members_random(members, keyspace.random())
+        if keyspace.is_expired(entry):
+            continue
         at = (<uint64_t> entry * 0x9E3779B97F4A7C15ULL >> 20) & (place_count - 1)
         while places[at] != NULL and places[at] != entry:
             at = (at + 1) & (place_count - 1)
@@ -86,8 +87,6 @@ cdef int _pick(Keyspace keyspace, Members *members, int64_t count, Entry **chose
             chosen[done] = entry
             done += 1
     free(places)
-    if done < count:
-        raise RuntimeError(f"{count} members were to be picked, there are {done}")
     return 0
 
 
