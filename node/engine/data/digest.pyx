@@ -46,7 +46,6 @@ from node.engine.structures.stream_id cimport StreamId, id_of
 from node.engine.memory.table cimport GATHER_MAX
 from node.engine.structures.module_type cimport module_type
 from node.engine.structures.object cimport Object
-from node.engine.structures.reclaim cimport reclaim_entry
 
 
 cdef uint64_t _mixed(uint64_t sum) noexcept:
@@ -170,7 +169,7 @@ def digest(Keyspace keyspace not None):
                 if is_cold(found[index]):
                     copy = keyspace.tier.read_copy(keyspace, found[index])
                     total += _entry_digest(database, copy)
-                    reclaim_entry(&keyspace.reclaim, copy)
+                    keyspace.free_copy(copy)
                 else:
                     total += _entry_digest(database, found[index])
             if cursor == 0:

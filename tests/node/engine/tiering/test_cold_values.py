@@ -196,3 +196,14 @@ def test_a_key_is_deleted_again_if_its_new_record_is_damaged_at_the_same_place()
         assert node.call(b"GET", b"k").startswith(b"-IOERR")
         assert node.call(b"GET", b"k") == b"$-1\r\n"
     assert len(places) < 3
+
+
+@pytest.mark.parametrize("name", TYPES)
+def test_a_digest_leaves_no_value_in_ram(name):
+    node = Ours(*COLD)
+    build(node, name, 700)
+    assert run(node, "OBJECT TIER @") == b"disk"
+    keyspace = node.engine.keyspace
+    used_bytes = keyspace.memory()["used_bytes"]
+    digest(keyspace)
+    assert keyspace.memory()["used_bytes"] <= used_bytes
