@@ -51,6 +51,29 @@ from node.engine.memory.table cimport table_find, word_entry, word_replace
 from node.engine.memory.value cimport Value, value_leave, value_pin, value_span
 
 
+# Allocates a key's next entry, with the bytes of an inline value. The caller passes it to put_new with `word`.
+cdef Entry *_new_entry(
+    Collections keyspace, Database *opened, Key *key, int type, int encoding, Span value, int64_t expire_ms, uint64_t **word
+) except NULL:
+    cdef size_t need
+    cdef Entry *entry
+    if not fits_entry(key.name.len_bytes) or not fits_entry(value.len_bytes):
+        raise OverflowError(f"a key of {key.name.len_bytes} and a value of {value.len_bytes} bytes: 4 GiB is the limit of each")
+    word[0] = table_find(&opened.table[key.slot], key.hash, key.name)
+    if word[0] != NULL:
+        keyspace.before_change(opened, key.slot, word_entry(word[0][0]))
+    if expire_ms == EXPIRY_KEEP:
+        expire_ms = EXPIRY_NONE if word[0] == NULL else entry_expiry_ms(word_entry(word[0][0]))
+    need = entry_need(encoding, expire_ms != EXPIRY_NONE, key.name.len_bytes, value.len_bytes)
+    entry = <Entry *> heap_take(keyspace.store.heap, need)
+    if entry == NULL:
+        raise keyspace.no_memory(need, word[0] != NULL)
+    entry_write(entry, type, encoding, key.name, expire_ms, value.len_bytes)
+    if value.len_bytes > 0:
+        memcpy(entry_mutable_bytes(entry), value.at, <size_t> value.len_bytes)
+    return entry
+
+
 cdef class Collections(Entries):
     def __cinit__(self):
         self.limits = CollectionLimits(
@@ -79,23 +102,8 @@ cdef class Collections(Entries):
 
     cdef Entry *put_run(self, int database, Key *key, int type, Span run, int64_t expire_ms) except NULL:
         cdef Database *opened = self.open_database(database)
-        cdef uint64_t *word = table_find(&opened.table[key.slot], key.hash, key.name)
-        cdef int64_t expiry = expire_ms
-        cdef size_t need
-        cdef Entry *entry
-        if not fits_entry(key.name.len_bytes) or not fits_entry(run.len_bytes):
-            raise OverflowError(f"a key of {key.name.len_bytes} and a value of {run.len_bytes} bytes: 4 GiB is the limit of each")
-        if word != NULL:
-            self.before_change(opened, key.slot, word_entry(word[0]))
-        if expire_ms == EXPIRY_KEEP:
-            expiry = EXPIRY_NONE if word == NULL else entry_expiry_ms(word_entry(word[0]))
-        need = entry_need(ENCODING_RAW, expiry != EXPIRY_NONE, key.name.len_bytes, run.len_bytes)
-        entry = <Entry *> heap_take(self.store.heap, need)
-        if entry == NULL:
-            raise self.no_memory(need, word != NULL)
-        entry_write(entry, type, ENCODING_RAW, key.name, expiry, run.len_bytes)
-        if run.len_bytes > 0:
-            memcpy(entry_mutable_bytes(entry), run.at, <size_t> run.len_bytes)
+        cdef uint64_t *word = NULL
+        cdef Entry *entry = _new_entry(self, opened, key, type, ENCODING_RAW, run, expire_ms, &word)
         return begun_anew(self, opened, self.put_new(opened, key, entry, word), expire_ms)
 
     cdef Entry *resize_run(self, int database, Key *key, Entry *entry, Py_ssize_t new_len_bytes) except NULL:
@@ -160,27 +168,14 @@ cdef class Collections(Entries):
 
     cdef Entry *put_object(self, int database, Key *key, Object *value, int64_t expire_ms) except NULL:
         cdef Database *opened
-        cdef uint64_t *word
-        cdef int64_t expiry = expire_ms
-        cdef size_t need
+        cdef uint64_t *word = NULL
         cdef Entry *entry
         try:
             opened = self.open_database(database)
-            word = table_find(&opened.table[key.slot], key.hash, key.name)
-            if not fits_entry(key.name.len_bytes):
-                raise OverflowError(f"a key of {key.name.len_bytes} bytes: 4 GiB is the limit")
-            if word != NULL:
-                self.before_change(opened, key.slot, word_entry(word[0]))
-            if expire_ms == EXPIRY_KEEP:
-                expiry = EXPIRY_NONE if word == NULL else entry_expiry_ms(word_entry(word[0]))
-            need = entry_need(ENCODING_OBJECT, expiry != EXPIRY_NONE, key.name.len_bytes, 0)
-            entry = <Entry *> heap_take(self.store.heap, need)
-            if entry == NULL:
-                raise self.no_memory(need, word != NULL)
+            entry = _new_entry(self, opened, key, value.type, ENCODING_OBJECT, span_of(NULL, 0), expire_ms, &word)
         except BaseException:
             self.release_value(value)
             raise
-        entry_write(entry, value.type, ENCODING_OBJECT, key.name, expiry, 0)
         entry_set_object(entry, value)
         entry = begun_anew(self, opened, self.put_new(opened, key, entry, word), expire_ms)
         if value.type == TYPE_STREAM:
@@ -250,12 +245,11 @@ cdef class Collections(Entries):
 
     cdef Entry *put_copy(self, int database, Key *key, Entry *entry) except NULL:
         cdef Database *opened = self.open_database(database)
-        cdef uint64_t *word = table_find(&opened.table[key.slot], key.hash, key.name)
+        cdef uint64_t *word = NULL
         cdef int encoding = entry_encoding(entry)
         cdef int64_t expiry = entry_expiry_ms(entry)
         cdef Span value = span_of(NULL, 0)
         cdef Entry *fresh
-        cdef size_t need
         cdef Object *copied = NULL
         if encoding == ENCODING_OBJECT:
             copied = object_copy(&self.store, <Object *> entry_object(entry))
@@ -269,18 +263,10 @@ cdef class Collections(Entries):
             return fresh
         if is_inline(encoding):
             value = entry_run(entry)
-        if word != NULL:
-            self.before_change(opened, key.slot, word_entry(word[0]))
-        need = entry_need(encoding, expiry != EXPIRY_NONE, key.name.len_bytes, value.len_bytes)
-        fresh = <Entry *> heap_take(self.store.heap, need)
-        if fresh == NULL:
-            raise self.no_memory(need, word != NULL)
-        entry_write(fresh, entry_type(entry), encoding, key.name, expiry, value.len_bytes)
+        fresh = _new_entry(self, opened, key, entry_type(entry), encoding, value, expiry, &word)
         fresh.flags |= entry.flags & (ENTRY_EDITED | ENTRY_SORTED)
         if encoding == ENCODING_INT:
             entry_set_int64(fresh, entry_int64(entry))
-        elif value.len_bytes > 0:
-            memcpy(entry_mutable_bytes(fresh), value.at, <size_t> value.len_bytes)
         if encoding == ENCODING_ITEM:
             entry_item(fresh).client_flags = entry_item(entry).client_flags
         return begun_anew(self, opened, self.put_new(opened, key, fresh, word), expiry)

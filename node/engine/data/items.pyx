@@ -21,27 +21,21 @@ the metadata after the value, where every change of the string would have to mov
 from libc.stdint cimport UINT64_MAX
 from libc.string cimport memcmp, memcpy
 
-from node.engine.data.entries cimport EXPIRY_KEEP, EXPIRY_NONE, begun_anew
-from node.engine.memory.alloc cimport SMALL_BYTES_MAX, heap_take
+from node.engine.memory.alloc cimport heap_take
 from node.engine.memory.entry cimport (
     ENTRY_EDITED,
     ENTRY_HAS_EXPIRY,
     ENTRY_ITEM_STATE,
     TYPE_STRING,
-    ItemWord,
-    entry_bytes,
     entry_expiry_ms,
     entry_mutable_bytes,
     entry_need,
-    entry_set_expiry_ms,
     entry_string,
     entry_write,
-    fits_entry,
 )
 from node.engine.memory.table cimport table_find, word_entry
 from node.engine.memory.value cimport VALUE_BYTES_MIN
 from node.engine.structures.database cimport Database
-from node.engine.structures.recency cimport heat_write
 
 cdef enum:
     IN_A_MS_BITS = 20
@@ -63,11 +57,7 @@ cdef void _advance_cas(Entries entries, uint64_t cas) noexcept:
 cdef Entry *put_item(
     Entries entries, int database, Key *key, Span text, Value *value, int64_t expire_ms, uint32_t client_flags, uint64_t cas
 ) except NULL:
-    cdef Database *opened
-    cdef uint64_t *word
-    cdef Entry *entry = NULL
-    cdef int64_t expiry = expire_ms
-    cdef size_t need, old_need
+    cdef Entry *entry
     if value != NULL or text.len_bytes >= VALUE_BYTES_MIN:
         if value != NULL:
             entry = entries.put_value(database, key, value, expire_ms)
@@ -76,42 +66,11 @@ cdef Entry *put_item(
         entry_value(entry).client_flags = client_flags
         entry_value(entry).cas = cas
         return entry
-    if not fits_entry(key.name.len_bytes):
-        raise OverflowError(f"a key of {key.name.len_bytes} bytes: 4 GiB is the limit")
-    opened = entries.open_database(database)
-    word = table_find(&opened.table[key.slot], key.hash, key.name)
-    if word != NULL:
-        entry = word_entry(word[0])
-        entries.before_change(opened, key.slot, entry)
-        if expire_ms == EXPIRY_KEEP:
-            expiry = entry_expiry_ms(entry)
-    elif expire_ms == EXPIRY_KEEP:
-        expiry = EXPIRY_NONE
-    need = entry_need(ENCODING_ITEM, expiry != EXPIRY_NONE, key.name.len_bytes, text.len_bytes)
-    if (
-        word != NULL
-        and entry.kind == (TYPE_STRING | ENCODING_ITEM << 4)
-        and (expiry != EXPIRY_NONE) == (entry.flags & ENTRY_HAS_EXPIRY != 0)
-    ):
-        old_need = entry_bytes(entry)
-        if need == old_need or (need <= SMALL_BYTES_MAX and old_need <= SMALL_BYTES_MAX and (need + 7) >> 3 == (old_need + 7) >> 3):
-            entry_item(entry)[0] = ItemWord(<uint32_t> text.len_bytes, client_flags, cas)
-            memcpy(entry_mutable_bytes(entry), text.at, <size_t> text.len_bytes)
-            entry.flags &= <uint8_t> ~(ENTRY_EDITED | ENTRY_ITEM_STATE)
-            heat_write(&entries.heat, entry)
-            if expiry != EXPIRY_NONE and expire_ms != EXPIRY_KEEP:
-                entry_set_expiry_ms(entry, expiry)
-                entries.account_expiry(opened, key, expiry)
-            return begun_anew(entries, opened, entry, expire_ms)
-    entry = <Entry *> heap_take(entries.store.heap, need)
-    if entry == NULL:
-        raise entries.no_memory(need, word != NULL)
-    entry_write(entry, TYPE_STRING, ENCODING_ITEM, key.name, expiry, text.len_bytes)
+    entry = entries.put_inline(database, key, ENCODING_ITEM, text, 0, expire_ms)
+    entry.flags &= <uint8_t> ~ENTRY_ITEM_STATE  # the value may have been overwritten in place
     entry_item(entry).client_flags = client_flags
     entry_item(entry).cas = cas
-    if text.len_bytes > 0:
-        memcpy(entry_mutable_bytes(entry), text.at, <size_t> text.len_bytes)
-    return begun_anew(entries, opened, entries.put_new(opened, key, entry, word), expire_ms)
+    return entry
 
 
 cdef Entry *put_notes(Entries entries, int database, Key *key, uint32_t client_flags, uint64_t cas, uint8_t state) except NULL:

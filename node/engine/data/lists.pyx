@@ -48,6 +48,7 @@ from node.engine.memory.run cimport (
     run_skip,
 )
 from node.engine.memory.span cimport span_of
+from node.engine.data.splice cimport splice_run
 
 cdef enum:
     LISTPACK_FRAME_BYTES = 7  # the overhead of a Redis listpack, besides its elements
@@ -396,18 +397,14 @@ cdef int64_t _before_in_chunk(List *chunks, uint32_t at) noexcept nogil:
 cdef bint _patch_run(
     Keyspace keyspace, int database, Key *key, Entry *entry, Py_ssize_t at, Py_ssize_t left_out, const Item *item
 ) except -1:
-    cdef uint8_t fresh[LIST_RUN_BYTES_MAX]
     cdef Span run = entry_run(entry)
     cdef Py_ssize_t need = item_bytes(item)
-    cdef Py_ssize_t behind = run.len_bytes - at - left_out
     if run.len_bytes - left_out + need > LIST_RUN_BYTES_MAX:
         return False
     if left_out == 0 and keyspace.limits.list_chunk >= 0 and run_count(run) >= keyspace.limits.list_chunk:
         return False
-    memcpy(fresh, run.at, <size_t> at)
-    item_write(fresh + at, item)
-    memcpy(fresh + at + need, run.at + at + left_out, <size_t> behind)
-    _store_run(keyspace, database, key, entry, span_of(fresh, at + need + behind))
+    entry = splice_run(keyspace, database, key, entry, at, left_out, need)
+    item_write(entry_mutable_bytes(entry) + at, item)
     return True
 
 

@@ -301,7 +301,7 @@ cdef class Decoder(ValueReader):
             self._expire_ms = <int64_t> seconds * 1000
             self._expecting = EXPECT_OPCODE
             return True
-        if self._expecting == EXPECT_IDLE:
+        if self._expecting == EXPECT_IDLE or self._expecting == EXPECT_RESIZE_EXPIRIES:
             if not self._plain_length(&number):
                 return False
             self._expecting = EXPECT_OPCODE
@@ -354,11 +354,6 @@ cdef class Decoder(ValueReader):
             if not self._plain_length(&number):
                 return False
             self._expecting = EXPECT_RESIZE_EXPIRIES
-            return True
-        if self._expecting == EXPECT_RESIZE_EXPIRIES:
-            if not self._plain_length(&number):
-                return False
-            self._expecting = EXPECT_OPCODE
             return True
         if EXPECT_SLOT_INFO <= self._expecting <= EXPECT_MODULE_DATA:
             return self._pass_over()

@@ -500,7 +500,6 @@ cdef class ValueReader:
         cdef StreamId last, first, deleted
         if not self._plain_length(&length) or not self._id(&last):
             return False
-        first = stream_edge(stream, True)
         deleted = id_of(0, 0)
         added = length
         if self._kind != KIND_STREAM_5 and not (
@@ -534,8 +533,6 @@ cdef class ValueReader:
         cdef uint64_t entries_read = <uint64_t> NOT_KNOWN
         if not self._string(&name):
             return False
-        self._first.used_bytes = 0
-        buf_append(&self._first, name.at, name.len_bytes)
         if not self._id(&last) or (self._kind != KIND_STREAM_5 and not self._plain_length(&entries_read)):
             return False
         if not self._plain_length(&self._left):
@@ -544,7 +541,6 @@ cdef class ValueReader:
             entries_read = <uint64_t> NOT_KNOWN
         if self._kind == KIND_STREAM_5:
             entries_read = <uint64_t> entries_up_to(stream, last)
-        name = span_of(self._first.data, self._first.used_bytes)
         if stream_group(stream, name) != NULL:
             raise self._damage(f"group {span_bytes(name)[:40]!r} is twice in a stream")
         self._group = stream_group_add(self.keyspace.store.heap, stream, name, last, <int64_t> entries_read)
@@ -568,8 +564,6 @@ cdef class ValueReader:
         cdef int64_t seen_ms, active_ms
         if not self._string(&name):
             return False
-        self._first.used_bytes = 0
-        buf_append(&self._first, name.at, name.len_bytes)
         if not self._fixed(8, &at):
             return False
         memcpy(&seen_ms, at, 8)
@@ -580,7 +574,6 @@ cdef class ValueReader:
             memcpy(&active_ms, at, 8)
         if not self._plain_length(&self._left):
             return False
-        name = span_of(self._first.data, self._first.used_bytes)
         if group_consumer(self._group, name) != NULL:
             raise self._damage(f"consumer {span_bytes(name)[:40]!r} is twice in a group")
         self._consumer = group_consumer_add(self.keyspace.store.heap, stream, self._group, name, seen_ms)

@@ -9,8 +9,7 @@ other sets, and a table above those. Our integers take 1 to 9 bytes each, wherea
 size. That rules out binary search, but a scan covers at most 512 short elements.
 """
 
-from libc.stdlib cimport free, malloc, qsort
-
+from node.engine.data.builder cimport Builder
 from node.engine.memory.alloc cimport heap_give
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly
 from node.engine.memory.entry cimport (
@@ -40,7 +39,6 @@ from node.engine.memory.run cimport (
     Item,
     item_bytes,
     item_of,
-    item_of_int64,
     item_text,
     item_write,
     run_count,
@@ -300,12 +298,6 @@ cdef Entry *set_remove(Keyspace keyspace, int database, Key *key, Entry *entry, 
 
 # --- building a result ----------------------------------------------------------------------------------------
 
-cdef int _compare_numbers(const void *left, const void *right) noexcept nogil:
-    cdef int64_t first = (<const int64_t *> left)[0]
-    cdef int64_t second = (<const int64_t *> right)[0]
-    return (first > second) - (first < second)
-
-
 cdef Entry *set_store(Keyspace keyspace, int database, Key *key, Members *members) except NULL:
     cdef Elements elements
     cdef Span member
@@ -313,53 +305,23 @@ cdef Entry *set_store(Keyspace keyspace, int database, Key *key, Members *member
     cdef int64_t count = members_count(members)
     cdef bint integers = count <= keyspace.limits.set_sorted_members
     cdef bint small = count <= keyspace.limits.set_run_members
-    cdef Py_ssize_t need = 0
+    cdef Builder builder
     if integers or small:
         elements_begin_members(members, &elements)
         while (integers or small) and elements_next(&elements, &member):
             item = item_of(member)
-            need += item_bytes(&item)
             integers = integers and item.kind == RUN_INTEGER
             small = small and member.len_bytes <= keyspace.limits.set_run_value_bytes
     if not integers and not small:
         return keyspace.put_object(database, key, &members.head, EXPIRY_NONE)
     try:
-        return _store_run(keyspace, database, key, members, need, integers)
-    finally:
-        set_drop(keyspace, members)
-
-
-cdef Entry *_store_run(
-    Keyspace keyspace, int database, Key *key, Members *members, Py_ssize_t need, bint integers
-) except NULL:
-    cdef int64_t count = members_count(members), index = 0
-    cdef uint8_t *run = <uint8_t *> malloc(<size_t> need)
-    cdef int64_t *numbers = <int64_t *> malloc(<size_t> count * sizeof(int64_t))
-    cdef uint8_t *end = run
-    cdef Elements elements
-    cdef Span member
-    cdef Item item
-    cdef Entry *entry
-    try:
-        if run == NULL or numbers == NULL:
-            raise MemoryError(f"no memory for a run of {need} bytes")
+        builder = Builder(keyspace)
+        builder.type, builder.count, builder.sorted = TYPE_SET, count, integers
         elements_begin_members(members, &elements)
         while elements_next(&elements, &member):
             item = item_of(member)
-            if integers:
-                numbers[index] = item.integer
-                index += 1
-            else:
-                end = item_write(end, &item)
-        if integers:
-            qsort(numbers, <size_t> count, sizeof(int64_t), _compare_numbers)
-            for index in range(count):
-                item = item_of_int64(numbers[index])
-                end = item_write(end, &item)
-        entry = keyspace.put_run(database, key, TYPE_SET, span_of(run, end - run), EXPIRY_NONE)
-        if integers:
-            entry.flags |= ENTRY_SORTED
-        return entry
+            builder._append(&item)  # add_member would search for a duplicate
+        builder.finish(database, key, EXPIRY_NONE)
+        return keyspace.find_key(database, key)
     finally:
-        free(run)
-        free(numbers)
+        set_drop(keyspace, members)
