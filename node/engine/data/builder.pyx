@@ -4,6 +4,7 @@ A collection begins as a run and becomes a structure when it outgrows the limits
 has the same encoding as a written one.
 """
 
+cimport cython
 from libc.stdint cimport uint8_t
 from libc.stdlib cimport qsort
 from libc.string cimport memmove, memset
@@ -56,6 +57,7 @@ cdef int _compare_int64(const void *left, const void *right) noexcept nogil:
     return (first > second) - (first < second)
 
 
+@cython.no_gc_clear  # __dealloc__ needs the keyspace
 cdef class Builder:
     def __cinit__(self, Keyspace keyspace not None):
         self.keyspace = keyspace

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import random
 import shutil
 import subprocess
@@ -441,6 +442,18 @@ def test_a_string_may_exceed_the_default_size_of_an_argument(head: bytes) -> Non
     decoder = Decoder(Keyspace(clock_ms=NOW_MS), keep_expired=True)
     assert decoder.feed(b"REDIS0011" + head + b"\x80" + (600 << 20).to_bytes(4, "big") + b"abc") == b""
     assert not decoder.done
+
+
+def test_the_garbage_collector_frees_a_half_loaded_value() -> None:
+    keyspace = Keyspace()
+    cycle = [Decoder(keyspace, keep_expired=True)]
+    cycle.append(cycle)
+    cycle[0].feed(b"REDIS0009\x02\x01k\x3f\x40\x50" + b"x" * 80)
+    (builder,) = (each for each in gc.get_referents(cycle[0]) if type(each).__name__ == "Builder")
+    gc.collect()  # puts the builder, which a variable holds, ahead of its decoder in the collector's list
+    del builder, cycle
+    gc.collect()
+    assert keyspace.memory()["used_bytes"] == 0
 
 
 def test_an_announced_length_allocates_nothing() -> None:
