@@ -384,6 +384,7 @@ cdef class ValueReader:
             if len(values) != len(self._names):
                 raise self._damage(f"a compact hash has {len(self._names)} fields and {len(values)} values")
             for name, value in zip(self._names, values):
+                checkpoint(LOOKUP_WORK)
                 self._add(span_of(<const char *> name, len(name)), span_of(<const char *> value, len(value)))
             self._piece = PIECE_NONE
         return True
@@ -402,6 +403,7 @@ cdef class ValueReader:
         cdef int got = packed_next(&packed, &item) if packed_open(&packed, PACKED_LISTPACK, listpack) else -1
         cdef list texts = []
         while got == 1:
+            checkpoint(LOOKUP_WORK)
             texts.append(span_bytes(item_text(&item, scratch)))
             got = packed_next(&packed, &item)
         if got == -1 or not texts:

@@ -24,7 +24,9 @@ from node.engine.data.digest import digest
 from node.engine.data.keyspace import Keyspace
 from node.engine.data.rdb import SLOTS_ARRIVING, Decoder, SnapshotError, SnapshotWriter
 from node.engine.memory.crc64 import crc64
+from tests.support.halts import Intruders
 from tests.support.oracle import Ours
+from tests.support.protocol import request
 from tests.support.waiting import wait_until
 
 LIMIT = 64 << 20
@@ -454,6 +456,17 @@ def test_the_garbage_collector_frees_a_half_loaded_value() -> None:
     del builder, cycle
     gc.collect()
     assert keyspace.memory()["used_bytes"] == 0
+
+
+@pytest.mark.parametrize("head", [b"\x12\x01\x02", b"\x1e"], ids=["list", "compact hash"])
+def test_restore_can_halt_within_a_listpack(head: bytes) -> None:
+    listpack = (207).to_bytes(4, "little") + b"\x64\x00" + b"\x07\x01" * 100 + b"\xff"
+    payload = head + b"\x40\xcf" + listpack + b"\x0f\x00"
+    payload += crc64(payload).to_bytes(8, "little")
+    ours = Ours()
+    intruders = Intruders(ours)
+    intruders.feed(ours.session, request([b"RESTORE", b"k", b"0", payload]))
+    assert intruders.halt_count >= 50
 
 
 def test_an_announced_length_allocates_nothing() -> None:
