@@ -7,7 +7,10 @@ cdef enum:
     AT_ERR = 3  # the string "err"
     AT_COMPILE = 4  # a function that compiles (code, source), two Spans, and sets job.reference
     AT_COUNTED = 5  # the field name of FIELD_COUNTED, as a string
-    BOTTOM = 5
+    AT_ALL = 6  # the table of global variables
+    AT_KEYS = 7  # the string "KEYS"
+    AT_ARGV = 8  # the string "ARGV"
+    BOTTOM = 8
 
 cdef Py_ssize_t REPLY_BYTES_MAX
 

@@ -54,13 +54,6 @@ cdef int _run(lua_State *L) noexcept:
     cdef ReplyWriter writer
     _make_room(machine, L)
     if job.with_arguments:
-        lua.pushvalue(L, lua_upvalue(UP_ALL))  # a function must not see the previous script's KEYS and ARGV
-        lua.pushvalue(L, lua_upvalue(UP_KEYS))
-        lua.pushnil(L)
-        lua.rawset(L, -3)
-        lua.pushvalue(L, lua_upvalue(UP_ARGV))
-        lua.pushnil(L)
-        lua.rawset(L, -3)
         lua.rawgeti(L, LUA_REGISTRYINDEX, job.reference)
         _push_words(L, job.keys, job.key_count)
         _push_words(L, job.args, job.arg_count)
@@ -112,6 +105,9 @@ cdef int make_bottom(lua_State *L) noexcept:
     lua.pushlstring(L, b"err", 3)
     lua.pushcclosure(L, _compile, 0)
     lua.pushlstring(L, names[FIELD_COUNTED], strlen(names[FIELD_COUNTED]))
+    lua.getfield(L, LUA_REGISTRYINDEX, b"all")
+    lua.pushstring(L, b"KEYS")
+    lua.pushstring(L, b"ARGV")
     for index in range(BOTTOM - 1, -1, -1):
         references[index] = lua.ref(L, LUA_REGISTRYINDEX)
     return 0

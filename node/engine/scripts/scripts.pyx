@@ -43,7 +43,9 @@ from node.engine.scripts.lua cimport (
 from node.engine.scripts.lua_json cimport json_rules_begin
 from node.engine.scripts.lua_redis cimport make_redis
 from node.engine.scripts.lua_replies cimport TOO_DEEP, WRITTEN, count_script_error
-from node.engine.scripts.lua_run cimport AT_COUNTED, AT_ERR, AT_HANDLER, AT_RUN, BOTTOM, REPLY_BYTES_MAX, make_bottom
+from node.engine.scripts.lua_run cimport (
+    AT_ALL, AT_ARGV, AT_COUNTED, AT_ERR, AT_HANDLER, AT_KEYS, AT_RUN, BOTTOM, REPLY_BYTES_MAX, make_bottom,
+)
 from node.engine.scripts.lua_sandbox cimport (
     Machine,
     machine_begin,
@@ -77,10 +79,15 @@ cdef int _breathe(Machine *machine) except -1:
 cdef inline int _call_limited(Scripts scripts) except -1:
     """Calls the function on top of the stack; returns Lua's status."""
     cdef Machine *machine = &scripts.machine
-    cdef int status
+    cdef int status, name
+    json_rules_begin(&machine.json)
     machine_begin(machine)
     status = lua.pcall(machine.L, 0, 0, AT_HANDLER)
     machine_end(machine)
+    for name in range(AT_KEYS, AT_ARGV + 1):  # the next client's code must not read them, or lack the memory that they hold
+        lua.pushvalue(machine.L, name)
+        lua.pushnil(machine.L)
+        lua.rawset(machine.L, AT_ALL)
     if machine.used_bytes > min(<size_t> LITTER_BYTES, machine.limit_bytes // 4):
         machine_note_garbage(machine)
     if machine.over_limit:
@@ -307,7 +314,6 @@ cdef class Scripts:
         job.script_resp = 2
         job.outcome = WRITTEN
         job.runs = True
-        json_rules_begin(&self.machine.json)
         _begin_slice(self)
         lua.pushvalue(L, AT_RUN)
         status = _call_limited(self)
