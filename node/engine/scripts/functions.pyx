@@ -55,35 +55,55 @@ def load_library(Engine engine not None, bytes code not None, bint replace, bint
     Raises:
         CommandError: with Redis's message; nothing has changed.
     """
-    require_open()
-    cdef Scripts scripts = scripts_opened(engine)
+    name = read_library_head(code)[0]
+    exists = name in scripts_of(engine).libraries
+    if exists and not replace:
+        raise CommandError(b"ERR Library '%b' already exists" % name)
+    _replace_libraries(engine, [name] if exists else [], [code], limited)
+    return name
+
+
+cdef Library _build(Scripts scripts, bytes code, bint limited):
     cdef Script whole = Script()
     name, body = read_library_head(code)
-    old = scripts.libraries.get(name)
-    if old is not None and not replace:
-        raise CommandError(b"ERR Library '%b' already exists" % name)
     scripts.cache.compile(whole, body, b"@user_function")
     try:
         functions = scripts.load(whole, limited)
     finally:
         scripts.cache.release(whole)
-    refusal = None if functions else b"ERR No functions registered"
-    replaced = set(old.functions if old is not None else ())
-    for function in functions:
-        other = scripts.functions.get(function.name.lower())
-        if other is not None and other not in replaced:
-            refusal = b"ERR Function %b already exists" % function.name
-    if refusal is not None:
-        for function in functions:
-            scripts.cache.release(function)
-        raise CommandError(refusal)
-    if old is not None:
+    if not functions:
+        raise CommandError("ERR No functions registered")
+    return Library(name, code, functions)
+
+
+# Deletes the old libraries only after all new ones have loaded, so an error changes nothing.
+cdef int _replace_libraries(Engine engine, list old_names, list codes, bint limited) except -1:
+    require_open()
+    cdef Scripts scripts = scripts_opened(engine)
+    cdef Library library  # Cython generates wrong code for `library.functions` if it has to infer this type
+    freed = {function.name.lower() for name in old_names for function in scripts.libraries[name].functions}
+    libraries, functions = [], {}
+    try:
+        for code in codes:
+            library = _build(scripts, code, limited)
+            libraries.append(library)
+            for function in library.functions:
+                name = function.name.lower()
+                if name in functions or (name in scripts.functions and name not in freed):
+                    raise CommandError(b"ERR Function %b already exists" % function.name)
+                functions[name] = function
+    except CommandError:
+        for library in libraries:
+            for function in library.functions:
+                scripts.cache.release(function)
+        raise
+    for name in old_names:
         delete_library(engine, name)
-    scripts.libraries[name] = Library(name, code, functions)
-    scripts.library_bytes += len(code)
-    for function in functions:
-        scripts.functions[function.name.lower()] = function
-    return name
+    for library in libraries:
+        scripts.libraries[library.name] = library
+        scripts.library_bytes += len(library.code)
+    scripts.functions.update(functions)
+    return 0
 
 
 def delete_library(Engine engine not None, bytes name not None):
@@ -113,17 +133,6 @@ def flush_libraries(Engine engine not None):
 def library_codes(Engine engine not None):
     """Returns the code of each library, for a snapshot."""
     return [library.code for library in scripts_of(engine).libraries.values()]
-
-
-def load_codes(Engine engine not None, list codes not None):
-    """Replaces all libraries with those from a snapshot.
-
-    Raises:
-        CommandError: a library cannot be loaded; the earlier ones stay loaded.
-    """
-    flush_libraries(engine)
-    for code in codes:
-        load_library(engine, code, False, limited=False)
 
 
 # ---------------------------------------------------------------------------------------- FUNCTION DUMP
@@ -214,23 +223,15 @@ def restore_libraries(Engine engine not None, list codes not None, str policy no
         limited: see load_library.
 
     Raises:
-        CommandError: a library cannot be loaded; the previous libraries are then restored.
+        CommandError: a library cannot be loaded; nothing has changed.
     """
-    require_open()
-    before = library_codes(engine)
-    try:
-        if policy == "flush":
-            flush_libraries(engine)
-        for code in codes:
-            name = read_library_head(code)[0]
-            if policy != "replace" and name in scripts_of(engine).libraries:
-                raise CommandError(b"ERR Library %b already exists" % name)
-            load_library(engine, code, policy == "replace", limited)
-    except CommandError:
-        scripts_of(engine).verdict = None  # the old libraries must come back even after FUNCTION KILL
-        scripts_of(engine).frame.wrote = True
-        load_codes(engine, before)
-        raise
+    old, new = scripts_of(engine).libraries, {}
+    for code in codes:
+        name = read_library_head(code)[0]
+        if (policy != "replace" and name in new) or (policy == "append" and name in old):
+            raise CommandError(b"ERR Library %b already exists" % name)
+        new[name] = code
+    _replace_libraries(engine, [name for name in old if policy == "flush" or name in new], list(new.values()), limited)
 
 
 # ------------------------------------------------------------------------------------------------- FCALL

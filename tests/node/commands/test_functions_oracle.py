@@ -3,6 +3,7 @@
 
 import pytest
 
+from node.engine.scripts.functions import dump_codes
 from tests.support.oracle import Ours, Wire
 from tests.support.protocol import parse_reply
 
@@ -189,3 +190,39 @@ def test_functions_are_replicated_in_their_own_words(ours: Ours) -> None:
         before = ours.engine.effects.offset
         ours.call(*command)
         assert command[-1] in (ours.engine.effects.read(before, 10_000) or b"")
+
+
+def library(name: bytes, function: bytes, value: bytes) -> bytes:
+    """Its function returns what `value` was when the library was loaded."""
+    code = b"#!lua name=%b\nlocal value = %b redis.register_function('%b', function() return value end)"
+    return code % (name, value, function)
+
+
+@pytest.mark.parametrize("policy", [b"APPEND", b"REPLACE", b"FLUSH"])
+@pytest.mark.parametrize(
+    "codes",
+    [
+        [library(b"new", b"first", b"1"), library(b"one", b"other", b"2")],  # a function changes its library
+        [library(b"new", b"other", b"1"), library(b"newer", b"other", b"2")],
+        [library(b"new", b"other", b"1"), b"#!lua name=broken\nx x"],
+    ],
+)
+def test_a_restore_is_one_step(ours: Ours, theirs: Wire, codes: list[bytes], policy: bytes) -> None:
+    for command in (
+        [b"FUNCTION", b"RESTORE", dump_codes(LIBRARIES), b"FLUSH"],
+        [b"FCALL", b"count", b"0"],
+        [b"FUNCTION", b"RESTORE", dump_codes(codes), policy],
+        *([b"FCALL", name, b"0"] for name in (b"count", b"first", b"other")),
+    ):
+        assert ours.call(*command) == theirs.call(*command), command
+
+
+@pytest.mark.parametrize("earlier", [None, b"cjson.decode_max_depth(1)", b"error('stop')"])
+def test_a_library_loads_alike_whatever_ran_before(earlier: bytes | None) -> None:
+    """A restarted node and a replica load it before any script has run."""
+    ours = Ours()
+    if earlier is not None:
+        ours.call(b"EVAL", earlier, b"1", b"key", b"secret")
+    value = b"rawget(_G, 'KEYS') or rawget(_G, 'ARGV') or cjson.encode(cjson.decode('[[125]]'))"
+    assert ours.value(b"FUNCTION", b"LOAD", library(b"lib", b"get", value)) == b"lib"
+    assert ours.value(b"FCALL", b"get", b"0") == b"[[125]]"
