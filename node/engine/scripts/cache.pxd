@@ -11,7 +11,7 @@ cdef class Script:
     cdef readonly bytes body
     cdef int reference  # the compiled function's reference in Lua's registry
     cdef int flags  # SCRIPT_*
-    cdef bint kept  # loaded by SCRIPT LOAD, so it stays until SCRIPT FLUSH
+    cdef long long last_use  # ScriptCache.use_count at its last use
     cdef readonly bytes description  # only for a function; None: it has none
     cdef readonly tuple flag_names  # a function's flags; None: this is a script
 
@@ -19,7 +19,10 @@ cdef class Script:
 cdef class ScriptCache:
     cdef Machine *machine  # borrowed
     cdef dict by_name
-    cdef dict evaled  # name -> Script, for scripts loaded only by EVAL; oldest first
+    cdef dict evaled  # name -> Script, for scripts loaded only by EVAL; the others stay until SCRIPT FLUSH
+    cdef readonly size_t text_bytes  # the length of all texts; the memory budget reads it often
+    cdef size_t evaled_bytes  # the share of `evaled` in text_bytes
+    cdef long long use_count
     cdef public long long evicted  # scripts dropped to make room for newer ones
     cdef void *near_names[NEAR]  # a small cache of borrowed Scripts, checked before the dictionaries
     cdef void *near_bodies[NEAR]

@@ -18,6 +18,7 @@ from node.engine.requests.reply import CommandError
 
 cdef enum:
     EVALED_MAX = 500  # as in Redis 7.4, so that scripts from EVAL cannot fill the memory
+    EVALED_SHARE = 8  # their texts may take 1/8 of the memory limit, because compiled code is several times larger
 
 cdef LuaApi lua
 lua_load(&lua)
@@ -29,6 +30,25 @@ cdef class Script:
 
 cdef inline int _near(const uint8_t *digits) noexcept:
     return (digits[0] * 31 + digits[1] * 7 + digits[2]) & (NEAR - 1)
+
+
+cdef inline Script _used(ScriptCache cache, Script script):
+    cache.use_count += 1
+    script.last_use = cache.use_count
+    return script
+
+
+# Drops the least recently used scripts of EVAL, but never the last one.
+cdef int _evict(ScriptCache cache) except -1:
+    cdef Script script, oldest
+    while len(cache.evaled) > (1 if cache.evaled_bytes > cache.machine.limit_bytes // EVALED_SHARE else <int> EVALED_MAX):
+        oldest = None
+        for script in cache.evaled.values():
+            if oldest is None or script.last_use < oldest.last_use:
+                oldest = script
+        cache.forget(oldest)
+        cache.evicted += 1
+    return 0
 
 
 cdef class ScriptCache:
@@ -50,7 +70,7 @@ cdef class ScriptCache:
                 PyBytes_GET_SIZE(script.body) == body.len_bytes
                 and memcmp(PyBytes_AS_STRING(script.body), body.at, <size_t> body.len_bytes) == 0
             ):
-                return script
+                return _used(self, script)
         script = self.add(span_bytes(body), False)
         self.near_bodies[place] = <void *> <PyObject *> script
         return script
@@ -65,17 +85,18 @@ cdef class ScriptCache:
         if self.near_names[place] != NULL:
             script = <Script> <PyObject *> self.near_names[place]
             if memcmp(PyBytes_AS_STRING(script.name), name.at, DIGEST_CHARS) == 0:
-                return script
+                return _used(self, script)
         script = self.by_name.get(span_bytes(name).lower())
         if script is not None:
             self.near_names[_near(<const uint8_t *> PyBytes_AS_STRING(script.name))] = <void *> <PyObject *> script
+            _used(self, script)
         return script
 
     cdef Script add(self, bytes body, bint kept):
         """The script with this text, compiled if it is new.
 
         Args:
-            kept: keep the script until SCRIPT FLUSH. Otherwise it is evicted after EVALED_MAX newer scripts.
+            kept: keep the script until SCRIPT FLUSH. Otherwise newer scripts may evict it.
 
         Raises:
             CommandError: it cannot be compiled.
@@ -96,15 +117,14 @@ cdef class ScriptCache:
                 code = b"\n" + rest  # lines keep their numbers
             self.compile(script, code, b"@user_script")
             self.by_name[name] = script
+            self.text_bytes += len(body)
             if not kept:
-                self.evaled[name] = script
-                if len(self.evaled) > EVALED_MAX:
-                    self.forget(next(iter(self.evaled.values())))
-                    self.evicted += 1
-        if kept and not script.kept:
-            script.kept = True
-            self.evaled.pop(name, None)
-        return script
+                self.evaled[name] = _used(self, script)
+                self.evaled_bytes += len(body)
+                _evict(self)
+        if kept and self.evaled.pop(name, None) is not None:
+            self.evaled_bytes -= len(body)
+        return _used(self, script)
 
     cdef int release(self, Script script) except -1:
         lua.unref(self.machine.L, LUA_REGISTRYINDEX, script.reference)
@@ -118,7 +138,9 @@ cdef class ScriptCache:
             if self.near_bodies[index] == <void *> <PyObject *> script:
                 self.near_bodies[index] = NULL
         self.release(script)
-        self.evaled.pop(script.name, None)
+        if self.evaled.pop(script.name, None) is not None:
+            self.evaled_bytes -= len(script.body)
+        self.text_bytes -= len(script.body)
         del self.by_name[script.name]
         return 0
 
@@ -160,15 +182,10 @@ cdef class ScriptCache:
     def __len__(self):
         return len(self.by_name)
 
-    @property
-    def text_bytes(self):
-        """Length of all texts together."""
-        return sum(len(script.body) for script in self.by_name.values())
-
     def kept(self):
         """The texts of scripts that stay until SCRIPT FLUSH."""
         cdef Script script
-        return [script.body for script in self.by_name.values() if script.kept]
+        return [script.body for script in self.by_name.values() if script.name not in self.evaled]
 
     def exists(self, bytes digest not None):
         return digest.lower() in self.by_name

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import random
 
 import pytest
@@ -17,7 +18,7 @@ RUNAWAYS = [
         b"t[i] = i", b"t = {t}", b"t[i] = 'x' .. i", b"s = s .. s", b"t[i] = string.rep('x', 1000) .. i",
         b"pcall(function() t = {t} end)",
         b"coroutine.resume(coroutine.create(function() t = {t, s:rep(999) .. i} end))",
-        b"t[i] = cjson.decode('[[1], [2]]')", b"t[i] = redis.call('TIME')",
+        b"t[i] = cjson.decode('[[1], [2]]')", b"t[i] = redis.call('TIME')", b"ARGV[1] = {ARGV[1]}",
     )
 ]  # fmt: skip
 
@@ -54,6 +55,23 @@ def test_garbage_alone_ends_no_script(ours: Ours, kept_count: int, value_bytes: 
         for i = 1, 300 do redis.call('HSET', 'done', i, #redis.call('GETRANGE', 'blob', i, i + ARGV[2])) end
         return redis.call('HLEN', 'done')"""
     assert ours.value(b"EVAL", body, b"0", b"%d" % kept_count, b"%d" % value_bytes) == 300
+
+
+def test_large_scripts_of_eval_do_not_fill_the_memory(ours: Ours) -> None:
+    scripts = scripts_in(ours.engine)
+    scripts.memory_limit_bytes = LIMIT_BYTES
+    for number in range(100):
+        assert ours.value(b"EVAL", b"return #'%b'" % (b"%04d" % number * 25_000), b"0") == 100_000
+    assert len(scripts.cache) == 5
+    ours.call(b"SCRIPT", b"FLUSH")
+    assert scripts.cache.text_bytes == 0
+
+
+def test_a_script_in_use_is_not_evicted(ours: Ours) -> None:
+    ours.call(b"EVAL", b"return -1", b"0")
+    for number in range(600):
+        ours.call(b"EVAL", b"return %d" % number, b"0")
+        assert ours.value(b"EVALSHA", hashlib.sha1(b"return -1").hexdigest().encode(), b"0") == -1
 
 
 INCR = b"return redis.call('INCR', 'n')"
