@@ -18,7 +18,7 @@ from node.engine.scripts.lua cimport (
     lua_State,
 )
 from node.engine.scripts.lua_sandbox cimport Text, machine_of, machine_poll
-from node.engine.scripts.lua_text cimport raise_here, text_begin, text_push, text_put, text_put_byte
+from node.engine.scripts.lua_text cimport raise_here, set_function, text_begin, text_push, text_put, text_put_byte
 
 cdef enum:
     NESTED_MAX = 16
@@ -260,7 +260,7 @@ cdef int _read(lua_State *L, int64_t limit, int64_t offset) noexcept:
     cdef size_t len_bytes = 0
     cdef const uint8_t *data = <const uint8_t *> lua.checklstring(L, 1, &len_bytes)
     cdef Source source
-    cdef int64_t left = limit
+    cdef bint whole = limit == 0 and offset == 0
     cdef int found = 0
     cdef char message[80]
     if offset < 0 or limit < 0:
@@ -273,15 +273,12 @@ cdef int _read(lua_State *L, int64_t limit, int64_t offset) noexcept:
         return raise_here(L, message)
     source.at = data + offset
     source.end = data + len_bytes
-    if limit == 0:
-        left = -1
-    while source.at < source.end and left != 0:
+    while source.at < source.end and (whole or found < limit):
         if not lua.checkstack(L, 8):
             return raise_here(L, b"too many values to unpack")
         _push(L, &source)
         found += 1
-        left -= 1
-    if limit == 0:
+    if whole:
         return found
     lua.pushnumber(L, <double> (source.at - data) if source.at < source.end else -1)
     lua.insert(L, -found - 1)
@@ -306,14 +303,10 @@ cdef int _unpack_limit(lua_State *L) noexcept:
 
 cdef int open_cmsgpack(lua_State *L) noexcept:
     lua.createtable(L, 0, 5)
-    lua.pushcclosure(L, _pack, 0)
-    lua.setfield(L, -2, b"pack")
-    lua.pushcclosure(L, _unpack, 0)
-    lua.setfield(L, -2, b"unpack")
-    lua.pushcclosure(L, _unpack_one, 0)
-    lua.setfield(L, -2, b"unpack_one")
-    lua.pushcclosure(L, _unpack_limit, 0)
-    lua.setfield(L, -2, b"unpack_limit")
+    set_function(L, b"pack", _pack)
+    set_function(L, b"unpack", _unpack)
+    set_function(L, b"unpack_one", _unpack_one)
+    set_function(L, b"unpack_limit", _unpack_limit)
     lua.pushlstring(L, b"cmsgpack", 8)
     lua.setfield(L, -2, b"_NAME")
     return 1

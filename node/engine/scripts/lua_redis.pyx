@@ -40,10 +40,10 @@ from node.engine.scripts.lua_json cimport open_cjson
 from node.engine.scripts.lua_msgpack cimport open_cmsgpack
 from node.engine.scripts.lua_patterns cimport open_patterns
 from node.engine.scripts.lua_replies cimport FIELD_COUNTED, field_names, lua_push_error, lua_push_reply
-from node.engine.scripts.lua_sandbox cimport Machine, machine_break, machine_of, machine_poll
+from node.engine.scripts.lua_sandbox cimport Machine, Text, machine_break, machine_of, machine_poll
 from node.engine.scripts.lua_struct cimport open_struct
 from node.engine.scripts.lua_tables cimport open_tables
-from node.engine.scripts.lua_text cimport set_function
+from node.engine.scripts.lua_text cimport set_function, text_begin, text_put, text_put_byte
 
 from node.engine.redis_version import REDIS_VERSION
 
@@ -179,11 +179,12 @@ cdef int _log(lua_State *L) noexcept:
     cdef int count = lua.gettop(L)
     cdef size_t len_bytes = 0
     cdef const char *text
+    cdef Text *line = text_begin(L)
     cdef int level
     cdef int index
     if count < 2:
         return _raise(L, b"-ERR redis.log() requires two arguments or more.")
-    if lua.type(L, 1) != LUA_TNUMBER:
+    if not lua.isnumber(L, 1):
         return _raise(L, b"-ERR First argument must be a number (log level).")
     if not -1 < lua.tonumber(L, 1) < LOG_LEVEL_MAX + 1:
         return _raise(L, b"-ERR Invalid debug level.")
@@ -191,8 +192,11 @@ cdef int _log(lua_State *L) noexcept:
     for index in range(2, count + 1):
         machine_poll(machine_of(L), L)
         text = lua.tolstring(L, index, &len_bytes)
-        if text != NULL and (<log_fn> _log_line)(level, span_of(text, <Py_ssize_t> len_bytes)) == -1:
-            return machine_break(machine_of(L), L)
+        if text != NULL:
+            text_put_byte(L, line, c' ')
+            text_put(L, line, text, len_bytes)
+    if line.used_bytes > 0 and (<log_fn> _log_line)(level, span_of(line.at + 1, <Py_ssize_t> line.used_bytes - 1)) == -1:
+        return machine_break(machine_of(L), L)
     return 0
 
 

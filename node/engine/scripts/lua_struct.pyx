@@ -12,9 +12,10 @@ from libc.stdint cimport int64_t, uint8_t, uint64_t
 from libc.stdio cimport snprintf
 from libc.string cimport memchr, memcpy
 
-from node.engine.scripts.lua cimport LUA_TNUMBER, LuaApi, lua_load, lua_State
+from node.engine.memory.characters cimport is_digit
+from node.engine.scripts.lua cimport LuaApi, lua_load, lua_State
 from node.engine.scripts.lua_sandbox cimport Text, machine_of, machine_poll
-from node.engine.scripts.lua_text cimport raise_here, text_begin, text_push, text_put, text_put_byte
+from node.engine.scripts.lua_text cimport raise_here, set_function, text_begin, text_push, text_put, text_put_byte
 
 cdef enum:
     INTEGER_BYTES_MAX = 32
@@ -31,15 +32,11 @@ cdef struct Layout:
     size_t size
 
 
-cdef bint _is_digit(char byte) noexcept:
-    return 48 <= byte <= 57
-
-
 cdef size_t _number(lua_State *L, Layout *layout, size_t otherwise) noexcept:
     cdef uint64_t value = 0
-    if not _is_digit(layout.at[0]):
+    if not is_digit(layout.at[0]):
         return otherwise
-    while _is_digit(layout.at[0]):
+    while is_digit(layout.at[0]):
         value = value * 10 + <uint64_t> (layout.at[0] - 48)
         layout.at += 1
         if value > 0x7FFFFFFF:
@@ -162,8 +159,8 @@ cdef double _integer(const uint8_t *at, const Layout *layout) noexcept:
     cdef size_t index
     for index in range(layout.size):
         value = (value << 8) | (at[layout.size - 1 - index] if layout.little else at[index])
-    if layout.option in (98, 104, 108, 105) and 0 < layout.size <= 8:  # b h l i
-        sign = <uint64_t> 1 << (layout.size * 8 - 1)
+    if layout.option in (98, 104, 108, 105) and layout.size > 0:  # b h l i
+        sign = <uint64_t> 1 << (min(layout.size, <size_t> 8) * 8 - 1)
         return <double> <int64_t> ((value ^ sign) - sign)
     return <double> value
 
@@ -188,7 +185,7 @@ cdef int _unpack(lua_State *L) noexcept:
     while _next(L, &layout):
         at += _padding(&layout, at)
         if layout.option == 99 and layout.size == 0:
-            if found == 0 or lua.type(L, -1) != LUA_TNUMBER:
+            if found == 0 or not lua.isnumber(L, -1):
                 return raise_here(L, b"format 'c0' needs a previous size")
             layout.size = <size_t> <int64_t> lua.tonumber(L, -1)
             lua.settop(L, -2)
@@ -243,10 +240,7 @@ cdef int _size(lua_State *L) noexcept:
 
 cdef int open_struct(lua_State *L) noexcept:
     lua.createtable(L, 0, 3)
-    lua.pushcclosure(L, _pack, 0)
-    lua.setfield(L, -2, b"pack")
-    lua.pushcclosure(L, _unpack, 0)
-    lua.setfield(L, -2, b"unpack")
-    lua.pushcclosure(L, _size, 0)
-    lua.setfield(L, -2, b"size")
+    set_function(L, b"pack", _pack)
+    set_function(L, b"unpack", _unpack)
+    set_function(L, b"size", _size)
     return 1

@@ -27,6 +27,9 @@ return redis.sha1hex(1)
 return redis.log(1)
 return redis.log('a','b')
 return redis.log(9,'b')
+return {struct.unpack('c1c0', '3abc')}
+return {struct.unpack('i16', struct.pack('i16', -2))}
+return {cmsgpack.unpack_limit(cmsgpack.pack(1, 2, 3), 0, 1)}
 return redis.setresp(4)
 return redis.setresp()
 return redis.setresp(3)
@@ -322,3 +325,8 @@ def test_a_script_waits_for_nothing(ours: Ours, filled: str, command: str, taken
     ours.call(*filled.encode().split())
     assert ours.call(*call) == taken
     assert ours.call(*call) == b"$-1\r\n"
+
+
+def test_redis_log_writes_one_line(ours: Ours, caplog: pytest.LogCaptureFixture) -> None:
+    ours.call(b"EVAL", b"redis.log(3, 'took', 5, {}, 'ms') redis.log(ARGV[1], 'done')", b"0", b"3")
+    assert caplog.messages == ["script: took 5 ms", "script: done"]
