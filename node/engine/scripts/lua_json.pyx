@@ -7,11 +7,12 @@ Source: https://kyne.au/~mark/software/lua-cjson-manual.html
 """
 
 from libc.math cimport isfinite, isnan
-from libc.stdint cimport uint8_t, uint32_t
+from libc.stdint cimport uint8_t
 from libc.stdio cimport snprintf
 from libc.stdlib cimport strtod
-from libc.string cimport memcmp, strlen
+from libc.string cimport memchr, memcmp, strlen
 
+from node.engine.memory.characters cimport UTF8_BYTES_MAX, hex_value, is_high_surrogate, is_low_surrogate, join_surrogates, write_utf8
 from node.engine.scripts.lua cimport (
     LUA_TBOOLEAN,
     LUA_TLIGHTUSERDATA,
@@ -31,8 +32,11 @@ cdef extern from "strings.h":
 
 cdef enum:
     DIGITS_MAX = 14
+    ESCAPE_COUNT = 8
     INT_MAX = 2147483647
 
+cdef const char *ESCAPE_LETTERS = b'"\\/bfnrt'
+cdef const char *ESCAPED_BYTES = b'"\\/\b\f\n\r\t'
 cdef const char *ARRAY_MARK = b"__is_cjson_array"  # the metatable field that marks a table as an array
 
 cdef LuaApi lua
@@ -56,9 +60,7 @@ cdef int json_rules_begin(JsonRules *rules) noexcept:
 
 cdef int _refuse(lua_State *L, int type, const char *why) noexcept:
     cdef char message[100]
-    cdef const char *names[9]
-    names[:] = [b"nil", b"boolean", b"userdata", b"number", b"string", b"table", b"function", b"userdata", b"thread"]
-    snprintf(message, 100, b"Cannot serialise %s: %s", names[type], why)
+    snprintf(message, 100, b"Cannot serialise %s: %s", lua.type_name(L, type), why)
     return raise_here(L, message)
 
 
@@ -68,7 +70,7 @@ cdef int _put_string(lua_State *L, Text *text) noexcept:
     cdef size_t begun = 0
     cdef size_t index
     cdef uint8_t byte
-    cdef uint8_t short_form
+    cdef const char *known
     cdef char escaped[8]
     text_put_byte(L, text, 34)
     for index in range(len_bytes):
@@ -78,22 +80,10 @@ cdef int _put_string(lua_State *L, Text *text) noexcept:
         machine_poll(machine_of(L), L)
         text_put(L, text, at + begun, index - begun)
         begun = index + 1
-        short_form = 0
-        if byte == 34 or byte == 47 or byte == 92:  # " / backslash
-            short_form = byte
-        elif byte == 8:
-            short_form = 98
-        elif byte == 9:
-            short_form = 116
-        elif byte == 10:
-            short_form = 110
-        elif byte == 12:
-            short_form = 102
-        elif byte == 13:
-            short_form = 114
-        if short_form:
+        known = <const char *> memchr(ESCAPED_BYTES, byte, ESCAPE_COUNT)
+        if known != NULL:
             text_put_byte(L, text, 92)
-            text_put_byte(L, text, short_form)
+            text_put_byte(L, text, ESCAPE_LETTERS[known - ESCAPED_BYTES])
         else:
             snprintf(escaped, 8, b"\\u%04x", <int> byte)
             text_put(L, text, escaped, 6)
@@ -266,36 +256,18 @@ cdef int _hex(const char *at) noexcept:
     cdef int index
     cdef int digit
     for index in range(4):
-        digit = at[index] | 32
-        if 48 <= at[index] <= 57:
-            digit = at[index] - 48
-        elif 97 <= digit <= 102:
-            digit -= 87
-        else:
+        digit = hex_value(at[index])
+        if digit < 0:
             return -1
         value = value * 16 + digit
     return value
 
 
-cdef int _put_character(lua_State *L, Text *text, uint32_t code) noexcept:
-    if code < 0x80:
-        return text_put_byte(L, text, <uint8_t> code)
-    if code < 0x800:
-        text_put_byte(L, text, <uint8_t> (0xC0 | (code >> 6)))
-    else:
-        if code < 0x10000:
-            text_put_byte(L, text, <uint8_t> (0xE0 | (code >> 12)))
-        else:
-            text_put_byte(L, text, <uint8_t> (0xF0 | (code >> 18)))
-            text_put_byte(L, text, <uint8_t> (0x80 | ((code >> 12) & 63)))
-        text_put_byte(L, text, <uint8_t> (0x80 | ((code >> 6) & 63)))
-    return text_put_byte(L, text, <uint8_t> (0x80 | (code & 63)))
-
-
 cdef int _read_string(lua_State *L, Reader *reader) noexcept:
     cdef const char *at = reader.at + 1
     cdef const char *begun
-    cdef char byte
+    cdef const char *letter
+    cdef uint8_t encoded[UTF8_BYTES_MAX]
     cdef int code
     cdef int low
     reader.text.used_bytes = 0
@@ -310,35 +282,25 @@ cdef int _read_string(lua_State *L, Reader *reader) noexcept:
             reader.at = at + 1
             return 0
         machine_poll(machine_of(L), L)
-        byte = at[1]
-        if byte == 117:  # u
+        if at[1] == c'u':
             code = _hex(at + 2)
-            if 0xD800 <= code < 0xDC00:
+            if is_high_surrogate(code):
                 low = _hex(at + 8) if at[6] == 92 and at[7] == 117 else -1
-                code = 0x10000 + ((code - 0xD800) << 10) + (low - 0xDC00) if 0xDC00 <= low < 0xE000 else -1
+                code = join_surrogates(code, low) if is_low_surrogate(low) else -1
                 begun = at + 12
             else:
                 begun = at + 6
-                if 0xDC00 <= code < 0xE000:
+                if is_low_surrogate(code):
                     code = -1
             if code < 0:
                 return _wrong(reader, at, b"invalid unicode escape code")
-            _put_character(L, reader.text, <uint32_t> code)
+            text_put(L, reader.text, encoded, write_utf8(encoded, code))
             at = begun
             continue
-        if byte == 98:
-            byte = 8
-        elif byte == 102:
-            byte = 12
-        elif byte == 110:
-            byte = 10
-        elif byte == 114:
-            byte = 13
-        elif byte == 116:
-            byte = 9
-        elif byte != 34 and byte != 47 and byte != 92:
+        letter = <const char *> memchr(ESCAPE_LETTERS, at[1], ESCAPE_COUNT)
+        if letter == NULL:
             return _wrong(reader, at, b"invalid escape code")
-        text_put_byte(L, reader.text, <uint8_t> byte)
+        text_put_byte(L, reader.text, ESCAPED_BYTES[letter - ESCAPE_LETTERS])
         at += 2
 
 

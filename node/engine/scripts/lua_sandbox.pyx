@@ -29,7 +29,6 @@ The hook of a killed script raises at every instruction: neither `pcall` in a lo
 
 from libc.math cimport floor, trunc
 from libc.stdint cimport uint64_t
-from libc.stdio cimport snprintf
 from libc.stdlib cimport free, realloc
 from libc.string cimport memcpy, strlen, strncpy
 
@@ -411,13 +410,6 @@ cdef int _rep(lua_State *L) noexcept:
     return 1
 
 
-# Lua's type names, starting with LUA_TNONE.
-cdef const char *TYPE_NAMES[10]
-TYPE_NAMES = [
-    b"no value", b"nil", b"boolean", b"userdata", b"number", b"string", b"table", b"function", b"userdata", b"thread",
-]
-
-
 cdef bint _is_guard(lua_State *L, int index) noexcept:
     """Returns whether the value is a library's guard, which must look like a table. No other userdata has a metatable."""
     if lua.type(L, index) != LUA_TUSERDATA or not lua.getmetatable(L, index):
@@ -427,11 +419,9 @@ cdef bint _is_guard(lua_State *L, int index) noexcept:
 
 
 cdef int _check_table(lua_State *L) noexcept:
-    cdef char text[64]
-    if lua.type(L, 1) == LUA_TTABLE or _is_guard(L, 1):
-        return 0
-    snprintf(text, 64, b"table expected, got %s", TYPE_NAMES[lua.type(L, 1) + 1])
-    return lua.argerror(L, 1, text)
+    if not _is_guard(L, 1):
+        lua.checktype(L, 1, LUA_TTABLE)
+    return 0
 
 
 cdef int _open_guard(lua_State *L) noexcept:
@@ -446,11 +436,9 @@ cdef int _open_guard(lua_State *L) noexcept:
 
 
 cdef int _type(lua_State *L) noexcept:
-    cdef const char *name
     if lua.gettop(L) == 0:
         return lua.argerror(L, 1, b"value expected")
-    name = TYPE_NAMES[(LUA_TTABLE if _is_guard(L, 1) else lua.type(L, 1)) + 1]
-    lua.pushlstring(L, name, strlen(name))
+    lua.pushstring(L, lua.type_name(L, LUA_TTABLE if _is_guard(L, 1) else lua.type(L, 1)))
     return 1
 
 
