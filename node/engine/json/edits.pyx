@@ -15,7 +15,7 @@ from node.engine.json.layout cimport (
 from node.engine.json.paths cimport ABSENT
 from node.engine.json.text cimport Names, close_value, names_of, open_value, refuse_size
 from node.engine.memory.buf cimport buf_append, buf_free
-from node.engine.memory.checkpoints cimport ITEM_WORK, checkpoint_quietly
+from node.engine.memory.checkpoints cimport ITEM_WORK, LOOKUP_WORK, checkpoint, checkpoint_quietly
 from node.engine.requests.queries cimport count_peak
 from node.engine.memory.span cimport Span
 
@@ -81,6 +81,7 @@ cdef int _add_members(Editor e, const uint8_t *patch, Names merged) except -1:
     cdef const uint8_t *name = content_of(patch).at
     cdef int count = 0
     while name < after(patch):
+        checkpoint(LOOKUP_WORK)
         if after(name)[0] != TAG_NULL and (merged is None or not merged.find(patch, content_of(name))):
             e.add(name, after(name) - name)
             e.add_patch(after(name))
@@ -134,6 +135,7 @@ cdef class Editor:
             return self.replace(match, self.since(mark))
         cdef Names changes = names_of(patch), merged = Names.__new__(Names)
         while name < after(target) and merged.count < changes.count:
+            checkpoint(LOOKUP_WORK)
             change = patch + changes.find(patch, content_of(name))
             if change != patch:
                 merged.put(patch, change)

@@ -162,9 +162,9 @@ cdef int print_value(Request r, const uint8_t *value) except -1:
 
 # --- commands in steps -----------------------------------------------------------------------------------
 
-cdef Pin _pin(Session s, Value *block):
+cdef Pin _pin(Keyspace keyspace, Value *block):
     cdef Pin pin = Pin()
-    pin.keyspace, pin.block = s.keyspace, block
+    pin.keyspace, pin.block = keyspace, block
     if block != NULL:
         value_pin(block)
     return pin
@@ -174,7 +174,7 @@ cdef Pin _pin(Session s, Value *block):
 cdef bint _move_some(Session s, Request r, Buf *buf) except -1:
     cdef Py_ssize_t rest = max(buf.used_bytes - STEP_COPY_BYTES, 0)
     if r.result is None:
-        r.result = _pin(s, NULL)
+        r.result = _pin(s.keyspace, NULL)
         r.result.block = s.keyspace.new_value(buf.used_bytes)
     memcpy(value_bytes(r.result.block) + rest, buf.data + rest, <size_t> (buf.used_bytes - rest))
     buf.used_bytes = rest
@@ -266,7 +266,7 @@ def _set_steps(Session s, list words, Pin text, Py_ssize_t text_bytes):
 
 cdef int get_in_steps(Session s, Entry *entry) except -1:
     small = span_bytes(document_of(entry)) if block_of(entry) == NULL else None
-    s.blocked = s.reply_in_steps(_get_steps(s, s.arguments(), _pin(s, block_of(entry)), small)) is BLOCKED
+    s.blocked = s.reply_in_steps(_get_steps(s, s.arguments(), _pin(s.keyspace, block_of(entry)), small)) is BLOCKED
     return 0
 
 
@@ -274,7 +274,7 @@ cdef Request parsed_in_steps(Session s):
     cdef int index
     if s.notes is not None and PARSED_NOTE in s.notes:
         return s.notes[PARSED_NOTE]
-    cdef Pin text = _pin(s, s.argument_value(3))
+    cdef Pin text = _pin(s.keyspace, s.argument_value(3))
     if text.block == NULL:  # an argument that arrived in one piece has no block of its own
         text.block = s.keyspace.new_value(s.argv[3].len_bytes)
         memcpy(value_bytes(text.block), s.argv[3].at, text.block.len_bytes)
@@ -327,9 +327,6 @@ cdef class FieldReader:
         cdef Pin large
         if not self.are_costly and document_of(entry).len_bytes * len(self.paths) <= QUICK_BYTES_MAX:
             return None
-        large = Pin()
-        large.keyspace, large.block = keyspace, block_of(entry)
-        if large.block != NULL:
-            value_pin(large.block)
+        large = _pin(keyspace, block_of(entry))
         small = span_bytes(document_of(entry)) if large.block == NULL else None
         return in_steps(partial(_texts, large, small, self.paths, room_bytes))

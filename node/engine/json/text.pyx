@@ -18,6 +18,7 @@ from node.engine.memory.buf cimport buf_append, buf_append_span, buf_free, buf_r
 from node.engine.memory.characters cimport (
     UTF8_BYTES_MAX, hex_value, is_high_surrogate, is_low_surrogate, join_surrogates, write_utf8,
 )
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.hashing cimport HashKey, hash_key_of, hash_span
 from node.engine.memory.span cimport span_equal, span_of
 
@@ -155,6 +156,7 @@ cdef class Names:
 cdef Names _names_between(const uint8_t *base, const uint8_t *at, const uint8_t *end):
     cdef Names names = Names.__new__(Names)
     while at < end:
+        checkpoint(LOOKUP_WORK)
         names.put(base, at)
         at = skip(at, 2)
     return names
@@ -312,6 +314,7 @@ cdef int _drop_duplicates(Buf *out, Level *level) except -1:
     cdef const uint8_t *member
     cdef Names last = _names_between(base, at, end), written = Names.__new__(Names)
     while at < end:
+        checkpoint(LOOKUP_WORK + (skip(at, 2) - at))
         if not written.put(base, at):
             member = base + last.find(base, content_of(at))
             buf_append(out, member, skip(member, 2) - member)
