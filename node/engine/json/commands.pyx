@@ -23,6 +23,7 @@ from node.engine.json.request cimport (
     set_limits, span_in,
 )
 from node.engine.json.text cimport double_of, put_scalar, refuse_depth, refuse_size
+from node.engine.memory.alloc cimport heap_admits
 from node.engine.memory.buf cimport Buf, buf_append, buf_reserve
 from node.engine.memory.checkpoints cimport CHECK_WORK, ITEM_WORK, LOOKUP_WORK, checkpoint, checkpoint_quietly
 from node.engine.memory.entry cimport TYPE_JSON, Entry, entry_type
@@ -41,6 +42,7 @@ cdef enum:
     STEPPED_TEXT_BYTES_MIN = 131072
     KEPT_BYTES_MAX = 262144  # the most buffer memory that is kept between commands
     PARSED_BYTES_PER_STEP = 65536
+    KEY_OVERHEAD_BYTES = 64
     ANY_KIND = -1
 
 # With a legacy path, the reply is the first one that an action marks as FINAL, or else the last one.
@@ -365,6 +367,7 @@ cdef int _set(Session s, Request r) except -1:
 cdef int _mset(Session s, Request r) except -1:
     cdef dict copies = {}, expiries = {}
     cdef bytes name, copy
+    cdef size_t need_bytes = 0
     cdef int index
     _check_arity(s, s.argc % 3 == 1)
     for index in range(1, s.argc, 3):
@@ -387,6 +390,10 @@ cdef int _mset(Session s, Request r) except -1:
             buf_reserve(&r.parser.out, r.editor.new_bytes)
             r.editor.apply(r.document, r.parser.out.data)
             copies[name] = span_bytes(span_of(r.parser.out.data, r.editor.new_bytes))
+    for name, copy in copies.items():
+        need_bytes += KEY_OVERHEAD_BYTES + (len(name) + len(copy)) * 9 // 8  # the allocator rounds sizes up
+    if len(copies) > 1 and not heap_admits(s.keyspace.store.heap, 0, need_bytes):
+        raise MemoryError("no memory for all documents of JSON.MSET")
     s.reply_ok()
     for name, copy in copies.items():
         checkpoint(LOOKUP_WORK)

@@ -12,6 +12,7 @@ from node.engine.data.audit import audit
 from node.engine.data.digest import digest
 from node.engine.data.rdb import Decoder, SnapshotWriter
 from node.engine.json.documents import PathReader
+from tests.support.halts import Intruders
 from tests.support.oracle import Ours
 
 DOCUMENT = '{"n":1,"x":2.50,"s":"é","t":true,"a":[1,{"p":1,"q":[2]},3.0],"o":{"n":9,"a":[],"it\'s":null}}'
@@ -233,3 +234,20 @@ def test_a_file_may_hold_a_document_whose_text_exceeds_512_mib(ours: Ours) -> No
     decoder.feed(head + struct.pack(">BI", 0x80, 600 << 20) + b"[false,")
     assert found
     assert not decoder.done
+
+
+def test_an_mset_that_does_not_fit_changes_nothing(ours: Ours) -> None:
+    ours.engine.evictor.set_limit(4 << 20)
+    ask(ours, f"JSON.SET large $ [{'0,' * 99}0]")
+    assert ask(ours, f'JSON.MSET small $ 1 large $[*] "{"x" * 100_000}"').startswith("-OOM")
+    assert ask(ours, "EXISTS small") == ":0"
+    assert ask(ours, f'JSON.MSET small $ 1 large $[*] "{"x" * 10_000}"') == "+OK"
+
+
+@pytest.mark.parametrize("line", ["MERGE new $ {%s}", 'MERGE k $ {"z":1}', 'SET new $ {%s,"0":1}'])
+def test_work_on_the_members_of_an_object_can_halt(ours: Ours, line: str) -> None:
+    members = ",".join(f'"{number}":0' for number in range(200))
+    ask(ours, f"JSON.SET k $ {{{members}}}")
+    ours.intruders = Intruders(ours)
+    assert ask(ours, "JSON." + line.replace("%s", members)) == "+OK"
+    assert ours.intruders.halt_count >= 200
