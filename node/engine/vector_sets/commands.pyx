@@ -225,6 +225,8 @@ cdef VectorSet *_insert(Session s, Key *key, Entry *entry, Addition *addition) e
     try:
         addition.id = set_add(vectors, addition.name, addition.attributes, addition.floats, &addition.stored, addition.level).id
         after_element_added(vectors, addition.id)
+    except MemoryError:
+        raise s.keyspace.no_memory(addition.name.len_bytes + addition.attributes.len_bytes, True) from None
     finally:
         s.keyspace.end_edit(&edit)
     return vectors
@@ -237,7 +239,10 @@ cdef int _update(Session s, Key *key, Entry *entry, Element *element, const Span
     s.keyspace.begin_edit(s.database, key, entry, &edit)
     before_element_changes(vectors, element.id)
     if attributes != NULL:
-        element = set_attributes(vectors, element, attributes[0])  # if this raises, nothing has changed, so end_edit is not needed
+        try:
+            element = set_attributes(vectors, element, attributes[0])
+        except MemoryError:  # nothing has changed, so end_edit is not needed
+            raise s.keyspace.no_memory(element.name_bytes + attributes.len_bytes, True) from None
     if floats != NULL:
         vector_replace(vectors.index, element.id, floats)
         vectors.added_count += 1

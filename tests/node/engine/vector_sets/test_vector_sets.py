@@ -18,6 +18,7 @@ from node.engine.data.keyspace import Keyspace
 from node.engine.data.rdb import Decoder, SnapshotError, SnapshotWriter
 from node.engine.vector_sets.vector_set import link_some
 from tests.support.oracle import Ours, decoded
+from tests.support.protocol import request
 from tests.support.vector_sets import additions, payload
 
 COUNT = 500
@@ -292,3 +293,14 @@ def test_a_client_may_leave_during_its_search(filled: Ours) -> None:
     filled.feed(b"FLUSHALL\n")
     free_all(filled.engine.keyspace)
     assert filled.engine.keyspace.memory()["used_bytes"] == 0
+
+
+@pytest.mark.parametrize("name", [b"old", b"new"])
+def test_an_element_that_does_not_fit_is_refused_without_a_full_sync(ours: Ours, name: bytes) -> None:
+    ours.call(b"VADD", b"k", b"VALUES", b"1", b"1", b"old")
+    before = digest(ours.engine.keyspace)
+    data = request([b"VADD", b"k", b"VALUES", b"1", b"2", name, b"SETATTR", b"x" * (4 << 20)])
+    ours.feed(data[:-100])  # an argument that arrives in parts is in the heap, so the command is admitted
+    ours.engine.evictor.set_ceiling(1 << 30, 1 << 20)
+    assert ours.feed(data[-100:]).startswith(b"-OOM command not allowed")
+    assert digest(ours.engine.keyspace) == before
