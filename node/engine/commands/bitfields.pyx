@@ -12,9 +12,10 @@ A field of 64 bits touches nine bytes at most, so one word and a byte hold any o
 from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint8_t, uint64_t
 from libc.string cimport memcpy, memset
 
-from node.engine.commands.bits cimport bit_offset, is_string, part_of, writable_bits
+from node.engine.commands.common cimport check_type, read_key
+from node.engine.commands.bits cimport bit_offset, part_of, writable_bits
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
-from node.engine.memory.entry cimport Entry, entry_mutable_bytes, entry_string
+from node.engine.memory.entry cimport TYPE_STRING, Entry, entry_mutable_bytes, entry_string
 from node.engine.data.keyspace cimport Key
 from node.engine.requests.registry cimport Registry
 from node.engine.requests.session cimport Session
@@ -236,12 +237,12 @@ cdef int _bitfield_over(Session s, bint only_reads) except -1:
         if step.verb != FIELD_GET:
             last_bit = max(last_bit, step.offset + step.width - 1)
     if last_bit < 0:
-        entry = s.keyspace.peek(s.database, &key) if s.no_touch else s.keyspace.read(s.database, &key)
+        entry = read_key(s, &key)
     elif only_reads:
         return s.reply_error("ERR BITFIELD_RO only supports the GET subcommand")
     else:
         entry = s.keyspace.find(s.database, &key)
-    if not is_string(s, entry):
+    if not check_type(s, entry, TYPE_STRING):
         return 0
     if last_bit >= 0:
         entry = writable_bits(s, &key, entry, last_bit, &grew)

@@ -6,8 +6,6 @@ from node.engine.data.keyspace cimport Key
 from node.engine.requests.session cimport Session
 from node.engine.memory.span cimport Span, span_of, span_slice
 
-# Returns 1 for a string or a missing key. Otherwise writes the error.
-cdef bint is_string(Session s, Entry *entry) except -1
 
 # Parses a bit offset. If `width` is given, #n is also accepted and means the n-th field of that width. On failure writes the error.
 cdef bint bit_offset(Session s, Span word, int width, int64_t *offset) except -1

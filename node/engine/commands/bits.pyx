@@ -10,6 +10,7 @@ from libc.stdint cimport INT64_MAX, int64_t, uint8_t, uint64_t
 from libc.stdlib cimport free, malloc
 from libc.string cimport memcpy, memset
 
+from node.engine.commands.common cimport check_type, effect_delete, read_key
 from node.engine.memory.checkpoints cimport checkpoint, checkpoint_quietly
 from node.engine.memory.long_copy cimport PIECE_BYTES, copy_long
 from node.engine.memory.entry cimport (
@@ -139,13 +140,6 @@ cdef enum:
 
 # --- helpers ---------------------------------------------------------------------------------------------
 
-cdef bint is_string(Session s, Entry *entry) except -1:
-    if entry != NULL and entry_type(entry) != TYPE_STRING:
-        s.reply_wrong_type()
-        return False
-    return True
-
-
 # The size limit is not applied to the replication stream, because the primary's limit may be higher than this node's.
 cdef bint bit_offset(Session s, Span word, int width, int64_t *offset) except -1:
     cdef int64_t value = 0
@@ -216,7 +210,7 @@ cdef int _setbit(Session s) except -1:
     if not span_to_int64(s.argv[3], &wanted) or wanted >> 1 != 0:
         return s.reply_error("ERR bit is not an integer or out of range")
     entry = s.keyspace.find(s.database, &key)
-    if not is_string(s, entry):
+    if not check_type(s, entry, TYPE_STRING):
         return 0
     entry = writable_bits(s, &key, entry, offset, &grew)
     byte = entry_mutable_bytes(entry) + (offset >> 3)  # writable_bits made room for it
@@ -236,10 +230,10 @@ cdef int _getbit(Session s) except -1:
     cdef Span byte
     if not bit_offset(s, s.argv[2], 0, &offset):
         return 0
-    entry = s.keyspace.peek(s.database, &key) if s.no_touch else s.keyspace.read(s.database, &key)
+    entry = read_key(s, &key)
     if entry == NULL:
         return s.reply_int64(0)
-    if not is_string(s, entry):
+    if not check_type(s, entry, TYPE_STRING):
         return 0
     if not span_slice(entry_string(entry, scratch), offset >> 3, 1, &byte):
         return s.reply_int64(0)
@@ -301,10 +295,10 @@ cdef int _bitcount(Session s) except -1:
         return 0
     if s.argc == 5 and not _unit(s, 4, &in_bits):
         return 0
-    entry = s.keyspace.peek(s.database, &key) if s.no_touch else s.keyspace.read(s.database, &key)
+    entry = read_key(s, &key)
     if entry == NULL:
         return s.reply_int64(0)
-    if not is_string(s, entry):
+    if not check_type(s, entry, TYPE_STRING):
         return 0
     if last < first < 0:
         return s.reply_int64(0)
@@ -337,10 +331,10 @@ cdef int _bitpos(Session s) except -1:
         return 0
     if s.argc > 4 and not s.int64_at(4, &last):
         return 0
-    entry = s.keyspace.peek(s.database, &key) if s.no_touch else s.keyspace.read(s.database, &key)
+    entry = read_key(s, &key)
     if entry == NULL:  # a missing key counts as an endless string of zeros
         return s.reply_int64(-1 if bit else 0)
-    if not is_string(s, entry):
+    if not check_type(s, entry, TYPE_STRING):
         return 0
     value = entry_string(entry, scratch)
     total = <int64_t> value.len_bytes * 8 if in_bits else value.len_bytes
@@ -408,8 +402,8 @@ cdef int _bitop_over(Session s, int how, Operand *operands, int count) except -1
     cdef int index
     for index in range(count):
         key = s.key_at(index + 3)
-        operands[index].entry = s.keyspace.peek(s.database, &key) if s.no_touch else s.keyspace.read(s.database, &key)
-        if not is_string(s, operands[index].entry):
+        operands[index].entry = read_key(s, &key)
+        if not check_type(s, operands[index].entry, TYPE_STRING):
             return 0
         operands[index].value = span_of(NULL, 0)
         if operands[index].entry != NULL:
@@ -421,9 +415,7 @@ cdef int _bitop_over(Session s, int how, Operand *operands, int count) except -1
         if s.keyspace.remove(s.database, &target):
             s.changed(1)
             if how >= OP_ONE:
-                s.effect(2)
-                s.effect_arg_word("DEL")
-                s.effect_arg(target.name)
+                effect_delete(s, target.name)
         return s.reply_int64(0)
     if how >= OP_ONE:
         return _store_as_set(s, &target, how, operands, count, longest)

@@ -19,6 +19,7 @@ from libc.string cimport memcpy, memset
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 
+from node.engine.commands.common cimport effect_delete, read_key
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
 from node.engine.data.contents cimport Contents, Element, contents_next, contents_open
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
@@ -75,7 +76,7 @@ cdef class _Payload(ValueReader):
 
 cdef int _dump(Session s) except -1:
     cdef Key key = s.key_at(1)
-    cdef Entry *entry = s.keyspace.peek(s.database, &key) if s.no_touch else s.keyspace.read(s.database, &key)
+    cdef Entry *entry = read_key(s, &key)
     cdef Py_ssize_t mark = s.out.used_bytes
     if entry == NULL:
         return s.reply_null()
@@ -220,9 +221,7 @@ cdef int _restore(Session s) except -1:
         if expire_ms <= s.keyspace.now_ms and not s.keyspace.replica_mode and not s.keyspace.keeps_expired:
             if s.keyspace.remove(s.database, &key):
                 s.changed(1)
-                s.effect(2)
-                s.effect_arg_word("DEL")
-                s.effect_arg(key.name)
+                effect_delete(s, key.name)
             return s.reply_ok()
     if not payload.put_value(s.database, &key, expire_ms):
         return s.reply_error("ERR Bad data format")

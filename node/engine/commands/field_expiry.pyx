@@ -12,6 +12,7 @@ Sources: https://redis.io/docs/latest/commands/hexpire/ and the pages of the oth
 
 from libc.stdint cimport INT64_MAX, int64_t, uint8_t
 
+from node.engine.commands.common cimport find_typed, read_key
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.requests.call cimport EFFECTS_PENDING, EFFECTS_SINGLE
 from node.engine.memory.entry cimport TYPE_HASH, Entry, entry_type
@@ -58,14 +59,6 @@ cdef int64_t MOMENT_MAX_MS = 0x3FFFFFFFFFFF
 
 
 # --- helpers -------------------------------------------------------------------------------------------
-
-cdef inline bint _find_hash(Session s, Key *key, Entry **entry) except -1:
-    entry[0] = s.keyspace.find(s.database, key)
-    if entry[0] != NULL and entry_type(entry[0]) != TYPE_HASH:
-        s.reply_wrong_type()
-        return False
-    return True
-
 
 cdef int _flag(Span word) noexcept:
     if span_is(word, "NX"):
@@ -256,7 +249,7 @@ cdef int _expire(Session s, int unit) except -1:
     cdef Options options
     cdef int index, changed = 0
     cdef list results = []
-    if not _find_hash(s, &key, &entry) or not _moment(s, 2, unit, &when_ms):
+    if not find_typed(s, &key, TYPE_HASH, &entry) or not _moment(s, 2, unit, &when_ms):
         return 0
     if not _parse(s, 3, 1, IF_NX | IF_XX | IF_GT | IF_LT, &options):
         return 0
@@ -302,7 +295,7 @@ cdef int _hpersist(Session s) except -1:
     cdef int64_t old_ms = 0
     cdef int index, changed = 0
     cdef list results = []
-    if not _find_hash(s, &key, &entry):
+    if not find_typed(s, &key, TYPE_HASH, &entry):
         return 0
     if not _parse(s, 2, 1, 0, &options):
         return 0
@@ -329,7 +322,7 @@ cdef int _hpersist(Session s) except -1:
 cdef int _ttl(Session s, bint moment, bint seconds) except -1:
     cdef Options options
     cdef Key key = s.key_at(1)
-    cdef Entry *entry = s.keyspace.peek(s.database, &key) if s.no_touch else s.keyspace.read(s.database, &key)
+    cdef Entry *entry = read_key(s, &key)
     cdef int64_t when_ms = 0
     cdef int index
     if entry != NULL and entry_type(entry) != TYPE_HASH:
@@ -385,7 +378,7 @@ cdef int _hgetdel(Session s) except -1:
     cdef bint removed = False
     cdef int index
     cdef list results = []
-    if not _find_hash(s, &key, &entry):
+    if not find_typed(s, &key, TYPE_HASH, &entry):
         return 0
     if not _parse(s, 2, 1, 0, &options):
         return 0
@@ -410,7 +403,7 @@ cdef int _hgetex(Session s) except -1:
     cdef Options options
     cdef int index
     cdef list results = []
-    if not _find_hash(s, &key, &entry) or not _parse(s, 2, 1, ANY_TIME | PERSIST, &options):
+    if not find_typed(s, &key, TYPE_HASH, &entry) or not _parse(s, 2, 1, ANY_TIME | PERSIST, &options):
         return 0
     if options.time_index > 0 and not _moment(s, options.time_index, options.flags, &when_ms):
         return 0
@@ -456,7 +449,7 @@ cdef int _hsetex(Session s) except -1:
     cdef Options options
     cdef int64_t when_ms = FIELD_NO_EXPIRY, old_ms = 0
     cdef bint created = False, there
-    if not _find_hash(s, &key, &entry):
+    if not find_typed(s, &key, TYPE_HASH, &entry):
         return 0
     if not _parse(s, 2, 2, ANY_TIME | KEEP | ONLY_NEW | ONLY_OLD | IF_NX | IF_XX, &options):
         return 0

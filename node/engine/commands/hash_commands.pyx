@@ -6,6 +6,7 @@ rounding does not matter. And a command is rewritten if one of its fields may ha
 
 from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint8_t
 
+from node.engine.commands.common cimport find_typed, read_typed
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.decimals cimport DECIMAL_BYTES_MAX, is_finite, parse_decimal, write_decimal
 from node.engine.memory.entry cimport (
@@ -18,7 +19,6 @@ from node.engine.memory.entry cimport (
     entry_key,
     entry_object,
     entry_run,
-    entry_type,
 )
 from node.engine.data.hashes cimport (
     FIELD_KEEP_EXPIRY,
@@ -50,24 +50,6 @@ cdef enum:
 
 # --- helpers -------------------------------------------------------------------------------------------
 
-# Looks up a hash for reading; entry[0] is NULL for a missing key. 0: wrong type, and the error is written.
-cdef inline bint _read_hash(Session s, Key *key, Entry **entry) except -1:
-    entry[0] = s.keyspace.peek(s.database, key) if s.no_touch else s.keyspace.read(s.database, key)
-    if entry[0] != NULL and entry_type(entry[0]) != TYPE_HASH:
-        s.reply_wrong_type()
-        return False
-    return True
-
-
-# Like _read_hash, for writing.
-cdef inline bint _find_hash(Session s, Key *key, Entry **entry) except -1:
-    entry[0] = s.keyspace.find(s.database, key)
-    if entry[0] != NULL and entry_type(entry[0]) != TYPE_HASH:
-        s.reply_wrong_type()
-        return False
-    return True
-
-
 cdef inline bint _has_expiring_fields(Entry *entry) noexcept:
     return entry != NULL and entry_encoding(entry) == ENCODING_OBJECT and (<Members *> entry_object(entry)).expiry_count > 0
 
@@ -96,7 +78,7 @@ cdef bint _set_pairs(Session s, const char *name, int64_t *created) except -1:
     if s.argc % 2 == 1:
         s.reply_error(b"ERR wrong number of arguments for '%s' command" % <bytes> name)
         return False
-    if not _find_hash(s, &key, &entry):
+    if not find_typed(s, &key, TYPE_HASH, &entry):
         return False
     if entry == NULL:
         hash_create(s.keyspace, s.database, &key, s.argv + 2, (s.argc - 2) // 2, created)
@@ -131,7 +113,7 @@ cdef int _hsetnx(Session s) except -1:
     cdef Span value
     cdef uint8_t digits[24]
     cdef bint created = False
-    if not _find_hash(s, &key, &entry):
+    if not find_typed(s, &key, TYPE_HASH, &entry):
         return 0
     if entry != NULL and hash_get(s.keyspace, entry, s.argv[2], &value, digits):
         return s.reply_int64(0)
@@ -149,7 +131,7 @@ cdef int _hdel(Session s) except -1:
     cdef int64_t count = 0
     cdef bint removed = False
     cdef int index
-    if not _find_hash(s, &key, &entry):
+    if not find_typed(s, &key, TYPE_HASH, &entry):
         return 0
     if s.argc > 3 and (_has_expiring_fields(entry) or s.engine.keys_observed):  # these cases need to know which fields existed
         return s.reply_int64(delete_fields(s, &key, entry, 2, s.argc, 1))
@@ -173,7 +155,7 @@ cdef int _hincrby(Session s) except -1:
     cdef Span text
     cdef uint8_t digits[24]
     cdef bint created = False
-    if not s.int64_at(3, &by) or not _find_hash(s, &key, &entry):
+    if not s.int64_at(3, &by) or not find_typed(s, &key, TYPE_HASH, &entry):
         return 0
     if entry != NULL and hash_get(s.keyspace, entry, s.argv[2], &text, digits) and not span_to_int64(text, &value):
         return s.reply_error("ERR hash value is not an integer")
@@ -202,7 +184,7 @@ cdef int _hincrbyfloat(Session s) except -1:
         return s.reply_error("ERR value is not a valid float")
     if not is_finite(by):
         return s.reply_error("ERR value is NaN or Infinity")
-    if not _find_hash(s, &key, &entry):
+    if not find_typed(s, &key, TYPE_HASH, &entry):
         return 0
     if entry != NULL and hash_get(s.keyspace, entry, s.argv[2], &text, digits) and not parse_decimal(text, &value):
         return s.reply_error("ERR hash value is not a float")
@@ -230,7 +212,7 @@ cdef int _hget(Session s) except -1:
     cdef Entry *entry = NULL
     cdef Span value
     cdef uint8_t digits[24]
-    if not _read_hash(s, &key, &entry):
+    if not read_typed(s, &key, TYPE_HASH, &entry):
         return 0
     if entry == NULL or not hash_get(s.keyspace, entry, s.argv[2], &value, digits):
         return s.reply_null()
@@ -243,7 +225,7 @@ cdef int _hmget(Session s) except -1:
     cdef Span value
     cdef uint8_t digits[24]
     cdef int index
-    if not _read_hash(s, &key, &entry):
+    if not read_typed(s, &key, TYPE_HASH, &entry):
         return 0
     s.reply_array(s.argc - 2)
     for index in range(2, s.argc):
@@ -260,7 +242,7 @@ cdef int _reply_all(Session s, int wanted) except -1:
     cdef Fields fields
     cdef Span name, value
     cdef int64_t count
-    if not _read_hash(s, &key, &entry):
+    if not read_typed(s, &key, TYPE_HASH, &entry):
         return 0
     if entry == NULL:
         return _reply_empty(s, wanted)
@@ -293,7 +275,7 @@ cdef int _hvals(Session s) except -1:
 cdef int _hlen(Session s) except -1:
     cdef Key key = s.key_at(1)
     cdef Entry *entry = NULL
-    if not _read_hash(s, &key, &entry):
+    if not read_typed(s, &key, TYPE_HASH, &entry):
         return 0
     return s.reply_int64(0 if entry == NULL else hash_count(s.keyspace, entry))
 
@@ -303,7 +285,7 @@ cdef int _hexists(Session s) except -1:
     cdef Entry *entry = NULL
     cdef Span value
     cdef uint8_t digits[24]
-    if not _read_hash(s, &key, &entry):
+    if not read_typed(s, &key, TYPE_HASH, &entry):
         return 0
     return s.reply_int64(entry != NULL and hash_get(s.keyspace, entry, s.argv[2], &value, digits))
 
@@ -313,7 +295,7 @@ cdef int _hstrlen(Session s) except -1:
     cdef Entry *entry = NULL
     cdef Span value
     cdef uint8_t digits[24]
-    if not _read_hash(s, &key, &entry):
+    if not read_typed(s, &key, TYPE_HASH, &entry):
         return 0
     if entry == NULL or not hash_get(s.keyspace, entry, s.argv[2], &value, digits):
         return s.reply_int64(0)
@@ -335,7 +317,7 @@ cdef int _hrandfield(Session s) except -1:
             return s.reply_syntax_error()
         if with_values and (wanted < -(INT64_MAX // 2) or wanted > INT64_MAX // 2):
             return s.reply_error("ERR value is out of range")
-    if not _read_hash(s, &key, &entry):
+    if not read_typed(s, &key, TYPE_HASH, &entry):
         return 0
     live = 0 if entry == NULL else hash_count(s.keyspace, entry)
     if live == 0:
@@ -361,7 +343,7 @@ cdef int _hscan(Session s) except -1:
     cdef Entry *entry = NULL
     cdef Members *members
     cdef Scan scan
-    if not scan_cursor(s, 2, &scan) or not _read_hash(s, &key, &entry):
+    if not scan_cursor(s, 2, &scan) or not read_typed(s, &key, TYPE_HASH, &entry):
         return 0
     if entry == NULL:
         scan.cursor = 0

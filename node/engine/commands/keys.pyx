@@ -4,6 +4,7 @@ from functools import partial
 
 from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint8_t, uint32_t, uint64_t
 
+from node.engine.commands.common cimport effect_delete, read_key
 from node.engine.commands.field_expiry cimport begin_effects, end_effects
 from node.engine.memory.checkpoints cimport CHECK_WORK, ITEM_WORK, LOOKUP_WORK, checkpoint, progress
 from node.engine.memory.entry cimport (
@@ -207,9 +208,7 @@ cdef int _expire_at(Session s, int64_t base_ms, bint seconds, bytes name) except
     if when_ms <= s.keyspace.now_ms and not s.keyspace.replica_mode and not s.keyspace.keeps_expired:
         s.keyspace.remove(s.database, &key)
         s.changed(1)
-        s.effect(2)
-        s.effect_arg_word("DEL")
-        s.effect_arg(key.name)
+        effect_delete(s, key.name)
         return s.reply_int64(1)
     # A replica that receives a time in the past keeps the key, hidden, until its primary deletes it.
     # Clamp the time to 0, because -1 would mean no expiry.
@@ -341,7 +340,7 @@ cdef int _copy(Session s) except -1:
             return 0
     if database == s.database and span_equal(key.name, target.name):
         return s.reply_error("ERR source and destination objects are the same")
-    entry = s.keyspace.peek(s.database, &key) if s.no_touch else s.keyspace.read(s.database, &key)
+    entry = read_key(s, &key)
     if entry == NULL:
         return s.reply_int64(0)
     if s.keyspace.find_key(database, &target) != NULL and not replace:

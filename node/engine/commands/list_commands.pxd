@@ -5,8 +5,6 @@ from node.engine.memory.entry cimport Entry
 from node.engine.data.keyspace cimport Key
 from node.engine.requests.session cimport Session
 
-# Returns 1 for a list or a missing key. Otherwise writes the error.
-cdef bint list_found(Session s, Entry *entry) except -1
 # Parses an integer argument >= `least`. On failure writes `complaint` as the error and returns 0.
 cdef bint whole_number(Session s, int index, int64_t least, const char *complaint, int64_t *value) except -1
 # Replies with an array of `count` elements starting at `first`. The list must have that many.

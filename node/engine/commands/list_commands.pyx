@@ -5,10 +5,11 @@ Each is replicated verbatim, because its result depends only on the list.
 
 from libc.stdint cimport INT64_MAX, int64_t, uint8_t, uint16_t
 
-from node.engine.memory.buf cimport buf_append
+from node.engine.commands.stream_ids cimport close_array
+from node.engine.commands.common cimport check_type, read_key
 from node.engine.memory.checkpoints cimport ITEM_WORK, checkpoint
 from node.engine.structures.chunks cimport ListCursor, list_end, list_item, list_previous
-from node.engine.memory.entry cimport TYPE_LIST, Entry, entry_run, entry_type
+from node.engine.memory.entry cimport TYPE_LIST, Entry, entry_run
 from node.engine.data.keyspace cimport Key
 from node.engine.data.lists cimport (
     LIST_RUN_BYTES_MAX,
@@ -32,20 +33,6 @@ from node.engine.memory.span cimport Span, span_is, span_to_int64
 
 
 # --- helpers -------------------------------------------------------------------------------------------
-
-cdef bint list_found(Session s, Entry *entry) except -1:
-    if entry != NULL and entry_type(entry) != TYPE_LIST:
-        s.reply_wrong_type()
-        return False
-    return True
-
-
-# Returns the live entry. With CLIENT NO-TOUCH, the access does not update the key's recency.
-cdef inline Entry *_read(Session s, Key *key) except? NULL:
-    if s.no_touch:
-        return s.keyspace.peek(s.database, key)
-    return s.keyspace.read(s.database, key)
-
 
 cdef bint whole_number(Session s, int index, int64_t least, const char *complaint, int64_t *value) except -1:
     if span_to_int64(s.argv[index], value) and value[0] >= least:
@@ -72,7 +59,7 @@ cdef int _push(Session s, bint front, bint only_old) except -1:
     cdef Key key = s.key_at(1)
     cdef Entry *entry = s.keyspace.find(s.database, &key)
     cdef int64_t length
-    if not list_found(s, entry):
+    if not check_type(s, entry, TYPE_LIST):
         return 0
     if entry == NULL and only_old:
         return s.reply_int64(0)
@@ -107,7 +94,7 @@ cdef int _linsert(Session s) except -1:
     entry = s.keyspace.find(s.database, &key)
     if entry == NULL:
         return s.reply_int64(0)
-    if not list_found(s, entry):
+    if not check_type(s, entry, TYPE_LIST):
         return 0
     length = list_put_beside(s.keyspace, s.database, &key, entry, s.argv[3], s.argv[4], behind)
     if length > 0:
@@ -121,7 +108,7 @@ cdef int _lset(Session s) except -1:
     cdef int64_t index = 0, length
     if entry == NULL:
         return s.reply_error("ERR no such key")
-    if not list_found(s, entry) or not s.int64_at(2, &index):
+    if not check_type(s, entry, TYPE_LIST) or not s.int64_at(2, &index):
         return 0
     length = list_length(entry)
     if index < 0:
@@ -190,7 +177,7 @@ cdef int _pop(Session s, bint front) except -1:
     entry = s.keyspace.find(s.database, &key)
     if entry == NULL:
         return s.reply_null() if s.argc == 2 else s.reply_null_array()
-    if not list_found(s, entry):
+    if not check_type(s, entry, TYPE_LIST):
         return 0
     if s.argc == 3:
         if count == 0:
@@ -220,7 +207,7 @@ cdef int _lrem(Session s) except -1:
     entry = s.keyspace.find(s.database, &key)
     if entry == NULL:
         return s.reply_int64(0)
-    if not list_found(s, entry):
+    if not check_type(s, entry, TYPE_LIST):
         return 0
     backwards = most < 0
     if most == 0 or most < -INT64_MAX:
@@ -241,7 +228,7 @@ cdef int _ltrim(Session s) except -1:
     entry = s.keyspace.find(s.database, &key)
     if entry == NULL:
         return s.reply_ok()
-    if not list_found(s, entry):
+    if not check_type(s, entry, TYPE_LIST):
         return 0
     length = list_length(entry)
     if _bounds(&first, &last, length):
@@ -272,24 +259,24 @@ cdef bint _bounds(int64_t *first, int64_t *last, int64_t length) noexcept:
 
 cdef int _llen(Session s) except -1:
     cdef Key key = s.key_at(1)
-    cdef Entry *entry = _read(s, &key)
+    cdef Entry *entry = read_key(s, &key)
     if entry == NULL:
         return s.reply_int64(0)
-    if not list_found(s, entry):
+    if not check_type(s, entry, TYPE_LIST):
         return 0
     return s.reply_int64(list_length(entry))
 
 
 cdef int _lindex(Session s) except -1:
     cdef Key key = s.key_at(1)
-    cdef Entry *entry = _read(s, &key)
+    cdef Entry *entry = read_key(s, &key)
     cdef int64_t index = 0
     cdef ListWalk walk
     cdef Item item
     cdef uint8_t scratch[24]
     if entry == NULL:
         return s.reply_null()
-    if not list_found(s, entry) or not s.int64_at(2, &index):
+    if not check_type(s, entry, TYPE_LIST) or not s.int64_at(2, &index):
         return 0
     if index < 0:
         index += list_length(entry)
@@ -307,10 +294,10 @@ cdef int _lrange(Session s) except -1:
     cdef int64_t first = 0, last = 0
     if not s.int64_at(2, &first) or not s.int64_at(3, &last):
         return 0
-    entry = _read(s, &key)
+    entry = read_key(s, &key)
     if entry == NULL:
         return s.reply_array(0)
-    if not list_found(s, entry):
+    if not check_type(s, entry, TYPE_LIST):
         return 0
     if not _bounds(&first, &last, list_length(entry)):
         return s.reply_array(0)
@@ -392,7 +379,6 @@ cdef int _lpos(Session s) except -1:
     cdef int64_t rank = 1, count = -1, most = 0
     cdef int index = 3
     cdef Py_ssize_t mark
-    cdef bytes indexes
     while index < s.argc:
         if index + 1 == s.argc:
             return s.reply_syntax_error()
@@ -413,10 +399,10 @@ cdef int _lpos(Session s) except -1:
         else:
             return s.reply_syntax_error()
         index += 2
-    entry = _read(s, &key)
+    entry = read_key(s, &key)
     if entry == NULL:
         return s.reply_array(0) if count >= 0 else s.reply_null()
-    if not list_found(s, entry):
+    if not check_type(s, entry, TYPE_LIST):
         return 0
     search.skip = 0 if rank < -INT64_MAX else (rank if rank > 0 else -rank) - 1  # Redis 7.0 treats INT64_MIN as -1
     search.wanted = 1 if count < 0 else INT64_MAX if count == 0 else count
@@ -431,10 +417,7 @@ cdef int _lpos(Session s) except -1:
         _search_backwards(s, entry, &search, &wanted, count >= 0)
     if count < 0:
         return s.reply_null() if search.replied == 0 else s.reply_int64(search.last)
-    indexes = s.out.data[mark : s.out.used_bytes]
-    s.out.used_bytes = mark
-    s.reply_array(search.replied)
-    return buf_append(&s.out, <const char *> indexes, len(indexes))
+    return close_array(s, mark, search.replied, c'*')
 
 
 def install(Registry registry not None):

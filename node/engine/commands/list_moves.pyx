@@ -6,9 +6,10 @@ the keys on which it should run again (waiters.pyx). Replicas receive the non-bl
 
 from libc.stdint cimport int64_t, uint8_t
 
+from node.engine.commands.common cimport check_type
 from node.engine.memory.entry cimport TYPE_LIST, Entry
 from node.engine.data.keyspace cimport Key
-from node.engine.commands.list_commands cimport list_found, pop_elements, whole_number
+from node.engine.commands.list_commands cimport pop_elements, whole_number
 from node.engine.data.lists cimport ListWalk, list_extend, list_length, list_shorten, list_walk_from, list_walk_next
 from node.engine.requests.registry cimport Registry
 from node.engine.memory.run cimport Item, item_text
@@ -47,25 +48,22 @@ cdef int _move(Session s, bint from_front, bint to_front, int64_t wait_ms) excep
     cdef Span value
     cdef bytes text
     cdef uint8_t scratch[24]
-    if not list_found(s, entry):
+    if not check_type(s, entry, TYPE_LIST):
         return 0
     if entry == NULL:
         if wait_ms == DOES_NOT_WAIT or not s.may_block:
             return s.reply_null()
         return s.wait_for(1, 1, wait_ms, TYPE_LIST)  # a timeout replies with a null array, as in Redis
     other = s.keyspace.find(s.database, &destination)
-    if not list_found(s, other):
+    if not check_type(s, other, TYPE_LIST):
         return 0
     entry = s.keyspace.find(s.database, &source)
     list_walk_from(entry, 0 if from_front else list_length(entry) - 1, &walk)
     list_walk_next(&walk, &item)
     text = span_bytes(item_text(&item, scratch))  # copy the element, because its list is about to change
     value = span_of(<const char *> text, len(text))
-    if not span_equal(source.name, destination.name):
+    if not span_equal(source.name, destination.name) or from_front != to_front:
         list_extend(s.keyspace, s.database, &destination, other, &value, 1, to_front)
-        list_shorten(s.keyspace, s.database, &source, s.keyspace.find(s.database, &source), 1, from_front)
-    elif from_front != to_front:
-        list_extend(s.keyspace, s.database, &destination, entry, &value, 1, to_front)
         list_shorten(s.keyspace, s.database, &source, s.keyspace.find(s.database, &source), 1, from_front)
     s.changed(1)
     if wait_ms != DOES_NOT_WAIT:
@@ -118,7 +116,7 @@ cdef int _pop_or_wait(Session s, bint front) except -1:
         entry = s.keyspace.find(s.database, &key)
         if entry == NULL:
             continue
-        if not list_found(s, entry):
+        if not check_type(s, entry, TYPE_LIST):
             return 0
         s.reply_array(2)
         s.reply_name(key.name)
@@ -164,7 +162,7 @@ cdef int _pop_many(Session s, int first, int64_t wait_ms) except -1:
         entry = s.keyspace.find(s.database, &key)
         if entry == NULL:
             continue
-        if not list_found(s, entry):
+        if not check_type(s, entry, TYPE_LIST):
             return 0
         count = min(count, list_length(entry))
         s.reply_array(2)

@@ -8,6 +8,7 @@ even if it is one of the operands.
 from libc.stdint cimport INT64_MAX, int64_t
 from libc.stdlib cimport free, malloc, qsort
 
+from node.engine.commands.common cimport read_key
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint, checkpoint_draft, checkpoint_reply
 from node.engine.memory.entry cimport TYPE_SET, Entry, entry_type
@@ -78,7 +79,7 @@ cdef Operand *_operands(Session s, int first, int count, bint in_turn) except? N
             if in_turn:
                 entry = s.keyspace.read_briefly(s.database, &key, not s.no_touch, &copy)
             else:
-                entry = s.keyspace.peek(s.database, &key) if s.no_touch else s.keyspace.read(s.database, &key)
+                entry = read_key(s, &key)
             is_set = entry == NULL or entry_type(entry) == TYPE_SET
             operands[index] = Operand(entry, set_count(entry) if is_set and entry != NULL else 0, 0)
             if copy != NULL:

@@ -6,6 +6,7 @@ or as DEL if it popped them all.
 
 from libc.stdint cimport int64_t, uint8_t
 
+from node.engine.commands.common cimport effect_delete, find_typed, read_typed
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.entry cimport TYPE_SET, Entry, entry_key, entry_run, entry_type
 from node.engine.data.keyspace cimport Edit, Key
@@ -35,24 +36,6 @@ cdef enum:
 
 # --- helpers -------------------------------------------------------------------------------------------
 
-# Looks up a set for reading; entry[0] is NULL for a missing key. 0: wrong type, and the error is written.
-cdef inline bint _read_set(Session s, Key *key, Entry **entry) except -1:
-    entry[0] = s.keyspace.peek(s.database, key) if s.no_touch else s.keyspace.read(s.database, key)
-    if entry[0] != NULL and entry_type(entry[0]) != TYPE_SET:
-        s.reply_wrong_type()
-        return False
-    return True
-
-
-# Like _read_set, for writing.
-cdef inline bint _find_set(Session s, Key *key, Entry **entry) except -1:
-    entry[0] = s.keyspace.find(s.database, key)
-    if entry[0] != NULL and entry_type(entry[0]) != TYPE_SET:
-        s.reply_wrong_type()
-        return False
-    return True
-
-
 # Returns the member of a run that starts at `at`.
 cdef inline Span _member_at(Span run, const uint8_t *at, uint8_t *digits) noexcept:
     cdef Item item
@@ -66,7 +49,7 @@ cdef int _sadd(Session s) except -1:
     cdef Key key = s.key_at(1)
     cdef Entry *entry = NULL
     cdef int64_t added = 0
-    if not _find_set(s, &key, &entry):
+    if not find_typed(s, &key, TYPE_SET, &entry):
         return 0
     set_add(s.keyspace, s.database, &key, entry, s.argv + 2, s.argc - 2, &added)
     if added > 0:
@@ -80,7 +63,7 @@ cdef int _srem(Session s) except -1:
     cdef int64_t count = 0
     cdef bint removed = False
     cdef int index
-    if not _find_set(s, &key, &entry):
+    if not find_typed(s, &key, TYPE_SET, &entry):
         return 0
     for index in range(2, s.argc):
         checkpoint(LOOKUP_WORK)
@@ -122,7 +105,7 @@ cdef int _smove(Session s) except -1:
 cdef int _sismember(Session s) except -1:
     cdef Key key = s.key_at(1)
     cdef Entry *entry = NULL
-    if not _read_set(s, &key, &entry):
+    if not read_typed(s, &key, TYPE_SET, &entry):
         return 0
     return s.reply_int64(entry != NULL and set_has(s.keyspace, entry, s.argv[2]))
 
@@ -131,7 +114,7 @@ cdef int _smismember(Session s) except -1:
     cdef Key key = s.key_at(1)
     cdef Entry *entry = NULL
     cdef int index
-    if not _read_set(s, &key, &entry):
+    if not read_typed(s, &key, TYPE_SET, &entry):
         return 0
     s.reply_array(s.argc - 2)
     for index in range(2, s.argc):
@@ -142,7 +125,7 @@ cdef int _smismember(Session s) except -1:
 cdef int _scard(Session s) except -1:
     cdef Key key = s.key_at(1)
     cdef Entry *entry = NULL
-    if not _read_set(s, &key, &entry):
+    if not read_typed(s, &key, TYPE_SET, &entry):
         return 0
     return s.reply_int64(0 if entry == NULL else set_count(entry))
 
@@ -159,7 +142,7 @@ cdef int _reply_members(Session s, Entry *entry) except -1:
 cdef int _smembers(Session s) except -1:
     cdef Key key = s.key_at(1)
     cdef Entry *entry = NULL
-    if not _read_set(s, &key, &entry):
+    if not read_typed(s, &key, TYPE_SET, &entry):
         return 0
     if entry == NULL:
         return s.reply_set(0)
@@ -180,7 +163,7 @@ cdef int _srandmember(Session s) except -1:
     if s.argc == 3:
         if not picks_wanted(s, &wanted):
             return 0
-    if not _read_set(s, &key, &entry):
+    if not read_typed(s, &key, TYPE_SET, &entry):
         return 0
     if entry == NULL:
         return s.reply_null() if s.argc == 2 else s.reply_array(0)
@@ -218,7 +201,7 @@ cdef int _spop(Session s) except -1:
         return s.reply_syntax_error()
     if s.argc == 3 and (not span_to_int64(s.argv[2], &wanted) or wanted < 0):
         return s.reply_error("ERR value is out of range, must be positive")
-    if not _find_set(s, &key, &entry):
+    if not find_typed(s, &key, TYPE_SET, &entry):
         return 0
     if entry == NULL:
         return s.reply_null() if s.argc == 2 else s.reply_set(0)
@@ -231,9 +214,7 @@ cdef int _spop(Session s) except -1:
         _reply_members(s, entry)
         s.keyspace.remove(s.database, &key)
         s.changed(count)
-        s.effect(2)
-        s.effect_arg_word("DEL")
-        return s.effect_arg(key.name)
+        return effect_delete(s, key.name)
     s.reply_set(wanted)
     if wanted == 0:
         return 0
@@ -289,7 +270,7 @@ cdef int _sscan(Session s) except -1:
     cdef Entry *entry = NULL
     cdef Members *members
     cdef Scan scan
-    if not scan_cursor(s, 2, &scan) or not _read_set(s, &key, &entry):
+    if not scan_cursor(s, 2, &scan) or not read_typed(s, &key, TYPE_SET, &entry):
         return 0
     if entry == NULL:
         scan.cursor = 0

@@ -11,6 +11,7 @@ from libc cimport errno
 from libc.stdint cimport int64_t, uint8_t, uint32_t
 from libc.string cimport memcpy
 
+from node.engine.commands.common cimport effect_delete, read_key
 from node.engine.commands.field_expiry cimport begin_effects, end_effects
 from node.engine.data.builder cimport Builder
 from node.engine.data.contents cimport Contents, Element, contents_count, contents_next, contents_open
@@ -282,9 +283,7 @@ cdef int _effect_list(Session s, Span key, list rows) except -1:
     cdef Py_ssize_t index
     cdef bytes value
     try:
-        s.effect(2)
-        s.effect_arg_word("DEL")
-        s.effect_arg(key)
+        effect_delete(s, key)
         for index, value in enumerate(rows):
             checkpoint(LOOKUP_WORK)
             if index % PUSHED_TOGETHER == 0:
@@ -314,9 +313,7 @@ def _store(Session s, int index, list rows):
         _effect_list(s, key.name, rows)
     elif s.keyspace.remove(s.database, &key):
         s.changed(changed)
-        s.effect(2)
-        s.effect_arg_word("DEL")
-        s.effect_arg(key.name)
+        effect_delete(s, key.name)
     s.reply_int64(len(rows))
 
 
@@ -330,7 +327,7 @@ cdef int _sort_generic(Session s, bint may_store) except -1:
     if asked is None:
         return 0
     key = s.key_at(1)
-    entry = s.keyspace.peek(s.database, &key) if s.no_touch else s.keyspace.read(s.database, &key)
+    entry = read_key(s, &key)
     if entry != NULL and entry_type(entry) not in (TYPE_LIST, TYPE_SET, TYPE_ZSET):
         return s.reply_wrong_type()
     if asked.unsorted and (asked.store_index > 0 or s.id < 0) and entry != NULL and entry_type(entry) == TYPE_SET:

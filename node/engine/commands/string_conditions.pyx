@@ -5,6 +5,7 @@ Replicas receive a plain DEL or SET, which older versions understand.
 
 from libc.stdint cimport uint8_t, uint64_t
 
+from node.engine.commands.common cimport effect_delete, read_key
 from node.engine.data.keyspace cimport Key
 from node.engine.memory.entry cimport TYPE_STRING, entry_string, entry_type
 from node.engine.memory.span cimport span_equal, span_of
@@ -53,9 +54,7 @@ cdef int _delete_if(Session s, Key *key, Entry *entry, int condition) except -1:
     if (entry != NULL and not holds) or not s.keyspace.remove(s.database, key):
         return s.reply_int64(0)
     s.changed(1)
-    s.effect(2)
-    s.effect_arg_word("DEL")
-    s.effect_arg(key.name)
+    effect_delete(s, key.name)
     return s.reply_int64(1)
 
 
@@ -82,7 +81,7 @@ cdef int _delifeq(Session s) except -1:
 
 cdef int _digest(Session s) except -1:
     cdef Key key = s.key_at(1)
-    cdef Entry *entry = s.keyspace.peek(s.database, &key) if s.no_touch else s.keyspace.read(s.database, &key)
+    cdef Entry *entry = read_key(s, &key)
     cdef uint8_t scratch[24]
     cdef char digest[DIGEST_CHARS + 1]
     if entry == NULL:

@@ -9,6 +9,7 @@ from libc.stdint cimport INT32_MAX, INT64_MAX, INT64_MIN, int64_t, uint8_t, uint
 from libc.stdlib cimport free, malloc
 from libc.string cimport memset
 
+from node.engine.commands.common cimport check_type, effect_delete, read_key
 from node.engine.memory.checkpoints cimport checkpoint, checkpoint_quietly
 from node.engine.memory.long_copy cimport copy_long
 from node.engine.memory.decimals cimport DECIMAL_BYTES_MAX, is_finite, parse_decimal, write_decimal
@@ -50,13 +51,6 @@ cdef enum:
 
 # --- helpers -------------------------------------------------------------------------------------------
 
-# Returns the live entry. With CLIENT NO-TOUCH, the access does not update the key's recency.
-cdef inline Entry *_read(Session s, Key *key) except? NULL:
-    if s.no_touch:
-        return s.keyspace.peek(s.database, key)
-    return s.keyspace.read(s.database, key)
-
-
 # Stores argv[index] as the key's value. A large argument that was received into its own block is stored without a copy.
 cdef inline int _put(Session s, Key *key, int index, int64_t expire_ms) except -1:
     if s.argv[index].len_bytes < VALUE_BYTES_MIN:
@@ -72,14 +66,6 @@ cdef int _put_large(Session s, Key *key, int index, int64_t expire_ms) except -1
     else:
         s.keyspace.put_value(s.database, key, value, expire_ms)
     return 0
-
-
-# Returns 1 for a string or a missing key. Otherwise writes the error.
-cdef inline bint _is_string(Session s, Entry *entry) except -1:
-    if entry != NULL and entry_type(entry) != TYPE_STRING:
-        s.reply_wrong_type()
-        return False
-    return True
 
 
 # The options that only SET has, as indexes into argv; 0: not given.
@@ -192,12 +178,6 @@ cdef int _effect_set(Session s, Key *key, Span value, int64_t expire_ms) except 
     return 0
 
 
-cdef int _effect_delete(Session s, Key *key) except -1:
-    s.effect(2)
-    s.effect_arg_word("DEL")
-    return s.effect_arg(key.name)
-
-
 # Returns 1 if a string of have_bytes + more_bytes is within the size limit. Otherwise writes the error.
 cdef bint _fits(Session s, int64_t have_bytes, int64_t more_bytes) except -1:
     cdef int64_t limit = s.engine.limits.bulk_len_max
@@ -211,10 +191,10 @@ cdef bint _fits(Session s, int64_t have_bytes, int64_t more_bytes) except -1:
 
 cdef int _get(Session s) except -1:
     cdef Key key = s.key_at(1)
-    cdef Entry *entry = _read(s, &key)
+    cdef Entry *entry = read_key(s, &key)
     if entry == NULL:
         return s.reply_null()
-    if not _is_string(s, entry):
+    if not check_type(s, entry, TYPE_STRING):
         return 0
     return s.reply_entry_string(entry)
 
@@ -288,13 +268,13 @@ cdef int _set(Session s) except -1:
             return 0
         tagged = beside.stale_index > 0 or beside.tags_index > 0
     if flags & WANT_OLD:
-        entry = _read(s, &key)
+        entry = read_key(s, &key)
     else:
         entry = s.keyspace.find(s.database, &key) if beside.condition else s.keyspace.find_key(s.database, &key)
     if beside.condition and not check_condition(s, entry, beside.condition, s.argv[beside.operand_index], &holds):
         return 0
     if flags & WANT_OLD:
-        if not _is_string(s, entry):
+        if not check_type(s, entry, TYPE_STRING):
             return 0
         if entry == NULL:
             s.reply_null()
@@ -348,8 +328,8 @@ cdef int _psetex(Session s) except -1:
 
 cdef int _getset(Session s) except -1:
     cdef Key key = s.key_at(1)
-    cdef Entry *entry = _read(s, &key)
-    if not _is_string(s, entry):
+    cdef Entry *entry = read_key(s, &key)
+    if not check_type(s, entry, TYPE_STRING):
         return 0
     if entry == NULL:
         s.reply_null()
@@ -362,16 +342,16 @@ cdef int _getset(Session s) except -1:
 
 cdef int _getdel(Session s) except -1:
     cdef Key key = s.key_at(1)
-    cdef Entry *entry = _read(s, &key)
+    cdef Entry *entry = read_key(s, &key)
     if entry == NULL:
         s.keyspace.remove(s.database, &key)  # ends a lease
         return s.reply_null()
-    if not _is_string(s, entry):
+    if not check_type(s, entry, TYPE_STRING):
         return 0
     s.reply_entry_string(entry)
     s.keyspace.remove(s.database, &key)
     s.changed(1)
-    return _effect_delete(s, &key)
+    return effect_delete(s, key.name)
 
 
 # GETEX key LEASE ms: replies with the value, its state, and a token if this client is to recompute the value.
@@ -385,8 +365,8 @@ cdef int _get_leased(Session s) except -1:
         return 0
     if life_ms <= 0:
         return s.reply_error("ERR a lease takes a positive number of milliseconds")
-    entry = _read(s, &key)
-    if not _is_string(s, entry):
+    entry = read_key(s, &key)
+    if not check_type(s, entry, TYPE_STRING):
         return 0
     fresh = entry != NULL and state_of(s.keyspace, s.database, entry) == TAG_META_FRESH
     if not fresh:
@@ -418,13 +398,13 @@ cdef int _getex(Session s) except -1:
         return _get(s)
     if not _parse_options(s, 2, False, NULL, &flags, &time_index):
         return 0
-    entry = _read(s, &key)
+    entry = read_key(s, &key)
     if entry == NULL:
         if flags & ABSOLUTE and span_to_int64(s.argv[time_index], &expire_ms):
             if 0 < expire_ms <= s.keyspace.now_ms // (1000 if flags & SECONDS else 1):
                 s.keyspace.remove(s.database, &key)  # ends a lease
         return s.reply_null()
-    if not _is_string(s, entry):
+    if not check_type(s, entry, TYPE_STRING):
         return 0
     if time_index > 0 and not _moment(s, time_index, flags, "getex", &expire_ms):
         return 0
@@ -432,7 +412,7 @@ cdef int _getex(Session s) except -1:
     if flags & ABSOLUTE and expire_ms <= s.keyspace.now_ms and not s.keyspace.replica_mode and not s.keyspace.keeps_expired:
         s.keyspace.remove(s.database, &key)
         s.changed(1)
-        return _effect_delete(s, &key)
+        return effect_delete(s, key.name)
     if time_index > 0:
         s.keyspace.set_expiry(s.database, &key, entry, expire_ms)
         s.changed(1)
@@ -547,7 +527,7 @@ cdef int _append(Session s) except -1:
     cdef Entry *entry = s.keyspace.find(s.database, &key)
     cdef uint8_t scratch[24]
     cdef Py_ssize_t old_bytes
-    if not _is_string(s, entry):
+    if not check_type(s, entry, TYPE_STRING):
         return 0
     if entry == NULL:
         _put(s, &key, 2, EXPIRY_NONE)
@@ -569,7 +549,7 @@ cdef int _strlen(Session s) except -1:
         return s.reply_int64(0)
     if not s.no_touch:
         heat_touch(&s.keyspace.heat, entry)
-    if not _is_string(s, entry):
+    if not check_type(s, entry, TYPE_STRING):
         return 0
     return s.reply_int64(entry_string_bytes(entry))
 
@@ -582,10 +562,10 @@ cdef int _getrange(Session s) except -1:
     cdef uint8_t scratch[24]
     if not s.int64_at(2, &first) or not s.int64_at(3, &last):
         return 0
-    entry = _read(s, &key)
+    entry = read_key(s, &key)
     if entry == NULL:
         return s.reply_bulk(span_of(NULL, 0))
-    if not _is_string(s, entry):
+    if not check_type(s, entry, TYPE_STRING):
         return 0
     value = entry_string(entry, scratch)
     len_bytes = value.len_bytes
@@ -615,7 +595,7 @@ cdef int _setrange(Session s) except -1:
     if offset < 0:
         return s.reply_error("ERR offset is out of range")
     entry = s.keyspace.find(s.database, &key)
-    if not _is_string(s, entry):
+    if not check_type(s, entry, TYPE_STRING):
         return 0
     if entry != NULL:
         old_bytes = entry_string(entry, scratch).len_bytes
@@ -639,7 +619,7 @@ cdef int _add(Session s, int64_t by) except -1:
     cdef uint8_t scratch[24]
     cdef Span result
     if entry != NULL:
-        if not _is_string(s, entry):
+        if not check_type(s, entry, TYPE_STRING):
             return 0
         if entry_encoding(entry) == ENCODING_INT:
             value = entry_int64(entry)
@@ -689,7 +669,7 @@ cdef int _incrbyfloat(Session s) except -1:
     cdef char text[DECIMAL_BYTES_MAX]
     cdef Span result
     if entry != NULL:
-        if not _is_string(s, entry):
+        if not check_type(s, entry, TYPE_STRING):
             return 0
         if entry_encoding(entry) == ENCODING_INT:
             value = <long double> entry_int64(entry)
@@ -715,7 +695,7 @@ cdef enum:
 
 cdef Span _string_at(Session s, int index, uint8_t *scratch, bint *ok) except *:
     cdef Key key = s.key_at(index)
-    cdef Entry *entry = _read(s, &key)
+    cdef Entry *entry = read_key(s, &key)
     ok[0] = entry == NULL or entry_type(entry) == TYPE_STRING
     if entry == NULL or not ok[0]:
         return span_of(NULL, 0)

@@ -8,6 +8,7 @@ from libc.math cimport isnan
 from libc.stdint cimport INT64_MAX, int64_t, uint8_t
 from libc.stdlib cimport calloc, free, qsort
 
+from node.engine.commands.common cimport effect_delete, read_key
 from node.engine.commands.field_expiry cimport begin_effects, end_effects
 from node.engine.data.contents cimport Contents, Element, contents_count, contents_next, contents_open
 from node.engine.memory.buf cimport Buf, buf_free, buf_reserve
@@ -125,7 +126,7 @@ cdef bint _read_merge(Session s, Merge *merge, int count_index, bint storing, bi
         if merge.kind == UNION:
             entry = s.keyspace.read_briefly(s.database, &key, not s.no_touch, &copy)
         else:
-            entry = s.keyspace.peek(s.database, &key) if s.no_touch else s.keyspace.read(s.database, &key)
+            entry = read_key(s, &key)
         has_members = entry != NULL and (entry_type(entry) == TYPE_ZSET or entry_type(entry) == TYPE_SET)
         if has_members:
             merge.source[index].count = contents_count(entry)
@@ -394,9 +395,7 @@ cdef int _store_and_replicate(Session s, Zset **made) except -1:
     sorted_open(&zset, s.keyspace.find(s.database, &target))
     left = zset.count
     begun = left > 0 and begin_effects(s)
-    s.effect(2)
-    s.effect_arg_word("DEL")
-    s.effect_arg(target.name)
+    effect_delete(s, target.name)
     walk_begin(&walk, &zset, 0, False)
     while left > 0:
         s.effect(2 + 2 * <int> min(left, <int64_t> MEMBERS_PER_EFFECT))
