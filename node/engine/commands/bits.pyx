@@ -10,12 +10,15 @@ from libc.stdint cimport INT64_MAX, int64_t, uint8_t, uint64_t
 from libc.stdlib cimport free, malloc
 from libc.string cimport memcpy, memset
 
+from node.engine.data.items cimport has_notes
 from node.engine.commands.common cimport check_type, effect_delete, read_key
 from node.engine.memory.checkpoints cimport checkpoint, checkpoint_quietly
 from node.engine.memory.long_copy cimport PIECE_BYTES, copy_long
 from node.engine.memory.entry cimport (
     ENCODING_LARGE,
     ENCODING_RAW,
+    ENTRY_HAS_EXPIRY,
+    ENTRY_TAGGED,
     TYPE_STRING,
     Entry,
     entry_encoding,
@@ -435,10 +438,12 @@ cdef int _bitop_over(Session s, int how, Operand *operands, int count) except -1
         old != NULL
         and entry_type(old) == TYPE_STRING
         and (entry_encoding(old) == ENCODING_RAW or (entry_encoding(old) == ENCODING_LARGE and entry_value(old).pins == 0))
-        and entry_expiry_ms(old) == EXPIRY_NONE
+        and not old.flags & (ENTRY_HAS_EXPIRY | ENTRY_TAGGED)
+        and not has_notes(old)
         and entry_string(old, NULL).len_bytes == longest
     ):
         # Reuse an old value of the same size: its pages are already mapped, while new memory would cause page faults.
+        # A replica may not reuse its copy, so the value must have nothing that a replacement would drop.
         result = s.keyspace.resize_string(s.database, &target, old, longest)
     else:
         result = s.keyspace.put_blank(s.database, &target, longest)

@@ -9,10 +9,13 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from node.commands import bits, connection, keys, strings
+from node.engine.commands.dump import known_to_memcached
 from node.engine.compiled_commands import install_compiled
 from node.engine.requests.engine import Engine
 from node.engine.requests.reply import Failure, Reply
 from node.engine.requests.session import Session
+from tests.support.engines import answers
+from tests.support.oracle import Ours
 from tests.support.protocol import parse_reply, request
 
 NOW_MS = 1_700_000_000_123
@@ -300,3 +303,15 @@ def test_results_take_their_bytes_and_give_them_back() -> None:
         assert call(session, b"TTL", b"d") in (-1, -2) or "EX" in line
     assert engine.keyspace.size(0) == 0
     assert engine.keyspace.memory()["used_bytes"] == empty
+
+
+@pytest.mark.parametrize("old_bytes", [100_000, 100_001])
+def test_bitop_drops_the_tags_and_flags_of_a_target_of_any_size(old_bytes: int) -> None:
+    ours = Ours()
+    answers(ours, f"SETRANGE source 99999 x|SETRANGE tagged {old_bytes - 1} x|TAG tagged t")
+    notes = b"IDLETIME 7 IDLETIME 9 IDLETIME 0".split()
+    ours.call(b"RESTORE", b"flagged", b"0", ours.value(b"DUMP", b"tagged"), *notes)
+    assert known_to_memcached(ours.engine.keyspace, 0, b"flagged") == (7, 9)
+    answers(ours, "BITOP NOT tagged source|BITOP NOT flagged source|INVALIDATE GONE t")
+    assert answers(ours, "EXISTS tagged") == [1]
+    assert known_to_memcached(ours.engine.keyspace, 0, b"flagged") is None
