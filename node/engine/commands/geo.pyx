@@ -7,6 +7,7 @@ score ranges of at most nine coarse cells, and keeps the places that lie within 
 from libc.stdint cimport int64_t, uint8_t
 from libc.stdlib cimport free, malloc, qsort
 
+from node.engine.commands.zset_algebra cimport replicate_sorted
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
 from node.engine.data.builder cimport Builder
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
@@ -33,7 +34,6 @@ from node.engine.memory.scores cimport HUMAN_TEXT_BYTES, double_to_human_bytes
 from node.engine.requests.session cimport Session
 from node.engine.memory.span cimport Span, span_bytes, span_is, span_of, span_to_int64
 from node.engine.structures.zset cimport Sorted, Walk, sorted_between_scores, sorted_score, walk_begin, walk_next
-from node.engine.commands.field_expiry cimport begin_effects, end_effects
 from node.engine.commands.zset_edit cimport double_at, sorted_at
 from node.engine.commands.zset_commands cimport COUNT_CHANGED, ONLY_NEW, ONLY_OLD, add_scores
 
@@ -412,21 +412,8 @@ cdef int _reply_found(Session s, const Search *search, const Found *found, int64
     return 0
 
 
-# Older replicas do not know BYPOLYGON, so they receive the result. `pairs` has scores and members in turn.
-cdef int _replicate_result(Session s, bytes key, list pairs) except -1:
-    cdef bint begun = len(pairs) > 0 and begin_effects(s)
-    try:
-        s.propagate([b"DEL", key])
-        if pairs:
-            s.propagate([b"ZADD", key, *pairs])
-    finally:
-        end_effects(s, begun)
-    return 0
-
-
 cdef int _store_found(Session s, const Search *search, const Found *found, int64_t count) except -1:
     cdef Key target = s.key_at(search.store_index)
-    cdef list pairs = [] if search.shape.vertices != NULL and s.engine.effects.active else None
     cdef Builder builder
     cdef double score
     cdef int64_t at
@@ -437,14 +424,12 @@ cdef int _store_found(Session s, const Search *search, const Found *found, int64
             checkpoint(LOOKUP_WORK)
             score = found[at].distance / search.shape.unit if search.store_distance else found[at].score
             builder.add_scored(_name(&found[at]), score)
-            if pairs is not None:  # copied, because the result may replace the set that holds the names
-                pairs += (repr(score).encode(), span_bytes(_name(&found[at])))
         builder.finish(s.database, &target, EXPIRY_NONE)
     elif not s.keyspace.remove(s.database, &target):
         return s.reply_int64(0)
-    if pairs is not None:
-        _replicate_result(s, span_bytes(target.name), pairs)
     s.changed_at(search.store_index)
+    if search.shape.vertices != NULL:  # older replicas do not know BYPOLYGON
+        replicate_sorted(s, &target)
     return s.reply_int64(count)
 
 

@@ -359,10 +359,9 @@ cdef bint _write_run(Session s, Zset *result, Buf *run) except -1:
     return True
 
 
-# Stores the result at the key in argv[1]. The keyspace takes ownership of a large result, and made[0] is then set to NULL.
-cdef int _store(Session s, Zset **made) except -1:
+# Stores the result. The keyspace takes ownership of a large result, and made[0] is then set to NULL.
+cdef int _store(Session s, Key target, Zset **made) except -1:
     cdef Zset *result = made[0]
-    cdef Key target = s.key_at(1)
     cdef int64_t count = members_count(&result.members)
     cdef Buf run = Buf(NULL, 0, 0)
     if count == 0:
@@ -381,18 +380,15 @@ cdef int _store(Session s, Zset **made) except -1:
     return s.reply_int64(count)
 
 
-# Stores the result and replicates it as one transaction, for options that older replicas do not know.
-cdef int _store_and_replicate(Session s, Zset **made) except -1:
-    cdef Key target = s.key_at(1)
+cdef int replicate_sorted(Session s, Key *target) except -1:
     cdef Sorted zset
     cdef Walk walk
     cdef uint8_t text[DOUBLE_TEXT_BYTES]
     cdef int64_t left, _index
     cdef bint begun
-    _store(s, made)
     if not s.dirty or s.apply_stream or not s.engine.effects.active:
         return 0
-    sorted_open(&zset, s.keyspace.find(s.database, &target))
+    sorted_open(&zset, s.keyspace.find(s.database, target))
     left = zset.count
     begun = left > 0 and begin_effects(s)
     effect_delete(s, target.name)
@@ -405,8 +401,8 @@ cdef int _store_and_replicate(Session s, Zset **made) except -1:
             walk_next(&walk)
             s.effect_arg(span_of(text, double_to_bytes(walk.score, text)))
             s.effect_arg(walk.member)
+            checkpoint_quietly(LOOKUP_WORK + walk.member.len_bytes)
         left -= MEMBERS_PER_EFFECT
-        checkpoint_quietly(LOOKUP_WORK * MEMBERS_PER_EFFECT)
     return end_effects(s, begun)
 
 
@@ -426,6 +422,7 @@ cdef int _answer(Session s, Zset *result, bint with_scores) except -1:
 cdef int _merge(Session s, int kind, bint storing) except -1:
     cdef Merge merge = Merge(kind, BY_SUM, False, 0, 0, NULL)
     cdef Zset *result = NULL
+    cdef Key target
     try:
         if not _read_merge(s, &merge, 2 if storing else 1, storing, False):
             return 0
@@ -441,11 +438,11 @@ cdef int _merge(Session s, int kind, bint storing) except -1:
         else:
             _subtract(s, &merge, result)
         zset_index(&s.keyspace.store, result)
-        if storing and merge.aggregate == BY_COUNT:
-            return _store_and_replicate(s, &result)
-        if storing:
-            return _store(s, &result)
-        return _answer(s, result, merge.with_scores)
+        if not storing:
+            return _answer(s, result, merge.with_scores)
+        target = s.key_at(1)
+        _store(s, target, &result)
+        return replicate_sorted(s, &target) if merge.aggregate == BY_COUNT else 0  # older replicas do not know COUNT
     finally:
         free(merge.source)
         if result != NULL:

@@ -5,6 +5,7 @@ Every range is first converted to a range of ranks (zset.pyx), so all nine forms
 
 from libc.stdint cimport int64_t
 
+from node.engine.commands.zset_algebra cimport replicate_sorted
 from node.engine.data.builder cimport Builder
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.entry cimport TYPE_ZSET
@@ -200,6 +201,16 @@ cdef int _zrevrangebylex(Session s) except -1:
     return _range(s, BY_TEXT, BACKWARD)
 
 
+# Among unequal scores, a lexicographic range depends on the set's encoding and on the shape of its index. A replica's may differ.
+cdef bint _is_ambiguous(const Range *wanted, const Sorted *zset) noexcept:
+    cdef Walk lowest, highest
+    if wanted.kind != BY_TEXT:
+        return False
+    walk_begin(&lowest, zset, 0, False)
+    walk_begin(&highest, zset, zset.count - 1, False)
+    return walk_next(&lowest) and walk_next(&highest) and lowest.score != highest.score
+
+
 cdef int _zrangestore(Session s) except -1:
     cdef Range wanted
     cdef Sorted zset
@@ -207,24 +218,27 @@ cdef int _zrangestore(Session s) except -1:
     cdef int64_t rank = 0, count, _at
     cdef Key target
     cdef Builder builder
+    cdef bint ambiguous
     if not _read_range(s, &wanted, 2, BY_ANY, EITHER_WAY, True) or not sorted_at(s, 2, &zset):
         return 0
     count = _shown(&wanted, &zset, &rank)
     target = s.key_at(1)
-    if count == 0:
-        if s.keyspace.remove(s.database, &target):
-            s.changed(1)
-        return s.reply_int64(0)
-    builder = Builder(s.keyspace)
-    builder.begin(TYPE_ZSET)
-    walk_begin(&walk, &zset, rank - count + 1 if wanted.back else rank, False)
-    for _at in range(count):
-        checkpoint(LOOKUP_WORK)
-        walk_next(&walk)
-        builder.add_scored(walk.member, walk.score)
-    # The target may be the source. That is safe, because the source has been read completely.
-    builder.finish(s.database, &target, EXPIRY_NONE)
-    s.changed(count)
+    ambiguous = _is_ambiguous(&wanted, &zset)
+    if count > 0:
+        builder = Builder(s.keyspace)
+        builder.begin(TYPE_ZSET)
+        walk_begin(&walk, &zset, rank - count + 1 if wanted.back else rank, False)
+        for _at in range(count):
+            walk_next(&walk)
+            checkpoint(LOOKUP_WORK + walk.member.len_bytes)
+            builder.add_scored(walk.member, walk.score)
+        # The target may be the source. That is safe, because the source has been read completely.
+        builder.finish(s.database, &target, EXPIRY_NONE)
+        s.changed(count)
+    elif s.keyspace.remove(s.database, &target):
+        s.changed(1)
+    if ambiguous:
+        replicate_sorted(s, &target)
     return s.reply_int64(count)
 
 
@@ -254,6 +268,7 @@ cdef int _remove(Session s, int kind) except -1:
     cdef Range wanted
     cdef Sorted zset
     cdef Editor editor
+    cdef bint ambiguous
     cdef int64_t first = 0, behind = 0
     wanted.kind = kind
     wanted.back = False
@@ -262,11 +277,18 @@ cdef int _remove(Session s, int kind) except -1:
     sorted_open(&zset, editor.entry)
     _ranks(&wanted, &zset, &first, &behind)
     if behind > first:
+        ambiguous = _is_ambiguous(&wanted, &zset)
         try:
             edit_cut(s.keyspace, &editor, first, behind - first)
         finally:
             edit_close(s.keyspace, &editor)
         s.changed(behind - first)
+        if ambiguous:
+            s.effect(4)
+            s.effect_arg_word("ZREMRANGEBYRANK")
+            s.effect_arg(editor.key.name)
+            s.effect_arg_int64(first)
+            s.effect_arg_int64(behind - 1)
     return s.reply_int64(behind - first)
 
 

@@ -13,7 +13,8 @@ from node.engine.compiled_commands import install_compiled
 from node.engine.data.active_expiry import expire_keys
 from node.engine.requests.engine import Engine
 from node.engine.requests.session import Session
-from tests.support.engines import effects_since
+from tests.support.engines import answers, effects_since
+from tests.support.oracle import Ours
 from tests.support.protocol import request
 
 NOW_MS = 1_700_000_000_123
@@ -158,3 +159,16 @@ def test_applying_the_effects_gives_the_same_data(commands: list[tuple[bytes, ..
         for name in names:
             assert ours.get(database, name) == theirs.get(database, name)
             assert ours.expiry_ms(database, name) == theirs.expiry_ms(database, name)
+
+
+@pytest.mark.parametrize("bounds", ["[b [e", "- [c", "[d +", "[x [y"])
+@pytest.mark.parametrize("line", ["ZREMRANGEBYLEX z {}", "ZRANGESTORE z z {} BYLEX"])
+def test_a_lexicographic_range_of_unequal_scores_is_the_same_on_a_replica(line: str, bounds: str) -> None:
+    """A set that has shrunk stays large, and a replica loads it as a small one."""
+    primary, replica = Ours(), Ours()
+    answers(primary, f"ZADD z 0 {'x' * 100} 1 f 2 b 3 c 4 d 5 e 6 a|ZPOPMIN z")
+    replica.call(b"RESTORE", b"z", b"0", primary.value(b"DUMP", b"z"))
+    primary.engine.effects.activate()
+    answers(primary, line.format(bounds))
+    replica.pipeline(effects_since(primary.engine, 0))
+    assert answers(replica, "ZRANGE z 0 -1") == answers(primary, "ZRANGE z 0 -1")
