@@ -1,6 +1,6 @@
 """The commands on several sets: intersection, union and difference.
 
-A result that is returned goes into a separate buffer first, because the reply starts with the count. A result that is stored
+A result that is returned goes into a buffer or a table first, because the reply starts with the count. A result that is stored
 is built as a new table of members, which then replaces the target in one step. That works whatever the target held, and
 even if it is one of the operands.
 """
@@ -8,6 +8,7 @@ even if it is one of the operands.
 from libc.stdint cimport INT64_MAX, int64_t
 from libc.stdlib cimport free, malloc, qsort
 
+from node.engine.commands.temporary cimport free_temporary
 from node.engine.commands.common cimport read_key
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint, checkpoint_draft, checkpoint_reply
@@ -24,7 +25,6 @@ from node.engine.data.sets cimport (
     elements_next,
     set_begin,
     set_count,
-    set_drop,
     set_has,
     set_members,
     set_put,
@@ -40,8 +40,9 @@ cdef struct Operand:
 
 cdef enum:
     COPIED_BYTES = 262144
+    COPY_LOOKUPS = 4  # copying a member and freeing it again counts as so many lookups
 
-# The destination of the result: a buffer of bulk strings, a table of members, or only the count.
+# The destination of the result: a table of members if there is one, or else a buffer of bulk strings, or only the count.
 cdef struct Results:
     int64_t count
     int64_t limit  # stop after this many results
@@ -50,12 +51,12 @@ cdef struct Results:
 
 
 cdef int _add(Session s, Results *results, Span member) except -1:
+    if results.members != NULL:
+        return set_put(s.keyspace, results.members, member)
     results.count += 1
     if results.buf != NULL:
         checkpoint_draft(member.len_bytes, results.buf.used_bytes)
         return resp_bulk(results.buf, member)
-    if results.members != NULL:
-        return set_put(s.keyspace, results.members, member)
     return 0
 
 
@@ -122,10 +123,10 @@ cdef int _intersect(Session s, Operand *operands, int count, Results *results) e
         return 0
     elements_begin(operands[0].entry, &elements)
     while results.count < results.limit and elements_next(&elements, &member):
-        checkpoint(LOOKUP_WORK)
+        checkpoint(LOOKUP_WORK + member.len_bytes)
         _prefetch(s, &elements, operands, count)
         for other in range(1, count):
-            checkpoint(LOOKUP_WORK)
+            checkpoint(LOOKUP_WORK + member.len_bytes)
             if operands[other].entry != operands[0].entry and not set_has(s.keyspace, operands[other].entry, member):
                 break
         else:
@@ -133,8 +134,7 @@ cdef int _intersect(Session s, Operand *operands, int count, Results *results) e
     return 0
 
 
-# Adds the operand's members to `members`, or to the results if that is NULL.
-cdef int _add_operand(Session s, const Operand *operand, Members *members, Results *results) except -1:
+cdef int _add_operand(Session s, const Operand *operand, Results *results) except -1:
     cdef Entry *entry = operand.entry
     cdef Entry *copy = NULL
     cdef Elements elements
@@ -148,38 +148,23 @@ cdef int _add_operand(Session s, const Operand *operand, Members *members, Resul
     try:
         elements_begin(entry, &elements)
         while elements_next(&elements, &member):
-            checkpoint(LOOKUP_WORK)
-            if members != NULL:
-                set_put(s.keyspace, members, member)
-            else:
-                _add(s, results, member)
+            checkpoint(LOOKUP_WORK + member.len_bytes)
+            _add(s, results, member)
     finally:
         if copy != NULL:
             s.keyspace.free_copy(copy)
     return 0
 
 
-# A single operand has no duplicates, so a temporary set is needed only for two or more.
+# A single operand has no duplicates, so a table is needed only for two or more.
 cdef int _unite(Session s, Operand *operands, int count, Results *results) except -1:
-    cdef Elements elements
-    cdef Members *members = results.members
-    cdef Span member
     cdef int index, present = 0
     for index in range(count):
         present += operands[index].count > 0
-    if members == NULL and present > 1:
-        members = set_begin(s.keyspace)
-    try:
-        for index in range(count):
-            _add_operand(s, &operands[index], members, results)
-        if members != NULL and members != results.members:
-            elements_begin_members(members, &elements)
-            while elements_next(&elements, &member):
-                checkpoint(LOOKUP_WORK)
-                _add(s, results, member)
-    finally:
-        if members != NULL and members != results.members:
-            set_drop(s.keyspace, members)
+    if results.members == NULL and present > 1:
+        results.members = set_begin(s.keyspace)
+    for index in range(count):
+        _add_operand(s, &operands[index], results)
     return 0
 
 
@@ -196,14 +181,17 @@ cdef int _subtract(Session s, Operand *operands, int count, Results *results) ex
             return 0
         total += operands[other].count
     # Choose the cheaper way: look up each member in all other sets, or remove the others' members from a copy of the first.
-    if results.members != NULL and total < operands[0].count * (count - 1) // 2:
+    # A reply needs no copy otherwise, and that of a small set keeps the set's order.
+    if results.members == NULL:
+        total += COPY_LOOKUPS * operands[0].count
+    if total < operands[0].count * (count - 1) // 2 and (results.members != NULL or set_members(operands[0].entry) != NULL):
         return _subtract_from_copy(s, operands, count, results)
     elements_begin(operands[0].entry, &elements)
     while elements_next(&elements, &member):
-        checkpoint(LOOKUP_WORK)
+        checkpoint(LOOKUP_WORK + member.len_bytes)
         _prefetch(s, &elements, operands, count)
         for other in range(1, count):
-            checkpoint(LOOKUP_WORK)
+            checkpoint(LOOKUP_WORK + member.len_bytes)
             if operands[other].entry != NULL and set_has(s.keyspace, operands[other].entry, member):
                 break
         else:
@@ -215,16 +203,15 @@ cdef int _subtract_from_copy(Session s, Operand *operands, int count, Results *r
     cdef Elements elements
     cdef Span member
     cdef int other
-    elements_begin(operands[0].entry, &elements)
-    while elements_next(&elements, &member):
-        checkpoint(LOOKUP_WORK)
-        set_put(s.keyspace, results.members, member)
+    if results.members == NULL:
+        results.members = set_begin(s.keyspace)
+    _add_operand(s, &operands[0], results)
     for other in range(1, count):
         if operands[other].entry == NULL:
             continue
         elements_begin(operands[other].entry, &elements)
         while elements_next(&elements, &member):
-            checkpoint(LOOKUP_WORK)
+            checkpoint(LOOKUP_WORK + member.len_bytes)
             members_remove(&s.keyspace.store, results.members, member)
     return 0
 
@@ -238,16 +225,26 @@ cdef int _answer(Session s, algebra_fn function) except -1:
     cdef Operand *operands = _operands(s, 1, s.argc - 1, function == _unite)
     cdef Buf buf = Buf(NULL, 0, 0)
     cdef Results results = Results(0, INT64_MAX, &buf, NULL)
+    cdef Elements elements
+    cdef Span member
     cdef Py_ssize_t at
     if operands == NULL:
         return 0
     try:
         function(s, operands, s.argc - 1, &results)
+        if results.members != NULL:
+            s.reply_set(members_count(results.members))
+            elements_begin_members(results.members, &elements)
+            while elements_next(&elements, &member):
+                s.reply_bulk(member)
+            return 0
         s.reply_set(results.count)
         for at in range(0, buf.used_bytes, COPIED_BYTES):  # copy in pieces, because the reply may exceed its size limit
             if not checkpoint_reply(min(buf.used_bytes - at, <Py_ssize_t> COPIED_BYTES)):
                 buf_append(&s.out, buf.data + at, min(buf.used_bytes - at, <Py_ssize_t> COPIED_BYTES))
     finally:
+        if results.members != NULL:
+            free_temporary(&s.keyspace.store, &results.members.head)
         buf_free(&buf)
         free(operands)
     return 0
@@ -274,7 +271,7 @@ cdef int _store(Session s, algebra_fn function) except -1:
             s.changed(1)
     finally:
         if results.members != NULL:
-            set_drop(s.keyspace, results.members)
+            free_temporary(&s.keyspace.store, &results.members.head)
         free(operands)
     return s.reply_int64(count)
 

@@ -1,13 +1,13 @@
 """Unions, intersections and differences of sorted sets. Plain sets take part too, with a score of 1 for each member.
 
-The result is built as a temporary sorted set. If it is only returned and not stored, the keyspace frees it in the
-background afterwards.
+The result is built as a temporary sorted set.
 """
 
 from libc.math cimport isnan
 from libc.stdint cimport INT64_MAX, int64_t, uint8_t
 from libc.stdlib cimport calloc, free, qsort
 
+from node.engine.commands.temporary cimport free_temporary
 from node.engine.commands.common cimport effect_delete, read_key
 from node.engine.commands.field_expiry cimport begin_effects, end_effects
 from node.engine.data.contents cimport Contents, Element, contents_count, contents_next, contents_open
@@ -215,7 +215,6 @@ cdef bint _find(Session s, const Source *source, Span member, double *score) noe
 
 
 cdef int _keep(Session s, Zset *result, Span member, double score) except -1:
-    checkpoint(member.len_bytes)
     if members_put(
         &s.keyspace.store, &result.members, member, ENCODING_INT, span_of(NULL, 0), double_bits(score), -1
     ) == NULL:
@@ -236,7 +235,7 @@ cdef int _add_source(Session s, const Merge *merge, int index, Entry *entry, Zse
     contents_open(&contents, entry)
     element.score = 1
     while contents_next(&contents, &element):
-        checkpoint(LOOKUP_WORK)
+        checkpoint(LOOKUP_WORK + element.name.len_bytes)
         if contents.found_at == 1:  # the first member of a bucket
             members_prefetch(&s.keyspace.store, &result.members, contents.found, contents.found_count)
         score = _without_nan(_weighed(merge, index, element.score))
@@ -281,11 +280,11 @@ cdef int64_t _intersect(Session s, const Merge *merge, Zset *result) except -1:
         return 0
     _open(&contents, &merge.source[0], &element)
     while contents_next(&contents, &element):
-        checkpoint(LOOKUP_WORK)
+        checkpoint(LOOKUP_WORK + element.name.len_bytes)
         score = _without_nan(_weighed(merge, 0, element.score))
         common = True
         for index in range(1, merge.source_count):
-            checkpoint(LOOKUP_WORK)
+            checkpoint(LOOKUP_WORK + element.name.len_bytes)
             if not _find(s, &merge.source[index], element.name, &other):
                 common = False
                 break
@@ -315,11 +314,11 @@ cdef int _subtract(Session s, const Merge *merge, Zset *result) except -1:
         by_removing += merge.source[index].count
     _open(&contents, &merge.source[0], &element)
     while contents_next(&contents, &element):
-        checkpoint(LOOKUP_WORK)
+        checkpoint(LOOKUP_WORK + element.name.len_bytes)
         only = True
         if by_lookup <= by_removing:
             for index in range(1, merge.source_count):
-                checkpoint(LOOKUP_WORK)
+                checkpoint(LOOKUP_WORK + element.name.len_bytes)
                 if _find(s, &merge.source[index], element.name, &score):
                     only = False
                     break
@@ -332,7 +331,7 @@ cdef int _subtract(Session s, const Merge *merge, Zset *result) except -1:
                 continue
             _open(&contents, &merge.source[index], &element)
             while contents_next(&contents, &element):
-                checkpoint(LOOKUP_WORK)
+                checkpoint(LOOKUP_WORK + element.name.len_bytes)
                 members_remove(&s.keyspace.store, &result.members, element.name)
     return 0
 
@@ -446,7 +445,7 @@ cdef int _merge(Session s, int kind, bint storing) except -1:
     finally:
         free(merge.source)
         if result != NULL:
-            s.keyspace.release_value(<Object *> result)
+            free_temporary(&s.keyspace.store, <Object *> result)
 
 
 cdef int _zunion(Session s) except -1:
