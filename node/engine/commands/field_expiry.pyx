@@ -527,6 +527,7 @@ cdef int _effect_setex(Session s, Key *key, Entry *entry, int first, int end, in
             s.effect_arg(s.argv[index])
     elif keep:
         for index in range(first, end, 2):
+            checkpoint(LOOKUP_WORK)
             if hash_expiry(s.keyspace, entry, s.argv[index], &kept_ms) and kept_ms >= 0:
                 effect_field_expiry(s, key.name, s.argv[index], kept_ms)
     return end_effects(s, begun)

@@ -5,12 +5,13 @@ score ranges of at most nine coarse cells, and keeps the places that lie within 
 """
 
 from libc.stdint cimport int64_t, uint8_t
-from libc.stdlib cimport free, malloc, qsort
+from libc.stdlib cimport free, malloc
 
+from node.engine.structures.sorting cimport Sortable, key_of_double, sort_items
 from node.engine.commands.zset_algebra cimport replicate_sorted
-from node.engine.memory.buf cimport Buf, buf_append, buf_free
+from node.engine.memory.buf cimport Buf, buf_append, buf_free, buf_reserve
 from node.engine.data.builder cimport Builder
-from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
+from node.engine.memory.checkpoints cimport ITEM_WORK, LOOKUP_WORK, checkpoint
 from node.engine.memory.entry cimport TYPE_ZSET
 from node.engine.structures.geohash cimport (
     CELLS_MAX,
@@ -65,25 +66,13 @@ cdef struct Found:
     Span member
     double score
     double distance  # in meters
-    int64_t place  # the order in which it was found, to keep the sort stable
     uint8_t scratch[24]
     bint scratched
 
 
-cdef int _compare_near(const void *left, const void *right) noexcept nogil:
-    cdef const Found *first = <const Found *> left
-    cdef const Found *second = <const Found *> right
-    if first.distance != second.distance:
-        return -1 if first.distance < second.distance else 1
-    return -1 if first.place < second.place else 1
-
-
-cdef int _compare_far(const void *left, const void *right) noexcept nogil:
-    cdef const Found *first = <const Found *> left
-    cdef const Found *second = <const Found *> right
-    if first.distance != second.distance:
-        return -1 if first.distance > second.distance else 1
-    return -1 if first.place < second.place else 1
+# Places at the same distance stay in the order in which they were found.
+cdef Span _no_text(const void *_found) noexcept nogil:
+    return span_of(NULL, 0)
 
 
 # --- parsing arguments. On failure each function writes the error and returns False. --------------------------
@@ -380,7 +369,6 @@ cdef int64_t _find(const Search *search, const Sorted *zset, Buf *into) except -
                 continue
             found.member = walk.member
             found.score = walk.score
-            found.place = count
             found.scratched = walk.member.at == walk.scratch
             if found.scratched:
                 found.scratch = walk.scratch
@@ -395,24 +383,27 @@ cdef inline Span _name(const Found *found) noexcept:
     return span_of(found.scratch, found.member.len_bytes) if found.scratched else found.member
 
 
-cdef int _reply_found(Session s, const Search *search, const Found *found, int64_t count) except -1:
+cdef int _reply_found(Session s, const Search *search, const Sortable *rows, int64_t count) except -1:
+    cdef const Found *found
     cdef int extras = search.with_distance + search.with_score + search.with_place
     cdef int64_t at
     s.reply_array(count)
     for at in range(count):
+        found = <const Found *> rows[at].item
         if extras > 0:
             s.reply_array(extras + 1)
-        s.reply_bulk(_name(&found[at]))
+        s.reply_bulk(_name(found))
         if search.with_distance:
-            _reply_distance(s, found[at].distance / search.shape.unit)
+            _reply_distance(s, found.distance / search.shape.unit)
         if search.with_score:
-            s.reply_int64(<int64_t> found[at].score)
+            s.reply_int64(<int64_t> found.score)
         if search.with_place:
-            _reply_place(s, score_place(found[at].score))
+            _reply_place(s, score_place(found.score))
     return 0
 
 
-cdef int _store_found(Session s, const Search *search, const Found *found, int64_t count) except -1:
+cdef int _store_found(Session s, const Search *search, const Sortable *rows, int64_t count) except -1:
+    cdef const Found *found
     cdef Key target = s.key_at(search.store_index)
     cdef Builder builder
     cdef double score
@@ -421,9 +412,10 @@ cdef int _store_found(Session s, const Search *search, const Found *found, int64
         builder = Builder(s.keyspace)
         builder.begin(TYPE_ZSET)
         for at in range(count):
-            checkpoint(LOOKUP_WORK)
-            score = found[at].distance / search.shape.unit if search.store_distance else found[at].score
-            builder.add_scored(_name(&found[at]), score)
+            found = <const Found *> rows[at].item
+            checkpoint(LOOKUP_WORK + found.member.len_bytes)
+            score = found.distance / search.shape.unit if search.store_distance else found.score
+            builder.add_scored(_name(found), score)
         builder.finish(s.database, &target, EXPIRY_NONE)
     elif not s.keyspace.remove(s.database, &target):
         return s.reply_int64(0)
@@ -434,27 +426,32 @@ cdef int _store_found(Session s, const Search *search, const Found *found, int64
 
 
 cdef int _search(Session s, Search *search, const Sorted *zset) except -1:
-    cdef Buf buf = Buf(NULL, 0, 0)
+    cdef Buf buf = Buf(NULL, 0, 0), order = Buf(NULL, 0, 0)
     cdef Found *found
-    cdef int64_t count = 0
+    cdef Sortable *rows
+    cdef int64_t count = 0, at
     if search.count > 0 and search.order == ORDER_ANY and not search.any:
         search.order = ORDER_NEAREST  # COUNT without an order means the nearest places
     try:
         if zset.count > 0:
             count = _find(search, zset, &buf)
         found = <Found *> buf.data
-        if count > 0 and search.order != ORDER_ANY:
-            qsort(
-                found, <size_t> count, sizeof(Found),
-                _compare_near if search.order == ORDER_NEAREST else _compare_far,
-            )
+        buf_reserve(&order, count * <Py_ssize_t> sizeof(Sortable))
+        rows = <Sortable *> order.data
+        for at in range(count):
+            checkpoint(ITEM_WORK)
+            rows[at].key = key_of_double(-found[at].distance if search.order == ORDER_FARTHEST else found[at].distance)
+            rows[at].item = &found[at]
+        if search.order != ORDER_ANY:
+            sort_items(rows, count, _no_text)
         if search.count > 0:
             count = min(count, search.count)
         if search.store_index > 0:
-            return _store_found(s, search, found, count)
-        return _reply_found(s, search, found, count)
+            return _store_found(s, search, rows, count)
+        return _reply_found(s, search, rows, count)
     finally:
         buf_free(&buf)
+        buf_free(&order)
 
 
 cdef inline Search _new_search() noexcept:

@@ -684,6 +684,7 @@ cdef int _random_own(Session s) except -1:
                     return s.reply_bulk(name)
             if cursor == 0:
                 break
+            checkpoint(LOOKUP_WORK)
     return s.reply_null()
 
 

@@ -100,6 +100,7 @@ cdef int _effect_ids(Session s, const StreamGroup *group, const Buf *ids) except
                 s.effect_arg(s.argv[1])
                 s.effect_arg(group_name(group))
         s.effect_arg(id_text(_id(ids, index), text))
+        checkpoint(LOOKUP_WORK)
     return 0
 
 
@@ -154,10 +155,12 @@ cdef int _acknowledge_front(Session s, Stream *stream, StreamGroup *group, Strea
     cdef bint more = pending_seek(&group.pending, stream.first_id, &cursor)
     try:
         while more and id_compare(cursor_pending(&cursor).id, last) <= 0:
+            checkpoint(LOOKUP_WORK)
             if stream_find(stream, cursor_pending(&cursor).id, &entry):
                 _add(&ids, entry.id)
             more = ordered_next(&cursor)
         for index in range(_count(&ids)):
+            checkpoint(LOOKUP_WORK)
             _acknowledge(s, stream, group, _id(&ids, index))
         return _effect_ids(s, group, &ids)
     finally:
@@ -284,6 +287,7 @@ cdef bint _check_ids(Session s, int first, int end) except -1:
     cdef StreamId id
     cdef int index
     for index in range(first, end):
+        checkpoint(LOOKUP_WORK)
         if not id_at(s, index, 0, STRICT, &id):
             return False
     return True

@@ -235,12 +235,13 @@ cdef inline int64_t _idle_ms(Session s, const StreamPending *pending) noexcept:
 
 
 # Returns the ms until a pending entry may become claimable; 0: one is claimable now. Deleted entries are never claimed.
-cdef int64_t _claimable_in_ms(Session s, const Reading *reading, const Stream *stream, const StreamGroup *group) noexcept:
+cdef int64_t _claimable_in_ms(Session s, const Reading *reading, const Stream *stream, const StreamGroup *group) except -1:
     cdef OrderedCursor cursor
     cdef StreamEntry entry
     cdef int64_t left_ms
     cdef bint more = ordered_at(&group.by_time, 0, &cursor)
     while more:
+        checkpoint(LOOKUP_WORK)
         left_ms = reading.min_idle_ms - _idle_ms(s, cursor_pending(&cursor))
         if left_ms > 0 or stream_find(stream, cursor_pending(&cursor).id, &entry):
             return max(left_ms, <int64_t> 0)
@@ -302,6 +303,7 @@ cdef int64_t _claim(
                 replied += 1
             more = ordered_next(&cursor)
         for index in range(replied):
+            checkpoint(LOOKUP_WORK)
             pending = (<StreamPending **> claimed.data)[index]
             pending_assign(s.keyspace.store.heap, stream, group, pending, consumer)
             _deliver_again(s, stream, group, pending)

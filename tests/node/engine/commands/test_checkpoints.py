@@ -1,5 +1,7 @@
 """A command counts all its work at checkpoints, so that it halts in time for the node's lease."""
 
+from itertools import pairwise
+
 import pytest
 
 from node.engine.memory.checkpoints import in_steps, set_debug_halts
@@ -54,3 +56,47 @@ def test_temporary_results_do_not_pile_up_within_a_transaction(line):
     ours.call(b"SADD", b"a", *MEMBERS)
     answers(ours, f"MULTI|{line}|EXEC")
     assert not ours.engine.keyspace.reclaim_some(1)
+
+
+@pytest.fixture
+def filled():
+    ours = Clocked()
+    ours.pipeline([[b"XADD", b"s", b"*", b"f", b"v"]] * COUNT)
+    answers(ours, "XGROUP CREATE s g 0|XREADGROUP GROUP g c STREAMS s >")
+    ours.call(b"GEOADD", b"g", *(word for member in MEMBERS for word in (b"1", b"1." + member, member)))
+    answers(ours, "HSETEX h EX 100 FIELDS 1 f v")
+    return ours
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "XTRIM s MAXLEN 0 DELREF",
+        "XREADGROUP GROUP g d CLAIM 0 STREAMS s >",
+        "GEOSEARCHSTORE t g BYPOLYGON 3 0 0 5 0 1 5",
+        "HSETEX h KEEPTTL FIELDS 1000" + " f v" * 1000,
+    ],
+    ids=lambda line: line.split()[0],
+)
+def test_a_command_halts_among_its_effects(filled, line):
+    filled.engine.effects.activate()
+    offsets = [0, *halts(filled, line, 10_000), filled.engine.effects.offset]
+    assert max(after - before for before, after in pairwise(offsets)) < offsets[-1] / 3
+
+
+def test_places_are_sorted_with_halts(filled):
+    line = "GEOSEARCH g FROMLONLAT 1 1 BYRADIUS 500 km"
+    assert len(halts(filled, line + " ASC", 10_000)) > len(halts(filled, line, 10_000))
+
+
+def test_claim_halts_among_deleted_entries(filled):
+    line = "XREADGROUP GROUP g d CLAIM 0 STREAMS s >"
+    answers(filled, f"XTRIM s MAXLEN 0|{line}")
+    assert len(halts(filled, line, 1)) >= COUNT
+
+
+def test_randomkey_halts_among_the_keys_of_other_prefixes():
+    ours = Clocked()
+    ours.call(b"MSET", *MEMBERS)
+    ours.session.prefix = b"{p}"
+    assert len(halts(ours, "RANDOMKEY", 1)) > 100
