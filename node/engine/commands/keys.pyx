@@ -211,8 +211,8 @@ cdef int _expire_at(Session s, int64_t base_ms, bint seconds, bytes name) except
         effect_delete(s, key.name)
         return s.reply_int64(1)
     # A replica that receives a time in the past keeps the key, hidden, until its primary deletes it.
-    # Clamp the time to 0, because -1 would mean no expiry.
-    s.keyspace.set_expiry(s.database, &key, entry, max(when_ms, <int64_t> 0))
+    # Clamp the time to 1: -1 would mean no expiry, and so would 0 in the RESTORE of a slot migration.
+    s.keyspace.set_expiry(s.database, &key, entry, max(when_ms, <int64_t> 1))
     s.changed(1)
     s.effect(3)
     s.effect_arg_word("PEXPIREAT")

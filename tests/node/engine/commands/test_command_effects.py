@@ -9,6 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from node.commands import connection, keys, strings
+from node.engine.commands.slot_writer import SlotWriter
 from node.engine.compiled_commands import install_compiled
 from node.engine.data.active_expiry import expire_keys
 from node.engine.requests.engine import Engine
@@ -172,3 +173,14 @@ def test_a_lexicographic_range_of_unequal_scores_is_the_same_on_a_replica(line: 
     answers(primary, line.format(bounds))
     replica.pipeline(effects_since(primary.engine, 0))
     assert answers(replica, "ZRANGE z 0 -1") == answers(primary, "ZRANGE z 0 -1")
+
+
+@pytest.mark.parametrize("line", ["SET k v", "RPUSH k v"])
+def test_a_kept_key_that_expired_at_time_0_stays_expired_when_its_slot_moves(line: str) -> None:
+    source, target = Ours(), Ours()
+    source.engine.set_import_mode(True)
+    answers(source, f"CLIENT IMPORT-SOURCE ON|{line}|EXPIREAT k 0")
+    writer = SlotWriter(source.engine.keyspace, range(16384), limit_bytes=1 << 20)
+    assert not writer.step(1 << 20)
+    assert target.feed(writer.take()) == b"+OK\r\n"
+    assert answers(target, "EXISTS k") == [0]
