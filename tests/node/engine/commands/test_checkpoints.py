@@ -54,8 +54,9 @@ def test_the_difference_of_many_sets_takes_linear_work():
 def test_temporary_results_do_not_pile_up_within_a_transaction(line):
     ours = Clocked()
     ours.call(b"SADD", b"a", *MEMBERS)
+    before_bytes = ours.engine.keyspace.memory()["used_bytes"]
     answers(ours, f"MULTI|{line}|EXEC")
-    assert not ours.engine.keyspace.reclaim_some(1)
+    assert ours.engine.keyspace.memory()["used_bytes"] == before_bytes
 
 
 @pytest.fixture
