@@ -458,6 +458,7 @@ cdef int group_index_by_time(Heap *heap, Stream *s, StreamGroup *group) except -
     cdef OrderedCursor cursor
     cdef bint more = group.by_time.count == 0 and pending_seek(&group.pending, id_of(0, 0), &cursor)
     while more:
+        checkpoint_quietly(LOOKUP_WORK)
         if not _insert_by_time(heap, s, group, cursor_pending(&cursor)):
             raise MemoryError(f"no memory to order {group.pending.count} pending entries by time")
         more = ordered_next(&cursor)

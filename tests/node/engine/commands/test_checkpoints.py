@@ -92,7 +92,8 @@ def test_places_are_sorted_with_halts(filled):
 
 def test_claim_halts_among_deleted_entries(filled):
     line = "XREADGROUP GROUP g d CLAIM 0 STREAMS s >"
-    answers(filled, f"XTRIM s MAXLEN 0|{line}")
+    answers(filled, "XTRIM s MAXLEN 0")
+    assert len(halts(filled, line, 1)) >= 2 * COUNT  # the first one also orders them by time
     assert len(halts(filled, line, 1)) >= COUNT
 
 
