@@ -3,8 +3,9 @@
 from libc.stdint cimport int64_t, uint8_t, uint64_t
 from libc.string cimport memcpy, memset
 
+from node.engine.commands.common cimport check_type, read_key
 from node.engine.memory.checkpoints cimport ITEM_WORK, checkpoint
-from node.engine.memory.entry cimport TYPE_STRING, Entry, entry_mutable_bytes, entry_string, entry_type
+from node.engine.memory.entry cimport TYPE_STRING, Entry, entry_mutable_bytes, entry_string
 from node.engine.structures.hll cimport (
     HLL_CHANGED,
     HLL_DAMAGED,
@@ -41,8 +42,7 @@ cdef bint _is_sketch(Session s, Entry *entry) except -1:
     cdef uint8_t scratch[24]
     if entry == NULL:
         return True
-    if entry_type(entry) != TYPE_STRING:
-        s.reply_wrong_type()
+    if not check_type(s, entry, TYPE_STRING):
         return False
     if not hll_looks_right(entry_string(entry, scratch)):
         s.reply_error("WRONGTYPE Key is not a valid HyperLogLog string value.")
@@ -131,7 +131,7 @@ cdef int _pfcount(Session s) except -1:
         return s.reply_int64(<int64_t> hll_estimate(registers))
     checkpoint(HLL_REGISTERS)
     key = s.key_at(1)
-    entry = s.keyspace.peek(s.database, &key) if s.no_touch else s.keyspace.read(s.database, &key)
+    entry = read_key(s, &key)
     if not _is_sketch(s, entry):
         return 0
     if entry == NULL:

@@ -6,9 +6,10 @@ transaction.
 
 from libc.stdint cimport INT64_MAX, int64_t, uint8_t, uint32_t, uint64_t
 
+from node.engine.commands.common cimport check_type, read_key
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
-from node.engine.memory.entry cimport Entry
+from node.engine.memory.entry cimport TYPE_STREAM, Entry
 from node.engine.structures.groups cimport (
     NOT_KNOWN,
     consumer_name,
@@ -41,12 +42,10 @@ from node.engine.commands.stream_ids cimport (
     close_array,
     id_at,
     id_text,
-    is_stream,
     number_at,
     range_at,
     range_start_at,
     read_id,
-    read_key,
     reply_entry,
     reply_id,
     stream_of,
@@ -148,7 +147,7 @@ cdef int _xack(Session s) except -1:
     cdef Edit edit
     cdef int index
     cdef int64_t done = 0
-    if not is_stream(s, entry):
+    if not check_type(s, entry, TYPE_STREAM):
         return 0
     group = NULL if entry == NULL else stream_group(stream_of(entry), s.argv[2])
     if group == NULL:
@@ -223,7 +222,7 @@ cdef int _xpending(Session s) except -1:
         if not s.int64_at(at + 2, &count) or not range_at(s, at, at + 1, &least, &most):
             return 0
     entry = read_key(s, &key)
-    if not is_stream(s, entry):
+    if not check_type(s, entry, TYPE_STREAM):
         return 0
     group = NULL if entry == NULL else stream_group(stream_of(entry), s.argv[2])
     if group == NULL:
@@ -368,7 +367,7 @@ cdef int _xclaim(Session s) except -1:
     cdef int behind = 5
     cdef bint begun
     cdef Edit edit
-    if not is_stream(s, entry):
+    if not check_type(s, entry, TYPE_STREAM):
         return 0
     if entry != NULL:
         stream = stream_of(entry)
@@ -457,7 +456,7 @@ cdef int _xautoclaim(Session s) except -1:
             return s.reply_syntax_error()
         index += 1
     entry = s.keyspace.find(s.database, &key)
-    if not is_stream(s, entry):
+    if not check_type(s, entry, TYPE_STREAM):
         return 0
     if entry != NULL:
         stream = stream_of(entry)

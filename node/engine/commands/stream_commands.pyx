@@ -6,7 +6,8 @@ neither on its clock nor on its node boundaries.
 
 from libc.stdint cimport UINT64_MAX, int64_t, uint32_t, uint64_t
 
-from node.engine.memory.entry cimport Entry
+from node.engine.commands.common cimport check_type, read_key
+from node.engine.memory.entry cimport TYPE_STREAM, Entry
 from node.engine.data.keyspace cimport EXPIRY_NONE, Edit, Key
 from node.engine.requests.registry cimport Registry
 from node.engine.requests.session cimport Session
@@ -24,10 +25,8 @@ from node.engine.commands.stream_ids cimport (
     close_array,
     id_at,
     id_text,
-    is_stream,
     range_at,
     read_id,
-    read_key,
     reply_id,
     reply_range,
     stream_of,
@@ -234,7 +233,7 @@ cdef int _xadd(Session s) except -1:
     if id_given and not automatic and id_is_zero(id):
         return s.reply_error("ERR The ID specified in XADD must be greater than 0-0")
     entry = s.keyspace.find(s.database, &key)
-    if not is_stream(s, entry):
+    if not check_type(s, entry, TYPE_STREAM):
         return 0
     if entry == NULL and no_new:
         return s.reply_null()
@@ -292,7 +291,7 @@ cdef int _xtrim(Session s) except -1:
     entry = s.keyspace.find(s.database, &key)
     if entry == NULL:
         return s.reply_int64(0)
-    if not is_stream(s, entry):
+    if not check_type(s, entry, TYPE_STREAM):
         return 0
     s.keyspace.begin_edit(s.database, &key, entry, &edit)
     try:
@@ -317,7 +316,7 @@ cdef int _xlen(Session s) except -1:
     cdef Entry *entry = read_key(s, &key)
     if entry == NULL:
         return s.reply_int64(0)
-    if not is_stream(s, entry):
+    if not check_type(s, entry, TYPE_STREAM):
         return 0
     return s.reply_int64(stream_of(entry).length)
 
@@ -341,7 +340,7 @@ cdef int _range(Session s, bint backwards) except -1:
     entry = read_key(s, &key)
     if entry == NULL:
         return s.reply_array(0)
-    if not is_stream(s, entry):
+    if not check_type(s, entry, TYPE_STREAM):
         return 0
     if count == 0:
         return s.reply_null_array()
@@ -384,7 +383,7 @@ cdef int _xsetid(Session s) except -1:
     entry = s.keyspace.find(s.database, &key)
     if entry == NULL:
         return s.reply_error("ERR no such key")
-    if not is_stream(s, entry):
+    if not check_type(s, entry, TYPE_STREAM):
         return 0
     stream = stream_of(entry)
     if stream.length > 0:

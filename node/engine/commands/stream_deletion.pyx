@@ -7,14 +7,15 @@ Source: https://redis.io/docs/latest/commands/xackdel/, and the replies of redis
 
 from libc.stdint cimport UINT64_MAX, uint32_t
 
+from node.engine.commands.common cimport check_type
 from node.engine.commands.field_expiry cimport begin_effects, end_effects
-from node.engine.commands.stream_ids cimport ID_BYTES_MAX, STRICT, id_at, id_text, is_stream, read_id, stream_of
+from node.engine.commands.stream_ids cimport ID_BYTES_MAX, STRICT, id_at, id_text, read_id, stream_of
 from node.engine.data.keyspace cimport Edit, Key
 from node.engine.data.stream_trim cimport stream_trim
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.directory cimport directory_at, word_count
-from node.engine.memory.entry cimport Entry
+from node.engine.memory.entry cimport TYPE_STREAM, Entry
 from node.engine.memory.span cimport span_is, span_to_int64
 from node.engine.requests.registry cimport Registry
 from node.engine.structures.groups cimport (
@@ -302,7 +303,7 @@ cdef int _xdel(Session s) except -1:
     cdef int index
     if entry == NULL:
         return s.reply_int64(0)
-    if not is_stream(s, entry) or not _check_ids(s, 2, s.argc):
+    if not check_type(s, entry, TYPE_STREAM) or not _check_ids(s, 2, s.argc):
         return 0
     s.keyspace.begin_edit(s.database, &key, entry, &edit)
     for index in range(2, s.argc):
@@ -381,7 +382,7 @@ cdef int _delete_with_options(Session s, bint acknowledging) except -1:
     cdef Edit edit
     cdef bint begun
     cdef int _index
-    if not is_stream(s, entry) or not _read_deletion(s, 3 if acknowledging else 2, &deletion):
+    if not check_type(s, entry, TYPE_STREAM) or not _read_deletion(s, 3 if acknowledging else 2, &deletion):
         return 0
     if entry != NULL and acknowledging:
         group = stream_group(stream_of(entry), s.argv[2])

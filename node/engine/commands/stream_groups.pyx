@@ -2,8 +2,9 @@
 
 from libc.stdint cimport int64_t, uint64_t
 
+from node.engine.commands.common cimport check_type
 from node.engine.commands.stream_claims cimport no_group_of
-from node.engine.memory.entry cimport Entry
+from node.engine.memory.entry cimport TYPE_STREAM, Entry
 from node.engine.structures.groups cimport (
     NOT_KNOWN,
     StreamConsumer,
@@ -21,7 +22,7 @@ from node.engine.requests.session cimport Session
 from node.engine.memory.span cimport Span, span_bytes, span_is
 from node.engine.structures.stream cimport Stream, stream_new
 from node.engine.structures.stream_id cimport StreamId, id_of
-from node.engine.commands.stream_ids cimport STRICT, id_at, is_stream, stream_of
+from node.engine.commands.stream_ids cimport STRICT, id_at, stream_of
 
 
 cdef int _misused(Session s) except -1:
@@ -62,7 +63,7 @@ cdef int _needs_key(Session s) except -1:
 # The group at argv[3] of the stream at argv[2]; NULL when the error is written.
 cdef StreamGroup *_group_at(Session s, Entry *entry) except? NULL:
     cdef StreamGroup *group
-    if not is_stream(s, entry):
+    if not check_type(s, entry, TYPE_STREAM):
         return NULL
     if entry == NULL:
         _needs_key(s)
@@ -104,7 +105,7 @@ cdef int _create(Session s) except -1:
     if not _group_options(s, True, &make, &entries_read):
         return 0
     entry = s.keyspace.find(s.database, &key)
-    if not is_stream(s, entry):
+    if not check_type(s, entry, TYPE_STREAM):
         return 0
     stream = stream_of(entry)
     if stream == NULL and not make:
@@ -173,7 +174,7 @@ cdef int _destroy(Session s) except -1:
     cdef Stream *gone
     cdef StreamGroup *group
     cdef Edit edit
-    if not is_stream(s, entry):
+    if not check_type(s, entry, TYPE_STREAM):
         return 0
     if entry == NULL:
         return _needs_key(s)

@@ -2,7 +2,6 @@
 from libc.stdint cimport int64_t, uint64_t
 
 from node.engine.memory.entry cimport Entry
-from node.engine.data.keyspace cimport Key
 from node.engine.requests.session cimport Session
 from node.engine.memory.span cimport Span
 from node.engine.structures.stream cimport Stream, StreamEntry
@@ -35,6 +34,4 @@ cdef int64_t reply_range(Session s, const Stream *stream, StreamId least, Stream
 cdef int close_array(Session s, Py_ssize_t mark, int64_t count, char prefix) except -1
 
 # --- the key ---------------------------------------------------------------------------------------------------
-cdef bint is_stream(Session s, Entry *entry) except -1  # also true for a missing key; if false, the error is written
 cdef Stream *stream_of(Entry *entry) noexcept  # NULL for NULL
-cdef Entry *read_key(Session s, Key *key) except? NULL

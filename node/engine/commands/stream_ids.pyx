@@ -10,7 +10,7 @@ from libc.string cimport memchr, memcpy, memmove, strlen
 from node.engine.memory.buf cimport Buf, buf_append, buf_free, buf_reserve
 from node.engine.memory.checkpoints cimport checkpoint_quietly
 from node.engine.memory.long_copy cimport PIECE_BYTES
-from node.engine.memory.entry cimport TYPE_STREAM, entry_object, entry_type
+from node.engine.memory.entry cimport entry_object
 from node.engine.memory.run cimport Item, item_text, run_next
 from node.engine.memory.span cimport int64_to_bytes, span_of, span_to_int64
 from node.engine.structures.stream cimport (
@@ -230,18 +230,5 @@ cdef int close_array(Session s, Py_ssize_t mark, int64_t count, char prefix) exc
 
 # --- the key ---------------------------------------------------------------------------------------------
 
-cdef bint is_stream(Session s, Entry *entry) except -1:
-    if entry != NULL and entry_type(entry) != TYPE_STREAM:
-        s.reply_wrong_type()
-        return False
-    return True
-
-
 cdef Stream *stream_of(Entry *entry) noexcept:
     return NULL if entry == NULL else <Stream *> entry_object(entry)
-
-
-cdef Entry *read_key(Session s, Key *key) except? NULL:
-    if s.no_touch:
-        return s.keyspace.peek(s.database, key)
-    return s.keyspace.read(s.database, key)

@@ -2,7 +2,8 @@
 
 from libc.stdint cimport UINT64_MAX, int64_t, uint32_t
 
-from node.engine.memory.entry cimport Entry
+from node.engine.commands.common cimport check_type, read_key
+from node.engine.memory.entry cimport TYPE_STREAM, Entry
 from node.engine.structures.groups cimport (
     NOT_KNOWN,
     StreamConsumer,
@@ -28,7 +29,7 @@ from node.engine.commands.stream_claims cimport has_holes, no_group_of
 from node.engine.structures.stream_id cimport id_compare, id_of
 from node.engine.structures.stream_idempotency cimport Idempotency
 from node.engine.structures.stream_position cimport entries_up_to
-from node.engine.commands.stream_ids cimport close_array, is_stream, read_key, reply_id, reply_range, stream_of
+from node.engine.commands.stream_ids cimport close_array, reply_id, reply_range, stream_of
 
 
 cdef int _name(Session s, bytes word) except -1:
@@ -47,7 +48,7 @@ cdef Stream *_stream_at(Session s) except? NULL:
     if entry == NULL:
         s.reply_error("ERR no such key")
         return NULL
-    return stream_of(entry) if is_stream(s, entry) else NULL
+    return stream_of(entry) if check_type(s, entry, TYPE_STREAM) else NULL
 
 
 cdef int _misused(Session s) except -1:

@@ -8,11 +8,12 @@ Source: https://redis.io/docs/latest/develop/data-types/streams/idempotency/, an
 
 from libc.stdint cimport int64_t
 
+from node.engine.commands.common cimport check_type
 from node.engine.commands.field_expiry cimport begin_effects, end_effects
-from node.engine.commands.stream_ids cimport ID_BYTES_MAX, STRICT, id_at, id_text, is_stream, reply_id, stream_of
+from node.engine.commands.stream_ids cimport ID_BYTES_MAX, STRICT, id_at, id_text, reply_id, stream_of
 from node.engine.data.keyspace cimport Edit
 from node.engine.memory.buf cimport Buf, buf_append, buf_append_span, buf_free
-from node.engine.memory.entry cimport Entry
+from node.engine.memory.entry cimport TYPE_STREAM, Entry
 from node.engine.memory.span cimport span_is, span_of
 from node.engine.memory.xxh3 cimport xxh3_128
 from node.engine.requests.registry cimport Registry
@@ -148,7 +149,7 @@ cdef Entry *_existing_stream(Session s, Key *key) except? NULL:
     cdef Entry *entry = s.keyspace.find(s.database, key)
     if entry == NULL:
         s.reply_error("ERR no such key")
-    return entry if is_stream(s, entry) else NULL
+    return entry if check_type(s, entry, TYPE_STREAM) else NULL
 
 
 cdef int _xidmprecord(Session s) except -1:

@@ -7,6 +7,7 @@ may have been idle for long enough.
 
 from libc.stdint cimport INT64_MAX, UINT64_MAX, int64_t
 
+from node.engine.commands.common cimport check_type, read_key
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.entry cimport TYPE_STREAM, Entry
@@ -47,8 +48,6 @@ from node.engine.commands.stream_ids cimport (
     close_array,
     id_at,
     id_text,
-    is_stream,
-    read_key,
     reply_entry,
     reply_id,
     reply_id_and_fields,
@@ -218,7 +217,7 @@ cdef bint _check(Session s, const Reading *reading) except -1:
     for index in range(reading.first, reading.first + reading.streams):
         key = s.key_at(index)
         entry = read_key(s, &key)
-        if not is_stream(s, entry):
+        if not check_type(s, entry, TYPE_STREAM):
             return False
         if reading.grouped and (entry == NULL or stream_group(stream_of(entry), reading.group) == NULL):
             no_group(s, key.name, reading.group, b" in XREADGROUP with GROUP option")

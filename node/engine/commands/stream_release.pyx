@@ -7,12 +7,13 @@ Source: https://redis.io/docs/latest/commands/xnack/
 
 from libc.stdint cimport INT32_MAX, INT64_MAX, int64_t
 
+from node.engine.commands.common cimport check_type
 from node.engine.commands.field_expiry cimport begin_effects, end_effects
 from node.engine.commands.stream_claims cimport no_group
-from node.engine.commands.stream_ids cimport ID_BYTES_MAX, STRICT, id_at, id_text, is_stream, read_id, stream_of
+from node.engine.commands.stream_ids cimport ID_BYTES_MAX, STRICT, id_at, id_text, read_id, stream_of
 from node.engine.data.keyspace cimport Edit, Key
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
-from node.engine.memory.entry cimport Entry
+from node.engine.memory.entry cimport TYPE_STREAM, Entry
 from node.engine.memory.span cimport span_bytes, span_is, span_to_int64
 from node.engine.requests.registry cimport Registry
 from node.engine.requests.session cimport Session
@@ -126,7 +127,7 @@ cdef int _xnack(Session s) except -1:
     cdef int index
     cdef int64_t released = 0
     cdef bint begun
-    if not is_stream(s, entry):
+    if not check_type(s, entry, TYPE_STREAM):
         return 0
     group = NULL if entry == NULL else stream_group(stream_of(entry), s.argv[2])
     if group == NULL:

@@ -8,6 +8,7 @@ is accounted for. Removing the last member deletes the key.
 from libc.stdint cimport int64_t, uint8_t
 from libc.string cimport memmove
 
+from node.engine.commands.common cimport check_type, read_key
 from node.engine.memory.entry cimport (
     ENCODING_OBJECT,
     TYPE_ZSET,
@@ -16,7 +17,6 @@ from node.engine.memory.entry cimport (
     entry_mutable_bytes,
     entry_object,
     entry_run,
-    entry_type,
 )
 from node.engine.data.keyspace cimport EXPIRY_KEEP, Key, Keyspace
 from node.engine.structures.large cimport object_count
@@ -53,10 +53,8 @@ cdef enum:
 
 cdef bint sorted_at(Session s, int index, Sorted *zset) except -1:
     cdef Key key = s.key_at(index)
-    # With CLIENT NO-TOUCH, the access does not update the key's recency.
-    cdef Entry *entry = s.keyspace.peek(s.database, &key) if s.no_touch else s.keyspace.read(s.database, &key)
-    if entry != NULL and entry_type(entry) != TYPE_ZSET:
-        s.reply_wrong_type()
+    cdef Entry *entry = read_key(s, &key)
+    if not check_type(s, entry, TYPE_ZSET):
         return False
     sorted_open(zset, entry)
     return True
@@ -75,8 +73,7 @@ cdef bint edit_at(Session s, int index, Editor *editor) except -1:
     editor.key = s.key_at(index)
     editor.editing = False
     entry = s.keyspace.find(s.database, &editor.key)
-    if entry != NULL and entry_type(entry) != TYPE_ZSET:
-        s.reply_wrong_type()
+    if not check_type(s, entry, TYPE_ZSET):
         return False
     _take_entry(editor, entry)
     return True
