@@ -107,7 +107,7 @@ def _named(object spec, list words, list keys, set removed):
     elif rule.source == "row":
         events = []
         event = rule.name.encode()
-        if name == "zadd" and b"INCR" in [word.upper() for word in words[2:-2]]:
+        if name == "zadd" and _is_increment(words):
             event = b"zincr"
         expires = rule.expire == "always" or (rule.expire == "option" and _has_expiry_option(spec, words))
         for key in keys:
@@ -122,6 +122,14 @@ def _named(object spec, list words, list keys, set removed):
     return events + [("g", b"del", key) for key in keys if key in removed]
 
 
+# ZADD's options end at the first score. A member may have any name.
+cdef bint _is_increment(list words) except -1:
+    cdef Py_ssize_t at = 2
+    while words[at].upper() in (b"NX", b"XX", b"GT", b"LT", b"CH"):
+        at += 1
+    return words[at].upper() == b"INCR"
+
+
 cdef bint _has_expiry_option(object spec, list words) except -1:
     cdef bytes word
     # The options follow the value of the last key.
@@ -130,6 +138,9 @@ cdef bint _has_expiry_option(object spec, list words) except -1:
     for word in options:
         if word.upper() in (b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE"):
             next(options)  # the value to compare with may be any word
+        elif word.upper() == b"TAGS":
+            for _tag in range(int(next(options))):
+                next(options)
         if expiry_unit(span_of(<const char *> word, len(word))):
             return True
     return False
