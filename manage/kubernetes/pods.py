@@ -281,7 +281,7 @@ class Pods:
 
     async def _resize(self, plan: PodPlan, config: AppliedConfig) -> None:
         """Sets the number of pods, and deletes the volumes of removed ones."""
-        await self._upkeep.apply(plan, config)
+        await self._upkeep.apply(plan, config, shrinks=True)
         nodes = {**labels_of(plan.directory.name), COMPONENT: "node"}
         pods: list[Object] = []
         is_there = is_ready if plan.engine == MEMCACHED else address_of  # others wait for their part

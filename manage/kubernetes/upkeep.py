@@ -53,13 +53,21 @@ class Upkeep:
         self._api = api
 
     async def apply(
-        self, plan: PodPlan, config: AppliedConfig, *, tls: bool = False, restores: bool = False
+        self,
+        plan: PodPlan,
+        config: AppliedConfig,
+        *,
+        tls: bool = False,
+        restores: bool = False,
+        shrinks: bool = False,
     ) -> None:
         """Creates or updates a group's objects.
 
         Args:
             tls: enable TLS, permanently.
             restores: mark the group as waiting for its snapshot.
+            shrinks: remove the pods beyond the plan. Otherwise they stay, because an unfinished scaling
+                may have moved slots to them.
         """
         files = await trio.to_thread.run_sync(self._secrets, plan, config, tls)
         labels = labels_of(plan.directory.name)
@@ -70,6 +78,8 @@ class Upkeep:
         nodes = next(
             each for each in wanted if (each["kind"], each["metadata"]["name"]) == ("StatefulSet", plan.name)
         )
+        if plan.name in there and not shrinks:
+            nodes["spec"]["replicas"] = max(plan.node_count, there[plan.name]["spec"]["replicas"])
         resources = resources_of(nodes["spec"]["template"])
         small = await self._smaller_pods(plan, resources)
         # The ConfigMap has maxmemory: a container that restarts must not get it before the higher limit.
@@ -104,7 +114,6 @@ class Upkeep:
             names = {"tls.crt": "node.crt", "tls.key": "node.key", "ca.crt": "ca.crt"}
             found |= {name: (files / file).read_bytes() for name, file in names.items()}
         if not bus.exists():
-            bus.touch(mode=0o600)
             replace_file(bus, secrets.token_hex(KEY_BYTES).encode())
         found["gossip.keys"] = bus.read_bytes()
         if config.encrypts:
@@ -128,6 +137,11 @@ class Upkeep:
 
     async def _keep_volumes(self, known: Object, wanted: Object) -> None:
         """Expands the volumes if needed, and replaces the StatefulSet, whose claims are immutable."""
+        claims = (each["spec"].get("volumeClaimTemplates", ()) for each in (wanted, known))
+        for new, old in zip(*claims, strict=True):  # another --storage-class is only for new groups
+            new["spec"].pop("storageClassName", None)
+            if "storageClassName" in old["spec"]:
+                new["spec"]["storageClassName"] = old["spec"]["storageClassName"]
         for new, old in zip(volumes_of(wanted), volumes_of(known), strict=True):
             grows = bytes_of(new["storage"]) > bytes_of(old["storage"])
             if grows and await self._enlarge_volumes(known, new["storage"]):

@@ -63,7 +63,8 @@ class Namespace:
 
     async def apply(self, plan, config, **options):
         self.events.append(f"{plan.node_count} pods")
-        if not self.stuck:
+        removes = plan.node_count < self.objects["StatefulSet", plan.name]["spec"]["replicas"]
+        if not self.stuck and (options.get("shrinks") or not removes):
             self._start_pods(plan)
 
     async def list(self, kind, labels):
