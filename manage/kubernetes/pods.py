@@ -51,6 +51,7 @@ ROUTER_PORT: Final = 6379  # in their pods, whatever the Services say
 COMES: Final = "its data is not restored yet"
 SERVICES_S: Final = 2.0  # kube-proxy applies new endpoints once a second
 END_S: Final = 120.0
+RESTORE_TRIES: Final = 3  # a pod may restart during one
 SHAPE_S: Final = 3_600.0
 KINDS: Final = (  # the volumes last, when nobody uses them
     *("StatefulSet", "PodDisruptionBudget", "NetworkPolicy", "Service", "ConfigMap", "Secret"),
@@ -242,15 +243,18 @@ class Pods:
         except ApiError as error:
             return StepOutcome(str(error), final=error.final)
         if step.restore:
-            await self._restore(step, observe)
+            for _ in range(RESTORE_TRIES):
+                if not (failure := await self._restore(step, observe)):
+                    break
+            else:
+                return StepOutcome(failure, final=True)
             await self._upkeep.apply(plan, step.config)
         return StepOutcome()
 
-    async def _restore(self, step: Start, observe: Observe) -> None:
-        """Restores a snapshot. It can start over safely, because the group is not available yet."""
+    async def _restore(self, step: Start, observe: Observe) -> str:
+        """Restores a snapshot, or returns why not. It can start over: the group is not available yet."""
         keys = str(self._settings.encryption_keys()) if step.config.encrypts else ""
         places = [parse_location(each) for each in step.restore]
-        source = await trio.to_thread.run_sync(find_source, places, files_with(keys), abandon_on_cancel=True)
         with trio.move_on_after(FORM_S) as limit:
             while (observed := await observe()).troubles != (COMES,):  # noqa: ASYNC110  no event
                 await trio.sleep(POLL_S)
@@ -260,7 +264,15 @@ class Pods:
         addresses = [self.reach(Address(host, step.plan.port)) for host in primaries]
         for address in addresses:
             await call_ok(address, "FLUSHALL")
-        await fill(addresses[0], source, LogReporter())
+            await call_ok(address, "FUNCTION", "FLUSH")
+        try:
+            source = await trio.to_thread.run_sync(
+                find_source, places, files_with(keys), abandon_on_cancel=True
+            )
+            await fill(addresses[0], source, LogReporter())
+        except Failed as error:
+            return str(error)
+        return ""
 
     async def scale(self, step: Scale, observe: Observe) -> StepOutcome:
         """Starts new pods before slots move, and removes surplus pods afterwards."""

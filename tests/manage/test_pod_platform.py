@@ -148,7 +148,14 @@ async def test_only_a_group_that_waits_for_its_snapshot_is_flushed(space, autoju
         await space.pods.start(step, AsyncMock(return_value=replace(observed, troubles=())))
     assert space.events == ["3 pods"] * 2
     await space.pods.start(step, AsyncMock(return_value=observed))
-    assert space.events[3:] == ["a: FLUSHALL", "a: snapshot", "3 pods"]
+    assert space.events[3:] == ["a: FLUSHALL", "a: FUNCTION", "a: snapshot", "3 pods"]
+
+
+async def test_a_snapshot_that_cannot_be_read_fails_the_creation(space, tmp_path):
+    observed = ObservedGroup(nodes={"a": ObservedNode(1, "primary", 0)}, troubles=(module.COMES,))
+    step = Start(space.plan, AppliedConfig(), (str(tmp_path / "gone.rdb"),))
+    outcome = await space.pods.start(step, AsyncMock(return_value=observed))
+    assert ("gone.rdb" in outcome.error, outcome.final) == (True, True)
 
 
 async def test_pods_get_token_keys_when_these_change(space, autojump_clock):
