@@ -32,7 +32,7 @@ from manage.operations.request import Request
 from manage.scaling import Scaler
 from manage.settings import ACCOUNT, ManagerSettings
 from manage.snapshots import Snapshots, keep_automatic, removable_folders
-from manage.state import ManagerState, decode, encode, save
+from manage.state import Group, ManagerState, decode, encode, save
 from manage.step_executor import StepExecutor
 from manage.steps import Stop
 from manage.topics import TopicDelivery
@@ -149,27 +149,46 @@ class Manager:
     # --- one group -----------------------------------------------------------------------------------
 
     async def _tend(self, group_id: str) -> None:
+        keys_due_s = trio.current_time()
         while group_id in self.reconciler.state.groups:
-            await self._observe(group_id)
-            async with self._changing:  # a change that is still being saved may be taken back
-                group = self.reconciler.state.groups[group_id]
-                step = self.reconciler.next_step(group)
-            if step is None:
-                pause_s = POLL_S
-                if group.status in ("available", "create-failed"):
-                    pause_s = POLL_SETTLED_S + POLL_PER_GROUP_S * len(self.reconciler.state.groups)
-                status = group.status
-                with trio.move_on_after(pause_s):  # changes to other groups do not trigger a poll
-                    while self._is_unchanged(group_id, status):
-                        await self._changed.wait()
+            with boundary(f"a step of {group_id}"):
+                if trio.current_time() >= keys_due_s:
+                    keys_due_s = trio.current_time() + KEEP_S
+                    await self._renew_token_keys(self.reconciler.state.groups[group_id])
+                await self._advance(group_id)
                 continue
-            outcome = await self._executor.perform(step)
-            if outcome.error:
-                log.warning("%s: %s", group_id, outcome.error)
-            await self._take_down(group_id, partial(self.reconciler.done, step=step, outcome=outcome))
-            if outcome.error:
-                await trio.sleep(RETRY_S)
+            await trio.sleep(RETRY_S)
         self._tended.discard(group_id)
+
+    async def _renew_token_keys(self, group: Group) -> None:
+        """Call it only between steps: in Kubernetes it writes all of `told`, which a step may replace."""
+        if group.told is not None and group.told.token_users and not group.deleting:
+            try:
+                await self._executor.platform.renew_token_keys(plan_of(group, self._settings), group.told)
+            except (Refused, OSError) as error:
+                log.warning("%s: cannot renew its IAM keys: %s", group.id, error)
+
+    async def _advance(self, group_id: str) -> None:
+        """Observes a group. Then executes its next step, or waits until the next poll is due."""
+        await self._observe(group_id)
+        async with self._changing:  # a change that is still being saved may be taken back
+            group = self.reconciler.state.groups[group_id]
+            step = self.reconciler.next_step(group)
+        if step is None:
+            pause_s = POLL_S
+            if group.status in ("available", "create-failed"):
+                pause_s = POLL_SETTLED_S + POLL_PER_GROUP_S * len(self.reconciler.state.groups)
+            status = group.status
+            with trio.move_on_after(pause_s):  # changes to other groups do not trigger a poll
+                while self._is_unchanged(group_id, status):
+                    await self._changed.wait()
+            return
+        outcome = await self._executor.perform(step)
+        if outcome.error:
+            log.warning("%s: %s", group_id, outcome.error)
+        await self._take_down(group_id, partial(self.reconciler.done, step=step, outcome=outcome))
+        if outcome.error:
+            await trio.sleep(RETRY_S)
 
     def _is_unchanged(self, group_id: str, status: str) -> bool:
         group = self.reconciler.state.groups.get(group_id)
@@ -205,7 +224,7 @@ class Manager:
             try:
                 await self._change(partial(self._keep_windows, time.time()))
                 await self._tidy()
-            except (Fault, Refused, OSError) as error:
+            except (Fault, OSError) as error:
                 log.warning("%s", error)
                 await trio.sleep(RETRY_S)
             with trio.move_on_after(KEEP_S):
@@ -217,9 +236,6 @@ class Manager:
 
     async def _tidy(self) -> None:
         """Makes pending snapshot copies, and removes the files of deleted snapshots."""
-        for group in self.reconciler.state.groups.values():
-            if group.told is not None and group.told.token_users and not group.deleting:
-                await self._executor.platform.renew_token_keys(plan_of(group, self._settings), group.told)
         for snapshot in list(self.reconciler.state.snapshots.values()):
             if snapshot.copy_of and snapshot.status == "creating":
                 outcome = await trio.to_thread.run_sync(self._snapshots.copy, snapshot)
