@@ -79,7 +79,7 @@ class GroupReconciler:
         self.observed: dict[str, ObservedGroup] = {}  # by group
         self.renewed: set[tuple[str, str]] = set()  # address and version of each upgrade restart
         self._primaries: dict[tuple[str, int], str] = {}  # the last that a node group had
-        self._apply_failed: set[str] = set()  # groups whose last ApplyConfig has failed
+        self._apply_failed: set[str] = set()  # groups whose last change of users has failed
 
     # --- what to do ----------------------------------------------------------------------------------
 
@@ -99,12 +99,14 @@ class GroupReconciler:
             known = group.told if observed.running and group.told is not None else wanted
             is_first = not observed.there and not observed.running
             return Start(plan, known, restore, group.tls, is_first)  # ApplyConfig brings the rest later
-        # A revocation needs only a majority, so it does not wait until the group is healthy. After a failure
-        # the other steps get a turn, because the majority may depend on them.
-        if group.formed and group.told is not None and observed.nodes and not observed.healthy:
+        # A revocation needs only a majority, so it waits neither for health nor for a step that keeps
+        # failing. After a failure the other steps get a turn, because the majority may depend on them.
+        if group.formed and group.told is not None and observed.nodes:
             users = _user_changes(group, wanted)
             if users and group.id not in self._apply_failed:
-                return ApplyConfig(plan, replace(group.told, users=wanted.users), {}, users, only_users=True)
+                with_tokens = [name for name in group.told.token_users if name in wanted.token_users]
+                config = replace(group.told, users=wanted.users, token_users=with_tokens)
+                return ApplyConfig(plan, config, {}, users, only_users=True)
             self._apply_failed.discard(group.id)
         if any(
             node.role == "primary" and node.slots
@@ -194,7 +196,8 @@ class GroupReconciler:
                 group.told, group.unsure_users = step.config, []
             case ApplyConfig():
                 group.unsure_users = sorted({*group.unsure_users, *step.users})
-                self._apply_failed.add(group.id)
+                if step.only_users:
+                    self._apply_failed.add(group.id)
             case Encrypt() if not outcome.error:
                 group.tls, group.offers_tls = step.mode == "required", step.mode == "preferred"
                 group.tls_target = None

@@ -10,10 +10,10 @@ import pytest
 from manage.backup import back_up, restore
 from manage.settings import ManagerSettings
 from manage.snapshots import DAY_S, RETRY_S, removable_folders
-from manage.state import ManagerState, encode, load, save
+from manage.state import ManagerState, User, encode, load, save
 from manage.steps import Erase, Save, StepOutcome, Stop
 from manage.wire.faults import Fault
-from tests.manage.groups import DELETE, MORE, PAIR, TYPE, Prod
+from tests.manage.groups import DELETE, MODIFY, MORE, PAIR, TYPE, Prod
 from tests.manage.world import Driver, World
 
 PROD = {"ReplicationGroupId": "prod"}
@@ -154,3 +154,29 @@ def test_a_restore_of_the_manager_erases_no_group_that_was_being_deleted(tmp_pat
     (settings.directory / "state.json").unlink()
     assert "its deletion is called off" in restore(tmp_path / "monday", settings)[0]
     assert not load(settings.directory).groups["prod"].deleting
+
+
+@pytest.mark.parametrize("iam", [False, True])
+@pytest.mark.parametrize(
+    ("operation", "arguments"),
+    [
+        (MORE, {"NewReplicaCount": 2}),
+        (MODIFY, {"CacheNodeType": "cache.t4g.small"}),
+        (MODIFY, {"TransitEncryptionMode": "preferred"}),
+        ("StartMigration", {"CustomerNodeEndpointList": [{"Address": "source"}]}),
+    ],
+)
+def test_a_revocation_does_not_wait_for_a_change_that_keeps_failing(operation, arguments, iam):
+    prod = Prod(PAIR)
+    prod.reconciler.state.users["app"] = User("app", "app", "valkey", "on +get", nopass=not iam, iam=iam)
+    prod.call("CreateUserGroup", UserGroupId="team", Engine="valkey", UserIds=["app"])
+    prod.ask(MODIFY, UserGroupIdsToAdd=["team"])
+    prod.settle()
+    works = prod.world.perform
+    prod.world.perform = lambda step: works(step) if getattr(step, "only_users", False) else StepOutcome("no")
+    prod.ask(operation, **arguments)
+    prod.step()
+    prod.call("ModifyUser", UserId="app", Passwords=["a password of its own"])
+    prod.step()
+    config = prod.world.clusters["prod"].config
+    assert (config.users["app"][0], config.token_users) == ("#", [])
