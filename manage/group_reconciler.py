@@ -316,6 +316,8 @@ class GroupReconciler:
         text = f"{self._kind(group)} {group.id} deleted"
         self.note(group, now_s, text, "DeleteCacheClusterComplete")
         del self.state.groups[group.id]
+        for key in [key for key in self.state.scalable_targets if key.endswith(f"/{group.id}")]:
+            del self.state.scalable_targets[key]
         self._forget_primaries(group)
         self.observed.pop(group.id, None)
         for member in members_of(group, plan_of(group, self.settings)):

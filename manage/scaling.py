@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import uuid
 from collections.abc import Mapping
 from typing import Final
@@ -11,7 +12,7 @@ from manage.group_reconciler import GroupReconciler
 from manage.groups import CacheNode, members_of, plan_of
 from manage.metrics_store import PERIOD_S
 from manage.observed_group import ObservedGroup
-from manage.state import Group, ScalableTarget, ScalingActivity
+from manage.state import Group, ManagerState, ScalableTarget, ScalingActivity
 
 NODE_GROUPS: Final = "elasticache:replication-group:NodeGroups"
 REPLICAS: Final = "elasticache:replication-group:Replicas"
@@ -21,6 +22,7 @@ ACTIVITIES_MAX: Final = 500
 COOLDOWN_S: Final = 600
 GROW_AFTER_S: Final = 3 * PERIOD_S
 SHRINK_AFTER_S: Final = 15 * PERIOD_S
+FULL_PERCENT: Final = 90  # scaling in leaves the node groups at most this full
 LOW_SHARE: Final = 0.6  # scale in below this share of the target value
 
 _MEMORY: Final = "DatabaseCapacityUsagePercentage", "primary"  # with data tiering, RAM is always full
@@ -39,9 +41,9 @@ def target_key(resource: str, dimension: str) -> str:
     return f"{dimension} {resource}"
 
 
-def group_of(reconciler: GroupReconciler, target: ScalableTarget) -> Group | None:
+def group_of(reconciler: GroupReconciler, resource: str) -> Group | None:
     """None: it was deleted."""
-    return reconciler.state.groups.get(target.resource.partition("/")[2])
+    return reconciler.state.groups.get(resource.partition("/")[2])
 
 
 class Scaler:
@@ -52,45 +54,30 @@ class Scaler:
 
     def decide(self, reconciler: GroupReconciler, now_s: float) -> None:
         """Evaluates each target's last minute, and starts scaling if needed."""
-        for key, target in list(reconciler.state.scalable_targets.items()):
-            group = group_of(reconciler, target)
+        state = reconciler.state
+        for activity in state.scaling_activities:
+            group = group_of(reconciler, activity.resource)
+            if not activity.end_s and (group is None or group.target is None):
+                activity.end_s = now_s
+        known, self._autoscalers = self._autoscalers, {}
+        for key, target in list(state.scalable_targets.items()):
+            group, policy = group_of(reconciler, target.resource), policy_of(target)
             if group is None:
-                del reconciler.state.scalable_targets[key]
+                del state.scalable_targets[key]
                 continue
+            if policy is None or group.target is not None:
+                continue
+            scaler = known[key][1] if key in known and known[key][0] == policy else Autoscaler(policy)
+            self._autoscalers[key] = policy, scaler
             if group.status != "available" or group.id not in reconciler.observed:
                 continue
-            policy = policy_of(target)
-            scaler = self._autoscaler_of(key, policy)
-            if scaler is None or policy is None:
-                continue
-            if self._has_ended(reconciler, target, now_s):
-                scaler.acted(int(now_s * 1000))
             decision = scaler.tick(int(now_s * 1000), _readings(reconciler, target, group, now_s))
-            is_more = decision.shards > _capacity(target, group)
-            if decision.stays or (target.stays_small if is_more else target.stays_large):
-                continue
-            self._begin(reconciler, target, group, decision.shards, decision.reason, now_s)
-
-    def _autoscaler_of(self, key: str, policy: ScalingPolicy | None) -> Autoscaler | None:
-        known = self._autoscalers.get(key)
-        if policy is None:
-            self._autoscalers.pop(key, None)
-            return None
-        if known is None or known[0] != policy:
-            known = self._autoscalers[key] = policy, Autoscaler(policy)
-        return known[1]
-
-    @staticmethod
-    def _has_ended(reconciler: GroupReconciler, target: ScalableTarget, now_s: float) -> bool:
-        """Whether a change was under way that is over now."""
-        begun = [
-            each
-            for each in reconciler.state.scaling_activities
-            if not each.end_s and (each.resource, each.dimension) == (target.resource, target.dimension)
-        ]
-        for each in begun:
-            each.end_s = now_s
-        return bool(begun)
+            count, present = decision.shards, _capacity(target, group)
+            if count < present and target.dimension == NODE_GROUPS:
+                count = min(present, max(count, _shards_for_data(reconciler, group, now_s)))
+            if count != present and _may_scale(state, target, now_s, out=count > present):
+                del self._autoscalers[key]
+                self._begin(reconciler, target, group, count, decision.reason, now_s)
 
     @staticmethod
     def _begin(
@@ -115,17 +102,34 @@ class Scaler:
 
 def policy_of(target: ScalableTarget) -> ScalingPolicy | None:
     """The autoscaler's policy for a target; None if it has none."""
-    bounds, cooldowns_s = {}, [0]
+    bounds = {}
     for wanted in target.policies.values():
         value = wanted["TargetValue"]
         low = 0.0 if wanted.get("DisableScaleIn") else value * LOW_SHARE
         bounds[wanted["PredefinedMetricSpecification"]["PredefinedMetricType"]] = Bounds(low, value)
-        cooldowns_s += [wanted.get(f"Scale{way}Cooldown", COOLDOWN_S) for way in ("Out", "In")]
     if not bounds:
         return None
     return ScalingPolicy(
-        bounds, target.least, target.most, GROW_AFTER_S * 1000, SHRINK_AFTER_S * 1000, max(cooldowns_s) * 1000
+        bounds, target.least, target.most, GROW_AFTER_S * 1000, SHRINK_AFTER_S * 1000, cool_down_ms=0
     )
+
+
+def _may_scale(state: ManagerState, target: ScalableTarget, now_s: float, *, out: bool) -> bool:
+    """Whether this direction is neither suspended nor in the cooldown of an earlier change."""
+    field = "ScaleOutCooldown" if out else "ScaleInCooldown"
+    cooldown_s = max(wanted.get(field, COOLDOWN_S) for wanted in target.policies.values())
+    return not (target.stays_small if out else target.stays_large) and all(
+        now_s - each.end_s >= cooldown_s
+        for each in state.scaling_activities
+        if (each.resource, each.dimension) == (target.resource, target.dimension)
+    )
+
+
+def _shards_for_data(reconciler: GroupReconciler, group: Group, now_s: float) -> int:
+    """The fewest node groups that hold the data. Fewer would evict keys, or refuse their new slots."""
+    members = members_of(group, plan_of(group, reconciler.settings))
+    percent = _mean(reconciler, reconciler.observed[group.id], members, _MEMORY, now_s)
+    return math.ceil(group.shards * (percent or 0) / FULL_PERCENT)
 
 
 def _capacity(target: ScalableTarget, group: Group) -> int:
@@ -151,7 +155,7 @@ def _readings(
     ]
     found: list[Mapping[str, float] | None] = []
     for place in places:
-        reading = {name: _mean(reconciler, observed, place, name, now_s) for name in names}
+        reading = {name: _mean(reconciler, observed, place, METRICS[name], now_s) for name in names}
         measured = {name: value for name, value in reading.items() if value is not None}
         found.append(measured if len(measured) == len(names) else None)
     return found
@@ -163,10 +167,14 @@ def _role(observed: ObservedGroup, member: CacheNode) -> str:
 
 
 def _mean(
-    reconciler: GroupReconciler, observed: ObservedGroup, members: list[CacheNode], metric: str, now_s: float
+    reconciler: GroupReconciler,
+    observed: ObservedGroup,
+    members: list[CacheNode],
+    metric: tuple[str, str],
+    now_s: float,
 ) -> float | None:
     """The mean of the last full minute; None if a node has no sample."""
-    metric_name, role = METRICS[metric]
+    metric_name, role = metric
     end_s = now_s // PERIOD_S * PERIOD_S
     asked = [each for each in members if _role(observed, each) == role]
     values = [
