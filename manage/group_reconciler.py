@@ -345,7 +345,7 @@ class GroupReconciler:
         if observed.healthy and group.ports and not group.alone:
             members = members_of(group, plan_of(group, self.settings))
             is_new = self.settings.kubernetes is not None and not group.numbers
-            group.numbers = numbered(members, observed) if is_new else renumbered(members, observed)
+            group.numbers = numbered(members, observed) if is_new else renumbered(group.numbers, observed)
         if group.formed and group.target is None:
             self._note_failovers(group, observed, now_s)
         if observed.healthy:

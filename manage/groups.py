@@ -147,9 +147,8 @@ def numbered(members: Sequence[CacheNode], observed: ObservedGroup) -> dict[str,
     return found
 
 
-def renumbered(members: Sequence[CacheNode], observed: ObservedGroup) -> dict[str, tuple[int, int]]:
+def renumbered(before: Mapping[str, tuple[int, int]], observed: ObservedGroup) -> dict[str, tuple[int, int]]:
     """Node groups and places after scaling, by address: nodes that stay together keep their names."""
-    before = {member.address.host: (member.shard + 1, member.place) for member in members}
     together: dict[int, list[str]] = {}
     for host in sorted(
         observed.nodes, key=lambda host: (observed.nodes[host].role != "primary", before.get(host, (0, 0)))

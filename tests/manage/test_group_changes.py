@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
+from manage.observed_group import ObservedNode
 from manage.wire.faults import Fault
 from tests.manage.groups import DELETE, FEWER, MODIFY, MORE, PAIR, SHARDED, SHARDS, SINGLE, TYPE, Prod
 
@@ -143,3 +146,18 @@ def test_groups_and_cache_clusters_list_their_other_node_types():
     assert TYPE in prod.call(operation, CacheClusterId="One")["ScaleDownModifications"]
     with pytest.raises(Fault, match="not a cache cluster"):
         prod.call(operation, CacheClusterId="none")
+
+
+def test_a_new_primary_does_not_take_the_number_of_an_old_node_group():
+    prod = Prod(SHARDED)
+    old = prod.reconciler.observed["prod"]
+    prod.ask(SHARDS, NodeGroupCount=6)
+    prod.step()
+    before = dict(prod.group.numbers)
+    new = [host for host in prod.world.clusters["prod"].pids if host not in old.nodes]
+    nodes = {
+        host: ObservedNode(1, "replica" if at > 2 else "primary", 3 + at % 3) for at, host in enumerate(new)
+    }
+    prod.reconciler.on_observed(prod.group, observed=replace(old, nodes=old.nodes | nodes), now_s=prod.now_s)
+    assert before.items() <= prod.group.numbers.items()
+    assert len(set(prod.group.numbers.values())) == 12
