@@ -78,13 +78,6 @@ async def offer(plan: ClusterPlan, share_ca: Callable[[Path], None]) -> None:
     await send_to_all(plan, "CONFIG", "SET", *(word for pair in pairs for word in pair))
 
 
-async def withdraw(plan: ClusterPlan) -> None:
-    """Switches from `preferred` back to plain text."""
-    await send_to_all(plan, "CONFIG", "SET", "tls-port", "0")
-    if offered(plan.directory).exists():
-        shutil.rmtree(offered(plan.directory))
-
-
 async def require(plan: ClusterPlan, observe: Observe) -> None:
     """Switches from `preferred` to `required`.
 
@@ -142,7 +135,6 @@ async def _seal_bus(plan: ClusterPlan) -> None:
     steps = [f"none\n{key}\n", f"{key}\nnone\n", f"{key}\n"]
     begun = steps.index(file.read_text()) if file.exists() else 0
     for text in steps[begun:]:
-        file.touch(mode=0o600)
         replace_file(file, text.encode())
         await send_to_all(plan, "CONFIG", "SET", "gossip-key-file", str(file))
 

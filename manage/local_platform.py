@@ -22,13 +22,13 @@ from deploy.commands.down import down
 from deploy.local.adoption import Adopted, find_running, holder
 from deploy.local.encryption_key import make_encryption_key
 from deploy.local.password import own_config
-from deploy.local.plan import MEMCACHED, ClusterPlan
+from deploy.local.plan import MEMCACHED, ClusterPlan, last_settings
 from deploy.local.processes import identify, send_signal
 from deploy.local.record import LAUNCHER_LOCK, RecordError, read_record
 from deploy.local.spawn import grapevine_argv
 from deploy.local.supervision import TERMINATE_MS
 from manage.certificate_authority import share_ca
-from manage.encryption import offer, offered, offered_settings, require, withdraw
+from manage.encryption import offer, offered, offered_settings, require, send_to_all
 from manage.groups import configuration
 from manage.platform import Observe, PlatformStatus, Process
 from manage.settings import ManagerSettings
@@ -84,7 +84,10 @@ class LocalPlatform:
         if record is None or not find_running(plan, record):
             return PlatformStatus(there=True, launched=launched)
         addresses = [plan.address_of(each.port) for each in plan.processes()]
-        return PlatformStatus(True, launched, True, tuple(Process(each.host, each) for each in addresses))
+        processes = tuple(Process(each.host, each) for each in addresses)
+        # Nodes that still wait for their snapshot look healthy.
+        troubles = () if record.formed else ("its first start is not complete",)
+        return PlatformStatus(True, launched, True, processes, troubles)
 
     def reach(self, address: Address) -> Address:
         return address
@@ -98,15 +101,19 @@ class LocalPlatform:
         if step.config.encrypts and self._settings.key_file is None:
             make_encryption_key(self._settings.directory)
         await self.configure(plan, step.config)
+        try:
+            shape = read_record(plan.directory) or plan  # during a scaling, the record is ahead of the plan
+        except RecordError as error:
+            return StepOutcome(str(error), final=True)
         words = [
             "up", "--detach", "--fork", "--dir", str(plan.directory), "--host", plan.host, "--port",
             str(plan.port),
         ]  # fmt: skip
         if plan.engine == MEMCACHED:  # its usual limit comes by the command line, too
-            words += ["--engine", MEMCACHED, "--nodes", str(plan.shards)]
+            words += ["--engine", MEMCACHED, "--nodes", str(shape.shards)]
             words += ["--set", f"maxmemory={step.config.parameters['maxmemory']}"]
         else:
-            words += ["--shards", str(plan.shards), "--replicas", str(plan.replicas)]
+            words += ["--shards", str(shape.shards), "--replicas", str(shape.replicas)]
             words += ["--cluster-mode", "disabled" if plan.plain else "enabled"]
             words += ["--router-port", str(plan.router_port)] if plan.router_port else ["--no-router"]
         if plan.endpoints is not None:
@@ -130,7 +137,6 @@ class LocalPlatform:
 
     async def configure(self, plan: ClusterPlan, config: AppliedConfig) -> None:
         path = own_config(plan.directory)
-        path.touch(mode=0o600)
         beside = offered_settings(plan.directory, plan.port)
         if config.encrypts:
             beside[KEYS_PARAMETER] = str(self._settings.encryption_keys())
@@ -138,6 +144,9 @@ class LocalPlatform:
         text = configuration(config, secret, self.token_file(plan), beside)
         replace_file(path, text.encode())
         await self.renew_token_keys(plan, config)
+        record = read_record(plan.directory) if plan.engine == MEMCACHED else None
+        if record and last_settings(record.settings).get("maxmemory") != config.parameters["maxmemory"]:
+            await self.relaunch(plan)  # it would restart a node with the limit from its command line
 
     def token_file(self, plan: ClusterPlan) -> str:
         return str(self._settings.token_file(plan.directory.name))
@@ -153,9 +162,10 @@ class LocalPlatform:
         elif step.mode == "required":
             await require(plan, observe)
             await self.relaunch(plan)  # the launcher still has the old TLS settings
-            shutil.rmtree(offered(plan.directory))
         else:
-            await withdraw(plan)
+            await send_to_all(plan, "CONFIG", "SET", "tls-port", "0")
+        if step.mode != "preferred" and offered(plan.directory).exists():
+            shutil.rmtree(offered(plan.directory))
         await self.configure(plan, step.config)
 
     async def scale(self, step: Scale, observe: Observe) -> StepOutcome:

@@ -40,5 +40,4 @@ def renew_token_keys(settings: ManagerSettings, group_id: str, users: Sequence[s
         return
     text = write_keys(token_keys(settings, group_id, users, now))
     if not file.exists() or file.read_bytes() != text:
-        file.touch(mode=0o600)
         replace_file(file, text)

@@ -1,0 +1,74 @@
+"""The local platform with real processes, when its launcher knows something else than the manager."""
+
+from dataclasses import replace
+from unittest.mock import AsyncMock
+
+import pytest
+import trio
+
+from client.ports import free_port
+from deploy.commands.down import down
+from deploy.local.adoption import holder
+from deploy.local.plan import MEMCACHED, ClusterPlan
+from deploy.local.record import LAUNCHER_LOCK, read_record, write_record
+from deploy.local.tls_files import ca_file
+from manage.encryption import offered
+from manage.local_platform import LocalPlatform
+from manage.observed_group import ObservedGroup
+from manage.settings import ManagerSettings
+from manage.state import AppliedConfig
+from manage.step_executor import LogReporter
+from manage.steps import Encrypt, Start, StepOutcome
+from tests.support.waiting import wait_until
+
+SMALL, LARGE = (AppliedConfig({"maxmemory": str(size << 20)}) for size in (100, 200))
+
+
+@pytest.fixture
+def group(tmp_path):
+    plan = ClusterPlan(1, 0, free_port(), 0, tmp_path / "mem", host="127.63.255.1", engine=MEMCACHED)
+    platform = LocalPlatform(ManagerSettings(tmp_path, "secret"))
+    try:
+        assert trio.run(platform.start, Start(plan, SMALL), None) == StepOutcome()
+        yield platform, plan
+    finally:
+        down(plan.directory, LogReporter(), force=True)
+
+
+@pytest.mark.slow
+def test_a_group_starts_although_a_scaling_has_changed_its_record(group):
+    platform, plan = group
+    trio.run(platform.stop, plan)
+    assert trio.run(platform.start, Start(replace(plan, shards=2), SMALL), None) == StepOutcome()
+
+
+@pytest.mark.slow
+def test_a_group_is_not_healthy_until_its_first_start_is_complete(group):
+    platform, plan = group
+    assert not trio.run(platform.find, plan).troubles
+    trio.run(platform.relaunch, plan)
+    wait_until(lambda: holder(plan.directory, LAUNCHER_LOCK) is None)
+    write_record(plan.directory, replace(read_record(plan.directory), formed=False))
+    assert trio.run(platform.find, plan).troubles
+
+
+@pytest.mark.slow
+def test_the_launcher_of_memcached_gets_a_changed_memory_limit(group):
+    platform, plan = group
+    trio.run(platform.configure, plan, LARGE)
+    wait_until(lambda: holder(plan.directory, LAUNCHER_LOCK) is None)
+    assert trio.run(platform.start, Start(plan, LARGE), None) == StepOutcome()
+    assert f"maxmemory={200 << 20}" in read_record(plan.directory).settings
+
+
+async def test_the_last_step_towards_tls_can_be_repeated(tmp_path):
+    plan = ClusterPlan(1, 1, 7000, 0, tmp_path)
+    for directory in (offered(tmp_path), ca_file(tmp_path).parent):
+        directory.mkdir()
+    ca_file(tmp_path).touch()
+    platform = LocalPlatform(ManagerSettings(tmp_path, "secret"))
+    for _ in range(2):
+        await platform.encrypt(
+            Encrypt(plan, SMALL, "required"), AsyncMock(return_value=ObservedGroup(running=True))
+        )
+        assert not offered(tmp_path).exists()
