@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import binascii
+import math
 import re
 from collections.abc import Mapping
 from functools import cache
@@ -131,6 +132,8 @@ def _check_words(shape: Shape, value: Any, place: str) -> None:
     elif shape.type_name == "list":
         for number, each in enumerate(value):
             _check_words(shape.member, each, f"{place}[{number}]")
+    elif isinstance(value, float) and not math.isfinite(value):  # the state file could not hold it
+        raise bad_value(f"{place} is {value}: give a finite number")
     elif shape.type_name == "string":
         if getattr(shape, "enum", None) and value not in shape.enum:
             raise bad_value(f"{place} is {value!r}: choose {', '.join(shape.enum)}")

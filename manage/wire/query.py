@@ -44,6 +44,8 @@ def _read(shape: Shape, form: Mapping[str, str], place: str) -> Any:
             pairs: Values = {}
             key, value = _name(shape.key, "key"), _name(shape.value, "value")
             while (word := _read(shape.key, form, f"{base}.{len(pairs) + 1}.{key}")) is not None:
+                if word in pairs:
+                    raise bad_value(f"{place} has the key {word!r} twice")
                 pairs[word] = _read(shape.value, form, f"{base}.{len(pairs) + 1}.{value}")
             return pairs or None
     text = form.get(place)

@@ -238,3 +238,15 @@ def test_faults_have_the_codes_of_the_model() -> None:
         "CacheClusterNotFound",
         404,
     )
+
+
+def test_a_key_that_comes_twice_is_refused() -> None:
+    twice = {f"Attributes.entry.{number}.key": "DisplayName" for number in (1, 2)}
+    with pytest.raises(Fault, match="twice"):
+        read_form(SERVICES["sns"].operation("CreateTopic").input_shape, twice)
+
+
+@pytest.mark.parametrize("number", [math.inf, math.nan])
+def test_a_number_that_the_state_cannot_hold_is_refused(number: float) -> None:
+    with pytest.raises(Fault, match="finite"):
+        SERVICES["cloudwatch"].check("PutMetricAlarm", {"AlarmName": "a", "Threshold": number})
