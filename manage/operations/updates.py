@@ -17,10 +17,10 @@ from manage.wire.faults import Fault, bad_combination
 from manage.wire.model import Values
 from node.config.module_parameters import MODULE_PARAMETERS
 from node.config.redis_conf import NEWER_IGNORED, NEWER_MOOT, NEWER_NOT_THERE
-from node.version import GRAPEVINE_VERSION
+from node.version import GRAPEVINE_VERSION, is_at_least
 
 UPDATE: Final = f"grapevine-{GRAPEVINE_VERSION}"
-NEW_PARAMETERS: Final = {  # that the version before does not have
+NEW_PARAMETERS: Final = {  # that versions before 0.6 may lack
     *("accept-unneeded-auth", "close-on-replica-write", "rename-commands", "missing-copy-timeout-ms"),
     *("cluster-databases", "hide-user-data-from-log"),
     *("max-new-connections-per-cycle", "max-new-tls-connections-per-cycle"),
@@ -41,9 +41,9 @@ _ABOUT: Final = {
 def check_parameters_known(request: Request) -> None:
     """Raises a Fault if a group is to get a parameter that its processes are too old to start with."""
     for group in request.state.groups.values():
-        if group.told is None or not outdated_processes(
-            request.reconciler.observed.get(group.id, UNOBSERVED)
-        ):
+        observed = request.reconciler.observed.get(group.id, UNOBSERVED)
+        versions = [each.version for each in (*observed.nodes.values(), *observed.routers.values())]
+        if group.told is None or all(each and is_at_least(each, (0, 6)) for each in versions):
             continue
         added = wanted_of(request.state, group).parameters.keys() - group.told.parameters.keys()
         if unknown := NEW_PARAMETERS & added:

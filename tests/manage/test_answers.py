@@ -174,6 +174,9 @@ def test_old_nodes_get_no_parameter_that_they_could_not_start_with(driver):
     driver.settle()
     with pytest.raises(Fault, match="BatchApplyUpdateAction"):
         driver.call("ModifyReplicationGroup", **PROD, AuthToken="ExampleToken1234!")
+    cluster.versions = dict.fromkeys(cluster.pids, "0.6.0")
+    driver.settle()
+    driver.call("ModifyReplicationGroup", **PROD, AuthToken="ExampleToken1234!")
 
 
 def test_nodes_have_the_tags_and_the_snapshots_of_their_group(driver):
