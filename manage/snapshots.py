@@ -114,4 +114,4 @@ def new_snapshot(
 
 
 def new_folder(name: str, now_s: float) -> str:
-    return f"{name}.{int(now_s * 1000)}"
+    return f"{name[:220]}.{int(now_s * 1000)}"  # a file name has at most 255 bytes

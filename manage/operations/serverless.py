@@ -112,7 +112,6 @@ def create(request: Request) -> Values:
         "EngineVersion": version.version,
         "KmsKeyId": request.text("KmsKeyId"),
         "CacheParameterGroupName": f"default.{version.family}.cluster.on",
-        "NumNodeGroups": 1,
         "ReplicasPerNodeGroup": 1,
         "TransitEncryptionEnabled": True,
         "SecurityGroupIds": request.list("SecurityGroupIds"),

@@ -240,3 +240,24 @@ def test_costs_are_shown_by_group(driver):
         {"id": "gone", "backup": 0.17, "total": 0.17},
         {"id": "prod", "node": 0.08, "total": 0.08, "hourly": 0.016},
     ]
+
+
+def test_a_serverless_cache_has_room_for_its_snapshot(driver):
+    do(driver, "CreateReplicationGroup", **GROUP, NumNodeGroups=3)
+    do(driver, "CreateSnapshot", **PROD, SnapshotName="large")
+    arns = ["arn:aws:elasticache:local:000000000000:snapshot:large"]
+    do(
+        driver,
+        "CreateServerlessCache",
+        ServerlessCacheName="easy",
+        Engine="valkey",
+        SnapshotArnsToRestore=arns,
+    )
+    assert driver.world.clusters["easy"].plan.shards == 3
+
+
+def test_the_longest_name_of_a_snapshot_gets_a_folder(driver, tmp_path):
+    do(driver, "CreateReplicationGroup", **GROUP)
+    do(driver, "CreateSnapshot", **PROD, SnapshotName="s" * 255)
+    (snapshot,) = driver.reconciler.state.snapshots.values()
+    (tmp_path / f"{snapshot.folder}.partial").mkdir()
