@@ -100,11 +100,11 @@ class LocalPlatform:
         plan.directory.mkdir(parents=True, exist_ok=True)
         if step.config.encrypts and self._settings.key_file is None:
             make_encryption_key(self._settings.directory)
-        await self.configure(plan, step.config)
         try:
             shape = read_record(plan.directory) or plan  # during a scaling, the record is ahead of the plan
         except RecordError as error:
             return StepOutcome(str(error), final=True)
+        await self.configure(plan, step.config)
         words = [
             "up", "--detach", "--fork", "--dir", str(plan.directory), "--host", plan.host, "--port",
             str(plan.port),

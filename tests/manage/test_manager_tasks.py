@@ -31,7 +31,7 @@ class Executor:
 
 async def start(nursery, directory, prod, executor, monkeypatch):
     monkeypatch.setattr("manage.manager.RETRY_S", 0)
-    monkeypatch.setattr(Manager, "_monitor", lambda _: trio.sleep_forever())  # it polls real nodes
+    monkeypatch.setattr(Manager, "_monitor", staticmethod(trio.sleep_forever))  # it polls real nodes
     manager = Manager(prod.reconciler.state, ManagerSettings(directory, "secret"), executor, prod.samples)
     await nursery.start(manager.run)
     return manager
