@@ -236,33 +236,24 @@ class GroupReconciler:
             group.outdated = [each.address.host for each in members]
 
     def _scaled(self, group: Group, scaled: Scaled, now_s: float) -> None:
+        members = members_of(group, plan_of(group, self.settings))
+        event = "ReplicationGroupScalingComplete"
+        shape = f"{scaled.shards} node groups with {scaled.replicas} replicas"
+        text = f"Replication group {group.id} has {shape} now"
         if group.alone:
             event = "AddCacheNodeComplete" if scaled.shards > group.shards else "RemoveCacheNodeComplete"
             text = f"Finished modifying number of nodes from {group.shards} to {scaled.shards}"
-            group.shards, group.ports, group.first_shards = (
-                scaled.shards,
-                list(scaled.ports),
-                scaled.first_shards,
-            )
-            group.target, group.leaving = None, []
-            self.observed.pop(group.id, None)
-            self.note(group, now_s, text, event)
-            return
-        members = members_of(group, plan_of(group, self.settings))
-        group.numbers = {each.address.host: (each.shard + 1, each.place) for each in members}
-        event = "ReplicationGroupScalingComplete"
-        if scaled.shards == group.shards:
+        elif scaled.shards == group.shards:
             change = "Increase" if scaled.replicas > group.replicas else "Decrease"
             event = f"ReplicationGroup{change}ReplicaCountFinished"
         group.shards, group.replicas = scaled.shards, scaled.replicas
         group.ports, group.first_shards = list(scaled.ports), scaled.first_shards
-        group.target = None
+        group.target, group.leaving = None, []
         self.observed.pop(group.id, None)  # roles have changed: observe again
         self._forget_primaries(group)
-        self._name_replicas(group, members)
-        text = (
-            f"Replication group {group.id} has {group.shards} node groups with {group.replicas} replicas now"
-        )
+        if not group.alone:
+            group.numbers = {each.address.host: (each.shard + 1, each.place) for each in members}
+            self._name_replicas(group, members)
         self.note(group, now_s, text, event)
 
     def _name_replicas(self, group: Group, before: list[CacheNode]) -> None:
@@ -275,7 +266,6 @@ class GroupReconciler:
         for host in sorted(hosts - {each.address.host for each in before})[: len(group.joining)]:
             group.names[host] = group.joining.pop(0)
         group.departing = [host for host in group.departing if host in hosts]
-        group.leaving = []
 
     def copied(self, name: str, outcome: StepOutcome, now_s: float) -> None:
         """A copy of a snapshot was made, or cannot be."""

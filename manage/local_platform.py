@@ -136,13 +136,12 @@ class LocalPlatform:
         return StepOutcome(text or f"grapevine up ended with status {run.returncode}", final=not busy)
 
     async def configure(self, plan: ClusterPlan, config: AppliedConfig) -> None:
-        path = own_config(plan.directory)
         beside = offered_settings(plan.directory, plan.port)
         if config.encrypts:
             beside[KEYS_PARAMETER] = str(self._settings.encryption_keys())
         secret = self._settings.secret_of(plan.directory.name)
         text = configuration(config, secret, self.token_file(plan), beside)
-        replace_file(path, text.encode())
+        replace_file(own_config(plan.directory), text.encode())
         await self.renew_token_keys(plan, config)
         record = read_record(plan.directory) if plan.engine == MEMCACHED else None
         if record and last_settings(record.settings).get("maxmemory") != config.parameters["maxmemory"]:

@@ -31,7 +31,7 @@ from manage.operations import perform
 from manage.operations.request import Request
 from manage.scaling import Scaler
 from manage.settings import ACCOUNT, ManagerSettings
-from manage.snapshots import Snapshots, keep_automatic, removable_folders
+from manage.snapshots import copy_files, keep_automatic, removable_folders, remove_files
 from manage.state import Group, ManagerState, decode, encode, save
 from manage.step_executor import StepExecutor
 from manage.steps import Stop
@@ -68,7 +68,6 @@ class Manager:
         )
         self._settings = settings
         self._executor = executor
-        self._snapshots = Snapshots(settings)
         self._on_disk = encode(state)
         self._changing = trio.Lock()
         self._changed = trio.Event()
@@ -238,12 +237,12 @@ class Manager:
         """Makes pending snapshot copies, and removes the files of deleted snapshots."""
         for snapshot in list(self.reconciler.state.snapshots.values()):
             if snapshot.copy_of and snapshot.status == "creating":
-                outcome = await trio.to_thread.run_sync(self._snapshots.copy, snapshot)
+                outcome = await trio.to_thread.run_sync(copy_files, self._settings, snapshot)
                 await self._change(partial(self.reconciler.copied, snapshot.name, outcome, time.time()))
         async with self._changing:  # a deletion that is still being saved may be taken back
             folders = removable_folders(self.reconciler.state)
         for folder in folders:
-            await trio.to_thread.run_sync(self._snapshots.remove, folder)
+            await trio.to_thread.run_sync(remove_files, self._settings.snapshot_directory(folder))
             await self._change(partial(self._removed, folder))
 
     def _removed(self, folder: str) -> None:

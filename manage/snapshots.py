@@ -20,41 +20,27 @@ RETRY_S: Final = 600  # after an automatic snapshot has failed, while the window
 UNFINISHED: Final = ".partial"
 
 
-class Snapshots:
-    """The directories of snapshots."""
-
-    def __init__(self, settings: ManagerSettings) -> None:
-        self._settings = settings
-
-    def remove(self, folder: str) -> None:
-        """Removes a snapshot's files, finished or not.
-
-        Raises:
-            OSError: they cannot be removed.
-        """
-        for name in (folder, folder + UNFINISHED):
-            if self._settings.snapshot_directory(name).exists():
-                shutil.rmtree(self._settings.snapshot_directory(name))
-
-    def copy(self, snapshot: Snapshot) -> StepOutcome:
-        """The files of a snapshot never change: a copy has the same ones, in a folder of its own."""
-        target = self._settings.snapshot_directory(snapshot.folder)
-        try:
-            if not target.exists():
-                link_all(self._settings.snapshot_directory(snapshot.copy_of), target)
-        except OSError as error:
-            return StepOutcome(f"{error.filename}: {error.strerror}", final=True)
-        return StepOutcome(
-            saved=Saved(snapshot.taken_s, tuple(snapshot.shard_bytes), tuple(snapshot.shard_slots))
-        )
+def remove_files(directory: Path) -> None:
+    """Removes a snapshot's files, finished or not. Raises OSError."""
+    for each in (directory, directory.with_name(directory.name + UNFINISHED)):
+        if each.exists():
+            shutil.rmtree(each)
 
 
-def link_all(source: Path, target: Path) -> None:
-    """A second directory with the same files; there when it has all of them."""
+def copy_files(settings: ManagerSettings, snapshot: Snapshot) -> StepOutcome:
+    """The files of a snapshot never change: a copy has the same ones, in a folder of its own."""
+    target = settings.snapshot_directory(snapshot.folder)
     beside = target.with_name(target.name + UNFINISHED)
-    shutil.rmtree(beside, ignore_errors=True)
-    shutil.copytree(source, beside, copy_function=os.link)
-    beside.rename(target)
+    try:
+        if not target.exists():  # it appears when it has all files
+            remove_files(target)
+            shutil.copytree(settings.snapshot_directory(snapshot.copy_of), beside, copy_function=os.link)
+            beside.rename(target)
+    except OSError as error:
+        return StepOutcome(f"{error.filename}: {error.strerror}", final=True)
+    return StepOutcome(
+        saved=Saved(snapshot.taken_s, tuple(snapshot.shard_bytes), tuple(snapshot.shard_slots))
+    )
 
 
 def keep_automatic(reconciler: GroupReconciler, now_s: float) -> None:

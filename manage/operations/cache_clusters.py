@@ -10,7 +10,7 @@ from manage.groups import CacheNode, clusters_of, joining_members, members_of, p
 from manage.operations.creation import MEMCACHED_NODES_MAX, cache_cluster
 from manage.operations.replicas import add_replica, remove_replica
 from manage.operations.replication_groups import change, change_token, end, find_group, want_snapshot
-from manage.operations.request import Handlers, Request, new_id, read_tags
+from manage.operations.request import Handlers, Request, check_available, new_id, read_tags
 from manage.operations.responses import cache_cluster as response
 from manage.state import Group, Restart
 from manage.wire.faults import Fault, bad_combination, bad_value
@@ -61,10 +61,7 @@ def _single(request: Request) -> Group:
             "InvalidCacheClusterStateFault",
             f"{members[0].id} belongs to the replication group {group.id}: modify the group instead",
         )
-    if group.status not in ("available", "create-failed"):
-        raise Fault(
-            "InvalidCacheClusterStateFault", f"{group.id} is {group.status}: wait until it is available"
-        )
+    check_available(group, "InvalidCacheClusterStateFault", or_failed=True)
     return group
 
 
@@ -153,10 +150,7 @@ def delete(request: Request) -> Values:
 def reboot(request: Request) -> Values:
     """The nodes start once more. Each has its data again from its replica, if there is one."""
     group, members = find_cluster(request)
-    if group.status != "available":
-        raise Fault(
-            "InvalidCacheClusterStateFault", f"{members[0].id} is {group.status}: wait until it is available"
-        )
+    check_available(group, "InvalidCacheClusterStateFault", members[0].id)
     numbers = {f"{each.number:04d}": each.address.host for each in members}
     observed = request.reconciler.observed[group.id]
     for number in request.list("CacheNodeIdsToReboot"):

@@ -7,7 +7,7 @@ from typing import Final
 from manage.catalogue import CATALOGUE
 from manage.following import UNKNOWN, members_of_datastore
 from manage.operations.creation import find_parameter_group, replication_group
-from manage.operations.request import Request
+from manage.operations.request import Request, check_available
 from manage.state import GlobalDatastore, Group
 from manage.wire.faults import Fault, bad_combination, bad_value
 
@@ -41,8 +41,7 @@ def secondary_group(request: Request, group_id: str) -> Group:
     """The group that CreateReplicationGroup adds to a global datastore. Raises a Fault."""
     datastore = find_datastore(request)
     primary = request.state.groups[datastore.primary]
-    if primary.status != "available":
-        raise Fault(WRONG_STATE, f"the primary {primary.id} is {primary.status}: wait until it is available")
+    check_available(primary, WRONG_STATE, f"the primary {primary.id}")
     for member in members_of_datastore(request.state, datastore.id):
         if member.region == request.other_region:
             raise bad_value(

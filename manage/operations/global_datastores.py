@@ -16,7 +16,7 @@ from manage.operations.datastore_members import (
     find_datastore,
 )
 from manage.operations.replication_groups import LONGEST, available_group, change_engine, end, scale
-from manage.operations.request import Handlers, Request, new_id
+from manage.operations.request import Handlers, Request, check_available, new_id
 from manage.operations.responses import UNOBSERVED, replication_group
 from manage.settings import ACCOUNT
 from manage.state import GlobalDatastore, Group
@@ -85,8 +85,7 @@ def _changeable(request: Request, *, sharded: bool = False) -> tuple[GlobalDatas
         raise bad_value("ApplyImmediately must be true: the change begins at once")
     members = members_of_datastore(request.state, datastore.id)
     for each in members:
-        if each.status != "available":
-            raise Fault(WRONG_STATE, f"its member {each.id} is {each.status}: wait until it is available")
+        check_available(each, WRONG_STATE, f"its member {each.id}")
     if sharded and not members[0].cluster_mode:
         raise bad_combination(f"cluster mode of {datastore.id} is disabled, so it has one node group")
     return datastore, members
@@ -151,8 +150,7 @@ def delete(request: Request) -> Values:
     primary, *others = members_of_datastore(request.state, datastore.id)
     if others:
         raise Fault(WRONG_STATE, f"{datastore.id} has secondaries: see DisassociateGlobalReplicationGroup")
-    if primary.status != "available":
-        raise Fault(WRONG_STATE, f"the primary {primary.id} is {primary.status}: wait until it is available")
+    check_available(primary, WRONG_STATE, f"the primary {primary.id}")
     response = _describe(request, datastore) | {"Status": "deleting"}
     del request.state.datastores[datastore.id]
     request.state.tags.pop(f"{KIND}:{datastore.id}", None)
@@ -176,8 +174,7 @@ def failover(request: Request) -> Values:
     datastore = find_datastore(request)
     group = _secondary(request, datastore, "PrimaryReplicationGroupId", "PrimaryRegion")
     primary = request.state.groups[datastore.primary]
-    if group.status != "available":
-        raise Fault(WRONG_STATE, f"{group.id} is {group.status}: wait until it is available")
+    check_available(group, WRONG_STATE)
     observed = request.reconciler.observed.get(primary.id)
     if observed is not None and not observed.nodes:
         datastore.primary, primary.follows = group.id, UNKNOWN

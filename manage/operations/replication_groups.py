@@ -25,7 +25,7 @@ from manage.operations.creation import (
 )
 from manage.operations.datastore_members import check_not_member, secondary_group
 from manage.operations.replicas import check_replica_count, remove_replica
-from manage.operations.request import Handlers, Request, new_id
+from manage.operations.request import Handlers, Request, check_available, new_id
 from manage.operations.responses import replication_group as response
 from manage.parameters import CLUSTER
 from manage.settings import PLACE_ADDRESSES
@@ -54,12 +54,7 @@ def find_group(request: Request, name: str = "ReplicationGroupId") -> Group:
 def available_group(request: Request, name: str = "ReplicationGroupId") -> Group:
     """Like `find_group`, but the group must be available."""
     group = find_group(request, name)
-    if group.status != "available":
-        raise Fault(
-            "InvalidReplicationGroupStateFault",
-            f"Replication group {group.id} is {group.status}: wait until it is available"
-            + (f" ({group.failure})" if group.failure else ""),
-        )
+    check_available(group, "InvalidReplicationGroupStateFault", f"Replication group {group.id}")
     return group
 
 
@@ -232,11 +227,9 @@ def _promote(request: Request, group: Group, member_id: str) -> None:
 def delete(request: Request) -> Values:
     group = find_group(request)
     check_not_member(group, "disassociate the group, or delete the datastore")
-    if group.status not in ("available", "create-failed"):
-        raise Fault(
-            "InvalidReplicationGroupStateFault",
-            f"Replication group {group.id} is {group.status}: wait until it is available",
-        )
+    check_available(
+        group, "InvalidReplicationGroupStateFault", f"Replication group {group.id}", or_failed=True
+    )
     end(request, group, request.text("FinalSnapshotIdentifier"))
     return {"ReplicationGroup": response(request, group)}
 

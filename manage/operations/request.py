@@ -77,6 +77,13 @@ Handler: TypeAlias = Callable[[Request], Values | None]
 Handlers: TypeAlias = dict[str, Handler]
 
 
+def check_available(group: Group, fault: str, subject: str = "", *, or_failed: bool = False) -> None:
+    """Raises this Fault unless the group is available. `subject`: its name in the message, if not its id."""
+    if group.status != "available" and not (or_failed and group.status == "create-failed"):
+        why = f" ({group.failure})" if group.failure else ""
+        raise Fault(fault, f"{subject or group.id} is {group.status}: wait until it is available{why}")
+
+
 def new_id(text: str, parameter: str, longest: int) -> str:
     """A name as AWS keeps it: in lowercase.
 
@@ -111,20 +118,6 @@ def read_tags(tags: Sequence[Any]) -> dict[str, str]:
 def moment(at_s: float) -> datetime | None:
     """Converts a timestamp; None if it is unset."""
     return datetime.fromtimestamp(at_s, UTC) if at_s else None
-
-
-def not_offered(why: str) -> Handler:
-    """A handler that refuses an unsupported operation."""
-
-    def refuse(_request: Request) -> Values | None:
-        raise Fault("InvalidParameterValueException", why)
-
-    return refuse
-
-
-def nothing(key: str) -> Handler:
-    """A handler that returns an empty list."""
-    return lambda _request: {key: []}
 
 
 def tag_handlers(kind: str, find: Callable[[Request], str], *, as_map: bool = False) -> Handlers:

@@ -27,7 +27,6 @@ def replication_group(request: Request, group: Group) -> Values:
         "ReplicationGroupId": group.id,
         "Description": group.description,
         "Status": group.status,
-        "PendingModifiedValues": _pending(group),
         "MemberClusters": [each.id for each in members],
         "NodeGroups": [
             _node_group(group, shard, [each for each in members if each.shard == shard], observed, reconciler)
@@ -39,25 +38,15 @@ def replication_group(request: Request, group: Group) -> Values:
         "EffectiveDurability": group.durability if group.durability in DURABILITY else "disabled",
         **encryption(group),
         "MultiAZ": "enabled" if group.multi_az else "disabled",
-        "SnapshotRetentionLimit": group.snapshot_days,
-        "SnapshotWindow": group.snapshot_window,
         "ClusterEnabled": group.cluster_mode,
         "ClusterMode": "enabled" if group.cluster_mode else "disabled",
-        "CacheNodeType": group.node_type,
-        "AuthTokenEnabled": bool(group.tokens),
-        "AuthTokenLastModifiedDate": moment(group.tokens_s),
-        "TransitEncryptionEnabled": group.tls or group.offers_tls,
-        "TransitEncryptionMode": "required" if group.tls else "preferred" if group.offers_tls else None,
-        "AtRestEncryptionEnabled": group.encrypts,
         "ARN": request.arn("replicationgroup", group.id, region=group.region),
         "UserGroupIds": group.user_groups,
         "LogDeliveryConfigurations": _log_delivery(group),
         "ReplicationGroupCreateTime": moment(group.created_s),
         # A group of 0.5 may have the field without a disk. Terraform would replace it if the answer changed.
         "DataTiering": _switch(group.node_type in CATALOGUE.disks or group.echoed.get("DataTieringEnabled")),
-        "AutoMinorVersionUpgrade": group.minor_upgrades,
-        **_network(group),
-        "Engine": group.engine,
+        **_common(group),
     }
     if (datastore := request.state.datastores.get(group.datastore)) is not None:
         response["GlobalReplicationGroupInfo"] = {
@@ -73,8 +62,22 @@ def _switch(value: object) -> str:
     return "enabled" if value else "disabled"
 
 
-def _network(group: Group) -> Values:
-    return {name: group.echoed.get(name, "ipv4") for name in ("NetworkType", "IpDiscovery")}
+def _common(group: Group) -> Values:
+    """The fields that replication groups and cache clusters share."""
+    return {
+        "CacheNodeType": group.node_type,
+        "Engine": group.engine,
+        "PendingModifiedValues": _pending(group),
+        "AutoMinorVersionUpgrade": group.minor_upgrades,
+        "SnapshotRetentionLimit": group.snapshot_days,
+        "SnapshotWindow": group.snapshot_window,
+        "AuthTokenEnabled": bool(group.tokens),
+        "AuthTokenLastModifiedDate": moment(group.tokens_s),
+        "TransitEncryptionEnabled": group.tls or group.offers_tls,
+        "TransitEncryptionMode": "required" if group.tls else "preferred" if group.offers_tls else None,
+        "AtRestEncryptionEnabled": group.encrypts,
+        **{name: group.echoed.get(name, "ipv4") for name in ("NetworkType", "IpDiscovery")},
+    }
 
 
 def _log_delivery(group: Group) -> list[Values]:
@@ -161,15 +164,12 @@ def cache_cluster(
     outdated = [f"{each.number:04d}" for each in members if each.address.host in group.outdated]
     response: Values = {
         "CacheClusterId": first.id,
-        "CacheNodeType": group.node_type,
-        "Engine": group.engine,
         "EngineVersion": CATALOGUE.find_version(group.engine, group.engine_version).full,
         "CacheClusterStatus": "rebooting cluster nodes" if is_restarted else _cluster_status(group, first),
         "NumCacheNodes": len(members),
         "PreferredAvailabilityZone": zones.pop() if len(zones) == 1 else "Multiple",
         "CacheClusterCreateTime": moment(group.created_s),
         "PreferredMaintenanceWindow": group.maintenance_window,
-        "PendingModifiedValues": _pending(group),
         "CacheSecurityGroups": [
             {"CacheSecurityGroupName": each, "Status": "active"}
             for each in group.echoed.get("CacheSecurityGroupNames", ())
@@ -180,20 +180,12 @@ def cache_cluster(
             "CacheNodeIdsToReboot": outdated,
         },
         "CacheSubnetGroupName": group.subnet_group or None,
-        "AutoMinorVersionUpgrade": group.minor_upgrades,
         "SecurityGroups": [{"SecurityGroupId": each, "Status": "active"} for each in group.security_groups],
         "ReplicationGroupId": None if group.alone else group.id,
-        "SnapshotRetentionLimit": group.snapshot_days,
-        "SnapshotWindow": group.snapshot_window,
-        "AuthTokenEnabled": bool(group.tokens),
-        "AuthTokenLastModifiedDate": moment(group.tokens_s),
-        "TransitEncryptionEnabled": group.tls or group.offers_tls,
-        "TransitEncryptionMode": "required" if group.tls else "preferred" if group.offers_tls else None,
-        "AtRestEncryptionEnabled": group.encrypts,
         "ARN": request.arn("cluster", first.id, region=group.region),
         "ReplicationGroupLogDeliveryEnabled": not group.alone and bool(_log_delivery(group)),
         "LogDeliveryConfigurations": _log_delivery(group) if group.alone else [],
-        **_network(group),
+        **_common(group),
     }
     if group.topic:
         response["NotificationConfiguration"] = {"TopicArn": group.topic, "TopicStatus": "active"}

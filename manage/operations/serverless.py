@@ -19,7 +19,7 @@ from manage.operations.creation import (
     user_group,
 )
 from manage.operations.replication_groups import change_engine, end, want_snapshot
-from manage.operations.request import Handlers, Request, moment, new_id
+from manage.operations.request import Handlers, Request, check_available, moment, new_id
 from manage.operations.responses import encryption, endpoint
 from manage.operations.snapshots import copy_snapshot, remove_snapshot, want_export
 from manage.scaling import NODE_GROUPS, SERVERLESS, target_key
@@ -72,12 +72,9 @@ def _find(request: Request) -> Group:
     return group
 
 
-def _available(request: Request) -> Group:
+def _available(request: Request, *, or_failed: bool = False) -> Group:
     group = _find(request)
-    if group.status != "available":
-        raise Fault(
-            "InvalidServerlessCacheStateFault", f"{group.id} is {group.status}: wait until it is available"
-        )
+    check_available(group, "InvalidServerlessCacheStateFault", or_failed=or_failed)
     return group
 
 
@@ -191,9 +188,7 @@ def modify(request: Request) -> Values:
 
 
 def delete(request: Request) -> Values:
-    group = _find(request)
-    if group.status not in ("available", "create-failed"):
-        _available(request)
+    group = _available(request, or_failed=True)
     end(request, group, request.text("FinalSnapshotName"))
     return {"ServerlessCache": _describe(request, group)}
 

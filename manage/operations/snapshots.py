@@ -10,7 +10,7 @@ from manage.catalogue import CATALOGUE, GIB
 from manage.groups import members_of, node_group_id, plan_of
 from manage.operations.cache_clusters import find_cluster
 from manage.operations.replication_groups import claim_snapshot_name, find_group, snapshot_key, want_snapshot
-from manage.operations.request import Handlers, Request, moment, new_id
+from manage.operations.request import Handlers, Request, check_available, moment, new_id
 from manage.snapshots import new_folder
 from manage.state import Group, Snapshot
 from manage.wire.faults import Fault, bad_combination, bad_value
@@ -88,10 +88,7 @@ def create(request: Request) -> Values:
     if bool(request.text("ReplicationGroupId")) == bool(request.text("CacheClusterId")):
         raise bad_combination("specify a ReplicationGroupId or a CacheClusterId")
     group: Group = find_group(request) if request.text("ReplicationGroupId") else find_cluster(request)[0]
-    if group.status != "available":
-        raise Fault(
-            "InvalidReplicationGroupStateFault", f"{group.id} is {group.status}: wait until it is available"
-        )
+    check_available(group, "InvalidReplicationGroupStateFault")
     snapshot = want_snapshot(request, group, request.text("SnapshotName"))
     snapshot.member = request.name("CacheClusterId")
     request.tag("snapshot", snapshot.name)

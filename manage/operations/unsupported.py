@@ -2,18 +2,25 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
-from manage.operations.request import Handlers, not_offered, nothing
+from manage.operations.request import Handlers, Request
+from manage.wire.faults import bad_value
 
-_RESERVED: Final = not_offered("nodes cannot be reserved: prices.json sets their hourly price")
-_MIGRATION: Final = not_offered(
-    "serverless caches have no migration: use StartMigration with a replication group"
+
+def _refuse(why: str, _request: Request) -> None:
+    raise bad_value(why)
+
+
+_RESERVED: Final = partial(_refuse, "nodes cannot be reserved: prices.json sets their hourly price")
+_MIGRATION: Final = partial(
+    _refuse, "serverless caches have no migration: use StartMigration with a replication group"
 )
 
 HANDLERS: Final[Handlers] = {
-    "DescribeReservedCacheNodes": nothing("ReservedCacheNodes"),
-    "DescribeReservedCacheNodesOfferings": nothing("ReservedCacheNodesOfferings"),
+    "DescribeReservedCacheNodes": lambda _request: {"ReservedCacheNodes": []},
+    "DescribeReservedCacheNodesOfferings": lambda _request: {"ReservedCacheNodesOfferings": []},
     "PurchaseReservedCacheNodesOffering": _RESERVED,
     "PrepareMigration": _MIGRATION,
     "StopMigration": _MIGRATION,
