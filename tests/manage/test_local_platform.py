@@ -36,28 +36,18 @@ def group(tmp_path):
 
 
 @pytest.mark.slow
-def test_a_group_starts_although_a_scaling_has_changed_its_record(group):
-    platform, plan = group
-    trio.run(platform.stop, plan)
-    assert trio.run(platform.start, Start(replace(plan, shards=2), SMALL), None) == StepOutcome()
-
-
-@pytest.mark.slow
-def test_a_group_is_not_healthy_until_its_first_start_is_complete(group):
-    platform, plan = group
-    assert not trio.run(platform.find, plan).troubles
-    trio.run(platform.relaunch, plan)
-    wait_until(lambda: holder(plan.directory, LAUNCHER_LOCK) is None)
-    write_record(plan.directory, replace(read_record(plan.directory), formed=False))
-    assert trio.run(platform.find, plan).troubles
-
-
-@pytest.mark.slow
-def test_the_launcher_of_memcached_gets_a_changed_memory_limit(group):
+def test_the_platform_and_the_launchers_record_come_to_agree(group):
     platform, plan = group
     trio.run(platform.configure, plan, LARGE)
-    wait_until(lambda: holder(plan.directory, LAUNCHER_LOCK) is None)
-    assert trio.run(platform.start, Start(plan, LARGE), None) == StepOutcome()
+    wait_until(lambda: holder(plan.directory, LAUNCHER_LOCK) is None, "the end of the outdated launcher")
+
+    record = read_record(plan.directory)
+    for formed in (False, True):  # until then, the nodes may still lack their snapshot
+        write_record(plan.directory, replace(record, formed=formed))
+        assert bool(trio.run(platform.find, plan).troubles) != formed
+
+    before_scaling = replace(plan, shards=2)
+    assert trio.run(platform.start, Start(before_scaling, LARGE), None) == StepOutcome()
     assert f"maxmemory={200 << 20}" in read_record(plan.directory).settings
 
 
