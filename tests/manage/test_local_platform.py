@@ -1,5 +1,6 @@
 """The local platform with real processes, when its launcher knows something else than the manager."""
 
+import subprocess
 from dataclasses import replace
 from unittest.mock import AsyncMock
 
@@ -7,17 +8,16 @@ import pytest
 import trio
 
 from client.ports import free_port
-from deploy.commands.down import down
 from deploy.local.adoption import holder
 from deploy.local.plan import MEMCACHED, ClusterPlan
 from deploy.local.record import LAUNCHER_LOCK, read_record, write_record
+from deploy.local.spawn import grapevine_argv
 from deploy.local.tls_files import ca_file
 from manage.encryption import offered
 from manage.local_platform import LocalPlatform
 from manage.observed_group import ObservedGroup
 from manage.settings import ManagerSettings
 from manage.state import AppliedConfig
-from manage.step_executor import LogReporter
 from manage.steps import Encrypt, Start, StepOutcome
 from tests.support.waiting import wait_until
 
@@ -32,7 +32,8 @@ def group(tmp_path):
         assert trio.run(platform.start, Start(plan, SMALL), None) == StepOutcome()
         yield platform, plan
     finally:
-        down(plan.directory, LogReporter(), force=True)
+        # In this process, the group's login would stay set for later tests.
+        subprocess.run(grapevine_argv(["down", "--dir", str(plan.directory)]), timeout=90, check=True)
 
 
 @pytest.mark.slow
