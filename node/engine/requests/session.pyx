@@ -724,7 +724,7 @@ cdef class Session(Blocking):
 
     # Whether commands are still queued. They are not once EXEC is certain to fail.
     cdef bint _queues(self) except -1:
-        return not self.transaction.broken and not self.watch_broken
+        return not self.transaction.broken and (self.watching is None or not self.watching.broken)
 
     # -------------------------------------------------------------------------------------- transactions
 

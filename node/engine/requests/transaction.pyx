@@ -7,7 +7,7 @@ from libc.stdint cimport int64_t, uint32_t
 
 from node.engine.data.hashes cimport hash_count, hash_members
 from node.engine.data.keyspace cimport Key, Keyspace
-from node.engine.memory.checkpoints cimport checkpoint_quietly
+from node.engine.memory.checkpoints cimport checkpoint_quietly, progress
 from node.engine.memory.entry cimport ENCODING_OBJECT, TYPE_HASH, Entry, entry_encoding, entry_type
 from node.engine.requests.call cimport EFFECTS_PENDING, Call
 from node.engine.requests.engine cimport Engine
@@ -148,7 +148,7 @@ cdef class Watch:
         """Whether EXEC will do nothing. Once true, it stays true even if the clock steps back to before a key's expiry, because
         commands sent meanwhile were not queued."""
         keyspace = self.engine.keyspace
-        if not self.broken:
+        if not self.broken and not progress.halted:  # a lookup may delete an expired key
             self.broken = any(
                 count and _expirable_count(keyspace, database, key) < count for (database, key), count in self.places.items()
             )
