@@ -9,7 +9,7 @@ from node.engine.data.hashes cimport hash_count, hash_members
 from node.engine.data.keyspace cimport Key, Keyspace
 from node.engine.memory.checkpoints cimport checkpoint_quietly, progress
 from node.engine.memory.entry cimport ENCODING_OBJECT, TYPE_HASH, Entry, entry_encoding, entry_type
-from node.engine.requests.call cimport EFFECTS_PENDING, Call
+from node.engine.requests.call cimport EFFECTS_OPEN, EFFECTS_PENDING, EFFECTS_SINGLE, Call
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.registry cimport FLAG_DENYOOM, FLAG_LOADING, FLAG_MAY_REPLICATE, FLAG_STALE, FLAG_WRITE, Command
 from node.engine.memory.span cimport Span, span_of, span_to_int64
@@ -85,6 +85,11 @@ cdef class Transaction:
                 except Exception as error:  # this command gets an error, and the others still run
                     call.call_mark = mark
                     call.broke(error)
+        except BaseException:  # the process is exiting: do not commit the effects of half a transaction
+            if call.transaction_effects == EFFECTS_OPEN:
+                call.engine.effects.end_history()
+            call.transaction_effects = EFFECTS_SINGLE
+            raise
         finally:
             call.running_script_or_multi = False
             call.argv = argv
