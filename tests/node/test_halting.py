@@ -9,20 +9,25 @@ import socket
 import ssl
 import subprocess
 import sys
-from contextlib import ExitStack, asynccontextmanager, suppress
+import time
+from contextlib import ExitStack, asynccontextmanager, closing, contextmanager, suppress
 
 import pytest
 import redis
 import trio
 
 from client.ports import free_port
+from node.commands.client import describe
 from node.engine.memory.checkpoints import EngineClosed, Job, is_halted, when_open, with_checkpoints
+from node.engine.requests.waiters import TYPE_LIST
+from node.engine.scripts.long_work import LongWork
 from node.event_loop import drive_pump
 from node.halting import despite_halts, hold_during_halts, run_as_request
 from tests.support.certificates import Authority
 from tests.support.long_commands import LONG, PATTERN, running
 from tests.support.oracle import NodeServer, Ours
 from tests.support.protocol import request
+from tests.support.pumps import make
 from tests.support.waiting import wait_until
 
 
@@ -147,6 +152,66 @@ def _is_closed(method):
             return True
         return False
     return False
+
+
+async def test_describing_a_client_during_a_halt_looks_up_no_watched_key():
+    """A lookup would delete the expired key from a table that the halted request is using."""
+    ours = Ours()
+    ours.engine.set_clock_ms(1000)
+    ours.session.feed(b"SET k 1 PX 1\r\nWATCH k\r\n")
+    ours.pump.tick()
+    async with halted(ours):
+        describe(ours.session, 0)
+        assert ours.engine.keyspace.expired == 0
+    assert " flags=d " in describe(ours.session, 0)
+
+
+def test_many_short_commands_that_one_write_wakes_halt_as_one_request():
+    def wait(session, _args):
+        if session.ready_key is None:
+            return session.block_on([b"list"], 0, TYPE_LIST)
+        end_s = time.monotonic() + 0.0002
+        while time.monotonic() < end_s:
+            pass
+        return 1
+
+    ours = Ours()
+    ours.engine.add_command(make("await", 1, wait))
+    sessions = [ours.connect() for _ in range(300)]
+    for session in sessions:
+        session.feed(b"AWAIT\r\n")
+    with begun(ours, b"RPUSH list a\r\n") as turns:
+        assert turns.halted
+        while turns.halted:
+            turns.run(0, 0)
+    assert {session.take_output() for session in sessions} == {b":1\r\n"}
+
+
+def test_half_a_transaction_is_not_committed_when_the_process_ends():
+    ours = Ours()
+    ours.call(b"SADD", b"long", LONG)
+    effects = ours.engine.effects
+    effects.activate()
+    with begun(ours, b"MULTI\nDECR a\nSSCAN long 0 MATCH *%by\nINCR b\nEXEC\n" % LONG[:8000]) as turns:
+        assert turns.halted
+    assert b"EXEC" not in (effects.read(0, 1000) or b"")
+
+
+@contextmanager
+def begun(ours, data):
+    """The block begins at the first halt of a client's requests. What is halted at its end is abandoned."""
+    wait_until(ours.pump.measure_ticks)
+    near, far = socket.socketpair()
+    far.setblocking(False)
+    session = ours.connect()
+    ours.pump.adopt(far.detach(), session)
+    with near, closing(LongWork(ours.pump)) as turns:
+        near.sendall(data)
+        turns.run(0, 0)
+        while session.query_buffered_bytes and not turns.halted:
+            turns.run(0, 0)
+        yield turns
+    ours.pump.close_all()
 
 
 ENDLESS = {

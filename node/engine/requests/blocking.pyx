@@ -10,7 +10,7 @@ from libc.stdint cimport INT64_MAX, int64_t, uint64_t
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 
-from node.engine.memory.checkpoints cimport begin_work, end_work, require_open
+from node.engine.memory.checkpoints cimport begin_work, checkpoint_quietly, end_work, progress, require_open
 from node.engine.memory.decimals cimport parse_decimal
 from node.engine.requests.admission cimport WOKEN, cannot_serve
 from node.engine.requests.authorization cimport forbids
@@ -25,6 +25,7 @@ from node.engine.requests.waiters cimport PAIRS_MAX, Wait
 from node.engine.requests.reply import BLOCKED, NO_REPLY, NULL_ARRAY, CommandError
 
 cdef int64_t CATCH_UP_MS = 15  # too short to halt, or the steps of several clients would make up for each other
+cdef int64_t RETRY_WORK = 16384  # as for a command of a transaction
 
 _NOT_A_TIMEOUT = b"ERR timeout is not a float or out of range"
 _NEGATIVE = b"ERR timeout is negative"
@@ -175,6 +176,8 @@ cdef class Blocking(Call):
         cdef Engine engine = self.engine
         cdef bytes refusal = forbids(self, command, self.database, False, self)
         cdef Py_ssize_t unread_bytes = self.out.used_bytes + self.pinned_bytes
+        cdef uint64_t due_ticks = progress.due_ticks
+        cdef bint outermost
         if refusal is None and engine.cluster and engine.migrating_to[self._slot_of(self.ready_key)] >= 0:
             if not self.keyspace.exists(self.database, self.ready_key):  # MIGRATE has taken it
                 refusal = route_command(self, command, self.route_modes())
@@ -185,7 +188,14 @@ cdef class Blocking(Call):
             return self.reply_error_bytes(refusal)
         command.calls -= 1  # a retry does not count as a new call
         engine.counters.commands -= 1
-        self.call(command)
+        outermost = begin_work(<void *> self, self.out.used_bytes)
+        progress.due_ticks = due_ticks  # woken commands share one slice, because no turn ends between them
+        try:
+            self.call(command)
+            checkpoint_quietly(RETRY_WORK)
+        finally:
+            if outermost:
+                end_work()
         return 0 if self.blocked else self.measured(command, 0, self.out.used_bytes + self.pinned_bytes - unread_bytes)
 
     cdef int _slot_of(self, bytes key) except -1:

@@ -441,6 +441,8 @@ cdef class Engine:
         if self._serving_waiters or progress.halted:
             return 0
         self._serving_waiters = True
+        if progress.session == NULL:
+            progress.due_ticks = 0
         try:
             while self.waiters.due:
                 self.observer.catch_up()

@@ -143,6 +143,13 @@ cdef int _stall(Session session, Parsed *batch, int first, int count, Py_ssize_t
     return 0
 
 
+cdef int _serve_waiters(Session session, int *command_budget) except -1:
+    session.engine.serve_waiters()
+    if session.slice_end_ticks == 0:  # a woken command has halted
+        command_budget[0] = 0
+    return 0
+
+
 # During a halt: whether this command waits for its end. The others run or get BUSY.
 cdef bint _must_wait(Session session, Command command) except -1:
     cdef Py_ssize_t request_bytes = 0
@@ -497,9 +504,7 @@ cdef class Session(Blocking):
         for index in range(count):
             item = &batch[index]
             if self.engine.waiters.due:
-                self.engine.serve_waiters()
-                if self.slice_end_ticks == 0:  # a woken command has halted
-                    command_budget[0] = 0
+                _serve_waiters(self, command_budget)
             if self.closing or self.blocked or self.stalled:
                 return 0
             if command_budget[0] <= 0 or self.out.used_bytes - self.out_sent + self.pinned_bytes > OUTPUT_PAUSE_BYTES:
@@ -549,7 +554,7 @@ cdef class Session(Blocking):
             if self.engine.ticks_mark >= self.slice_end_ticks:  # timing the command has read the clock already
                 command_budget[0] = 0
         if self.engine.waiters.due:
-            self.engine.serve_waiters()
+            _serve_waiters(self, command_budget)
         return 1
 
     def _protocol_error(self):
