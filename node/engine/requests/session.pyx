@@ -159,7 +159,10 @@ cdef bint _must_wait(Session session, Command command) except -1:
     if not command.flags & FLAG_WHILE_HALTED or (session.engine.loading and not command.flags & FLAG_LOADING):
         return True
     # The halted request may be sending to these clients.
-    if session.subscriptions is not None or session.tracking is not None or session.monitors or session.is_replica:
+    if session.subscriptions is not None or session.monitors or session.is_replica:
+        return True
+    # Some libraries track on every connection. They must be able to end a script, but RESET would change whom it notifies.
+    if session.tracking is not None and (session.engine.busy_error is None or command.name == "reset"):
         return True
     for index in range(session.argc):
         request_bytes += session.argv[index].len_bytes + 1
@@ -176,8 +179,7 @@ cdef int _answer_while_halted(Session session, Command command) except -1:
     session.engine.commands_in_halt += 1
     command.calls += 1
     session.run_function(command)
-    if command.name != "asking":
-        session._end_asking()
+    session._end_asking()
     if session.reply_mode != REPLIES_ON and not session.blocked:
         session.mute(mark)
     return DISPATCHED

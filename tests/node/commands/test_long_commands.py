@@ -179,6 +179,28 @@ def test_a_client_that_left_during_a_halt_pops_nothing(server, client):
         assert staying.recv(100).endswith(b"job\r\n")
 
 
+def test_a_blocked_client_is_served_before_those_that_waited_for_the_halt(server, client):
+    with sent(server, [b"blpop", b"list", b"0"]) as blocked:
+        running(client, "blpop")
+        with sent(server, [b"multi"], [b"rpush", b"list", b"job"], ENDLESS_READ, [b"exec"]):
+            slow_id = running(client, "sscan")
+            with sent(server, [b"lpop", b"list"]) as later:
+                wait_until(lambda: with_input(client), "the command has arrived")
+                client.client_kill_filter(_id=slow_id)
+                assert later.recv(100) == b"$-1\r\n"
+        assert blocked.recv(100).endswith(b"job\r\n")
+
+
+def test_a_client_with_a_cache_of_its_own_can_kill_a_script(server, client):
+    client.config_set("busy-reply-threshold", 10)
+    with server.connect() as wire:
+        assert wire.call(b"CLIENT", b"TRACKING", b"ON") == b"+OK\r\n"
+        with sent(server, [b"eval", b"while true do end", b"0"]) as slow:
+            wait_until(lambda: wire.call(b"GET", b"k").startswith(b"-BUSY"), "the script")
+            assert wire.call(b"SCRIPT", b"KILL") == b"+OK\r\n"
+            assert b"killed" in slow.recv(1000)
+
+
 def test_what_arrives_during_a_halt_stays_in_the_socket(server, client):
     data = request([b"set", b"large", bytes(30 << 20)])
     with sent(server, ENDLESS_READ), sent(server) as writer, ThreadPoolExecutor() as pool:
