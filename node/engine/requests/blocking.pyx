@@ -277,6 +277,7 @@ cdef class Blocking(Call):
         except Exception as error:
             self.call_mark = self.out.used_bytes
             self.broke(error)
+            self.mute(self.call_mark)
             self.unblock(NO_REPLY)
         else:
             self.waker(self)

@@ -381,7 +381,7 @@ cdef class Session(Blocking):
         self.input_at = data
         self.more = False
         while True:
-            before = consumed
+            before, self.call_mark = consumed, self.out.used_bytes
             try:
                 self._process(data, len_bytes, &consumed, command_budget)
                 if self.apply_stream and self.applied.promptly and not self.applied.when_synced:
@@ -395,6 +395,9 @@ cdef class Session(Blocking):
                     self.closing = True
                     self.applied.broke(self, error)
                 self.broke(error)
+                self.mute(self.call_mark)
+                if self.transaction is not None:  # the command is not queued
+                    self.transaction.broken = True
                 if consumed != before:
                     self.drop_arguments()
                 parser_restart(&self.parser)
@@ -513,6 +516,7 @@ cdef class Session(Blocking):
                 self.more = True
                 return 0
             consumed_bytes[0] = item.start_bytes + item.len_bytes  # also when it raises
+            self.call_mark = self.out.used_bytes  # its checks may raise too
             self.argv = self.parser.argv + item.argv_base
             self.argc = item.argc
             if self.apply_stream:
@@ -574,7 +578,7 @@ cdef class Session(Blocking):
     cdef int dispatch(self, Command command) except -1:
         """Checks and runs the command in argv. `first_key` may hold its first key, located already."""
         cdef Engine engine = self.engine
-        cdef Py_ssize_t mark = self.out.used_bytes
+        cdef Py_ssize_t mark
         cdef uint32_t flags
         cdef int pause_mode
         cdef int database
@@ -661,6 +665,7 @@ cdef class Session(Blocking):
                     or engine.pauses[PAUSED_BY_FAILOVER].mode == PAUSE_NONE
                 ):
                     return STALLED
+        mark = self.out.used_bytes  # not earlier, because an eviction may have pushed an invalidation
         if self.transaction is not None:
             if is_queued(command):
                 if flags & FLAG_NO_MULTI:
