@@ -14,7 +14,7 @@ checks that scripts and woken commands share.
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from cpython.object cimport PyObject
-from libc.stdint cimport UINT64_MAX, int64_t, uint8_t, uint32_t, uint64_t
+from libc.stdint cimport INT32_MAX, UINT32_MAX, UINT64_MAX, int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy
 
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly, progress, require_open
@@ -72,6 +72,8 @@ from node.engine.requests.request_limits import ARGUMENTS_ALWAYS_ACCEPTED, ELEME
 # Smaller requests are within the limits of any lease.
 cdef int UNCHECKED_ARGUMENTS = ARGUMENTS_ALWAYS_ACCEPTED
 cdef size_t UNCHECKED_BYTES = ELEMENT_BYTES_PER_MS
+# proto-max-bulk-len limits clients only. A primary or an earlier run may have had a higher one.
+cdef ParserLimits STREAM_LIMITS = ParserLimits(UINT32_MAX, INT32_MAX, 65536)
 
 cdef extern from *:
     const bint GRAPEVINE_PLAIN_MALLOC  # the sanitizer build: no spare room that would hide a read beyond the end
@@ -437,7 +439,9 @@ cdef class Session(Blocking):
             outcome = PARSE_MORE
             limits = &self.engine.limits
             most = BATCH_COMMANDS
-            if must_log_in(self) and not self.apply_stream:
+            if self.apply_stream:
+                limits = &STREAM_LIMITS
+            elif must_log_in(self):
                 limits = &unauthenticated_limits
                 most = 1  # the first command may be AUTH, which raises the limits for the following ones
             while count < most and at < len_bytes:
@@ -570,6 +574,8 @@ cdef class Session(Blocking):
             self.parser.error_byte = 0
         if not self.apply_stream:
             self._refuse(b"ERR " + text.encode("latin-1"))
+        elif self.fd < 0:  # a link reconnects, but a loader would take the rest of its input for applied
+            self.applied.failure = text
         self.closing = True
         self.close_reason = text
 
