@@ -151,7 +151,7 @@ cdef class Listeners(HotKeys):
         cdef Session session = call
         cdef Command command = session.command
         cdef Tracker tracker
-        if session.apply_stream:
+        if session.apply_stream and session.fd < 0:  # of the streams, monitors see only the primary's
             return 0
         if self.left > 0 and command.flags & FLAG_READONLY and 0 < command.first_key == command.last_key:
             self.note(session.argv[command.first_key])
