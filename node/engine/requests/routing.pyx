@@ -106,6 +106,8 @@ cdef bytes _route_moving(Call call, Transaction transaction, int modes):
         return refusal
     for words in transaction.queued:
         command = engine.registry.get(words[0].decode("latin-1"))
+        if command.children is not None and len(words) > 1:
+            command = command.children[words[1].lower()]
         database = _database_after(call, words, database)
         if command.name != "clusterscan":
             keys.update([(database, words[index]) for index in command.spec.key_positions(words)])

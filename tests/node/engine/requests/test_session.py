@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from itertools import pairwise
 
 import pytest
@@ -440,3 +441,97 @@ def test_an_applied_stream_is_silent_counted_and_passed_on(engine: Engine) -> No
     assert link.feed(stream[half:]) == b""
     assert link.applied_offset == engine.effects.offset == 500 + len(stream)
     assert engine.effects.read(500, 10_000) == stream
+
+
+def test_queueing_a_command_does_not_walk_the_watched_keys() -> None:
+    """A lookup would delete the expired key."""
+    ours = Ours()
+    ours.feed(b"SET k 1 EX 100\r\nWATCH k\r\nMULTI\r\n")
+    ours.engine.set_clock_ms(ours.engine.now_ms + 200_000)
+    assert ours.session.feed(b"PING\r\n") == b"+QUEUED\r\n"
+    assert ours.engine.keyspace.expired == 0
+    assert ours.session.feed(b"EXEC\r\n") == b"*-1\r\n"
+
+
+def test_a_transaction_follows_the_migrated_key_of_a_subcommand() -> None:
+    ours = Ours("cluster-enabled=yes")
+    engine = ours.engine
+    engine.set_owners([b"here:1", b"there:2"])
+    engine.set_slot_range(0, 16383, 0)
+    engine.set_self_owner(0, True)
+    assert ours.feed(b"MULTI\r\nXGROUP CREATE s g 0 MKSTREAM\r\n") == b"+OK\r\n+QUEUED\r\n"
+    slot = engine.keyspace.slot_of(b"s")
+    engine.set_migrating(slot, 1)
+    assert ours.call(b"EXEC") == b"-ASK %d there:2\r\n" % slot
+
+
+# ------------------------------------------------------------------------------- failures before a command
+
+
+@pytest.fixture
+def failing() -> Session:
+    """A client for which there is no memory to find the keys of FAIL."""
+
+    def get_keys(_words: object) -> list[int]:
+        raise MemoryError
+
+    ours = Ours()
+    ours.engine.add_command(make("fail", 1, lambda _session, _args: 1, "movablekeys", get_keys=get_keys))
+    ours.session.prefix = b"{a}"
+    return ours.session
+
+
+def test_a_failure_before_a_command_leaves_other_replies_alone(failing: Session) -> None:
+    assert failing.feed(b"PING\r\nPING\r\n") == b"+PONG\r\n" * 2
+    assert failing.feed(b"FAIL\r\n").startswith(b"-OOM ")
+    assert failing.feed(b"PING\r\nFAIL\r\n").startswith(b"+PONG\r\n-OOM ")
+
+
+def test_a_failure_to_queue_a_command_aborts_the_transaction(failing: Session) -> None:
+    failing.feed(b"MULTI\r\nSET a 1\r\nFAIL\r\n")
+    assert failing.feed(b"EXEC\r\n").startswith(b"-EXECABORT ")
+
+
+def test_the_reply_to_a_failure_can_be_skipped(failing: Session) -> None:
+    assert failing.feed(b"CLIENT REPLY SKIP\r\nFAIL\r\nPING\r\n") == b"+PONG\r\n"
+
+
+def test_a_client_without_replies_hears_of_the_keys_that_it_evicts() -> None:
+    ours = Ours()
+    ours.engine.evictor.set_policy("allkeys-random")
+    ours.feed(b"HELLO 3\r\nCLIENT TRACKING ON\r\nSET k 1\r\nGET k\r\nCLIENT REPLY OFF\r\n")
+    ours.engine.evictor.set_limit(1)
+    assert ours.feed(b"GET other\r\n") == b">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n"
+
+
+# ------------------------------------------------------------------------------------ the primary's stream
+
+
+@pytest.mark.parametrize("from_file", [False, True])
+def test_a_stream_may_have_longer_values_than_a_client_may_send(from_file: bool) -> None:
+    ours = Ours()
+    ours.engine.set_limits(bulk_len_max=1 << 20)
+    link = ours.connect()
+    link.start_applying(0, from_file)
+    link.feed(encode_command(b"SET", b"k", bytes(2 << 20)))
+    assert ours.value(b"STRLEN", b"k") == 2 << 20
+
+
+def test_a_log_that_cannot_be_parsed_is_a_failure(engine: Engine) -> None:
+    loader = Session(engine)
+    loader.start_applying(0, True)
+    loader.feed(b"*1\r\n$x\r\n")
+    assert loader.applied_failure == "Protocol error: invalid bulk length"
+
+
+def test_a_monitor_of_a_replica_sees_the_primarys_writes() -> None:
+    ours = Ours()
+    ours.call(b"MONITOR")
+    link = ours.connect()
+    link.start_applying(0)
+    near, far = socket.socketpair()
+    with near:
+        ours.pump.adopt(far.detach(), link)
+        link.feed(encode_command(b"SET", b"k", b"1"))
+        ours.pump.close_all()
+    assert ours.session.take_output().endswith(b'[0 127.0.0.1:1] "SET" "k" "1"\r\n')
