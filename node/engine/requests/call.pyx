@@ -264,10 +264,8 @@ cdef class Call(HeldReplies):
         try:
             if engine.wraps_calls:
                 self._call_wrapped(command)
-            elif command.compiled != NULL:
-                (<command_fn> command.compiled)(self)
             else:
-                self._call_python(command)
+                Call.run_function(self, command)
         except MemoryError:
             if not engine.evictor.unguard() or self.changes_mark != self.keyspace.changes:
                 raise  # the system refused the memory, or the command is partly done: see `broke`

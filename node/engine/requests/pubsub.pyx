@@ -235,8 +235,7 @@ cdef class PubSub:
         self._end()
         if deferred is not None:  # these matches may be stopped, so they come after the others are sent
             for pattern in [pattern for pattern in deferred if glob_matches_long(_span(pattern), channel)]:
-                if pattern in patterns:
-                    count += _send_to_pattern(self, pattern, patterns[pattern], channel, payload)
+                count += _send_to_pattern(self, pattern, patterns[pattern], channel, payload)
             self._end()
         return count
 

@@ -1,6 +1,6 @@
 """Writes a report when a fatal signal ends the process. node/lifecycle/crash_report.py sets it up.
 
-The handler allocates nothing and takes no lock. It finds the running commands by scanning the sessions, so commands pay nothing.
+The handler allocates nothing and takes no lock. It finds the running command by scanning the sessions, so commands pay nothing.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING
@@ -63,7 +63,6 @@ cdef enum:
     STACK_BYTES = 262144  # the handler has its own stack, because the signal may be a stack overflow
     REPORT_BYTES = 32768
     FRAMES_MAX = 64
-    COMMANDS_MAX = 8  # there can be several, because halted commands count as running
     NAME_BYTES_MAX = 64
     PATIENCE_S = 5  # then SIGALRM ends a handler that hangs
 
@@ -138,11 +137,9 @@ cdef void _put_commands(Writer *writer) noexcept:
     cdef PyObject *session = NULL
     cdef const char *name
     cdef size_t index
-    cdef int count = 0
-    while sessions is not None and count < COMMANDS_MAX and PyDict_Next(sessions, &position, NULL, &session):
+    while sessions is not None and PyDict_Next(sessions, &position, NULL, &session):
         if (<Session> session).changes_mark == NOTHING_RUNS or (<Session> session).command is None:
             continue
-        count += 1
         _put(writer, b"command: ")
         _put(writer, ascii_of(<PyObject *> (<Session> session).command.name))
         _put(writer, b"\nclient: id=")
@@ -155,8 +152,8 @@ cdef void _put_commands(Writer *writer) noexcept:
             for index in range(min(strlen(name), <size_t> NAME_BYTES_MAX)):
                 _put_byte(writer, name[index])
         _put_byte(writer, c'\n')
-    if count == 0:
-        _put(writer, b"command: none\n")
+        return
+    _put(writer, b"command: none\n")
 
 
 cdef void _write_file(const char *path, int flags, const char *text, const char *end) noexcept:
@@ -264,6 +261,6 @@ def set_crash_log(bytes path not None, bytes before_time not None, bytes after_t
 
 
 def report_clients_of(Pump pump):
-    """Makes the report list the commands that this pump's clients are running."""
+    """Makes the report name the command that a client of this pump is running."""
     global sessions
     sessions = None if pump is None else pump.sessions

@@ -131,7 +131,6 @@ cdef class Outflow(Connections):
             self._spare_count += 1
             session.out.data = NULL
             session.out.cap_bytes = 0
-            session.out.used_bytes = 0
         else:
             buf_free(&session.out)
         session.out_sent = 0
