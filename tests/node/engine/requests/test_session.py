@@ -307,15 +307,19 @@ def test_a_watched_key_that_changed_voids_exec(engine: Engine) -> None:
     assert engine.watched == {}
 
 
-def test_a_watched_key_that_ran_out_voids_exec_though_the_clock_goes_back(engine: Engine) -> None:
+@pytest.mark.parametrize("noticed", [True, False])
+def test_exec_runs_all_or_nothing_if_the_clock_revives_a_watched_key(engine: Engine, noticed: bool) -> None:
     engine.keyspace.set(0, b"k", b"v", 2_000)
     engine.keyspace.replica_mode = True  # it stays until the primary says that it goes
     session = Session(engine)
     assert session.feed(b"watch k\r\nmulti\r\nping\r\n") == b"+OK\r\n+OK\r\n+QUEUED\r\n"
     engine.set_clock_ms(2_001)
-    assert session.feed(b"echo a\r\n") == b"+QUEUED\r\n", "and not kept: EXEC will not run it"
+    if noticed:  # as by CLIENT LIST; the next command is then not kept
+        assert session.watch_broken
+    assert session.feed(b"echo a\r\n") == b"+QUEUED\r\n"
     engine.set_clock_ms(2_000)
-    assert session.feed(b"echo b\r\nexec\r\n") == b"+QUEUED\r\n*-1\r\n"
+    reply = b"*-1\r\n" if noticed else b"*3\r\n+PONG\r\n$1\r\na\r\n$1\r\nb\r\n"
+    assert session.feed(b"echo b\r\nexec\r\n") == b"+QUEUED\r\n" + reply
 
 
 @pytest.mark.parametrize(
