@@ -25,6 +25,7 @@ from node.follow.staged_copy import StagedCopy
 from node.follow.stream_rules import FollowedStream
 from node.follow.sync_connection import POLL_INTERVAL_MS, SyncConnection
 from node.follow.wipe_guard import Origin, objection, with_origin
+from node.halting import run_as_request
 from node.replication.actions import Load, Position
 
 if TYPE_CHECKING:
@@ -292,7 +293,7 @@ class SourceLink:
             follower.check_memory(0)
             if self._report.asked_ms > began_ms and self._report.histories[0] != status.replid:
                 raise OSError("its replication id has changed")
-            copied = self._advance(stream, session, copied, data)
+            copied = await run_as_request(partial(self._advance, stream, session, copied, data))
             self._needs_snapshot = self._new_slots_are_due()
             if self.awaits_report or 0 < len(data) < SMALL_BYTES:
                 await manager.jobs.pause(WAIT_MS if self.awaits_report else GATHER_MS)

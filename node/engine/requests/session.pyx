@@ -146,6 +146,8 @@ cdef int _stall(Session session, Parsed *batch, int first, int count, Py_ssize_t
 
 
 cdef int _serve_waiters(Session session, int *command_budget) except -1:
+    if session.apply_stream and progress.session != NULL:
+        return 0  # it is fed within a request, and the pump serves them after that
     session.engine.serve_waiters()
     if session.slice_end_ticks == 0:  # a woken command has halted
         command_budget[0] = 0

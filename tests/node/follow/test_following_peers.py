@@ -5,6 +5,7 @@ import trio
 
 from client.ports import free_port
 from gossip.slots import slot_of
+from node.engine.memory.checkpoints import set_debug_halts
 from tests.node.follow.clusters import LIBRARY, Peer, ask, run, start_ours, until_reply
 from tests.support.certificates import Authority
 from tests.support.foreign_module import foreign_module
@@ -67,6 +68,31 @@ async def test_keys_stay_while_a_cluster_moves_their_slot(nursery, tmp_path, nam
         assert new.keys() == 3
         await new.caught_up()
         assert [await ask(new.address, "GET", key) for key in "abc"] == [b"1", b"2", b"3"]
+
+
+async def test_a_command_of_the_source_can_halt(nursery, tmp_path) -> None:
+    new = await start_ours(nursery, tmp_path, 1)
+    engine = new.nodes[0].engine
+    with Peer("redis-7.0") as old:
+        await run(new.address, f"FOLLOW START {old.address}")
+        await new.caught_up()
+        entries = []
+
+        async def read() -> None:
+            entries.extend((await call(new.address, "XREAD BLOCK 0 STREAMS s 0"))[0][1])
+
+        nursery.start_soon(read)
+        await until(lambda: engine.waiters.count)
+        before_ms = engine.halt_ended_ms
+        set_debug_halts(1)
+        try:
+            await run(old.address, "SADD set a b")
+            await until(lambda: engine.halt_ended_ms > before_ms, "a halt")
+            await pipeline(old.address, "MULTI", "XADD s * f 1", "XADD s * f 2", "EXEC")
+            await until(lambda: entries, "the blocked client's reply")
+        finally:
+            set_debug_halts(0)
+        assert len(entries) == 2, "it has seen half a transaction"
 
 
 async def test_a_failover_in_a_cluster_needs_no_full_sync(nursery, tmp_path) -> None:
