@@ -12,8 +12,8 @@ the other dialect.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -27,6 +27,7 @@ from node.commands.table import KeySpec, command
 from node.context import node_of
 from node.engine.commands.dump import known_to_memcached
 from node.engine.data.tag_metadata import tag_meta_of
+from node.engine.requests.acl import User
 from node.engine.requests.reply import OK, CommandError, Reply, Status
 from node.engine.requests.session import Session
 
@@ -36,7 +37,8 @@ _RETRY_INTERVAL_MS: Final = 50
 _UNKNOWN_THERE: Final = b"-CLUSTERDOWN Hash slot not served"  # the slot was assigned a moment ago
 _DATABASES_MAX: Final = (1 << 31) - 1
 _NO_ANSWER: Final = "IOERR error or timeout reading from target instance"
-_REFUSED: Final = "ERR Target instance replied with error: "
+# MIGRATE was admitted with its keys, so its DUMP and DEL need no permissions of their own.
+_UNRESTRICTED: Final = User(b"migrate")
 _UNREADABLE: Final = (b"-ERR DUMP payload version", b"-ERR Bad data format")
 _DIALECT_TYPES: Final = (22, 24)  # RDB types of a hash with field TTLs
 _NEWER_TYPES: Final = {
@@ -59,6 +61,15 @@ class _Order:
     credentials: tuple[bytes, ...]
 
 
+@dataclass(frozen=True, slots=True)
+class _Sent:
+    """A key as it was sent: the reply of DUMP, its tags, and a session that watches only this key."""
+
+    dumped: bytes
+    tags: bytes | None
+    watch: Session
+
+
 def migrate(session: Session, args: list[bytes]) -> Reply:
     """MIGRATE host port key|"" db timeout [COPY] [REPLACE] [AUTH password | AUTH2 user password]
     [KEYS key ...]
@@ -66,7 +77,9 @@ def migrate(session: Session, args: list[bytes]) -> Reply:
     Replies NOKEY if none of the keys exists.
     """
     order = _read(args)
-    present = [key for key in order.keys if session.engine.keyspace.exists(session.database, key)]
+    present = [
+        key for key in dict.fromkeys(order.keys) if session.engine.keyspace.exists(session.database, key)
+    ]
     if not present:
         return Status(b"NOKEY")
     jobs = node_of(session).jobs
@@ -74,7 +87,7 @@ def migrate(session: Session, args: list[bytes]) -> Reply:
 
 
 def _read(args: list[bytes]) -> _Order:
-    keys = [args[3]] if args[3] else []
+    keys = [args[at] for at in _keys(args)]
     copy = replace = False
     credentials: tuple[bytes, ...] = ()
     at = 6
@@ -95,7 +108,6 @@ def _read(args: list[bytes]) -> _Order:
                     raise CommandError(
                         "ERR When using MIGRATE KEYS option, the key argument must be set to the empty string"
                     )
-                keys = args[at + 1 :]
                 break
             case _:
                 raise CommandError(SYNTAX_ERROR)
@@ -122,105 +134,143 @@ class _Move:
         self._order = order
         self._jobs = jobs
         self._engine = client.engine
-        self._client = client
+        self._keyspace = client.engine.keyspace
+        self._database = client.database
+        self._client_id = client.id
         self._valkey_dialect = client.engine.keyspace.valkey_dialect
-        self._own = self._session()  # runs DUMP and DEL as the client's user, without replying to it
+        self._in_transit: set[bytes] = set()
+        self._errors: list[str] = []  # the client gets the first, after the other keys have moved
 
     def _session(self) -> Session:
-        made = Session(self._engine)
-        made.database, made.user, made.authenticated = self._client.database, self._client.user, True
+        made = Session(self._engine, session_id=self._client_id)
+        made.database, made.user, made.authenticated = self._database, _UNRESTRICTED, True
+        made.is_replica = True  # so its replies wait for no AOF, quorum or pause
         return made
 
-    def _do(self, *words: bytes) -> bytes:
-        """Runs a command locally, even for a key whose slot has another owner (slots/misplaced_keys.py)."""
-        self._own.asking = True
-        return self._own.feed(encode_command(*words))
+    def _do(self, *words: bytes) -> bytes | None:
+        """Runs a command locally, even for a key whose slot has another owner (slots/misplaced_keys.py).
+
+        Returns None if this node refuses it, and notes the error.
+        """
+        own = self._session()
+        own.asking = True
+        reply = b"" if words[0] == b"DEL" and self._engine.paused else own.feed(encode_command(*words))
+        if reply and not reply.startswith(b"-"):
+            return reply
+        reason = shown(reply[1:-2]) or "its clients are paused"
+        self._errors.append(f"ERR some keys stay on this node, which refused {shown(words[0])}: {reason}")
+        return None
+
+    def _exists(self, key: bytes) -> bool:
+        return self._keyspace.exists(self._database, key)
 
     async def run(self, keys: Sequence[bytes]) -> Reply:
         """Moves the keys. Those that changed meanwhile are resent at the end, blocking all clients."""
-        if self._order.copy:
-            return await self._run(keys, last_dialect=False)
-        database, in_transit = self._client.database, self._jobs.keys_in_transit
-        # Another MIGRATE's DEL would look like a client's, and we would delete the key at the target.
-        while any((database, key) in in_transit for key in keys):
-            await self._jobs.pause(_RETRY_INTERVAL_MS)
-        places = Counter((database, key) for key in keys if self._engine.keyspace.exists(database, key))
-        self._jobs.keys_in_transit += places
+        if not self._order.copy:
+            # Another MIGRATE's DEL would look like a client's, and we would delete the key at the target.
+            while any((self._database, key) in self._jobs.keys_in_transit for key in keys):
+                await self._jobs.pause(_RETRY_INTERVAL_MS)
+            self._in_transit.update(filter(self._exists, keys))
+            self._jobs.keys_in_transit.update((self._database, key) for key in self._in_transit)
+        if not any(map(self._exists, keys)):
+            return Status(b"NOKEY")
         try:
-            return await self._run(keys, last_dialect=False)
+            if unread := await self._send(keys, last_dialect=False):
+                self._valkey_dialect = not self._valkey_dialect
+                await self._send(unread, last_dialect=True)
         finally:
-            self._jobs.keys_in_transit -= places
+            self._end_transit(keys)
+        if self._errors:
+            raise CommandError(self._errors[0])
+        return OK
 
-    async def _run(self, keys: Sequence[bytes], *, last_dialect: bool) -> Reply:
-        order = self._order
-        watch = self._session()
-        watch.watch(list(keys))
-        try:
-            sent = {key: state for key in keys if (state := self._state(key)) is not None}
+    def _end_transit(self, keys: Sequence[bytes]) -> None:
+        for key in self._in_transit.intersection(keys):
+            self._in_transit.remove(key)
+            del self._jobs.keys_in_transit[self._database, key]
+
+    async def _send(self, keys: Sequence[bytes], *, last_dialect: bool) -> list[bytes]:
+        """Moves the keys in one dialect. Returns those that need the other one."""
+        order, sent, pieces = self._order, {}, []
+        with ExitStack() as watches:
+            for key in keys:
+                if (dumped := self._dump(key)) is not None:
+                    watch = self._session()
+                    watch.watch([key])
+                    watches.callback(watch.unwatch)
+                    sent[key] = _Sent(dumped, tag_meta_of(self._keyspace, self._database, key), watch)
+                    pieces += self._restore(key, dumped, replace=order.replace)
             if not sent:
-                return Status(b"NOKEY")
-            commands = b"".join(
-                piece
-                for key, state in sent.items()
-                for piece in self._restore(key, state, replace=order.replace)
-            )
+                return []
             for _ in range(1 + order.timeout_ms // _RETRY_INTERVAL_MS):
-                answers = await self._ask(commands, len(sent))
+                answers = await self._ask(b"".join(pieces), len(sent))
                 if not all(answer.startswith(_UNKNOWN_THERE) for answer in answers):
                     break
                 await self._jobs.pause(_RETRY_INTERVAL_MS)
-            changed = watch.watch_broken
-        finally:
-            watch.unwatch()
-        problem = ""
-        arrived, restless, other_dialect = [], [], []
-        for (key, state), answer in zip(sent.items(), answers, strict=True):
-            unread_type = _type_of(state[0]) if answer.startswith(_UNREADABLE) else -1
-            if unread_type in _DIALECT_TYPES and not last_dialect:
-                other_dialect.append(key)
-            elif not answer.startswith(b"+"):
-                reason = f" ({_NEWER_TYPES[unread_type]})" if unread_type in _NEWER_TYPES else ""
-                problem = problem or answer[1:].decode("utf-8", "replace") + reason
-            elif changed and self._state(key) != state:
-                restless.append(key)
-            else:
-                arrived.append(key)
-        if not self._order.copy:
-            if arrived:
-                self._do(b"DEL", *arrived)
-            for key in restless:
-                refusal = await self._delete_there(key) if self._was_deleted(key) else ""
-                refusal = refusal or self._move_at_once(key)  # a client may have written it again meanwhile
-                problem = problem or refusal
-        if other_dialect:
-            self._valkey_dialect = not self._valkey_dialect
-            await self._run(other_dialect, last_dialect=True)
-        if problem:
-            raise CommandError(_REFUSED + problem)
-        return OK
+            accepted, other_dialect = {}, []
+            for (key, state), answer in zip(sent.items(), answers, strict=True):
+                unread_type = _type_of(state.dumped) if answer.startswith(_UNREADABLE) else -1
+                if answer.startswith(b"+"):
+                    accepted[key] = state
+                elif unread_type in _DIALECT_TYPES and not last_dialect:
+                    other_dialect.append(key)
+                else:
+                    reason = f" ({_NEWER_TYPES[unread_type]})" if unread_type in _NEWER_TYPES else ""
+                    self._errors.append(_refusal(answer) + reason)
+            if not order.copy:
+                await self._hand_over(accepted)
+        return other_dialect
 
-    def _state(self, key: bytes) -> tuple[bytes, int] | None:
-        """The key's DUMP reply and expiry time (Unix ms; negative: none). None if the key does not exist."""
-        keyspace = self._engine.keyspace
+    async def _hand_over(self, accepted: dict[bytes, _Sent]) -> None:
+        """Deletes each key here as soon as the target has its latest state, and writes are not paused."""
+        paused = self._engine.paused
+        later = {key: sent for key, sent in accepted.items() if paused or self._has_changed(key, sent)}
+        self._delete_here([key for key in accepted if key not in later])
+        for key in sorted(later, key=self._exists):  # deleted keys first, since they need not wait
+            while self._engine.paused and self._exists(key):
+                await self._jobs.pause(_RETRY_INTERVAL_MS)
+            if not self._has_changed(key, later[key]):
+                self._delete_here([key])
+            elif not self._was_deleted(key) or await self._delete_there(key):
+                self._move_at_once(key)  # a client may have written a deleted key again meanwhile
+
+    def _has_changed(self, key: bytes, sent: _Sent) -> bool:
+        """Any write counts, even of the same value: it is our own RESTORE if the target is this node.
+
+        WATCH ignores tags and consumer groups, so those are compared.
+        """
+        return (
+            sent.watch.watch_broken
+            or tag_meta_of(self._keyspace, self._database, key) != sent.tags
+            or (self._keyspace.type(self._database, key) == b"stream" and self._dump(key) != sent.dumped)
+        )
+
+    def _delete_here(self, keys: list[bytes]) -> None:
+        """Deletes keys that the target has. From then on, their clients are sent there."""
+        if keys:
+            self._do(b"DEL", *keys)
+            self._end_transit(keys)
+
+    def _dump(self, key: bytes) -> bytes | None:
+        """The key's DUMP reply. None if the key does not exist or cannot be read."""
+        keyspace = self._keyspace
         configured, keyspace.valkey_dialect = keyspace.valkey_dialect, self._valkey_dialect
         try:
-            dumped = self._do(b"DUMP", key)
+            dumped = self._do(b"DUMP", key) if self._exists(key) else None
         finally:
             keyspace.valkey_dialect = configured
-        if not dumped.startswith(b"$") or dumped.startswith(b"$-1"):
-            return None
-        return dumped, keyspace.expiry_ms(self._client.database, key)
+        return None if dumped == b"$-1\r\n" else dumped
 
-    def _restore(self, key: bytes, state: tuple[bytes, int], *, replace: bool) -> list[bytes]:
+    def _restore(self, key: bytes, dumped: bytes, *, replace: bool) -> list[bytes]:
         """The RESTORE command for the target. It stays in pieces, since copying a large payload is slow."""
-        dumped, expires_ms = state
+        expires_ms = self._keyspace.expiry_ms(self._database, key)
         ttl_ms = max(1, expires_ms - self._engine.now_ms) if expires_ms >= 0 else 0
         name = b"RESTORE-ASKING" if self._engine.cluster else b"RESTORE"
         options = [b"REPLACE"] if replace else []
-        known = known_to_memcached(self._engine.keyspace, self._client.database, key)
+        known = known_to_memcached(self._keyspace, self._database, key)
         if known is not None and max(known) < 1 << 63:
             options += [b"IDLETIME", b"%d" % known[0], b"IDLETIME", b"%d" % known[1], b"IDLETIME", b"0"]
-        tag_meta = tag_meta_of(self._engine.keyspace, self._client.database, key)
+        tag_meta = tag_meta_of(self._keyspace, self._database, key)
         if tag_meta is not None:
             options += [b"LABEL", tag_meta]
         words = [encode_bulk(word) for word in (name, key, b"%d" % ttl_ms, *options)]
@@ -294,38 +344,44 @@ class _Move:
 
     def _was_deleted(self, key: bytes) -> bool:
         """Whether the key is gone while this node still serves it. The target's copy is outdated then."""
-        if self._engine.keyspace.exists(self._client.database, key):
+        if self._exists(key):
             return False
         return (
             not self._session().feed(encode_command(b"EXISTS", key)).startswith((b"-MOVED", b"-ASK", b"-TRY"))
         )
 
-    async def _delete_there(self, key: bytes) -> str:
-        """Returns the target's error, or ''.
+    async def _delete_there(self, key: bytes) -> bool:
+        """Returns whether the target has accepted the DEL.
 
         It gets the client's whole timeout. A DEL that we gave up could run after a client's write there.
         """
         asking = [encode_command(b"ASKING")] * self._engine.cluster
         answers = await self._ask(b"".join([*asking, encode_command(b"DEL", key)]), len(asking) + 1)
-        return answers[-1][1:].decode("utf-8", "replace") if answers[-1].startswith(b"-") else ""
+        return self._accepts(answers[-1])
 
-    def _move_at_once(self, key: bytes) -> str:
-        """Moves one key while all clients are blocked. Returns the target's error, or ''."""
+    def _accepts(self, answer: bytes) -> bool:
+        if refused := answer.startswith(b"-"):
+            self._errors.append(_refusal(answer))
+        return not refused
+
+    def _move_at_once(self, key: bytes) -> None:
+        """Moves one key while all clients are blocked."""
         greeting, greeted = self._greeting()
-        state = self._state(key)
-        if state is None:
-            return ""
-        command = b"".join(self._restore(key, state, replace=True))
+        dumped = self._dump(key)
+        if dumped is None:
+            return
+        command = b"".join(self._restore(key, dumped, replace=True))
         order = self._order
         try:
             said = self._jobs.ask_at_once(order.host, order.port, greeting + command, greeted + 1, _WAIT_MS)
         except OSError:
             raise CommandError(_NO_ANSWER) from None
-        (answer,) = _answers(said, greeted, 1)
-        if answer.startswith(b"-"):
-            return answer[1:].decode("utf-8", "replace")
-        self._do(b"DEL", key)
-        return ""
+        if self._accepts(*_answers(said, greeted, 1)):
+            self._delete_here([key])
+
+
+def _refusal(answer: bytes) -> str:
+    return f"ERR Target instance replied with error: {answer[1:].decode('utf-8', 'replace')}"
 
 
 def _type_of(dumped: bytes) -> int:
@@ -339,9 +395,7 @@ def _answers(said: bytes, greeted: int, count: int) -> list[bytes]:
         raise CommandError(_NO_ANSWER)
     for line in lines[:greeted]:
         if not line.startswith(b"+"):
-            raise CommandError(
-                f"ERR Target instance replied with error: {line[1:].decode('utf-8', 'replace')}"
-            )
+            raise CommandError(_refusal(line))
     return lines[greeted:]
 
 
@@ -354,7 +408,7 @@ def _keys(words: Sequence[bytes]) -> list[int]:
         if option == b"keys":
             return list(range(at + 1, len(words)))
         at += 1 + {b"auth": 1, b"auth2": 2}.get(option, 0)  # a password may be any word
-    return []
+    return [3]
 
 
 COMMANDS = (

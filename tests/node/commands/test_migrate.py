@@ -1,0 +1,144 @@
+"""MIGRATE from a whole node, while other things happen to the node and its keys."""
+
+import socketserver
+import threading
+
+import pytest
+import trio
+
+from client.call import connect
+from client.resp import ReplyParser
+from client.topology import Address
+from gossip.slots import slot_of
+from node.engine.requests.request_limits import ARGUMENTS_ALWAYS_ACCEPTED
+from tests.node.cluster.parts import members
+from tests.support.in_process import call, code_of, pipeline, start_node
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.slow
+
+
+class Target(socketserver.ThreadingTCPServer):
+    """Accepts every command, and delays those named in `held`. It has threads, since a resend blocks trio."""
+
+    daemon_threads = True
+
+    def __init__(self):
+        super().__init__(("127.0.0.1", 0), None)
+        self.received, self.held = [], {}
+
+    def finish_request(self, request, _address):
+        parser = ReplyParser()
+        while data := request.recv(1 << 16):
+            for words in parser.feed(data):
+                name = words[0].removesuffix(b"-ASKING")
+                self.received.append([name, *words[1:]])
+                if name in self.held:
+                    self.held[name].wait(30)
+                request.sendall(b"+OK\r\n")
+
+    def restored(self, key):
+        return [words[3:] for words in self.received if words[:2] == [b"RESTORE", key]]
+
+    async def migrate(self, source, keys, **meanwhile):
+        """MIGRATE's reply. `meanwhile`: by command name, what happens before the target answers it."""
+        self.held, replies = {name.encode(): threading.Event() for name in meanwhile}, []
+
+        async def ask():
+            async with connect(source, 30_000) as client:
+                replies.append(
+                    await client.request("MIGRATE", *self.server_address, "", 0, 30_000, "KEYS", *keys)
+                )
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(ask)
+            for (name, event), action in zip(self.held.items(), meanwhile.values(), strict=True):
+                await until(lambda name=name: any(words[0] == name for words in self.received))
+                await action()
+                event.set()
+        return replies[0]
+
+
+@pytest.fixture
+def target(monkeypatch):
+    monkeypatch.setattr("node.commands.migrate._WAIT_MS", 30_000)
+    with Target() as made:
+        threading.Thread(target=made.serve_forever, args=(0.01,)).start()
+        yield made
+        made.shutdown()
+
+
+@pytest.mark.parametrize(
+    ("create", "change"),
+    [
+        ("SET k 1", "INCR k"),
+        ("SET k 1", "TAG k red"),
+        ("XADD k 1-1 a b", "XGROUP CREATE k readers 0"),
+    ],
+)
+async def test_a_key_that_changes_is_sent_again_although_replies_wait_for_the_aof(
+    nursery, tmp_path, target, create, change
+):
+    _, source = await start_node(nursery, tmp_path, "appendonly=yes", "appendfsync=always")
+    await pipeline(source, "SET calm 1", create)
+    assert await target.migrate(source, ["calm", "k"], RESTORE=lambda: call(source, change)) == b"OK"
+    first, second = target.restored(b"k")
+    assert first != [word for word in second if word != b"REPLACE"]
+    assert (len(target.restored(b"calm")), await call(source, "DBSIZE")) == (1, 0)
+
+
+async def test_a_key_that_has_moved_is_redirected_while_another_is_in_transit(tmp_path, target):
+    async with members(tmp_path) as cluster:
+        ours, other = await cluster.add(), await cluster.add()
+        source, seen = Address("127.0.0.1", ours.port), []
+        await cluster.acquainted()
+        await other.call("CLUSTER", "ADDSLOTS", "0")
+        await call(source, "CLUSTER ADDSLOTSRANGE 1 16383")
+        await until(lambda: ours.cluster.health.ok and ours.cluster.topology.shard_led_by(other.id))
+        mark = f"CLUSTER SETSLOT {slot_of(b'k')} MIGRATING {other.id}"
+        assert await pipeline(source, "MSET k 41 {k}gone 1", mark) == [b"OK", b"OK"]
+
+        async def use():
+            seen.extend(map(code_of, await pipeline(source, "INCR k", "GET {k}gone")))
+
+        await target.migrate(source, ["k", "{k}gone"], RESTORE=lambda: call(source, "DEL {k}gone"), DEL=use)
+        assert seen == ["ASK", None]
+
+
+async def test_keys_leave_after_a_pause_and_a_refused_deletion_is_an_error(nursery, tmp_path, target):
+    _, source = await start_node(nursery, tmp_path)
+    await call(source, "MSET a 1 b 1")
+    assert (
+        await target.migrate(source, ["a"], RESTORE=lambda: call(source, "CLIENT PAUSE 200 WRITE")) == b"OK"
+    )
+    assert await call(source, "KEYS *") == [b"b"]
+    target.received.clear()
+    reply = await target.migrate(
+        source, ["b"], RESTORE=lambda: call(source, "CONFIG SET min-replicas-to-write 1")
+    )
+    assert "refused DEL: NOREPLICAS" in reply.text
+
+
+async def test_it_needs_no_permission_to_dump_or_delete(nursery, tmp_path, target):
+    _, source = await start_node(nursery, tmp_path)
+    await pipeline(source, "SET k 1", "ACL SETUSER default -dump -del")
+    assert (await target.migrate(source, ["k"]), await call(source, "DBSIZE")) == (b"OK", 0)
+
+
+async def test_the_empty_name_is_a_key(nursery, tmp_path, target):
+    _, source = await start_node(nursery, tmp_path)
+    async with connect(source) as client:
+        await client.request("SET", "", 1)
+        assert await client.request("MIGRATE", *target.server_address, "", 0, 30_000) == b"OK"
+
+
+async def test_a_key_that_is_sent_to_its_own_node_stays(nursery, tmp_path):
+    _, source = await start_node(nursery, tmp_path)
+    replies = await pipeline(source, "SET k 1", f"MIGRATE 127.0.0.1 {source.port} k 0 9000 REPLACE", "GET k")
+    assert list(map(code_of, replies)) == [b"OK", "IOERR", b"1"]
+
+
+async def test_it_takes_more_keys_than_one_watch(nursery, tmp_path, target):
+    _, source = await start_node(nursery, tmp_path)
+    await call(source, "SET k 1")
+    assert await target.migrate(source, ["k"] * (ARGUMENTS_ALWAYS_ACCEPTED + 1)) == b"OK"
