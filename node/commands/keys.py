@@ -63,7 +63,7 @@ COMMANDS = (
                 " from the content of the key we sort",
             ),
             KeySpec(
-                "OW update", unknown=True, keyword="STORE",
+                "OW update", begin=2, unknown=True, keyword="STORE",
                 note="For the optional STORE keyword. It is marked 'unknown' because the keyword can appear"
                 " anywhere in the argument array",
             ),

@@ -46,6 +46,9 @@ _IMPLIED_CATEGORIES = {
     "blocking": ("blocking",),
 }
 
+# How many names follow these options of SORT, GEORADIUS and XREADGROUP. A name may look like a keyword.
+_NAMES_AFTER = {b"by": 1, b"get": 1, b"store": 1, b"storedist": 1, b"group": 2}
+
 
 def _touches(access: str) -> int:
     words = access.split()
@@ -63,7 +66,7 @@ class KeySpec:
         step: distance between keys.
         note: shown by COMMAND INFO.
         counted: the word at `begin` is the number of keys that follow it; `last` is ignored.
-        keyword: the key follows the last occurrence of this optional word, searched from `begin` on.
+        keyword: the key follows the last occurrence of this option, searched from `begin` on.
         half: the keys are the first half of the words after the keyword's first occurrence (XREAD).
         unknown: COMMAND reports that these keys cannot be located. We still locate them by `keyword`.
     """
@@ -91,15 +94,16 @@ class KeySpec:
     def among(self, words: Sequence[bytes]) -> range:
         """Positions of this run's keys among the words of a command; none if its count is wrong."""
         if self.keyword:
-            wanted = self.keyword.lower().encode()
-            if self.half:
-                found = (at for at in range(self.begin, len(words)) if words[at].lower() == wanted)
-                at = next(found, len(words))
-                return range(at + 1, at + 1 + (len(words) - at - 1) // 2)
-            for at in range(len(words) - 2, self.begin - 1, -1):
-                if words[at].lower() == wanted:
-                    return range(at + 1, at + 2)
-            return range(0)
+            wanted, found = self.keyword.lower().encode(), range(0)
+            at = 1 if self.half else self.begin  # XREADGROUP's `begin` assumes that GROUP comes first
+            while at < len(words) - 1:
+                option, at = words[at].lower(), at + 1
+                if option == wanted:
+                    if self.half:
+                        return range(at, at + (len(words) - at) // 2)
+                    found = range(at, at + 1)
+                at += _NAMES_AFTER.get(option, 0)
+            return found
         if self.unknown:
             return range(0)
         if not self.counted:

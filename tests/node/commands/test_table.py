@@ -187,6 +187,11 @@ def test_every_command_has_an_implementation(ours: Ours) -> None:
         ("rename", "RENAME a b", [1, 2]),
         ("object|freq", "OBJECT FREQ k", [2]),
         ("ping", "PING k", []),
+        ("sort", "SORT store ALPHA", [1]),
+        ("sort", "SORT k STORE d BY store ALPHA", [1, 3]),
+        ("sort", "SORT k STORE d STORE store ALPHA", [1, 5]),
+        ("georadius", "GEORADIUS k 0 0 1 m STORE store ASC", [1, 7]),
+        ("xreadgroup", "XREADGROUP COUNT 1 GROUP streams c STREAMS k >", [7]),
     ],
 )
 def test_keys_are_found_among_the_arguments(name: str, words: str, positions: list[int]) -> None:
