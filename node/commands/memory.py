@@ -12,6 +12,7 @@ from node.commands.arguments import SYNTAX_ERROR, integer
 from node.commands.help import answer_help
 from node.commands.table import KeySpec, command
 from node.context import ProcessContext, process_of
+from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.requests.reply import OK, CommandError, Reply, Verbatim
 from node.engine.scripts.scripts import scripts_in
 from node.monitoring.info import MemoryAccount, budget_fields, human, ratio
@@ -23,12 +24,10 @@ if TYPE_CHECKING:
 
 def usage(session: Session, args: list[bytes]) -> Reply:
     """MEMORY USAGE key [SAMPLES count]. The size is exact, so SAMPLES has no effect."""
-    options = args[3:]
-    while options:
-        if options[0].lower() != b"samples" or len(options) < 2:
+    for at in with_checkpoints(range(3, len(args), 2)):
+        if args[at].lower() != b"samples" or at + 1 == len(args):
             raise CommandError(SYNTAX_ERROR)
-        integer(options[1], low=0, range_error=SYNTAX_ERROR)
-        options = options[2:]
+        integer(args[at + 1], low=0, range_error=SYNTAX_ERROR)
     size_bytes = session.engine.keyspace.key_bytes(session.database, args[2])
     return None if size_bytes < 0 else size_bytes
 

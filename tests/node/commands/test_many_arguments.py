@@ -7,6 +7,7 @@ import pytest
 
 from node.commands import commands_by_name
 from node.commands.tracking import PREFIXES_MAX, _first_overlapping
+from tests.support.halts import Intruders
 from tests.support.oracle import Ours
 from tests.support.protocol import request
 from tests.support.sample_requests import samples
@@ -66,3 +67,10 @@ def test_the_prefixes_of_all_clients_have_one_limit():
     assert b"at most 65536 prefixes" in node.connect().feed(one_more)
     node.call(b"CLIENT", b"TRACKING", b"OFF")
     assert node.connect().feed(one_more) == b"+OK\r\n"
+
+
+def test_a_repeated_option_of_memory_usage_can_halt():
+    node = Ours()
+    intruders = Intruders(node)
+    assert intruders.feed(node.session, b"MEMORY USAGE k%b\r\n" % (b" SAMPLES 1" * 20)) == b"$-1\r\n"
+    assert intruders.halt_count >= 20
