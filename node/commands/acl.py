@@ -6,6 +6,7 @@ import logging
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from client.resp import as_bytes
 from node.acl.log import REASONS
 from node.acl.rules import CATEGORIES, Permissions, RuleError
 from node.acl.users import new_password
@@ -93,19 +94,19 @@ def get_user(session: Session, args: list[bytes]) -> Reply:
 
 def _permissions(found: Permissions) -> dict[bytes, Reply]:
     return {
-        b"commands": _bytes(found.command_rules),
-        b"keys": _bytes(found.key_rules),
-        b"channels": _bytes(found.channel_rules),
-        b"databases": _bytes(found.database_rules),
+        b"commands": as_bytes(found.command_rules),
+        b"keys": as_bytes(found.key_rules),
+        b"channels": as_bytes(found.channel_rules),
+        b"databases": as_bytes(found.database_rules),
     }
 
 
 def listing(session: Session, _args: list[bytes]) -> Reply:
-    return list(map(_bytes, process_of(session).users.lines()))
+    return list(map(as_bytes, process_of(session).users.lines()))
 
 
 def names(session: Session, _args: list[bytes]) -> Reply:
-    return list(map(_bytes, sorted(process_of(session).users.accounts)))
+    return list(map(as_bytes, sorted(process_of(session).users.accounts)))
 
 
 def whoami(session: Session, _args: list[bytes]) -> Reply:
@@ -167,7 +168,7 @@ def show_log(session: Session, args: list[bytes]) -> Reply:
             b"object": entry.object,
             b"username": entry.user,
             b"age-seconds": (now_ms - entry.updated_ms) / 1000,
-            b"client-info": _bytes(entry.client),
+            b"client-info": as_bytes(entry.client),
             b"entry-id": entry.id,
             b"timestamp-created": entry.created_ms,
             b"timestamp-last-updated": entry.updated_ms,
@@ -200,10 +201,6 @@ def save(session: Session, _args: list[bytes]) -> Reply:
 def _need_file(session: Session) -> None:
     if not process_of(session).config.text("aclfile"):
         raise CommandError(_NO_FILE)
-
-
-def _bytes(text: str) -> bytes:
-    return text.encode("utf-8", "surrogateescape")
 
 
 _acl = partial(command, group="server", since="6.0.0")

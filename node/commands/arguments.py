@@ -33,6 +33,13 @@ def integer(
     return value
 
 
+def timeout(word: bytes) -> int:
+    """Parses a timeout in milliseconds. Raises CommandError."""
+    return integer(
+        word, "ERR timeout is not an integer or out of range", low=0, range_error="ERR timeout is negative"
+    )
+
+
 def wrong_subcommand(container: str, word: bytes) -> CommandError:
     """The error for an unknown subcommand or a wrong number of arguments."""
     return CommandError(

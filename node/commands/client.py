@@ -8,12 +8,12 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from node.commands.arguments import (
-    NOT_AN_INTEGER,
     SYNTAX_ERROR,
     integer,
     on_or_off,
     printable,
     shown,
+    timeout,
     wrong_subcommand,
 )
 from node.commands.client_filters import SYNTAX, Filter, flags_of, read_filters, split_options
@@ -195,9 +195,7 @@ def pause(session: Session, args: list[bytes]) -> Reply:
             raise CommandError("ERR CLIENT PAUSE mode must be WRITE or ALL")
         case _:
             raise wrong_subcommand("CLIENT", args[1])
-    wait_ms = integer(
-        args[2], "ERR timeout is not an integer or out of range", low=0, range_error="ERR timeout is negative"
-    )
+    wait_ms = timeout(args[2])
     # Cap the duration, so that the sum fits into 64 bits.
     session.engine.pause(session.engine.monotonic_now_ms + min(wait_ms, 1 << 62), everything, "client")
     return OK
@@ -223,7 +221,7 @@ def unblock(session: Session, args: list[bytes]) -> Reply:
             raise CommandError("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")
         case _:
             raise wrong_subcommand("CLIENT", args[1])
-    other = process_of(session).pump.sessions.get(integer(args[2], NOT_AN_INTEGER))
+    other = process_of(session).pump.sessions.get(integer(args[2]))
     if other is None or not other.blocked or other.steps is not None:
         return 0
     if other.waiting is not None:

@@ -10,7 +10,7 @@ A router answers the commands that read, and refuses those that need a node with
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import chain
@@ -40,15 +40,16 @@ from node.cluster.replies import (
     to_do,
 )
 from node.cluster.shard_role import ShardRole
-from node.commands.arguments import integer, shown
+from node.commands.arguments import integer, shown, timeout, wrong_subcommand
 from node.commands.cluster_migration import MIGRATION
 from node.commands.cluster_scan import CLUSTERSCAN
-from node.commands.cluster_settings import cluster_config, secret_settings
+from node.commands.cluster_settings import cluster_config
 from node.commands.help import answer_help
-from node.commands.secret_arguments import all_from
-from node.commands.slot_migration import NO_CLUSTER, SUBCOMMANDS, read_slot, wrong_arguments
+from node.commands.secret_arguments import all_from, secret_parameters
+from node.commands.slot_migration import NO_CLUSTER, SUBCOMMANDS, read_slot
 from node.commands.table import CommandSpec, KeySpec, command
 from node.context import node_of, process_of
+from node.engine.requests.authorization import forbids_like
 from node.engine.requests.reply import OK, CommandError, Failure, Reply, Verbatim
 from node.slots.databases import slot_size
 from node.slots.setslot import IMPORTING, MIGRATING, SLOT_HAS_KEYS, STABLE
@@ -110,6 +111,10 @@ def for_members(session: Session, args: list[bytes]) -> Reply:
     words = args[1:]
     if not spec.accepts(len(words)):
         raise CommandError(f"ERR wrong number of arguments for '{spec.name}' command")
+    # A primary sends FAILOVER to its successor, and the members' user needs only +grapevine for that.
+    hands_over = spec.word == "failover" and session.user.name == (session.engine.members_user or b"default")
+    if not hands_over and (refusal := forbids_like(session, spec.name, args[3:])) is not None:
+        raise CommandError(refusal)
     if not session.engine.cluster and spec.word in SLOT_BY_SLOT:
         raise CommandError(
             f"ERR {spec.name.replace('|', ' ').upper()} needs cluster mode: this node does not use slots"
@@ -123,6 +128,13 @@ def for_members(session: Session, args: list[bytes]) -> Reply:
         return reply
     finally:
         session.notes.pop(MEMBER_NOTE, None)
+
+
+def _inner_secrets(words: Sequence[bytes]) -> Iterable[int]:
+    """The order of GRAPEVINE CLUSTER RECOVERY, or the values of secret parameters in GRAPEVINE CONFIG."""
+    if [word.lower() for word in words[1:3]] == [b"cluster", b"recovery"]:
+        return range(4, len(words))
+    return secret_parameters(words)
 
 
 def _act_as(session: Session, args: list[bytes]) -> Reply:
@@ -378,7 +390,7 @@ def replicate(session: Session, args: list[bytes]) -> Reply:
     node = _node(session, "REPLICATE")
     if len(args) > 3:
         if [word.lower() for word in args[2:]] != [b"no", b"one"]:
-            raise wrong_arguments(args)
+            raise wrong_subcommand("CLUSTER", args[1])
         return node.background_jobs.start(session, node.reset) if node.is_replica else OK
     view = _known(node, args[2])
     if view.id == node.id:
@@ -551,7 +563,7 @@ def add_slots(session: Session, args: list[bytes], *, read: Callable[[list[bytes
     wanted = read(args)
     if not session.may_block:
         # redis-cli --cluster fix sends DELSLOTS, ADDSLOTS and BUMPEPOCH in one transaction, and needs only
-        # ADDSLOTS to succeed. So take the slots in the background, even from their current owner.
+        # ADDSLOTS to succeed. So take the slots in the background, once their owner has freed them.
         node.background_jobs.start_own(partial(node.take_slots, wanted))
         return OK
     for slot in wanted:
@@ -652,8 +664,7 @@ def _split_timeout(args: list[bytes]) -> tuple[list[bytes], int | None]:
         raise CommandError("ERR Missing timeout value")
     if len(args) < 6 or args[-2].lower() != b"timeout":
         return args, None
-    not_integer = "ERR timeout is not an integer or out of range"
-    return args[:-2], integer(args[-1], not_integer, low=0, range_error="ERR timeout is negative")
+    return args[:-2], timeout(args[-1])
 
 
 def _when_replicated(session: Session, node: ClusterNode, timeout_ms: int) -> Reply:
@@ -681,17 +692,10 @@ def _other(node: ClusterNode, word: bytes) -> MemberView:
 # --------------------------------------------------------------------------------------------
 
 
-def readonly(session: Session, _args: list[bytes]) -> Reply:
+def set_readonly(session: Session, _args: list[bytes], *, on: bool) -> Reply:
     if session.redirect is None:  # after CLIENT CAPA redirect it has a meaning without cluster mode too
         _member(session)
-    session.readonly_mode = True
-    return OK
-
-
-def readwrite(session: Session, _args: list[bytes]) -> Reply:
-    if session.redirect is None:  # after CLIENT CAPA redirect it has a meaning without cluster mode too
-        _member(session)
-    session.readonly_mode = False
+    session.readonly_mode = on
     return OK
 
 
@@ -880,7 +884,7 @@ COMMANDS = (
     CLUSTERSCAN,
     command(
         "grapevine", -3, "admin loading stale", group="cluster", since="7.2.0", handler=for_members,
-        secrets=secret_settings,
+        secrets=_inner_secrets,
         arguments="CLUSTER subcommand:string [argument:string...]", complexity="As of the CLUSTER command",
         summary="CLUSTER for a group's launcher and tools, also where cluster mode is disabled.",
     ),
@@ -896,14 +900,14 @@ COMMANDS = (
         summary="Lets the next command use a slot that is being imported.",
     ),
     _cluster(
-        "readonly", 1, "loading stale fast", handler=readonly, categories="connection",
+        "readonly", 1, "loading stale fast", handler=partial(set_readonly, on=True), categories="connection",
         internal_flags="while_halted",
         console="terminal",
         summary="Lets this connection read from a replica.",
     ),
     _cluster(
-        "readwrite", 1, "loading stale fast", handler=readwrite, categories="connection",
-        internal_flags="while_halted",
+        "readwrite", 1, "loading stale fast", handler=partial(set_readonly, on=False),
+        categories="connection", internal_flags="while_halted",
         console="terminal",
         summary="Ends READONLY.",
     ),

@@ -72,7 +72,7 @@ def cluster_scan(session: Session, args: list[bytes]) -> Reply:
         for name in names
         if keyspace.slot_of(name) <= end
         and (options.pattern == b"*" or matches(options.pattern, name))
-        and (not options.type or keyspace.type(session.database, name) == options.type)
+        and (not options.type or keyspace.type(session.database, name).lower() == options.type)
     ]
     slot, position = divmod(following, 1 << _POSITION_BITS)
     if not following or slot > end:

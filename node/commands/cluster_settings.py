@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from node.commands.arguments import shown
 from node.commands.configuration import change, pairs_of, set_error
 from node.commands.removed import redirect_if_removed
-from node.commands.secret_arguments import secret_parameters
 from node.config.config import SetError
 from node.context import process_of
 from node.engine.requests.authorization import forbids_like
@@ -54,11 +53,6 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
         texts = (text.encode(errors="replace") for pair in applied.refused.items() for text in pair)
         return [applied.decided.revision, *texts]
     raise CommandError(f"ERR GRAPEVINE CONFIG takes {USAGE}")
-
-
-def secret_settings(words: Sequence[bytes]) -> Iterator[int]:
-    """The values that GRAPEVINE CONFIG gives to secret parameters."""
-    return (at + 1 for at in secret_parameters(words[1:]))
 
 
 def _admit(session: Session, name: str, arguments: list[bytes]) -> None:

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
+from client.resp import as_bytes
 from node.commands.arguments import SYNTAX_ERROR, shown
 from node.commands.help import answer_help
 from node.commands.secret_arguments import secret_parameters
@@ -32,9 +33,9 @@ def get(session: Session, args: list[bytes]) -> Reply:
             values = values or config.shown()
             for name, value in values.items():
                 if matches(pattern, name.encode(), ignore_case=True):
-                    found[name.encode()] = _bytes(value)
+                    found[name.encode()] = as_bytes(value)
         elif (text := config.show(shown(pattern.lower()))) is not None and pattern.lower() not in found:
-            found[pattern] = _bytes(text)
+            found[pattern] = as_bytes(text)
     return found
 
 
@@ -85,10 +86,6 @@ def rewrite(session: Session, _args: list[bytes]) -> Reply:
     except OSError as reason:
         raise CommandError(f"ERR Rewriting config file: {reason.strerror}") from reason
     return OK
-
-
-def _bytes(value: str) -> bytes:
-    return value.encode("utf-8", "surrogateescape")
 
 
 _config = partial(command, group="server")

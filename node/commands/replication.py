@@ -7,7 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from gossip.recovery_register import generation
-from node.commands.arguments import SYNTAX_ERROR, integer, shown
+from node.commands.arguments import SYNTAX_ERROR, integer, shown, timeout
 from node.commands.table import command
 from node.context import node_of
 from node.engine.requests.reply import NO_REPLY, NOTED, OK, CommandError, Failure, Reply, Status
@@ -62,8 +62,9 @@ def _take_over(session: Session, args: list[bytes]) -> None:
     """PSYNC id offset FAILOVER: our primary hands its role over to this node."""
     if len(args) > 4 or args[3].lower() != b"failover":
         raise CommandError(SYNTAX_ERROR)
-    if session.engine.cluster:
-        raise CommandError("ERR PSYNC FAILOVER is not allowed in cluster mode: the voters elect the primary")
+    if session.engine.cluster or node_of(session).cluster is not None:
+        where = "cluster mode" if session.engine.cluster else "a replication group"
+        raise CommandError(f"ERR PSYNC FAILOVER is not allowed in {where}: the voters elect the primary")
     if not node_of(session).replication.promoted_by(shown(args[1])):
         raise CommandError("ERR PSYNC FAILOVER replid must match my replid.")
     log.info("%s handed over to this node", session.address)
@@ -215,7 +216,7 @@ def wait(session: Session, args: list[bytes]) -> Reply:
     """WAIT replicas timeout-ms."""
     manager = _primary_only(session, "WAIT")
     wanted = integer(args[1])
-    timeout_ms = _timeout(args[2])
+    timeout_ms = timeout(args[2])
 
     def poll(offset: int) -> tuple[bool, Reply]:
         count = manager.feeder.source.count_at(offset)
@@ -229,7 +230,7 @@ def waitaof(session: Session, args: list[bytes]) -> Reply:
     manager = _primary_only(session, "WAITAOF")
     local = integer(args[1], low=0, high=1, range_error="ERR value is out of range, must be between 0 and 1")
     wanted = integer(args[2], low=0, range_error="ERR value is out of range, must be positive")
-    timeout_ms = _timeout(args[3])
+    timeout_ms = timeout(args[3])
     aof = node_of(session).persistence.log
     if local and not node_of(session).config.flag("appendonly"):
         raise CommandError("ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.")
@@ -249,12 +250,6 @@ def _primary_only(session: Session, name: str) -> ReplicationManager:
             "just local and are not propagated."
         )
     return manager
-
-
-def _timeout(word: bytes) -> int:
-    return integer(
-        word, "ERR timeout is not an integer or out of range", low=0, range_error="ERR timeout is negative"
-    )
 
 
 _server = partial(command, group="server")

@@ -11,10 +11,11 @@ from typing import TYPE_CHECKING, Final
 
 from gossip.slots import SLOT_COUNT
 from node.cluster.replies import is_hidden, leads
-from node.commands.arguments import SYNTAX_ERROR, integer, shown
+from node.commands.arguments import SYNTAX_ERROR, integer, shown, wrong_subcommand
 from node.commands.table import command
 from node.context import node_of
 from node.engine.commands.keys import propagate_deletions
+from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.requests.reply import OK, CommandError, Reply
 from node.slots.databases import shift_slots, slot_size, used_databases
 from node.slots.move_rules import check_databases
@@ -197,7 +198,7 @@ def flush_slot(session: Session, args: list[bytes]) -> Reply:
     """
     role = None if session.apply_stream else shard_role_of(session)  # Valkey's stream and AOF contain it
     if len(args) > 4:
-        raise wrong_arguments(args)
+        raise wrong_subcommand("CLUSTER", args[1])
     slot = read_slot(args[2])
     if len(args) == 4 and args[3].lower() not in (b"async", b"sync"):
         raise CommandError(SYNTAX_ERROR)
@@ -212,19 +213,12 @@ def flush_slot(session: Session, args: list[bytes]) -> Reply:
         for number in used_databases(keyspace)
     }
     for number, keys in names.items():
-        for name in keys:
+        for name in with_checkpoints(keys):
             if keyspace.delete(number, name):
                 engine.touch_key(number, name)
                 engine.observer.key_deleted(number, name)
     propagate_deletions(session, names)
     return OK
-
-
-def wrong_arguments(args: list[bytes]) -> CommandError:
-    """Valkey's error for surplus arguments of a CLUSTER subcommand."""
-    return CommandError(
-        f"ERR unknown subcommand or wrong number of arguments for '{shown(args[1])}'. Try CLUSTER HELP."
-    )
 
 
 # -- slot statistics
@@ -246,28 +240,29 @@ def slot_stats(session: Session, args: list[bytes]) -> Reply:
             low, high = read_slot(first), read_slot(last)
             if low > high:
                 raise CommandError(f"ERR Start slot number {low} is greater than end slot number {high}")
-            return [_row(session, used, slot) for slot in owned if low <= slot <= high]
+            return [_row(session, used, slot) for slot in with_checkpoints(owned) if low <= slot <= high]
         case [b"orderby", name, *more]:
             metric, limit, rising = shown(name), SLOT_COUNT, False
-            while more:
-                match more:
-                    case [b"limit", count, *more]:
+            options = with_checkpoints(more)
+            for option in options:
+                match option:
+                    case b"limit" if (count := next(options, None)) is not None:
                         limit = integer(
                             count, low=1, high=SLOT_COUNT,
                             range_error="ERR Limit has to lie in between 1 and 16384 (maximum number of"
                             " slots).",
                         )  # fmt: skip
-                    case [b"asc" | b"desc" as order, *more]:
-                        rising = order == b"asc"
+                    case b"asc" | b"desc":
+                        rising = option == b"asc"
                     case _:
                         raise CommandError(SYNTAX_ERROR)
             measured = session.engine.slot_costs(0) is not None
             if metric not in METRICS[: None if measured else ALWAYS]:
                 raise CommandError("ERR Unrecognized sort metric for ORDERBY.")
             place = METRICS.index(metric)
-            found = [(_costs(session, used, slot)[place], slot) for slot in owned]
+            found = [(_costs(session, used, slot)[place], slot) for slot in with_checkpoints(owned)]
             found.sort(key=lambda each: (each[0] if rising else -each[0], each[1]))
-            return [_row(session, used, slot) for _, slot in found[:limit]]
+            return [_row(session, used, slot) for _, slot in with_checkpoints(found[:limit])]
     raise CommandError(SYNTAX_ERROR)
 
 
