@@ -55,19 +55,12 @@ def as_bytes(word: str | int) -> bytes:
     return str(word).encode("utf-8", "surrogateescape")
 
 
-class _Incomplete(Exception):
-    """More bytes are needed; the parser starts the reply again when they are here."""
-
-
 class ReplyParser:
-    """Bytes in any pieces in, whole replies out.
-
-    An incomplete reply is parsed from its beginning again when more bytes arrive. That is quadratic for a
-    huge reply in tiny pieces, which a server that we trust with our time will not send.
-    """
+    """Bytes in any pieces in, whole replies out."""
 
     def __init__(self) -> None:
         self._pending = bytearray()
+        self._arrays: list[tuple[list[Reply], int]] = []  # unfinished, outermost first, with their lengths
 
     def feed(self, data: bytes | bytearray) -> list[Reply]:
         """The replies completed by `data`, in order.
@@ -75,63 +68,58 @@ class ReplyParser:
         Raises:
             ProtocolError: the peer broke RESP2; close the connection.
         """
-        self._pending += data
+        pending, arrays = self._pending, self._arrays
+        pending += data
         replies: list[Reply] = []
-        consumed = 0
-        while consumed < len(self._pending):
-            try:
-                reply, consumed = self._value(consumed, 0)
-            except _Incomplete:
-                break
-            replies.append(reply)
-        del self._pending[:consumed]
+        while (end := pending.find(b"\r\n", 0, LINE_BYTES_MAX)) >= 0:
+            kind, text, end = pending[:1], bytes(pending[1:end]), end + 2
+            value: Reply = None
+            count = 0
+            if kind == b"+":
+                value = text
+            elif kind == b"-":
+                value = ErrorReply(text.decode("utf-8", "replace"))
+            elif kind == b":":
+                value = _integer(text)
+            elif kind == b"*":
+                count = _length(text, ARRAY_ITEMS_MAX)
+                value = None if count < 0 else []
+            elif kind != b"$":
+                raise ProtocolError(f"a reply begins with {bytes(kind + text[:15])!r}, which is not RESP2")
+            elif (length := _length(text, BULK_BYTES_MAX)) >= 0:
+                if len(pending) < end + length + 2:
+                    return replies
+                if not pending.startswith(b"\r\n", end + length):
+                    raise ProtocolError("a bulk reply is not followed by CR LF")
+                value, end = bytes(pending[end : end + length]), end + length + 2
+            del pending[:end]  # a bytearray drops its beginning without moving the rest
+            if count <= 0:
+                self._complete(value, replies)
+            elif len(arrays) < DEPTH_MAX:
+                arrays.append(([], count))
+            else:
+                raise ProtocolError(f"a reply nests deeper than {DEPTH_MAX} levels")
+        if len(pending) >= LINE_BYTES_MAX:
+            raise ProtocolError(f"a reply line is longer than {LINE_BYTES_MAX} bytes")
         return replies
 
-    def _line(self, at: int) -> tuple[bytes, int]:
-        end = self._pending.find(b"\r\n", at, at + LINE_BYTES_MAX)
-        if end < 0:
-            if len(self._pending) - at >= LINE_BYTES_MAX:
-                raise ProtocolError(f"a reply line is longer than {LINE_BYTES_MAX} bytes")
-            raise _Incomplete
-        return bytes(self._pending[at:end]), end + 2
+    def _complete(self, value: Reply, replies: list[Reply]) -> None:
+        """Adds a value to its array, which may be complete in turn."""
+        while self._arrays:
+            items, count = self._arrays[-1]
+            items.append(value)
+            if len(items) < count:
+                return
+            value, _ = self._arrays.pop()
+        replies.append(value)
 
-    def _length(self, line: bytes, most: int) -> int:
-        """A length between -1 and `most`."""
-        length = _integer(line)
-        if not -1 <= length <= most:
-            raise ProtocolError(f"a reply announces a length of {length}; at most {most} is accepted")
-        return length
 
-    def _value(self, at: int, depth: int) -> tuple[Reply, int]:
-        if depth > DEPTH_MAX:
-            raise ProtocolError(f"a reply nests deeper than {DEPTH_MAX} levels")
-        line, at = self._line(at)
-        kind, rest = line[:1], line[1:]
-        if kind == b"+":
-            return rest, at
-        if kind == b"-":
-            return ErrorReply(rest.decode("utf-8", "replace")), at
-        if kind == b":":
-            return _integer(rest), at
-        if kind == b"$":
-            length = self._length(rest, BULK_BYTES_MAX)
-            if length < 0:
-                return None, at
-            if len(self._pending) < at + length + 2:
-                raise _Incomplete
-            if self._pending[at + length : at + length + 2] != b"\r\n":
-                raise ProtocolError("a bulk reply is not followed by CR LF")
-            return bytes(self._pending[at : at + length]), at + length + 2
-        if kind == b"*":
-            count = self._length(rest, ARRAY_ITEMS_MAX)
-            if count < 0:
-                return None, at
-            items: list[Reply] = []
-            for _ in range(count):
-                item, at = self._value(at, depth + 1)
-                items.append(item)
-            return items, at
-        raise ProtocolError(f"a reply begins with {line[:16]!r}, which is not RESP2")
+def _length(text: bytes, most: int) -> int:
+    """A length between -1 and `most`."""
+    length = _integer(text)
+    if not -1 <= length <= most:
+        raise ProtocolError(f"a reply announces a length of {length}; at most {most} is accepted")
+    return length
 
 
 def _integer(text: bytes) -> int:

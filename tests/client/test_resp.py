@@ -76,3 +76,10 @@ def test_a_command_is_encoded_as_bulk_strings() -> None:
 def test_an_error_reply_exposes_its_code() -> None:
     assert ErrorReply("MOVED 7 h:1").code == "MOVED"
     assert ErrorReply("LOADING").code == "LOADING"
+
+
+def test_the_items_of_an_unfinished_array_are_not_kept_for_a_second_parse() -> None:
+    parser = ReplyParser()
+    assert parser.feed(b"*2\r\n*2\r\n:1\r\n:2\r\n:3") == []
+    assert parser._pending == b":3"
+    assert parser.feed(b"\r\n") == [[[1, 2], 3]]
