@@ -12,8 +12,7 @@ way that nobody waits for, so the connection is closed then: replies never shift
 """
 
 import enum
-import os
-import socket
+import re
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from types import TracebackType
@@ -23,21 +22,15 @@ import trio
 
 from client.login import present_login
 from client.resp import ErrorReply, ProtocolError, Reply, ReplyParser, encode_command
-from client.tls import Stream, close_at_once, is_closed_by_peer, open_stream
-from client.topology import (
-    Address,
-    BadView,
-    SlotMap,
-    SlotRange,
-    moved_target,
-    parse_slots,
-)
+from client.tls import Stream, close_at_once, failure_reason, is_closed_by_peer, open_stream
+from client.topology import Address, BadView, SlotMap, SlotRange, moved_target, parse_slots
 from gossip.slots import SLOT_COUNT, slot_of
 
 TIMEOUT_MS: Final = 5_000  # default for connecting, and for each reply
 RECEIVE_BYTES: Final = 64 * 1024
 REDIRECTS_MAX: Final = 5
 NO_CLUSTER: Final = "ERR This instance has cluster support disabled"
+_CLUSTER: Final = re.compile(rb"\*\d+\r\n\$7\r\ncluster\r\n", re.IGNORECASE)
 # Errors that a server gives before it executes anything. An error that is not listed counts as unknown.
 REFUSALS: Final = frozenset(
     {
@@ -105,7 +98,7 @@ class Connection:
         except trio.TooSlowError:
             raise NotConnected(f"{address} does not accept a connection within {timeout_ms:.0f} ms") from None
         except OSError as error:
-            raise NotConnected(f"{address}: {_reason(error)}") from None
+            raise NotConnected(f"{address}: {failure_reason(error)}") from None
         made = cls(stream, address, timeout_ms)
         if words := present_login().words():
             try:
@@ -139,7 +132,7 @@ class Connection:
         refused = [
             at
             for at, reply in enumerate(replies)
-            if isinstance(reply, ErrorReply) and reply.text == NO_CLUSTER
+            if isinstance(reply, ErrorReply) and reply.text == NO_CLUSTER and _CLUSTER.match(commands[at])
         ]
         if refused:
             again = await self._exchange([_for_members(commands[at]) for at in refused], timeout_ms)
@@ -185,7 +178,7 @@ class Connection:
             raise ConnectionLost(f"{self.address} did not answer within {timeout_ms:.0f} ms") from None
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
             cause = error.__cause__
-            reason = _reason(cause) if isinstance(cause, OSError) else "the connection broke"
+            reason = failure_reason(cause) if isinstance(cause, OSError) else "the connection broke"
             raise ConnectionLost(f"{self.address}: {reason}") from None
         except ProtocolError as error:
             raise ConnectionLost(f"{self.address}: {error}") from None
@@ -211,18 +204,6 @@ def _for_members(command: bytes) -> bytes:
     """CLUSTER ... as GRAPEVINE CLUSTER ..."""
     count, _, words = command.removeprefix(b"*").partition(b"\r\n")
     return b"*%d\r\n$9\r\nGRAPEVINE\r\n%b" % (int(count) + 1, words)
-
-
-def _reason(error: OSError) -> str:
-    """trio wraps refused connections once per address tried; the innermost reason is the useful one."""
-    inner = error.__cause__
-    if isinstance(inner, BaseExceptionGroup):
-        inner = inner.exceptions[0]
-    if isinstance(inner, OSError):
-        error = inner
-    if isinstance(error, socket.gaierror):  # its numbers are of another kind
-        return error.strerror or str(error)
-    return os.strerror(error.errno) if error.errno else str(error)
 
 
 class ClusterClient:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import select
+import socket
 import ssl
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
@@ -57,7 +59,7 @@ def trusting(
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
-    named = cert_file
+    named = f"{cert_file} or {key_file}" if key_file else cert_file
     try:
         if cert_file:
             context.load_cert_chain(cert_file, key_file or None, lambda: key_password)
@@ -68,7 +70,7 @@ def trusting(
         else:
             context.load_default_certs()
     except (OSError, ssl.SSLError) as error:
-        raise ValueError(f"{named}: {_reason(error)}") from None
+        raise ValueError(f"{named}: {failure_reason(error)}") from None
     return context
 
 
@@ -113,7 +115,7 @@ async def open_stream(host: str, port: int) -> Stream:
         await secure.do_handshake()
     except trio.BrokenResourceError as error:
         plain.socket.close()
-        raise ConnectionError(f"no TLS connection: {_reason(error.__cause__ or error)}") from None
+        raise ConnectionError(f"no TLS connection: {failure_reason(error.__cause__ or error)}") from None
     except BaseException:
         plain.socket.close()
         raise
@@ -136,11 +138,19 @@ def _transport(stream: Stream) -> trio.SocketStream:
     return stream.transport_stream if isinstance(stream, trio.SSLStream) else stream
 
 
-def _reason(error: BaseException) -> str:
+def failure_reason(error: BaseException) -> str:
+    """Why a connection or a file has failed, for a user."""
+    inner = error.__cause__
+    if isinstance(inner, BaseExceptionGroup):  # trio has one for each address that it has tried
+        inner = inner.exceptions[0]
+    if isinstance(inner, OSError):
+        error = inner
     if isinstance(error, ssl.SSLCertVerificationError):
         return f"its certificate is not accepted: {error.verify_message}"
     if isinstance(error, ssl.SSLEOFError):
         return "it closed the connection; does this port use TLS?"
     if isinstance(error, ssl.SSLError):
         return (error.reason or str(error)).replace("_", " ").lower()
+    if isinstance(error, OSError) and error.errno and not isinstance(error, socket.gaierror):
+        return os.strerror(error.errno)  # the numbers of TLS and of the resolver are of other kinds
     return getattr(error, "strerror", None) or str(error) or "it closed the connection"

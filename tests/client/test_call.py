@@ -1,16 +1,21 @@
 """Short-lived connections to a real node, and the rule that all tools use them."""
 
 import re
+import ssl
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import pytest
 import trio
 
 from client.call import Refused, call, call_ok, connect
-from client.connection import ConnectionLost, NotConnected
+from client.connection import NO_CLUSTER, ConnectionLost, NotConnected
 from client.node_view import observe
 from client.resp import ErrorReply
+from client.tls import trusting, using_tls
 from client.topology import Address
+from tests.support.certificates import Authority
 from tests.support.oracle import NodeServer
 
 ROOT = Path(__file__).parents[2]
@@ -84,3 +89,33 @@ def test_a_view_has_extra_replies_and_counts_all_databases(address) -> None:
     view = trio.run(observe, address, 5_000, [("SET", "a", "1"), ("COPY", "a", "a", "DB", "3")])
     assert view.extra == (b"OK", 1)
     assert trio.run(observe, address).keys == 2
+
+
+def test_only_cluster_is_sent_again_as_a_command_for_members(address) -> None:
+    assert trio.run(call, address, "READONLY") == ErrorReply(NO_CLUSTER)
+
+
+def test_a_missing_key_file_is_named(tmp_path) -> None:
+    certificate, _ = Authority(tmp_path, "ca").vouch("client")
+    with pytest.raises(ValueError, match="absent: No such file"):
+        trusting(cert_file=certificate, key_file=str(tmp_path / "absent"))
+
+
+async def test_a_tls_alert_after_the_handshake_is_quoted(nursery, tmp_path) -> None:
+    """With TLS 1.3, a client learns only at its first read that it needs a certificate."""
+    authority, context = Authority(tmp_path, "ca"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(*authority.vouch("server"))
+    context.verify_mode = ssl.CERT_REQUIRED
+
+    async def refuse(stream) -> None:  # a node closes at once, so its alert races with a reset
+        incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        tls = context.wrap_bio(incoming, outgoing, server_side=True)
+        async for data in stream:
+            incoming.write(data)
+            with suppress(ssl.SSLError):
+                tls.do_handshake()
+            await stream.send_all(outgoing.read())
+
+    (listener,) = await nursery.start(partial(trio.serve_tcp, refuse, 0, host="127.0.0.1"))
+    with using_tls(trusting(authority.file)), pytest.raises(ConnectionLost, match="certificate required"):
+        await call(Address(*listener.socket.getsockname()), "PING")
