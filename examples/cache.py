@@ -35,17 +35,20 @@ from redis.cluster import RedisCluster
 from redis.exceptions import (
     AuthenticationError,
     AuthorizationError,
-    ClusterDownError,
+    ClusterError,
     ConnectionError,
     OutOfMemoryError,
+    ReadOnlyError,
     RedisClusterException,
     ResponseError,
     TimeoutError,
+    TryAgainError,
 )
 
 Client: TypeAlias = "Redis | RedisCluster"
 
-UNAVAILABLE = (ConnectionError, TimeoutError, ClusterDownError, OutOfMemoryError, RedisClusterException)
+FAILING_OVER = (ClusterError, ReadOnlyError, TryAgainError)
+UNAVAILABLE = (*FAILING_OVER, ConnectionError, TimeoutError, OutOfMemoryError, RedisClusterException)
 MISSING: Any = object()
 # For plain Redis: store a value, or release the lock, only if the caller still holds the lock.
 STORE = """if redis.call('GET', KEYS[2]) ~= ARGV[1] then return 0 end

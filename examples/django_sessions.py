@@ -48,8 +48,9 @@ class SessionStore(SessionBase):
         if self.session_key is None:
             return self.create()
         data = self._get_session(no_load=must_create)
+        ttl = max(self.get_expiry_age(), 0.001)  # `set_expiry` accepts a time in the past
         stored = sessions().set(
-            self._key(self.session_key), data, ttl=self.get_expiry_age(), nx=must_create, xx=not must_create
+            self._key(self.session_key), data, ttl=ttl, nx=must_create, xx=not must_create
         )
         if not stored:  # the id is taken, or the user has logged out meanwhile
             raise CreateError if must_create else UpdateError

@@ -6,6 +6,7 @@ app.session_interface = CacheSessions(Cache(connect(), strict=True))
 from __future__ import annotations
 
 import secrets
+from copy import deepcopy
 from typing import Any
 
 from cache import Cache, connect
@@ -20,6 +21,7 @@ class CacheSession(SecureCookieSession):
         super().__init__(data or {})
         self.id = session_id
         self.new = data is None
+        self.stored = deepcopy(data)
 
 
 class CacheSessions(SessionInterface):
@@ -48,8 +50,13 @@ class CacheSessions(SessionInterface):
                 self._cache.delete(key)
                 response.delete_cookie(name, **where)
             return
-        if session.accessed or session.modified:
-            self._cache.set(key, dict(session), ttl=app.permanent_session_lifetime.total_seconds())
+        # Only a new session creates its key, so a request that overlaps with a logout cannot undo it.
+        life = app.permanent_session_lifetime
+        if session.modified or session != session.stored:
+            alive = self._cache.set(key, dict(session), ttl=life.total_seconds(), xx=not session.new)
+        else:  # writing the data back would undo the changes of other requests
+            alive = session.accessed and self._cache.client.pexpire(key, life)
+        if alive:
             response.set_cookie(
                 name, session.id, httponly=True, secure=self.get_cookie_secure(app),
                 samesite=self.get_cookie_samesite(app) or "Lax",

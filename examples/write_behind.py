@@ -33,14 +33,14 @@ def save(client: Client, user: str, cart: dict[str, int]) -> None:
     """Stores a user's cart and queues it for the database."""
     data = json.dumps(cart)
     with client.pipeline(transaction=True) as pipe:
-        pipe.set(f"{TAG}:{user}", data)
+        pipe.set(f"{TAG}:user:{user}", data)
         pipe.xadd(CHANGES, {"user": user, "cart": data})
         pipe.execute()
 
 
 def load(client: Client, database: Database, user: str) -> dict[str, int]:
     """Returns the most recently saved cart."""
-    data: Any = client.get(f"{TAG}:{user}")
+    data: Any = client.get(f"{TAG}:user:{user}")
     if data is None:
         row = database.execute('SELECT cart FROM cart WHERE "user" = ?', (user,)).fetchone()
         data = row[0] if row else "{}"
@@ -81,7 +81,7 @@ class Writer:
         position = self._reader.position
         written = _last_carts(event for _, event in self._client.xrange(CHANGES, max=position))
         for user, cart in written.items():
-            self._may_go([f"{TAG}:{user}"], [cart, LIFE_S])
+            self._may_go([f"{TAG}:user:{user}"], [cart, LIFE_S])
         self._client.xtrim(CHANGES, minid=position, approximate=True)
 
     def run(self) -> None:

@@ -240,3 +240,11 @@ def plain_redis() -> Iterator[Client]:
 def test_a_plain_redis_will_do(plain_redis: Client, holds: Callable[[Client], None]) -> None:
     plain_redis.flushall()
     holds(plain_redis)
+
+
+def test_a_primary_that_has_become_a_replica_counts_as_unavailable() -> None:
+    with serving("single") as port, connect(f"redis://127.0.0.1:{port}", socket_timeout=10) as client:
+        client.replicaof("127.0.0.1", port)
+        cache = Cache(client)
+        assert not cache.set("key", 1)
+        assert cache.computed("answer", fresh_s=1)(lambda: 42)() == 42

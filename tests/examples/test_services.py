@@ -133,6 +133,24 @@ def test_flask_keeps_its_sessions_here(client: Client) -> None:
     assert chosen.get_cookie("session").value != "mine"
 
 
+@pytest.mark.parametrize(
+    ("writes", "meanwhile", "visit"), [(False, "/leave", 1), (True, "/leave", 1), (False, "/", 3)]
+)
+def test_a_slow_request_of_flask_undoes_no_other(client: Client, writes, meanwhile, visit) -> None:
+    from flask import request
+    from flask_sessions import make_app
+
+    app = make_app(Cache(client, strict=True))
+    browser = app.test_client(use_cookies=False)
+    headers = {"Cookie": browser.get("/").headers["Set-Cookie"].partition(";")[0]}
+    with app.test_request_context(headers=headers):
+        slow = app.session_interface.open_session(app, request)
+    slow.accessed, slow.modified = True, writes
+    browser.open(meanwhile, method="GET" if meanwhile == "/" else "POST", headers=headers)
+    app.session_interface.save_session(app, slow, app.response_class())
+    assert browser.get("/", headers=headers).text == f"visit {visit}\n"
+
+
 def test_django_keeps_its_sessions_here(client: Client) -> None:
     from django.conf import settings
 
@@ -160,6 +178,9 @@ def test_django_keeps_its_sessions_here(client: Client) -> None:
         chosen = SessionStore("mine" * 8)
         assert "basket" not in chosen
         assert chosen.session_key is None
+        chosen.set_expiry(-1)
+        chosen.save()
+        wait_until(lambda: not chosen.exists(chosen.session_key))
     finally:
         sessions().client.close()
         sessions.cache_clear()

@@ -100,9 +100,16 @@ def test_write_behind_survives_a_writer_that_is_killed(client: Client, url: str,
         while own.write():
             pass
         assert {user: load(client, database, user) for user in users} == last
-        assert all(client.ttl(f"{{carts}}:{user}") > 0 for user in users)  # all may go now
+        assert all(client.ttl(f"{{carts}}:user:{user}") > 0 for user in users)  # all may go now
         client.flushall()
         assert {user: load(client, database, user) for user in users} == last
+
+
+def test_no_user_name_overwrites_the_queue_of_changes(client: Client, place: str) -> None:
+    for user in ("ada", "changes"):
+        save(client, user, {"apples": 1})
+    with closing(Database(place)) as database:
+        assert Writer(client, database).write() == 2
 
 
 def test_each_reader_sees_every_event_once(client: Client, place: str) -> None:
