@@ -18,6 +18,10 @@ order*. If a `PersistVotes` fails, no later action may run and the object must n
 memory is ahead of the disk. Messages to this member are handled internally, so a cluster of one needs no
 network.
 
+A round that changes nothing may skip the accept phase. But then a value that only a minority accepted can
+still be decided later. So the unchanged value is rewritten where a caller relies on a change having failed:
+after our own unconfirmed change, and always for the slot map, which a primary reads after its predecessor.
+
 **Changing the voters** uses joint consensus, as in Raft. While the register `voters` names both the old and
 the new set, every quorum needs a majority of each. The change has three steps. If the member that drives it
 dies, another member can continue from any step:
@@ -71,6 +75,7 @@ from gossip.proposal import (
     Timing,
     VoterChange,
 )
+from gossip.topology import SLOTS_REGISTER
 from gossip.votes import (
     VOTERS,
     VOTERS_MAX,
@@ -152,6 +157,7 @@ class Registers:
         self._counter = 0
         self._counter_reserved = 0
         self._next_id = 1
+        self._unconfirmed: dict[str, int] = {}  # by register: our version that a minority may have accepted
         self._active: dict[str, Proposal] = {}
         self._waiting: dict[str, deque[Proposal]] = {}
         self._voter_change: VoterChange | None = None
@@ -294,6 +300,7 @@ class Registers:
         for proposal in ended:
             self._end(proposal, ChangeRefused("this member just joined another cluster"), now_ms)
         self._voter_change = None
+        self._unconfirmed.clear()
         self.acceptor.ledgers.clear()
         self.acceptor.voter_set = voter_set
         self.decided = {VOTERS: voter_set.as_value()}
@@ -497,20 +504,26 @@ class Registers:
 
     def _ask_to_accept(self, proposal: Proposal, now_ms: int) -> None:
         base = self._highest_accepted(proposal)
+        outranks_ours = not proposal.gives_way and 0 < base.version < self._unconfirmed.get(
+            proposal.register, 0
+        )
+        proposal.must_write = proposal.must_write or outranks_ours or proposal.register == SLOTS_REGISTER
         successor: Value | None
         try:
             successor = self._successor(proposal, base)
         except ChangeRefused as refusal:
-            if not self._is_news(proposal.register, base):
+            if not (outranks_ours or self._is_news(proposal.register, base)):
                 self._fail(proposal, refusal, now_ms)
                 return
             # The register holds a newer value than we knew, and perhaps no member knows that it was accepted.
             # Decide it first. Otherwise every retry would be refused, and the members that it affects would
-            # wait.
+            # wait. Or a minority may hold our earlier attempt, which must not win after this refusal.
             successor, proposal.refusal = base, refusal
         if successor is None:
             self._decide(proposal, base, now_ms)
             return
+        if successor is not base and proposal.register != VOTERS:
+            self._unconfirmed[proposal.register] = successor.version
         proposal.value = successor
         proposal.state = "accepting"
         proposal.unknown = proposal.unknown or proposal.refusal is None
@@ -672,6 +685,7 @@ class Registers:
         elif proposal.register == VOTERS and proposal.value is not None:
             self._learn(VOTERS, value, ours=True)
         if proposal.state == "accepting":
+            self._unconfirmed.pop(proposal.register, None)
             self.accepted_by[proposal.register] = tuple(sorted(proposal.replies))
         if proposal.refusal is not None:
             self._fail(proposal, proposal.refusal, now_ms)

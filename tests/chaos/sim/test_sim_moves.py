@@ -155,6 +155,31 @@ def test_half_an_import_does_not_outlive_the_leadership_of_its_target(seed: int)
     scene.until(lambda: not target.node.engine.keyspace.size(1))
 
 
+def test_a_handover_that_only_the_source_accepted_stays_undone(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its successor takes a write to the slot. Then the source's voter comes back."""
+    scene = Scene(0)
+    cluster, events = scene.cluster, scene.events
+    source, key = scene.leader("s0"), next(key for key in cluster.keys if key.shard == "s0")
+    scene.say(source, b"SET", key.name, b"v")
+    go_on = source.core.go_on
+
+    def cut_off(proposal_id: int, now_ms: int) -> None:
+        cluster.network.part([source.machine.number], range(6))
+        go_on(proposal_id, now_ms)
+
+    monkeypatch.setattr(source.core, "go_on", cut_off)
+    source.node.cluster.migrations.begin([("move", ((key.slot, key.slot),), scene.leader("s1").id)])
+    source.settle()
+    events.run_until(events.now_ms + 8_000)
+    assert "slots" in source.core.voting.registers.undecided()
+    scene.say(scene.leader("s0"), b"SET", key.name, b"new")
+    cluster.network.heal()
+    scene.until(lambda: not source.core.voting.registers.undecided() and not cluster.trouble())
+    owner = scene.leader(source.topology.slot_owner(key.slot))
+    assert holders(cluster, key.name) == [owner.life]
+    assert scene.say(owner, b"GET", key.name) == b"$3\r\nnew\r\n"
+
+
 def take_over(scene: Scene, successor: Process) -> None:
     async def do() -> None:
         try:
