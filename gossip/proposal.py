@@ -123,6 +123,8 @@ class Timing:
 class PersistVotes:
     """Write `durable_state()` to disk before carrying out any later action."""
 
+    register: str = field(default="", compare=False)  # the register that our voter has voted on, if any
+
 
 @dataclass(frozen=True, slots=True)
 class SendVote:

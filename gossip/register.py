@@ -348,9 +348,9 @@ class Registers:
 
     # -- rounds
 
-    def _persist(self) -> None:
+    def _persist(self, register: str = "") -> None:
         self.serial += 1
-        self._actions.append(PersistVotes())
+        self._actions.append(PersistVotes(register))
 
     def _finish(self, now_ms: int) -> list[Action]:
         while self._to_self:
@@ -364,7 +364,7 @@ class Registers:
             known = self.decided.get(message.register)
             reply, changed = self.acceptor.handle(message, known, now_ms)
             if changed:
-                self._persist()
+                self._persist(message.register)
             if self.voter_set is not before:
                 self._note_voter_set()
             self._send(sender, reply)
@@ -779,6 +779,8 @@ class Registers:
             change.names_left = [name for name in value.data if isinstance(name, str)]
         else:
             change.copies_running -= 1
+            if change.names_left:  # a retry would start over, so only a lack of progress may end the change
+                change.deadline_ms = max(change.deadline_ms, self._deadline(now_ms, None))
         while change.names_left and change.copies_running < COPIES_AT_ONCE and self._voter_change is change:
             change.copies_running += 1
             self._add_part(change, change.names_left.pop(), lambda data: data, now_ms)

@@ -227,16 +227,15 @@ class Voting:
         """Take over the registers of our previous run. Raises MessageError: the state is damaged."""
         self.registers.restore(state)
         self._electorate = self.registers.voter_set.voters
-        self._review_all()
+        for register in self.registers.acceptor.ledgers:
+            self._review(register, self._now_ms())
 
     def queue(self, actions: list[Action]) -> None:
         """Appends actions to the queue, and updates which registers need repair."""
         now_ms = self._now_ms()
         self._note_electorate(now_ms)
         for action in actions:
-            if isinstance(action, PersistVotes):
-                self._review_all()
-            elif isinstance(action, Learned):
+            if isinstance(action, PersistVotes | Learned):
                 self._review(action.register, now_ms)
             elif isinstance(action, Decided):
                 self.repair.settle(action.register, ("unknown",))
@@ -262,12 +261,6 @@ class Voting:
         """Returns the queued actions in order, and empties the queue."""
         actions, self._actions = self._actions, []
         return actions
-
-    def _review_all(self) -> None:
-        """Reviews every register after our voter's state has changed. That is rare, and they are few."""
-        now_ms = self._now_ms()
-        for register in self.registers.acceptor.ledgers:
-            self._review(register, now_ms)
 
     def _review(self, register: str, now_ms: int) -> None:
         ledger = self.registers.acceptor.ledgers.get(register)
