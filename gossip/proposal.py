@@ -37,6 +37,7 @@ earlier attempt. It must recognise that case and return the value unchanged.
 
 BALLOTS_RESERVED: Final = 1024  # one disk write buys this many rounds; a restart wastes at most as many
 PROPOSALS_MAX: Final = 256
+VALUE_BYTES_MAX: Final = (1 << 20) - 2048  # a frame of the bus, less the rest of a vote
 QUICK_ASKS: Final = 4  # requests to a silent voter in one round timeout
 SPARING_READ_ROUNDS: Final = 2  # the first may only teach us a ballot that is high enough
 DECLINED_FLOOR_MS: Final = 5

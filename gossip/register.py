@@ -50,6 +50,7 @@ from collections.abc import Callable, Mapping
 from functools import cached_property
 
 from gossip.acceptor import Acceptor, MayChange, always
+from gossip.messages import RegisterNews, encode_news
 from gossip.proposal import (
     BALLOTS_RESERVED,
     COPIES_AT_ONCE,
@@ -60,6 +61,7 @@ from gossip.proposal import (
     QUICK_ASKS,
     SPARING_READ_ROUNDS,
     TABLE,
+    VALUE_BYTES_MAX,
     Action,
     Change,
     ChangeRefused,
@@ -557,6 +559,8 @@ class Registers:
             return None if data == current.data else Value(current.version + 1, data)
         data = freeze(proposal.change(base.data))
         if data != base.data:
+            if len(encode_news(RegisterNews(proposal.register, 0, data))) > VALUE_BYTES_MAX:
+                raise ChangeRefused(f"'{proposal.register}' would exceed {VALUE_BYTES_MAX} bytes: shorten it")
             return Value(base.version + 1, data)
         if base.version == 0 or (base == self.decided.get(proposal.register) and not proposal.must_write):
             return None

@@ -15,6 +15,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gossip.acceptor import Acceptor
+from gossip.config import GossipConfig
 from gossip.register import (
     INVENTORY,
     PROPOSALS_MAX,
@@ -609,6 +610,62 @@ def test_unchanged_value_is_not_written_again() -> None:
     world.run_until(lambda: not world.heap)
     after = [registers.acceptor.ledgers["r"].accepted_ballot for registers in world.up.values()]
     assert sorted(filter(None, ballots)) == sorted(filter(None, after))[: len([b for b in ballots if b])]
+
+
+@pytest.mark.parametrize(
+    ("register", "reader", "refuses"), [("r", 0, False), ("r", 0, True), ("slots", 1, False)]
+)
+def test_a_change_that_was_found_missing_does_not_come_back(
+    register: str, reader: int, refuses: bool
+) -> None:
+    """Only one voter accepts the change, and is away when the outcome is asked for."""
+    world = World(6, 4, voters=3)
+    holder, second, third, proposer = world.ids
+    world.settle(world.propose(proposer, "a", register))
+    world.gossip(proposer)
+    key = world.propose(proposer, "b", register, stops=True)
+    world.run_until(lambda: key in world.half_way)
+    world.cut = {second, third}
+    world.go_on(key)
+    world.settle(key)
+    assert register in world.up[holder].undecided()
+
+    def look(data: Plain) -> Plain:
+        assert data == ("a",)
+        if refuses:
+            raise ChangeRefused("not applied")
+        return data
+
+    world.cut, member = {holder}, (proposer, second)[reader]
+    number, actions = world.up[member].propose(register, look, world.now_ms)
+    world.perform(member, actions)
+    world.settle(world.key(member, number))
+    world.run_until(lambda: not world.heap)
+    world.cut = set()
+    (outcome,) = world.settle(world.propose(holder, "c", register))
+    assert isinstance(outcome, Decided)
+    assert outcome.value.data == ("a", "c")
+
+
+@pytest.mark.parametrize("voters", [1, 3])
+def test_a_value_that_no_frame_can_carry_is_refused(voters: int) -> None:
+    """Once stored, it would break every state exchange of that member."""
+    world = World(6, voters)
+    (outcome,) = world.settle(world.propose(world.ids[0], "x" * GossipConfig().frame_bytes_max))
+    assert isinstance(outcome, ProposalFailed)
+    assert isinstance(outcome.error, ChangeRefused)
+    assert isinstance(world.settle(world.propose(world.ids[0], "x" * 1_000_000))[0], Decided)
+
+
+def test_voters_change_even_if_copying_all_registers_outlasts_the_timeout() -> None:
+    world = World(7, 3, voters=1)
+    first = world.ids[0]
+    world.settle(*(world.propose(first, "a", f"user/{number}") for number in range(160)))
+    world.delay_ms = (150, 150)
+    number, actions = world.up[first].change_voters(tuple(world.ids), 1, world.now_ms)
+    world.perform(first, actions)
+    assert isinstance(world.settle(world.key(first, number))[0], Decided)
+    assert world.now_ms > Timing().proposal_timeout_ms
 
 
 def test_grow_from_one_to_three_and_replace_one() -> None:
