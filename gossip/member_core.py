@@ -167,8 +167,8 @@ class MemberCore:
         self._lease_wanted = True
         self._out: list[Action] = []
         self._after_disk: list[RegisterAction] | None = None
-        self._disk_asked_ms = now_ms
         """The actions that wait for the running write of the state file; None if no write is running."""
+        self._disk_asked_ms = now_ms
         self._serial_asked = self.voting.registers.serial  # the serial of the newest requested write
         self.detector.serial = self._serial_asked
         self.rolled_back = False
@@ -642,7 +642,7 @@ class MemberCore:
         It may be a new primary that clients wait for, or one that must hand over. Gossip could take three
         rounds to reach it.
         """
-        if not register.startswith(SHARD_PREFIX):
+        if not is_shard_register(register):
             return
         primary = ShardView.from_data(register.removeprefix(SHARD_PREFIX), value.data).primary
         if primary not in ("", self.id):

@@ -17,11 +17,9 @@ from typing import Final
 
 from gossip.config import GossipConfig
 from gossip.errors import PeerError
-from gossip.follow_setting import FOLLOW_REGISTER, FollowSetting
 from gossip.lease import LeaseHolder, LeaseVoter
 from gossip.messages import LeaseGrant, LeaseRelease, LeaseRequest
 from gossip.pre_vote import PreVote
-from gossip.recovery_register import RECOVERY_REGISTER, Recovery
 from gossip.register import (
     Action,
     Change,
@@ -36,19 +34,8 @@ from gossip.register import (
     Timing,
 )
 from gossip.repair import Repair
-from gossip.search_register import SEARCH_REGISTER, SearchIndexes
-from gossip.settings_register import SETTINGS_REGISTER, Settings
-from gossip.shape import SHAPE_REGISTER, Wish
-from gossip.topology import (
-    SHARD_PREFIX,
-    SLOTS_REGISTER,
-    USER_PREFIX,
-    MemberView,
-    ShardView,
-    ranges_from_data,
-    rules_from_data,
-    shard_register,
-)
+from gossip.topology import SHARD_PREFIX, MemberView, ShardView, is_shard_register, shard_register
+from gossip.views import check_content
 from gossip.voters import VoterPolicy, next_voters
 from gossip.votes import VOTERS, MessageError, Plain, Value, VoterSet, decode
 
@@ -413,29 +400,13 @@ class Voting:
         It declines malformed values, and a new primary while the old one may still serve under our grant.
         """
         try:
-            if register == SLOTS_REGISTER:
-                ranges_from_data(new)
-                return True
-            if register.startswith(USER_PREFIX):
-                rules_from_data(new)
-                return True
-            if register == FOLLOW_REGISTER:
-                FollowSetting.from_data(new)
-            if register == SEARCH_REGISTER:
-                SearchIndexes.from_data(new)
-            if register == SETTINGS_REGISTER:
-                Settings.from_data(new)
-            if register == RECOVERY_REGISTER:
-                Recovery.from_data(new)
-            if register == SHAPE_REGISTER:
-                Wish.from_data(new)
-                return True
-            if not register.startswith(SHARD_PREFIX):
-                return f"no register is called {register[:64]!r}"
-            shard_id = register.removeprefix(SHARD_PREFIX)
-            after = ShardView.from_data(shard_id, new)
+            check_content(register, Value(0, new))
         except MessageError as error:
             return str(error)
+        if not is_shard_register(register):
+            return True
+        shard_id = register.removeprefix(SHARD_PREFIX)
+        after = ShardView.from_data(shard_id, new)
         now_ms = self._now_ms()
         self._note_electorate(now_ms)
         before = self.newest_shard(shard_id)
