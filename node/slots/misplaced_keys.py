@@ -18,9 +18,9 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from gossip.register import ChangeRefused, NoMajority
-from gossip.topology import SLOTS_REGISTER, owners_from_ranges, ranges_from_data
 from node.slots.databases import filled_slots, used_databases
 from node.slots.shape_planner import some
+from node.slots.slot_register import confirmed_owners
 
 if TYPE_CHECKING:
     from node.cluster.shard_role import ShardRole
@@ -93,12 +93,11 @@ class MisplacedKeys:
         node = self._node
         while node.election.leads and self._outdated is slots:
             try:
-                data = await node.service.propose(SLOTS_REGISTER, lambda data: data)
+                owners = await confirmed_owners(node.service)
             except (NoMajority, ChangeRefused) as error:
                 log.info("the owner of %d slots is not known yet: %s", len(slots), error)
                 await node.background_jobs.pause(RETRY_INTERVAL_MS)
                 continue
-            owners = owners_from_ranges(ranges_from_data(data))
             if node.election.leads and self._outdated is slots:
                 ours = node.election.shard.id
                 node.migrations.imports.dismiss(

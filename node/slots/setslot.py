@@ -32,7 +32,7 @@ from node.engine.requests.reply import CommandError
 from node.slots.databases import slot_size
 from node.slots.member_requests import ask_member
 from node.slots.move_rules import check_mark, check_setslot
-from node.slots.slot_register import transfer, transfers
+from node.slots.slot_register import confirmed_owners, transfer, transfers
 
 if TYPE_CHECKING:
     from node.cluster.shard_role import ShardRole
@@ -171,7 +171,7 @@ class ManualMoves:
         while self._inherited and node.election.leads:
             slots = set(self._inherited)
             try:
-                await node.service.propose(SLOTS_REGISTER, lambda data: data)
+                await confirmed_owners(node.service)
             except (NoMajority, ChangeRefused) as error:
                 log.info("the owner of slots %s is not known yet: %s", sorted(slots), error)
                 await node.background_jobs.pause(RETRY_INTERVAL_MS)

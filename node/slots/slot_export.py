@@ -24,12 +24,7 @@ from typing import TYPE_CHECKING, Final
 
 from client.resp import encode_command
 from gossip.register import ChangeRefused, NoMajority
-from gossip.topology import (
-    SLOTS_REGISTER,
-    owners_from_ranges,
-    ranges_from_data,
-    shard_register,
-)
+from gossip.topology import SLOTS_REGISTER, shard_register
 from node.cluster.endpoints import member_address
 from node.engine.data.rdb import SnapshotError
 from node.engine.data.snapshot import SnapshotBusy
@@ -38,7 +33,7 @@ from node.engine.requests.slot_changes import SlotChanges
 from node.halting import recent_halt_ms
 from node.shard_state import sent_with_slots
 from node.slots.move_rules import may_export, too_old
-from node.slots.slot_register import gift, handover
+from node.slots.slot_register import confirmed_owners, gift, handover
 
 if TYPE_CHECKING:
     from node.cluster.background_jobs import PeerConnection
@@ -414,12 +409,12 @@ class SlotExport:
         node = self._node
         while True:
             try:
-                data = await node.service.propose(SLOTS_REGISTER, lambda data: data)
-            except NoMajority as error:
+                owners = await confirmed_owners(node.service)
+            except (NoMajority, ChangeRefused) as error:
                 log.warning("the owner of slots %s is not known yet: %s", write_ranges(self.ranges), error)
                 await node.background_jobs.pause(RETRY_INTERVAL_MS)
                 continue
-            return owners_from_ranges(ranges_from_data(data))[self._slots[0]] == self._target_shard
+            return owners[self._slots[0]] == self._target_shard
 
     async def _until_owned(self) -> None:
         try:

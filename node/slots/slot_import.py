@@ -27,14 +27,7 @@ from itertools import product
 from typing import TYPE_CHECKING, Final
 
 from gossip.register import ChangeRefused, NoMajority
-from gossip.topology import (
-    SLOTS_REGISTER,
-    ShardView,
-    owners_from_ranges,
-    ranges_from_data,
-    shard_register,
-)
-from gossip.votes import Plain
+from gossip.topology import ShardView, shard_register
 from node.engine.data.hidden_databases import ARRIVED, ARRIVING, SERVED
 from node.engine.requests.reply import OK, CommandError, Failure, Reply, Status
 from node.engine.requests.slot_import import arriving_session
@@ -42,6 +35,7 @@ from node.shard_state import receive_with_slots
 from node.slots.databases import databases_of, filled_slots, shift_slots, used_databases
 from node.slots.move_rules import MIXED_DATABASES, NOT_NOW, check_import, may_import
 from node.slots.slot_export import Ranges, slots_in, write_ranges
+from node.slots.slot_register import confirmed_owners
 
 if TYPE_CHECKING:
     from node.cluster.shard_role import ShardRole
@@ -322,9 +316,9 @@ class SlotImports:
         node = self._node
         giving: set[int] = set()
         for shard_id in {node.topology.slot_owner(slot) for slot in slots} - {"", node.election.shard.id}:
-            data = await node.service.propose(shard_register(shard_id), _same)
+            data = await node.service.propose(shard_register(shard_id), lambda data: data)
             giving.update(ShardView.from_data(shard_id, data).given_slots())
-        owners = owners_from_ranges(ranges_from_data(await node.service.propose(SLOTS_REGISTER, _same)))
+        owners = await confirmed_owners(node.service)
         return [slot for slot in slots if slot not in giving and owners[slot] != node.election.shard.id]
 
     async def _drop(self, stage: int, slots: list[int]) -> None:
@@ -353,7 +347,3 @@ def parse_ranges(words: list[str]) -> Ranges:
     """
     pairs = [word.partition("-") for word in words]
     return tuple((int(first), int(last)) for first, _, last in pairs)
-
-
-def _same(data: Plain) -> Plain:
-    return data

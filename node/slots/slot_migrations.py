@@ -8,18 +8,12 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from gossip.register import ChangeRefused, NoMajority
-from gossip.topology import (
-    SLOTS_REGISTER,
-    ShardView,
-    owners_from_ranges,
-    ranges_from_data,
-    shard_register,
-)
+from gossip.topology import ShardView, shard_register
 from node.engine.requests.reply import CommandError
 from node.slots.move_rules import check_export
 from node.slots.slot_export import Ranges, SlotExport, slots_in
 from node.slots.slot_import import SlotImport, SlotImports
-from node.slots.slot_register import gift
+from node.slots.slot_register import confirmed_owners, gift
 
 if TYPE_CHECKING:
     from node.cluster.shard_role import ShardRole
@@ -153,8 +147,7 @@ class SlotMigrations:
         node = self._node
         while node.election.leads and node.election.shard.epoch == shard.epoch:
             try:
-                data = await node.service.propose(SLOTS_REGISTER, lambda data: data)
-                owners = owners_from_ranges(ranges_from_data(data))
+                owners = await confirmed_owners(node.service)
                 went = [slot for slot in shard.given_slots() if owners[slot] not in ("", shard.id)]
                 await self.conclude(shard, went)
             except (CommandError, NoMajority) as error:

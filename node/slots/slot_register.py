@@ -1,6 +1,6 @@
 """Changes of the slot map, as functions from the old value of the register `slots` to the new one.
 
-The functions are pure. Each recognises its own effect, because a retry may apply it to a map that already has
+The changes are pure. Each recognises its own effect, because a retry may apply it to a map that already has
 it.
 """
 
@@ -9,9 +9,21 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 
+from gossip.membership import Membership
 from gossip.register import Change, ChangeRefused
-from gossip.topology import ShardView, owners_from_ranges, ranges_from_data, ranges_from_owners
+from gossip.topology import (
+    SLOTS_REGISTER,
+    ShardView,
+    owners_from_ranges,
+    ranges_from_data,
+    ranges_from_owners,
+)
 from gossip.votes import Plain
+
+
+async def confirmed_owners(service: Membership) -> list[str]:
+    """Each slot's shard. No earlier proposal can be decided after this. Raises as `Membership.propose`."""
+    return owners_from_ranges(ranges_from_data(await service.propose(SLOTS_REGISTER, lambda data: data)))
 
 
 def _edited(edit: Callable[[list[str]], None]) -> Change:
