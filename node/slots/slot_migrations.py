@@ -36,7 +36,7 @@ class SlotMigrations:
     def __init__(self, node: ShardRole, export: type[SlotExport] = SlotExport) -> None:
         self._export = export
         self.history: list[SlotExport | SlotImport] = []
-        self.imports = SlotImports(node, self.history.append)
+        self.imports = SlotImports(node, self._record)
         self._node = node
         self._others_since_ms = 0  # since when we have waited for another shard's handover
         self._settling = ""  # the former primary's `giving` that we are settling
@@ -60,11 +60,14 @@ class SlotMigrations:
         exports = [self._export(self._node, *move, self._is_free) for move in moves]
         for export in exports:
             self._node.background_jobs.start_own(export.run)
-            self.history.append(export)
+            self._record(export)
+        return exports
+
+    def _record(self, migration: SlotExport | SlotImport) -> None:
+        self.history.append(migration)
         over = [each for each in self.history if not each.active]
         for each in over[: max(0, len(over) - HISTORY_MAX)]:
             self.history.remove(each)
-        return exports
 
     def outgoing(self) -> set[int]:
         """The slots of all active exports."""

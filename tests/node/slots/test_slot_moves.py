@@ -388,3 +388,20 @@ async def test_slots_stay_until_the_log_of_the_target_has_them(shards, autojump_
     export = await move(shards)
     assert (export.state, shards.topology.ranges()) == ("failed", BEFORE)
     assert shards.source.call("GET k") == "old"
+
+
+async def test_a_refused_read_does_not_count_as_a_failed_handover(shards, autojump_clock):
+    def lose_the_answers():
+        shards.at("slots", Mock(side_effect=ChangeRefused("too many changes under way")))
+        shards.no_majority(unknown=True)
+
+    shards.at("DECIDED", lose_the_answers)
+    await assert_moved(shards, await move(shards))
+
+
+async def test_the_target_forgets_old_imports(shards, autojump_clock, monkeypatch):
+    monkeypatch.setattr("node.slots.slot_migrations.HISTORY_MAX", 2)
+    for _ in range(5):
+        shards.at("DATA", lambda: b"-ERR no")
+        await move(shards)
+    assert len(shards.target.migrations.history) == 3
