@@ -20,7 +20,7 @@ network.
 
 A round that changes nothing may skip the accept phase. But then a value that only a minority accepted can
 still be decided later. So the unchanged value is rewritten where a caller relies on a change having failed:
-after our own unconfirmed change, and always for the slot map, which a primary reads after its predecessor.
+after our own unconfirmed change, and for the slot map, which a primary reads after its predecessor.
 
 **Changing the voters** uses joint consensus, as in Raft. While the register `voters` names both the old and
 the new set, every quorum needs a majority of each. The change has three steps. If the member that drives it
@@ -506,10 +506,11 @@ class Registers:
 
     def _ask_to_accept(self, proposal: Proposal, now_ms: int) -> None:
         base = self._highest_accepted(proposal)
-        outranks_ours = not proposal.gives_way and 0 < base.version < self._unconfirmed.get(
-            proposal.register, 0
-        )
-        proposal.must_write = proposal.must_write or outranks_ours or proposal.register == SLOTS_REGISTER
+        unconfirmed = self._unconfirmed.get(proposal.register, 0)
+        outranks_ours = not proposal.gives_way and 0 < base.version < unconfirmed
+        proposal.must_write |= outranks_ours
+        if proposal.register == SLOTS_REGISTER:  # a repair read only has to replace our voter's leftover
+            proposal.must_write |= not proposal.gives_way or SLOTS_REGISTER in self.undecided()
         successor: Value | None
         try:
             successor = self._successor(proposal, base)

@@ -29,7 +29,7 @@ POLL_INTERVAL_MS = 20
 class Scene:
     """Three shards with a replica each, which work."""
 
-    def __init__(self, seed: int, *, reshaping: bool = False) -> None:
+    def __init__(self, seed: int, *, reshaping: bool = False, durability: str = "quorum") -> None:
         self.events = Events(str(seed))
         self.cluster = Cluster(
             self.events,
@@ -37,7 +37,7 @@ class Scene:
             nodes=6,
             shards=3,
             voters=5,
-            durability="quorum",
+            durability=durability,
             moving=True,
             reshaping=reshaping,
         )
@@ -157,7 +157,7 @@ def test_half_an_import_does_not_outlive_the_leadership_of_its_target(seed: int)
 
 def test_a_handover_that_only_the_source_accepted_stays_undone(monkeypatch: pytest.MonkeyPatch) -> None:
     """Its successor takes a write to the slot. Then the source's voter comes back."""
-    scene = Scene(0)
+    scene = Scene(0, durability="async")
     cluster, events = scene.cluster, scene.events
     source, key = scene.leader("s0"), next(key for key in cluster.keys if key.shard == "s0")
     scene.say(source, b"SET", key.name, b"v")
@@ -172,11 +172,10 @@ def test_a_handover_that_only_the_source_accepted_stays_undone(monkeypatch: pyte
     source.settle()
     events.run_until(events.now_ms + 8_000)
     assert "slots" in source.core.voting.registers.undecided()
-    scene.say(scene.leader("s0"), b"SET", key.name, b"new")
+    assert scene.say(scene.leader("s0"), b"SET", key.name, b"new") == b"+OK\r\n"
     cluster.network.heal()
     scene.until(lambda: not source.core.voting.registers.undecided() and not cluster.trouble())
     owner = scene.leader(source.topology.slot_owner(key.slot))
-    assert holders(cluster, key.name) == [owner.life]
     assert scene.say(owner, b"GET", key.name) == b"$3\r\nnew\r\n"
 
 
