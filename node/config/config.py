@@ -378,7 +378,10 @@ class Config:
             for apply in self._appliers.get(name, ()):
                 try:
                     apply(value)
-                except ValueError as reason:
+                except Exception as reason:
+                    # All members apply a cluster's setting, also at each start, so no bug may escape.
+                    if not isinstance(reason, ValueError):
+                        log.exception("an internal error in applying %s", name)
                     self._take_back(before, acted)
                     raise SetError(name, str(reason)) from reason
                 acted.append((name, apply))

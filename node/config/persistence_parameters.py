@@ -19,7 +19,7 @@ class SaveRules(Kind):
 
     def parse(self, text: str, _before: Value, /) -> Value:
         words = text.split()
-        if len(words) % 2 or not all(word.isascii() and word.isdigit() for word in words):
+        if len(words) % 2 or not all(word.isascii() and word.isdigit() and len(word) < 100 for word in words):
             raise BadValue("Invalid save parameters")
         numbers = [int(word) for word in words]
         if any(seconds < 1 for seconds in numbers[::2]):

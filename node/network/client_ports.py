@@ -8,6 +8,7 @@ from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING, Any, Final
 
 from node.config.config import StartError
+from node.config.parameter_kinds import INT32_MAX
 from node.config.service_parameters import UNIX_SOCKETS
 from node.config.tls_parameters import TLS_PARAMETERS
 from node.engine.sockets.channels import is_channel_fd
@@ -201,8 +202,8 @@ class ClientPorts:
                 suites=config.text("tls-ciphersuites"),
                 prefer_server=config.flag("tls-prefer-server-ciphers"),
                 caching=config.flag("tls-session-caching"),
-                cache_size=config.integer("tls-session-cache-size"),
-                cache_timeout_s=config.integer("tls-session-cache-timeout"),
+                cache_size=min(config.integer("tls-session-cache-size"), INT32_MAX),
+                cache_timeout_s=min(config.integer("tls-session-cache-timeout"), INT32_MAX),
             )
         except OSError as reason:
             raise ValueError(str(reason)) from None
