@@ -13,6 +13,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final, cast
 
+from node.engine.memory.checkpoints import is_halted
+
 if TYPE_CHECKING:
     from node.engine.requests.engine import Engine
     from node.search.service import SearchService
@@ -38,6 +40,8 @@ def search_service(engine: Engine) -> SearchService:
 
 def used_service(engine: Engine) -> SearchService | None:
     """Like `search_service`, but None if neither this node nor its cluster has used an index."""
+    if is_halted():  # INFO and /metrics: a new catalog must wait until the engine is open
+        return cast("SearchService | None", engine.search)
     role = getattr(getattr(engine.context, "cluster", None), "shard_role", None)  # a router has none
     if engine.search is None and (role is None or not role.topology.search.revision):
         return None
