@@ -13,14 +13,16 @@ import trio
 
 from client.call import Refused
 from client.login import Login, acting_as
+from client.resp import as_bytes
 from client.settings import config_set, set_at_process
 from gossip.register import ChangeRefused, NoMajority
 from node.cluster.endpoints import member_address
 from node.commands.arguments import shown
 from node.commands.configuration import pairs_of
-from node.config.cluster_parameters import shared_values
+from node.config.cluster_parameters import VALUE_BYTES_MAX, shared_values
 from node.config.config import SetError
 from node.config.redis_conf import BY_ANY_NAME
+from node.engine.proxy.forwarding import GUARDS
 from node.engine.requests.reply import CommandError
 
 if TYPE_CHECKING:
@@ -45,7 +47,7 @@ async def follow(router: ProcessContext, identity: Identity, words: Sequence[byt
     ]
     assert router.settings is not None
     try:
-        if own := [pair for pair in pairs if pair[0] in _FOR_EVERY_PROCESS]:
+        if own := [pair for pair in pairs if _is_for_every_process(*pair)]:
             await _set_everywhere(router, identity, own)
         if shared := list(filter(_is_shared, pairs)):
             refusal = (await router.settings.set(shared, take_back=False)).refusal
@@ -62,6 +64,11 @@ async def follow(router: ProcessContext, identity: Identity, words: Sequence[byt
 def _is_known(name: str) -> bool:
     """The primaries may be newer than this router."""
     return name.lower() in BY_ANY_NAME
+
+
+def _is_for_every_process(name: str, value: str) -> bool:
+    """A list of networks may be too long for a setting, and must guard the routers all the same."""
+    return name in _FOR_EVERY_PROCESS or (name in GUARDS and len(as_bytes(value)) > VALUE_BYTES_MAX)
 
 
 def _is_shared(pair: tuple[str, str]) -> bool:

@@ -11,7 +11,7 @@ import pytest
 import redis
 
 from client.ports import free_ports
-from node.config.cluster_parameters import why_not_shared
+from node.config.cluster_parameters import VALUE_BYTES_MAX, why_not_shared
 from node.config.parameter_kinds import BadValue, Choice, Parameter, YesNo
 from node.config.redis_conf import EFFECTIVE_PARAMETERS
 from tests.cluster.access import connect
@@ -164,6 +164,17 @@ def test_a_parameter_of_one_machine_still_reaches_the_primaries_through_the_prox
     assert everywhere(cluster, "replica-priority") == {"50", "100"}
     assert not shared(proxy, "GET")
     proxy.config_set("replica-priority", 100)
+
+
+def test_a_guard_too_long_for_a_setting_still_reaches_every_running_member(cluster: LocalCluster) -> None:
+    proxy = cluster.node(cluster.router_port)
+    networks = " ".join(f"10.{number >> 8}.{number & 255}.0/24" for number in range(VALUE_BYTES_MAX // 10))
+    proxy.config_set("client-allow", networks)
+    try:
+        assert everywhere(cluster, "client-allow") == {networks}
+        assert "client-allow" in proxy.info("cluster", "local")["grapevine_parameters"]
+    finally:
+        shared(proxy, "RESET", "client-allow")
 
 
 @pytest.mark.long
