@@ -33,7 +33,7 @@ from client.login import MEMBER_USER, acting_as
 from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import USER_PREFIX
 from node.acl.member_login import ALL_RIGHTS, is_own, login_problem
-from node.acl.rules import Account, CommandCatalogue, RuleError, has_blanks, joined_selectors
+from node.acl.rules import Account, CommandCatalogue, RuleError, as_selector, has_blanks, joined_selectors
 from node.acl.user_lists import all_users, read_list, register_of, with_user
 from node.acl.users import DEFAULT, NO_DEFAULT, NO_SPACES
 from node.cluster.endpoints import member_address
@@ -281,6 +281,8 @@ class ClusterUsers:
             )
         if name == MEMBER_USER:
             self._check_member_user(account)
+        if account.has_blank_argument:
+            raise ChangeRefused("in a cluster, the first argument in a rule cannot contain spaces")
         value = _register_value(account)
         if not _is_text(value):
             raise ChangeRefused("in a cluster, the patterns of keys and channels must be UTF-8")
@@ -393,7 +395,7 @@ def _rules_of(value: str) -> list[str]:
             own, *selectors = (
                 unquote(part, errors="surrogateescape") for part in word[len(_LIMITED) :].split(";")
             )
-            rules += [*own.split(), *(f"({each})" for each in selectors)]
+            rules += [*own.split(), *map(as_selector, selectors)]
         else:
             rules.append(word)
     return rules

@@ -114,11 +114,11 @@ class Permissions:
                 self._all(allowed=True)
             case "nocommands" | "-@all":
                 self._all(allowed=False)
-            case _ if rule[0] in "~%":
+            case _ if rule.startswith(("~", "%")):
                 self._allow_keys(rule)
-            case _ if rule[0] == "&":
+            case _ if rule.startswith("&"):
                 self._allow_channels(rule[1:])
-            case _ if rule[0] in "+-":
+            case _ if rule.startswith(("+", "-")):
                 self._change_commands(rule[0] == "+", rule[1:], catalogue)
             case _:
                 raise RuleError("Syntax error")
@@ -359,6 +359,11 @@ class Account:
         return [*words, "sanitize-payload" if self.sanitizes else "skip-sanitize-payload"]
 
     @property
+    def has_blank_argument(self) -> bool:
+        """Whether a rule such as `+select|a b` would be read back from `describe` as two."""
+        return any(has_blanks(rule) for each in self.permissions for rule in each.written)
+
+    @property
     def login_rules(self) -> str:
         """The flags and the password hashes."""
         return " ".join([*self.flags, *(f"#{digest}" for digest in self.passwords)])
@@ -367,11 +372,11 @@ class Account:
         """One line from which `changed` makes the same user again."""
         own, *others = self.permissions
         return " ".join(
-            [self.login_rules, own.describe(), *(_as_selector(each.describe()) for each in others)]
+            [self.login_rules, own.describe(), *(as_selector(each.describe()) for each in others)]
         )
 
 
-def _as_selector(rules: str) -> str:
+def as_selector(rules: str) -> str:
     """Quotes the rules that `_words_between` would change, or at which `joined_selectors` would stop."""
     words = (quote(each) if each.endswith(")") or {'"', "'"} & set(each) else each for each in rules.split())
     return f"({' '.join(words)})"

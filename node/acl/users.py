@@ -426,9 +426,7 @@ class Users:
         return f"user {name} {self.accounts[name].describe()}"
 
     def _fits_a_line(self, name: str) -> bool:
-        """False for an empty name, and for blanks in a rule's first argument, as in `+select|a b`."""
-        rules = (rule for each in self.accounts[name].permissions for rule in each.written)
-        return bool(name) and not any(map(has_blanks, rules))
+        return bool(name) and not self.accounts[name].has_blank_argument
 
     def _for_file(self, line: str) -> str:
         """Adds `resetpass` to the line of `default`, so that `requirepass` brings no old password back."""

@@ -125,3 +125,19 @@ async def test_database_rules_wait_until_all_members_support_them(nursery):
             await member.users.set_user("app", rules)
     await member.users.set_user("app", ["alldbs", "~db=1"])
     assert "dbs" not in member.topology.users["app"]
+
+
+@pytest.mark.parametrize("databases", ["alldbs", "db=0"])
+@pytest.mark.parametrize("selector", ['(+get "~it\'s")', "(+get '~\"a\"')", '("~a)" +get)'])
+async def test_the_register_gives_back_the_rules_that_were_sent(databases, selector):
+    member, rules = Member(members="a"), ["on", databases, selector]
+    await member.users.set_user("app", rules)
+    wanted = Account("app").changed(rules, member.users.catalogue)
+    assert member.node.users.accounts["app"].describe() == wanted.describe()
+
+
+async def test_a_first_argument_with_a_blank_does_not_become_another_rule():
+    member = Member()
+    with pytest.raises(ChangeRefused, match="cannot contain spaces"):
+        await member.users.set_user("app", ["on", "+echo|a +@all"])
+    assert "app" not in member.node.users.accounts

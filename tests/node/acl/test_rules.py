@@ -83,3 +83,8 @@ def test_the_description_repeats_nothing_and_drops_what_was_overruled(node):
     )
     assert not node.users.engine_user("u").limited
     assert node.users.accounts["default"].describe() == "on nopass sanitize-payload ~* &* +@all"
+
+
+def test_an_empty_word_in_a_selector_is_a_syntax_error():
+    with pytest.raises(RuleError, match="Syntax error"):
+        Ours().users.set_user("app", ['(+get "")'])
