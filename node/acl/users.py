@@ -24,7 +24,7 @@ from node.acl.member_login import ALL_RIGHTS, FOR_REPLICATION, is_own, login_pro
 from node.acl.rules import Account, CommandCatalogue, RuleError, has_blanks, joined_selectors, password_digest
 from node.acl.tokens import TOKEN_MARK, BadToken, check_token, read_keys
 from node.config.config import ConfigError
-from node.config.config_file import ConfigFile, UnreadableFile, replace_file
+from node.config.config_file import ConfigFile, UnreadableFile
 from node.engine.requests.acl import User
 from node.engine.requests.pubsub import BY_WORD
 
@@ -487,6 +487,8 @@ class Users:
             return
         # A copy of an included line would override a later edit of that.
         lines = [line for line in self.lines() if line not in self._as_included]
+        if self._own_login is not None and MEMBER_USER not in self.configured:  # `masterauth` defines it
+            lines = [line for line in lines if line.split()[1] != MEMBER_USER]
         password = self._config.text("requirepass")
         is_included = DEFAULT in self._config.included_users
         if not is_included:  # an untouched `default` would override a password that an included file gets
@@ -536,13 +538,13 @@ class Users:
         if file is None or not self._requirepass_changed:
             return
         try:
-            lines = ConfigFile.read(file).lines
+            saved = ConfigFile.read(file)
         except UnreadableFile as reason:
             raise ConfigError(str(reason)) from None
-        own = self._for_file(f"user {DEFAULT} {self.accounts[DEFAULT].describe()}")
-        wanted = [own if line.split()[:2] == ["user", DEFAULT] else line for line in lines]
-        if wanted != list(lines):
-            replace_file(file, _bytes("".join(f"{line}\n" for line in wanted)))
+        own = self._for_file(self._describe(DEFAULT))
+        wanted = [own if line.split()[:2] == ["user", DEFAULT] else line for line in saved.lines]
+        if wanted != list(saved.lines):
+            ConfigFile(file, ()).write(wanted)
         self._requirepass_changed = False
 
 

@@ -53,3 +53,12 @@ def test_config_set_creates_no_user_and_adds_no_password():
     assert MEMBER_USER not in node.users.accounts
     with pytest.raises(SetError, match="first run ACL SETUSER"):
         Ours(*OWN).config.set_many([("masterauth", "typo")])
+
+
+def test_a_rewrite_does_not_keep_a_revoked_password_of_the_members(tmp_path):
+    file = tmp_path / "node.conf"
+    file.write_text("".join(f"{each.replace('=', ' ')}\n" for each in OWN))
+    Ours(file=file).config.rewrite()
+    node = Ours("masterauth=new", file=file)
+    assert say(node.connect(), b"AUTH", MEMBER_USER.encode(), b"new") == OK
+    assert say(node.connect(), b"AUTH", MEMBER_USER.encode(), b"own") == WRONG

@@ -168,3 +168,14 @@ async def test_names_that_come_and_go_take_a_bounded_room(monkeypatch):
     assert away.node.users.lines() == member.node.users.lines()
     assert sorted(away.node.users.accounts) == ["default", "u0", "u10", "u20", "u30"]
     assert valid_passwords(away.node, "u30") == "b"
+
+
+def test_a_rewritten_requirepass_reaches_the_aclfile_behind_a_link(tmp_path):
+    file, link, acl = tmp_path / "node.conf", tmp_path / "link", tmp_path / "users.acl"
+    file.write_text(f"aclfile {link}\n")
+    acl.write_text("user default on >a ~* &* +@all\n")
+    link.symlink_to(acl)
+    config = Ours(file=file).config
+    config.set_many([("requirepass", "b")])
+    config.rewrite()
+    assert valid_passwords(Ours(f"aclfile={acl}")) == "b"
