@@ -176,7 +176,7 @@ async def watch_tls_files(config: Config) -> None:
                 continue
             seen[number] = found
             try:  # setting a parameter to its current value reloads the files
-                config.set_many([(names[0], config.text(names[0]))])
+                config.hold({names[0]: config.held(names[0])})
             except SetError as error:
                 log.warning("reload failed, keeping the previous files: %s", error)
             else:
@@ -192,6 +192,6 @@ def _stamp(path: str) -> _Stamp:
         return None
     try:
         found = Path(path).stat()
-    except OSError:  # the file is being replaced, or is deleted; the loaded contents stay in use
+    except (OSError, ValueError):  # no file has that name at the moment; the loaded contents stay in use
         return None
     return found.st_ino, found.st_mtime_ns

@@ -133,3 +133,22 @@ async def test_changed_files_are_loaded_once_and_broken_ones_never(ca, nursery, 
     os.utime(ca.file, (1, 1))
     await trio.sleep(10.5)
     assert len(loads) == 2
+
+
+async def test_a_reload_is_no_change_for_config_rewrite(tmp_path, nursery, autojump_clock):
+    file, certificate, loads = tmp_path / "node.conf", tmp_path / "old.crt", []
+    file.write_text(f"tls-cert-file {certificate}\n")
+    config = Config.load(file)
+    config.on_change("tls-cert-file", loads.append, now=False)
+    nursery.start_soon(watch_tls_files, config)
+    await trio.sleep(1)
+    certificate.touch()
+    file.write_text("tls-cert-file next.crt\n")
+    await trio.sleep(10.5)
+    config.rewrite()
+    assert (len(loads), file.read_text()) == (1, "tls-cert-file next.crt\n")
+
+
+async def test_a_name_that_no_file_can_have_does_not_end_the_watch(autojump_clock):
+    with trio.move_on_after(30):
+        await watch_tls_files(Config.load(None, ["tls-cert-file=a\0b"]))
