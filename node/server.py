@@ -223,7 +223,6 @@ class Node:
         self._stop_asked_ms = 0
         self._drain_scope = trio.CancelScope()  # limits the wait for replicas at shutdown
         self._waits_to_stop = False  # inside `_drain_scope`, and not aborted
-        self._aborted = False  # since the last signal
         self._leaving = trio.CancelScope()
         self.before_end: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
         """Awaited after a stop request, while the process still serves normally."""
@@ -270,7 +269,7 @@ class Node:
         if not self._waits_to_stop or self._drain_scope.cancel_called or not self.loaded.is_set():
             return False
         log.warning("the shutdown is aborted")
-        self._waits_to_stop, self._aborted = False, True
+        self._waits_to_stop = False
         self._drain_scope.cancel("aborted")
         # At once, so that a SHUTDOWN in the same turn begins anew.
         self.persistence.stay()
@@ -287,8 +286,7 @@ class Node:
 
         As in Redis, only a second SIGINT gives the last save up. A tool that runs again repeats its SIGTERM.
         """
-        if self._aborted:  # the signals before SHUTDOWN ABORT do not count
-            hurry = self._aborted = False
+        hurry = hurry and self._stop.is_set()  # a shutdown that was refused or aborted does not count
         parameter = f"shutdown-on-{name.lower()}"
         options = self.config.text(parameter).split()
         if "safe" in options and "force" not in options and not self.is_replica and self.engine.own_slots():
@@ -297,7 +295,7 @@ class Node:
         if {"save", "nosave", "force"}.intersection(options):
             save = True if "save" in options else False if "nosave" in options else None
             self.persistence.end(None, save, force="force" in options)
-        if hurry and name == "SIGINT" and self._stop.is_set():
+        if hurry and name == "SIGINT":
             self.persistence.give_up()
         self.stop(now=hurry or ("now" in options and "failover" not in options))
 

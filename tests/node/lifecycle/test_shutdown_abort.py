@@ -3,6 +3,7 @@
 import trio
 
 from client.resp import ErrorReply
+from tests.support import waiting
 from tests.support.in_process import call, start_node
 
 
@@ -31,6 +32,17 @@ async def test_all_clients_are_answered_and_the_next_shutdown_is_whole(nursery, 
             assert await call(address, "SHUTDOWN ABORT") == b"OK"
         assert (len(steps), [type(each) for each in replies]) == (count, [ErrorReply] * 2 * count)
         assert await call(address, "SET k 1") == b"OK"
+
+
+async def test_a_signal_after_a_failed_shutdown_waits_for_replicas_again(nursery, tmp_path, monkeypatch):
+    node, address = await start_node(nursery, tmp_path, "shutdown-timeout=600", "save=3600 1")
+    node.persistence.path.mkdir()
+    node.stop_at_signal("SIGTERM", False)
+    await waiting.until(lambda: dict(node.persistence.info_fields())["grapevine_shutdown"] == "refused")
+    monkeypatch.setattr(type(node.replication.feeder.source), "behind", lambda *_: [Replica()])
+    node.stop_at_signal("SIGTERM", True)
+    await waiting.until(lambda: node.stops_in_ms)
+    assert await call(address, "SHUTDOWN ABORT") == b"OK"
 
 
 class Replica:
