@@ -377,6 +377,7 @@ class Node:
             stack.enter_context(self.memcached.bound())
             self.replication.port = port = self.ports.port
             nursery = await stack.enter_async_context(trio.open_nursery())
+            self.replication.begin_loading()  # before /readyz can be asked
             await nursery.start(despite_halts, serve_pages, self)
             await nursery.start(despite_halts, drive_pump, self.pump, partial(self._during_halt, nursery))
             await nursery.start(self.memory.run)
@@ -398,7 +399,6 @@ class Node:
             found = await self.persistence.find(
                 log_is_switched=self.settings is not None and self.settings.applied.decides("appendonly")
             )
-            self.replication.begin_loading()
             replica_of = None
             if service is not None:  # a member votes while it loads its data
                 await self._join_cluster(nursery, port, service)

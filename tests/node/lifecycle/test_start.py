@@ -1,0 +1,20 @@
+"""A node between the opening of its ports and the end of its loading."""
+
+import pytest
+
+from node.monitoring.readiness import why_not_ready
+from node.persistence.manager import Persistence
+from tests.support.in_process import start_node
+
+
+@pytest.mark.parametrize("kind", ["replication-group=no", "replication-group=yes"])
+async def test_a_node_that_looks_for_its_files_is_not_ready(nursery, tmp_path, monkeypatch, kind):
+    find, reasons = Persistence.find, []
+
+    async def probed(persistence, **options):
+        reasons.append(why_not_ready(persistence._engine.context))
+        return await find(persistence, **options)
+
+    monkeypatch.setattr(Persistence, "find", probed)
+    await start_node(nursery, tmp_path, kind)
+    assert list(map(bool, reasons)) == [True]
