@@ -6,7 +6,7 @@ import logging
 import os
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -45,14 +45,19 @@ def settled(config: Config) -> Iterator[None]:
         _go_to_background()
     report_crashes(config)
     path = Path(config.text("pidfile")).absolute() if config.text("pidfile") else None
+    earlier = b""
     try:
         if path is not None:
-            _write_number(path)
+            with suppress(OSError):  # usually there is none
+                earlier = path.read_bytes()
+            _write_number(path, b"%d\n" % os.getpid())
         yield
     except Exception as error:
         # From trio; `run_to_end` unwraps the errors that a user can fix.
         if isinstance(error, ExceptionGroup):
             report_exception(error)
+        elif path is not None and earlier:  # that process may still run, and have our port
+            _write_number(path, earlier)
         if background or config.text("logfile"):
             log.error("%s", error)  # the error would otherwise go only to stderr
         raise
@@ -110,16 +115,16 @@ def _go_to_background() -> None:
     os.close(nowhere)
 
 
-def _write_number(path: Path) -> None:
+def _write_number(path: Path, line: bytes) -> None:
     try:
-        path.write_text(f"{os.getpid()}\n")
+        path.write_bytes(line)
     except OSError as error:  # Redis starts without the file too, and its systemd units rely on that
         log.warning("pidfile %s: %s", path, error.strerror)
 
 
 def _remove_number(path: Path) -> None:
     try:
-        if path.read_text() == f"{os.getpid()}\n":
+        if path.read_bytes() == b"%d\n" % os.getpid():
             path.unlink()
     except OSError as error:
         log.warning("pidfile %s: %s", path, error.strerror)

@@ -78,3 +78,11 @@ def test_a_daemon_lets_go_of_who_started_it(tmp_path: Path) -> None:
     finally:
         os.kill(pid, signal.SIGTERM)
     wait_until(lambda: not number.exists(), "its end")
+
+
+@pytest.mark.slow
+def test_a_second_start_that_fails_leaves_the_number_of_the_first(tmp_path: Path) -> None:
+    number = tmp_path / "node.pid"
+    number.write_text(f"{os.getpid()}\n")
+    assert run(f"pidfile={number}").returncode == 1
+    assert number.read_text() == f"{os.getpid()}\n"
