@@ -240,6 +240,7 @@ class Node:
             config.on_change("snapshot-retention-limit", self._check_tcp_port)
         except ValueError as error:
             raise StartError(str(error)) from error
+        config.before_rewrite(self._check_log_in_file)
         self.users: Users = users_of(self)
         watch_renames(config, self.engine)
         self.ports = ClientPorts(config, self.pump)
@@ -322,6 +323,15 @@ class Node:
         config = self.config
         if config.text("write-durability") == "fsync" and not config.flag("appendonly"):
             raise ValueError("write-durability fsync needs appendonly yes: it relies on the log of each copy")
+
+    def _check_log_in_file(self) -> None:
+        """A start checks the file before it applies the cluster's settings."""
+        own = self.config.without_setting
+        if own("write-durability") == "fsync" and not own("appendonly"):
+            raise ConfigError(
+                "no node would start with write-durability fsync and appendonly no in its file: first run"
+                " CONFIG SET appendonly yes, or set another write-durability"
+            )
 
     def _check_tcp_port(self, _value: object) -> None:
         config = self.config

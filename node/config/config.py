@@ -338,6 +338,10 @@ class Config:
             return HeldValue(self._values[name], "local")
         return HeldValue(self._values[name], "cluster" if name in self._from_cluster else "file")
 
+    def without_setting(self, name: str) -> Value:
+        """The present value, unless it is the cluster's; then that of the configuration."""
+        return self._in_file[name] if name in self._from_cluster else self._values[name]
+
     def from_cluster(self, name: str, text: str | None) -> HeldValue:
         """The value that a cluster's setting gives a parameter. With None, that of the configuration.
 

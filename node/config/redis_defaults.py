@@ -77,6 +77,7 @@ GRAPEVINE_ONLY: Final = frozenset({
 def differing_defaults(config: Config) -> Iterator[str]:
     """A line for each default that is in effect, differs from Redis's and matters."""
     for each in DIFFERENCES:
-        if each.name not in config.given and each.matters(config):
+        is_set = each.name in config.given or config.held(each.name).source == "cluster"
+        if not is_set and each.matters(config):
             line = f"{each.name} {each.in_redis}"
             yield f"{each.name} is not set: {each.effect}. For Redis's default write: {line}"

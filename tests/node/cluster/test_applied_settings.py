@@ -12,8 +12,10 @@ from gossip.topology import ShardView, is_shard_register
 from gossip.votes import MessageError
 from node.cluster.applied_settings import AppliedSettings
 from node.config.cluster_parameters import VALUE_BYTES_MAX, compared_values, shared_values, why_not_shared
-from node.config.config import Config, SetError
+from node.config.config import Config, ConfigError, SetError
 from node.config.redis_conf import BY_ANY_NAME, EVERY_PARAMETER
+from node.config.redis_defaults import differing_defaults
+from node.server import Node
 from tests.support.views import topology_of
 
 
@@ -188,3 +190,24 @@ def test_the_log_names_each_change_but_no_confidential_value(caplog):
     Member().decide(**{"timeout": "5", "rename-commands": "keys hush"})
     assert ("timeout is '5'" in caplog.text, "rename-commands is" in caplog.text) == (True, True)
     assert "hush" not in caplog.text
+
+
+def test_a_start_does_not_warn_of_a_default_that_a_setting_replaces():
+    member = Member("maxmemory=1gb")
+    assert len(list(differing_defaults(member.config))) == 2
+    member.decide(**{"save": "60 1", "maxmemory-policy": "noeviction"})
+    assert list(differing_defaults(member.config)) == []
+
+
+def test_rewrite_refuses_a_file_that_would_not_start_without_a_setting(tmp_path):
+    file = tmp_path / "node.conf"
+    file.write_text("cluster-enabled yes\n")
+    member = Member(file=file)
+    with Node(member.config).persistence.before_loading():
+        member.decide(appendonly="yes")
+        member.config.set_many([("write-durability", "fsync")])
+        with pytest.raises(ConfigError, match="CONFIG SET appendonly yes"):
+            member.config.rewrite()
+        member.config.set_many([("appendonly", "yes")])
+        member.config.rewrite()
+    assert Node(Config.load(file)).config.text("write-durability") == "fsync"
