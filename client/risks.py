@@ -47,6 +47,7 @@ def find_risks(members: Views) -> list[Risk]:
         *_differences([each for each in clustered if has_settings(each)]),
         *_dead_routers(clustered),
         *_clocks(clustered),
+        *_expiry_clocks(views),
         *_installations(views),
         *(risk for view in views for risk in (*_backups(view), *_certificates(view), *_crossslot(view))),
     ]
@@ -141,6 +142,17 @@ def _clocks(views: Sequence[NodeView]) -> Iterator[Risk]:
             yield Risk(
                 f"the clock of {view.address} is {abs(apart_s):,.0f} s {side} the other members'",
                 "Keys expire at the wrong time there. Synchronize the machines' clocks.",
+            )
+
+
+def _expiry_clocks(views: Sequence[NodeView]) -> Iterator[Risk]:
+    """A node may keep its time after a jump of the machine's clock, which is all that `_clocks` sees."""
+    for view in views:
+        if abs(apart_s := int(view.info.get("grapevine_clock_offset_ms", 0)) / 1000) > CLOCKS_APART_S:
+            side = "ahead of" if apart_s > 0 else "behind"
+            yield Risk(
+                f"{view.address} expires keys by a time {abs(apart_s):,.0f} s {side} its machine's clock",
+                "That clock has jumped. Correct it, or restart the node if it is right.",
             )
 
 

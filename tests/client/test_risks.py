@@ -71,6 +71,9 @@ def on_hosts(hosts):
         ({**SAFE, C: replace(SAFE[C], clock=ClockReading(3605, 0.1))}, "10.0.0.3:7000 is 5 s ahead"),
         ({**SAFE, C: replace(SAFE[C], clock=ClockReading(0, 0.1))}, "10.0.0.3:7000 is 3,600 s behind"),
         ({**SAFE, C: replace(SAFE[C], clock=ClockReading(3605, 4))}, ""),  # it was slow to answer
+        (telling(C, grapevine_clock_offset_ms="7200000"), "10.0.0.3:7000 expires keys .* 7,200 s ahead"),
+        (telling(C, grapevine_clock_offset_ms="-9000"), "10.0.0.3:7000 expires keys .* 9 s behind"),
+        (telling(C, grapevine_clock_offset_ms="1500"), ""),
         (telling(A, grapevine_backup_last_status="err"), "cannot take automatic backups"),
         (telling(A, grapevine_backup_age_seconds=str(27 * 3600)), "no automatic backup for 27 hours"),
         (telling(A, grapevine_backup_age_seconds=str(25 * 3600)), ""),
