@@ -63,7 +63,7 @@ def watch_config(
         pump.max_clients = wanted
 
     def watch_setting(name: str, target: object, attribute: str) -> None:
-        config.on_change(name, lambda _: setattr(target, attribute, config.integer(name)))
+        config.on_change(name, partial(setattr, target, attribute))
 
     config.on_change(
         "proto-max-bulk-len", lambda _: engine.set_limits(bulk_len_max=config.integer("proto-max-bulk-len"))
@@ -118,14 +118,8 @@ def watch_config(
     limit_collections(engine, config)
     watch_compaction(engine, config)
     config.on_change("import-mode", lambda _: engine.set_import_mode(config.flag("import-mode")))
-    config.on_change(
-        "close-on-replica-write",
-        lambda _: setattr(engine, "close_on_replica_write", config.flag("close-on-replica-write")),
-    )
-    config.on_change(
-        "cluster-allow-reads-when-down",
-        lambda _: setattr(engine, "reads_when_down", config.flag("cluster-allow-reads-when-down")),
-    )
+    watch_setting("close-on-replica-write", engine, "close_on_replica_write")
+    watch_setting("cluster-allow-reads-when-down", engine, "reads_when_down")
 
 
 def watch_renames(config: Config, engine: Engine) -> None:

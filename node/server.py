@@ -118,7 +118,6 @@ class Node:
             StartError: seeds or replica_of is malformed.
         """
         self.config = config
-        self._is_member = config.flag("cluster-enabled") or config.flag("replication-group")
         self._seeds = seeds or config.text("join")
         self._replica_of = replica_of
 
@@ -313,7 +312,7 @@ class Node:
             listener(session)
 
     def _check_durability(self, wanted: object) -> None:
-        if wanted != "async" and not self._is_member:
+        if wanted != "async" and not self.config.is_member:
             raise ValueError(
                 f"'{wanted}' needs a cluster: its voters decide which replicas must acknowledge. On a"
                 " stand-alone server use appendfsync always"
@@ -337,7 +336,7 @@ class Node:
         config = self.config
         if config.integer("port") or config.integer("tls-port") or not any(map(config.text, UNIX_SOCKETS)):
             return
-        if self._is_member:
+        if self.config.is_member:
             raise ValueError("port 0: a member of a cluster needs a port or a tls-port for the other members")
         if config.integer("snapshot-retention-limit"):
             raise ValueError("port 0: automatic backups (snapshot-retention-limit) need a port or a tls-port")
@@ -378,7 +377,7 @@ class Node:
         """
         hold_during_halts()
         async with contextlib.AsyncExitStack() as stack:
-            if not self._is_member:  # a member's directory is locked by its gossip service
+            if not self.config.is_member:  # a member's directory is locked by its gossip service
                 stack.enter_context(contextlib.closing(StateDirectory(Path(self.config.text("dir")))))
             await stack.enter_async_context(self.tiering.opened())
             stack.callback(self._peers.close)
@@ -401,7 +400,7 @@ class Node:
             await nursery.start(self.jobs.run)
             nursery.start_soon(self.backups.run)
             # Create the service first: it locks the directory.
-            service = self._make_service(port) if self._is_member else None
+            service = self._make_service(port) if self.config.is_member else None
             if service is not None:  # the saved settings decide which files hold the data
                 self.settings = ClusterSettings(self.config, service, lambda: self.users.member_login)
                 with self.persistence.before_loading():
@@ -467,7 +466,7 @@ class Node:
         """Loads the data from disk and starts persistence. Meanwhile, clients get LOADING."""
         if found:
             self.ports.open()
-        await self.persistence.load(keep_expired=self._is_member or bool(self.config.text("replicaof")))
+        await self.persistence.load(keep_expired=self.config.is_member or bool(self.config.text("replicaof")))
         if found:
             self.ports.close()
         if self.cluster is not None:
@@ -753,7 +752,7 @@ def load_config(arguments: argparse.Namespace) -> Config:
         directives=[*([["dir", arguments.dir]] if arguments.dir else []), *arguments.directives],
         defaults=arguments.defaults or ("redis" if _is_redis_form(arguments) else "grapevine"),
     )
-    if config.text("join") and not (config.flag("cluster-enabled") or config.flag("replication-group")):
+    if config.text("join") and not config.is_member:
         needs = "--join needs --cluster" if arguments.join else "join needs cluster-enabled yes"
         raise StartError(f"{needs} or replication-group: only members of a cluster join one")
     return config

@@ -39,6 +39,7 @@ from node.acl.users import DEFAULT, NO_DEFAULT, NO_SPACES
 from node.cluster.endpoints import member_address
 from node.engine.memory.checkpoints import when_open
 from node.engine.requests.reply import OK, Reply
+from node.version import is_at_least
 
 if TYPE_CHECKING:
     from gossip.service import Service
@@ -46,10 +47,7 @@ if TYPE_CHECKING:
     from gossip.votes import Plain
     from node.acl.users import Users
 
-SINCE_VERSION: Final = (
-    0,
-    2,
-)  # older members do not know these registers, and would request them forever
+SINCE_VERSION: Final = (0, 2)  # older members do not know these registers, and would request them forever
 _NAME_CHARACTERS_MAX: Final = 100
 CONFIRM_S: Final = 2.0  # then the ports open anyway: an operator must be able to reach a member that is alone
 RETRY_S: Final = 0.25
@@ -323,7 +321,7 @@ class ClusterUsers:
         older = sorted(
             f"{member.host}:{member.port}"
             for member in self._service.topology.members.values()
-            if member.status != "left" and _numbers(member.version) < SINCE_VERSION
+            if member.status != "left" and not is_at_least(member.version, SINCE_VERSION)
         )
         if older:
             raise ChangeRefused(
@@ -399,7 +397,3 @@ def _rules_of(value: str) -> list[str]:
         else:
             rules.append(word)
     return rules
-
-
-def _numbers(version: str) -> tuple[int, ...]:
-    return tuple(int(part) for part in version.split(".")[:2] if part.isdecimal())

@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, TypeAlias
 
+from client.resp import as_bytes
 from node.config.config_file import split_words
 from node.config.config_text import quote
 from node.engine.requests.acl import Selector
@@ -49,16 +50,16 @@ class CommandCatalogue:
     """Every command that a rule can name, and the categories."""
 
     def __init__(self, specs: Iterable[CommandSpec], number_of: NumberOf) -> None:
-        self._specs = {each.name: each for spec in specs for each in (spec, *spec.subcommands)}
+        self.specs = {each.name: each for spec in specs for each in (spec, *spec.subcommands)}
         self.number_of = number_of
-        self.wrappers = {name for name, spec in self._specs.items() if "wraps_request" in spec.internal_flags}
+        self.wrappers = {name for name, spec in self.specs.items() if "wraps_request" in spec.internal_flags}
 
     def named(self, name: str) -> CommandSpec:
         """
         Raises:
             RuleError: there is no such command.
         """
-        found = self._specs.get(name.lower())
+        found = self.specs.get(name.lower())
         if found is None:
             raise RuleError("Unknown command or category name in ACL")
         return found
@@ -71,7 +72,7 @@ class CommandCatalogue:
         """
         if name.lower() not in CATEGORIES:
             raise RuleError("Unknown command or category name in ACL")
-        found = [spec for spec in self._specs.values() if name.lower() in spec.categories]
+        found = [spec for spec in self.specs.values() if name.lower() in spec.categories]
         return [each.name for spec in found for each in (spec, *spec.subcommands)]
 
 
@@ -191,19 +192,16 @@ class Permissions:
                 self.commands.discard(name)
                 self.denied.add(name)
 
-    def selector(
-        self, catalogue: CommandCatalogue, names: Iterable[str], *, database_count: int, in_cluster: bool
-    ) -> Selector:
+    def selector(self, catalogue: CommandCatalogue, *, database_count: int, in_cluster: bool) -> Selector:
         """Builds the engine's form of these permissions.
 
         Args:
-            names: of all commands there are.
             database_count: how many databases a client can select.
             in_cluster: database 0 also holds the routers' prefix databases.
         """
         everything = self.all_commands and not self.denied
         allowed = bytearray()
-        for name in () if everything else names:
+        for name in () if everything else catalogue.specs:
             if self.has_command(name) or name in catalogue.wrappers:
                 number = catalogue.number_of(name)
                 allowed.extend(bytes(max(0, number // 8 + 1 - len(allowed))))
@@ -211,13 +209,13 @@ class Permissions:
         return Selector(
             commands=None if everything else bytes(allowed),
             first_words={
-                catalogue.number_of(name): frozenset(map(_bytes, words))
+                catalogue.number_of(name): frozenset(map(as_bytes, words))
                 for name, words in self.first_words.items()
             },
             keys=None
             if self.all_keys
-            else [(_bytes(pattern), access) for pattern, access in self.keys.items()],
-            channels=None if self.all_channels else list(map(_bytes, self.channels)),
+            else [(as_bytes(pattern), access) for pattern, access in self.keys.items()],
+            channels=None if self.all_channels else list(map(as_bytes, self.channels)),
             databases=self.databases,
             database_count=database_count,
             prefix_databases=in_cluster,
@@ -337,7 +335,7 @@ class Account:
                 self.permissions[0].apply(rule, catalogue)
 
     def _change_passwords(self, rule: str) -> None:
-        digest = rule[1:] if rule[0] in "#!" else password_digest(_bytes(rule[1:]))
+        digest = rule[1:] if rule[0] in "#!" else password_digest(as_bytes(rule[1:]))
         if _HASH.match(digest) is None:
             raise RuleError(
                 "The password hash must be exactly 64 characters and contain only lowercase hexadecimal"
@@ -431,7 +429,3 @@ def _database_number(text: str) -> int:
 def _check_pattern(pattern: str) -> None:
     if has_blanks(pattern):
         raise RuleError("Syntax error")
-
-
-def _bytes(text: str) -> bytes:
-    return text.encode("utf-8", "surrogateescape")

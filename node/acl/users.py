@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from client.login import MEMBER_USER, Login
+from client.resp import as_bytes
 from node.acl.log import AUTH, AclLog
 from node.acl.member_login import ALL_RIGHTS, FOR_REPLICATION, is_own, login_problem, password_rule
 from node.acl.rules import Account, CommandCatalogue, RuleError, has_blanks, joined_selectors, password_digest
@@ -64,11 +65,6 @@ class Users:
         self._pump = pump
         self.pumps = [pump]  # all pumps whose clients log in as these users
         self._config = config
-        self._commands = [
-            each.name
-            for command in engine.registry.commands()
-            for each in (command.spec, *command.spec.subcommands)
-        ]
         self.catalogue = CommandCatalogue(
             [command.spec for command in engine.registry.commands()], self._number_of
         )
@@ -81,9 +77,8 @@ class Users:
         self.on_certified: Callable[[Session], None] = lambda _session: None
         self.watchers: list[Callable[[], None]] = []  # called after each change that affects logins
         self.on_login: Callable[[Session, bytes, bytes], None] = lambda _session, _name, _password: None
-        is_member = config.flag("cluster-enabled") or config.flag("replication-group")
         # Only the configuration defines the members' user: CONFIG SET must not create one with all rights.
-        self._own_login = self.member_login if is_member and is_own(self.member_login) else None
+        self._own_login = self.member_login if config.is_member and is_own(self.member_login) else None
         self.put(Account.default())
         for name in ("protected-mode", "masterauth"):
             config.after_change(name, self._guard)
@@ -120,13 +115,12 @@ class Users:
             return []
         writing = [each for each in account.permissions if each.writes_keys]
         denied = []
-        for command in self._engine.registry.commands():
-            for row in (command.spec, *command.spec.subcommands):
-                fitting = writing if "write" in row.flags and row.key_specs else account.permissions
-                if row.name not in self.catalogue.wrappers and not any(
-                    each.has_command(row.name) for each in fitting
-                ):
-                    denied.append(row.name)
+        for row in self.catalogue.specs.values():
+            fitting = writing if "write" in row.flags and row.key_specs else account.permissions
+            if row.name not in self.catalogue.wrappers and not any(
+                each.has_command(row.name) for each in fitting
+            ):
+                denied.append(row.name)
         return denied
 
     def _number_of(self, name: str) -> int:
@@ -207,7 +201,7 @@ class Users:
         known = [_NOBODY] if account is None else account.passwords or [_NOBODY]
         right = any([hmac.compare_digest(digest, each) for each in known])  # noqa: C419  all of them, always
         if account is not None and account.nopass:
-            masterauth = password_digest(_bytes(self._config.text("masterauth")))
+            masterauth = password_digest(as_bytes(self._config.text("masterauth")))
             right = not self._asks_for_masterauth or hmac.compare_digest(digest, masterauth)
         if account is None or not account.enabled or not (right or self._has_token(account.name, password)):
             self.log.denied(session, AUTH, "multi" if session.in_transaction else "toplevel", b"AUTH", name)
@@ -313,14 +307,14 @@ class Users:
         """Stores the account and applies its rules to the engine."""
         user = self._users.get(account.name)
         if user is None:
-            user = self._users[account.name] = User(_bytes(account.name), ())
+            user = self._users[account.name] = User(as_bytes(account.name), ())
         before = user.selectors
         in_cluster = self._engine.cluster
         # A node cannot know how many prefix databases the routers offer.
         count = _PREFIX_DATABASES_MAX if in_cluster else self._engine.keyspace.shown_count
         user.allow(
             [
-                each.selector(self.catalogue, self._commands, database_count=count, in_cluster=in_cluster)
+                each.selector(self.catalogue, database_count=count, in_cluster=in_cluster)
                 for each in account.permissions
             ]
         )
@@ -337,7 +331,7 @@ class Users:
             return
         keeps_passwords = not before.nopass and set(before.passwords) <= set(account.passwords)
         if not account.enabled or not (account.nopass or keeps_passwords):
-            self._end_connections({_bytes(account.name)}, "it logged in by outdated rules")
+            self._end_connections({as_bytes(account.name)}, "it logged in by outdated rules")
 
     def _end_listeners(self, user: User) -> None:
         """Closes the connections that are subscribed to channels which their user has lost."""
@@ -349,7 +343,7 @@ class Users:
                     for name in subscribed
                 ]
                 if not all(any(each.has_channel(*name) for each in user.selectors) for name in names):
-                    self._end(session, "its user lost access to these channels")
+                    session.close_after_reply("its user lost access to these channels")
 
     def _end_connections(self, names: set[bytes], reason: str) -> None:
         for session in [each for pump in self.pumps for each in pump.sessions.values()]:
@@ -357,11 +351,7 @@ class Users:
             if session.user.name in names and session.authenticated and session.local_address:
                 session.user = session.engine.default_user
                 session.authenticated = False
-                self._end(session, reason)
-
-    def _end(self, session: Session, reason: str) -> None:
-        """Closes a connection. If it sent the current command, it gets that reply and runs nothing more."""
-        session.close_after_reply(reason)
+                session.close_after_reply(reason)
 
     # --- files ---------------------------------------------------------------------------------------
 
@@ -412,9 +402,8 @@ class Users:
         file = self._file
         assert file is not None
         for name in self.accounts:
-            if not self._fits_a_line(name) or "\ufeff" in self._describe(
-                name
-            ):  # the reader drops these marks
+            # The reader drops byte-order marks.
+            if not self._fits_a_line(name) or "\ufeff" in self._describe(name):
                 raise OSError(errno.EILSEQ, f"an aclfile cannot hold the user {name!r}", str(file))
         ConfigFile(file, ()).write([self._for_file(line) for line in self.lines()])
 
@@ -432,7 +421,7 @@ class Users:
         """Adds `resetpass` to the line of `default`, so that `requirepass` brings no old password back."""
         default, start = self.accounts[DEFAULT], f"user {DEFAULT} "
         first = self._first_password
-        is_first = default.passwords == [password_digest(_bytes(first))]
+        is_first = default.passwords == [password_digest(as_bytes(first))]
         if default.nopass or is_first or not (first or self._config.text("requirepass")):
             return line
         return f"{start}resetpass {line.removeprefix(start)}" if line.startswith(start) else line
@@ -513,7 +502,7 @@ class Users:
     # --- requirepass ---------------------------------------------------------------------------------
 
     def _is_outdated(self, password: str) -> bool:
-        return bool(password) and password_digest(_bytes(password)) not in self.accounts[DEFAULT].passwords
+        return bool(password) and password_digest(as_bytes(password)) not in self.accounts[DEFAULT].passwords
 
     def _check_requirepass(self, _password: object) -> None:
         if DEFAULT in self.decided:
@@ -550,10 +539,6 @@ class Users:
 
 def _text(name: bytes) -> str:
     return name.decode("utf-8", "surrogateescape")
-
-
-def _bytes(name: str) -> bytes:
-    return name.encode("utf-8", "surrogateescape")
 
 
 def new_password(bits: int) -> str:

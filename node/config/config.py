@@ -188,7 +188,7 @@ class Config:
         for name, value in DEFAULTS[defaults].items():
             if name not in config.given:
                 config._load_value(name, value, "default", problems, in_file=True)
-        if config.text("replicaof") and (config.flag("cluster-enabled") or config.flag("replication-group")):
+        if config.text("replicaof") and config.is_member:
             raise ConfigError(
                 f"{file or 'configuration'}: replicaof is not allowed in a cluster or a replication group,"
                 " which elects its primaries: remove it"
@@ -220,6 +220,11 @@ class Config:
         value = self._values[name]
         assert isinstance(value, str), name
         return value
+
+    @property
+    def is_member(self) -> bool:
+        """Whether the process belongs to a cluster or a replication group."""
+        return self.flag("cluster-enabled") or self.flag("replication-group")
 
     def output_limits(self) -> OutputLimits:
         """client-output-buffer-limit: normal, slave (any replica), pubsub."""

@@ -10,8 +10,8 @@ Histograms have fixed bounds, so they can be summed across nodes.
 from __future__ import annotations
 
 import zlib
-from collections.abc import Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Final, cast
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -25,8 +25,7 @@ from node.monitoring.readiness import healthz, readyz
 from node.monitoring.slot_metrics import SlotMetrics
 
 if TYPE_CHECKING:
-    from node.context import NodeContext, ProcessContext
-    from node.engine.requests.registry import Command
+    from node.context import ProcessContext
 
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -236,7 +235,7 @@ async def metrics(process: ProcessContext, slots: SlotMetrics | None = None) -> 
     """
     out = Exposition()
     out.add("redis_up", 1, text="Always 1 while the process is running.")
-    info = parse_fields(render(cast("NodeContext", process), ("everything",)))
+    info = parse_fields(render(process, ("everything",)))
     for name, value in info.items():
         _add_field(out, name, value)
     out.add(
@@ -333,7 +332,7 @@ async def _add_calls(out: Exposition, process: ProcessContext) -> None:
     ticks_per_us = process.engine.ticks_per_us
     if not ticks_per_us:
         return
-    for command in _commands(process.engine.registry.commands()):
+    for command in process.engine.registry.used():
         tally = Tally(CALL_BOUNDS_US)
         for ticks, calls in command.latencies():
             tally.add(ticks / ticks_per_us, calls)
@@ -342,11 +341,6 @@ async def _add_calls(out: Exposition, process: ProcessContext) -> None:
             text = "Command latency, in microseconds."
             out.histogram("redis_commands_latencies_usec", tally, text, cmd=command.name)
             await trio.lowlevel.checkpoint()
-
-
-def _commands(commands: Iterable[Command]) -> Iterator[Command]:
-    for command in commands:
-        yield from (command,) if command.children is None else command.children.values()
 
 
 def _add_cluster(out: Exposition, process: ProcessContext) -> None:
@@ -371,10 +365,10 @@ def _add_cluster(out: Exposition, process: ProcessContext) -> None:
         ("current_epoch", topology.epoch),
     ):
         out.add(f"redis_cluster_{name}", value)
-    for status in sorted(set(states), key=str):
+    for status in sorted(set(states)):
         out.add(
             "grapevine_members", states.count(status), text="Members by status, as seen from here.",
-            status=str(getattr(status, "value", status)),
+            status=status,
         )  # fmt: skip
     silence_ms = member.service.now_ms() - member.service.majority_heard_ms()
     out.add(

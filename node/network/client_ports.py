@@ -21,7 +21,6 @@ if TYPE_CHECKING:
     from node.engine.requests.session import Session
     from node.engine.sockets.pump import Pump
 
-_AT_ANY_TIME: Final = tuple(parameter.name for parameter in TLS_PARAMETERS if parameter.runtime)
 _SECURE: Final = ("tls-port", "memcached-tls-port")
 TUNNEL_VERSION: Final = "1"  # of the frames in node/engine/sockets/channels.pyx
 TUNNELS_MAX: Final = 64  # each has up to 1 MB of buffers
@@ -58,8 +57,8 @@ class ClientPorts:
             self._renew(None)
         except ValueError as reason:
             raise StartError(str(reason)) from None
-        for name in _AT_ANY_TIME:
-            config.on_change(name, self._renew, now=False)
+        for parameter in TLS_PARAMETERS:
+            config.on_change(parameter.name, self._renew, now=False)
 
     @contextmanager
     def bound(self) -> Iterator[None]:

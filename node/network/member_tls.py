@@ -41,7 +41,6 @@ _FILES: Final = (  # each group of files is reloaded together
 )
 _POLL_INTERVAL_MS: Final = 10_000 // IDLE_BEAT_MS * IDLE_BEAT_MS  # between two checks of the files
 _Stamp: TypeAlias = "tuple[int, int] | None"
-_AT_ANY_TIME: Final = tuple(parameter.name for parameter in TLS_PARAMETERS if parameter.runtime)
 
 
 _present: TlsContext | None = None
@@ -82,12 +81,11 @@ class MemberTls:
         self.replication: TlsContext | None = None
         self.to_primary: ssl.SSLContext | None = None
         self._config = config
-        self._is_member = config.flag("cluster-enabled") or config.flag("replication-group")
         try:
             self._renew(None)
         except ValueError as reason:
             raise StartError(str(reason)) from None
-        for name in (*_AT_ANY_TIME, "gossip-key-file"):
+        for name in (*(each.name for each in TLS_PARAMETERS), "gossip-key-file"):
             config.on_change(name, self._renew, now=False)
 
     def _renew(self, _value: object) -> None:
@@ -99,15 +97,15 @@ class MemberTls:
         global _present  # noqa: PLW0603  one context serves the whole process
         config = self._config
         only = config.integer("tls-port") > 0 and config.integer("port") == 0
-        replicates = config.flag("tls-replication") or (only and self._is_member)
-        speaks = only or (config.flag("tls-cluster") and self._is_member)
-        if config.flag("tls-cluster") and self._is_member and not config.text("gossip-key-file"):
+        replicates = config.flag("tls-replication") or (only and config.is_member)
+        speaks = only or (config.flag("tls-cluster") and config.is_member)
+        if config.flag("tls-cluster") and config.is_member and not config.text("gossip-key-file"):
             raise ValueError(
                 "tls-cluster does not encrypt the cluster bus, which has its own keys: set gossip-key-file,"
                 " too"
             )
         ca = config.text("tls-ca-cert-file") or config.text("tls-ca-cert-dir")
-        if not ca and (replicates or (speaks and self._is_member)):
+        if not ca and (replicates or (speaks and config.is_member)):
             raise ValueError(
                 "nodes that use TLS with each other need tls-ca-cert-file to verify certificates"
             )
