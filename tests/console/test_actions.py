@@ -9,7 +9,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from client.node_view import parse_view
+from client.node_view import observe_all, parse_view
 from client.resp import ErrorReply
 from client.topology import Address
 from console.actions import ActionFailed, parameters, plan, primaries
@@ -151,3 +151,12 @@ async def test_an_empty_primary_gets_slots_and_has_no_part_in_a_backup(monkeypat
     monkeypatch.setattr("console.actions.move_slots", move_slots := AsyncMock())
     await rebalance.do(None)
     assert {move.target for move in move_slots.call_args.args[0]} == {"n3"}
+
+
+async def test_in_a_cluster_the_form_makes_a_setting(nursery, tmp_path):
+    node, address = await start_node(nursery, tmp_path, "cluster-enabled=yes")
+    members = await observe_all([address], 20_000)
+    await plan("parameter", {"name": NAME, "value": "77"}, members).do(None)
+    assert (node.service.topology.settings.values(), node.config.show(NAME)) == ({NAME: "77"}, "77")
+    with pytest.raises(ActionFailed, match="each process has its own"):
+        plan("parameter", {"name": "zone", "value": "a"}, members)
