@@ -49,6 +49,8 @@ def test_users_are_the_same_at_all_members(tmp_path: Path) -> None:
         with redis.Redis(port=router, password=password) as admin:
             admin.acl_setuser("shop", enabled=True, passwords=["+old"], keys=["shop:*"], commands=["+@all"])
             assert admin.execute_command("ACL SETUSER", "shop", ">new")
+        for port in nodes:  # the reply comes with the vote, and gossip tells the others
+            wait_until(lambda port=port: shop_gets_in(port, "new"))
         with RedisCluster(port=router, host="127.0.0.1", username="shop", password="new") as shop:
             assert shop.set("shop:1", "here")
             with pytest.raises(redis.exceptions.NoPermissionError):
@@ -61,7 +63,7 @@ def test_users_are_the_same_at_all_members(tmp_path: Path) -> None:
         home.mkdir()
         argv = ["node", "--cluster", "--port", str(later), "--dir", str(home), "--join", f"127.0.0.1:{first}"]
         with process(*argv, "--set", f"masterauth={password}", "--set", "requirepass=x", log=home / "log"):
-            wait_until(lambda: later_knows(later), "the new member knows the user", within_s=20)
+            wait_until(lambda: shop_gets_in(later, "old"), "the new member knows the user", within_s=20)
 
         with redis.Redis(port=nodes[1], password=password) as admin:
             assert admin.acl_deluser("shop") == 1
@@ -91,9 +93,9 @@ def test_a_sentinel_client_fails_over_with_the_password_only(guarded: Group, pro
         )
 
 
-def later_knows(port: int) -> bool:
+def shop_gets_in(port: int, password: str) -> bool:
     try:
-        with redis.Redis(port=port, username="shop", password="old", socket_timeout=5) as client:
+        with redis.Redis(port=port, username="shop", password=password, socket_timeout=5) as client:
             return bool(client.ping())
     except (redis.ConnectionError, redis.AuthenticationError):
         return False
