@@ -32,7 +32,7 @@ cdef inline double member_score(const Entry *entry) noexcept nogil:
 cdef Zset *zset_new(Store *store) noexcept nogil  # NULL: no memory
 # Adds a new member. After a MemoryError nothing has changed.
 cdef bint zset_add(Store *store, Zset *zset, Span member, double score) except -1
-# Changes the score of an existing member. After a MemoryError the member has been removed.
+# Changes the score of an existing member. After a MemoryError nothing has changed.
 cdef bint zset_move(Store *store, Zset *zset, Entry *entry, double score) except -1
 # Like zset_add, for a member that sorts after all others.
 cdef bint zset_append(Store *store, Zset *zset, Span member, double score) except -1

@@ -156,32 +156,30 @@ cdef inline Entry *_put_member(Store *store, Zset *zset, Span member, double sco
     return entry
 
 
-cdef bint _index(Store *store, Zset *zset, Entry *entry, double score) except -1:
+cdef bint zset_add(Store *store, Zset *zset, Span member, double score) except -1:
+    cdef Entry *entry = _put_member(store, zset, member, score)
     cdef uint64_t before_bytes = zset.order.used_bytes
     cdef Probe probe = Probe(score, entry_key(entry))
     try:
         ordered_insert(store.heap, &zset.order, _order_both, &probe, <uint64_t> entry)
     except BaseException:
-        _record(zset, before_bytes)
-        members_remove(store, &zset.members, entry_key(entry))
+        members_remove(store, &zset.members, member)
         raise
     _record(zset, before_bytes)
     return True
 
 
-cdef bint zset_add(Store *store, Zset *zset, Span member, double score) except -1:
-    return _index(store, zset, _put_member(store, zset, member, score), score)
-
-
+# The entry takes its new place before it leaves the old one, because only the insertion can fail.
 cdef bint zset_move(Store *store, Zset *zset, Entry *entry, double score) except -1:
     cdef uint64_t before_bytes = zset.order.used_bytes
-    cdef Probe probe = Probe(member_score(entry), entry_key(entry))
-    cdef uint64_t word
-    ordered_remove(store.heap, &zset.order, _order_both, &probe, &word)
+    cdef Probe old = Probe(member_score(entry), entry_key(entry)), fresh = Probe(score, entry_key(entry))
+    cdef uint64_t word, rank = ordered_rank(&zset.order, _order_both, &old, False)
+    if ordered_insert(store.heap, &zset.order, _order_both, &fresh, <uint64_t> entry):
+        ordered_cut(store.heap, &zset.order, rank + (score < old.score), &word, 1)
     _record(zset, before_bytes)
     members_before(&zset.members, entry)
     entry_set_int64(entry, double_bits(score))
-    return _index(store, zset, entry, score)
+    return True
 
 
 cdef bint zset_append(Store *store, Zset *zset, Span member, double score) except -1:

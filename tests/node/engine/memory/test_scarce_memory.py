@@ -262,6 +262,23 @@ assert audit(engine.keyspace) == []
 """
 )
 
+# Every second member moves to the end of the index, which takes new leaves until there is no block for one.
+RESCORING: Final = (
+    SESSION
+    + """
+for number in range(20_000):
+    asked(b"ZADD z %d m%d" % (number, number))
+use_up()
+for number in range(0, 20_000, 2):
+    if asked(b"ZINCRBY z 30000 m%d" % number)[0].startswith(b"-OOM"):
+        break
+else:
+    raise SystemExit("leaves never ended")
+assert asked(b"ZCARD z", b"ZCOUNT z %d %d" % (number, number)) == [b":20000\\r\\n", b":1\\r\\n"]
+assert audit(engine.keyspace) == []
+"""
+)
+
 
 def _run(script: str) -> None:
     keyspace = Keyspace(clock_ms=1)
@@ -306,3 +323,8 @@ def test_what_was_done_before_memory_ended_makes_replicas_take_a_full_copy() -> 
 @pytest.mark.slow
 def test_a_vector_set_stays_whole_when_a_write_finds_no_memory() -> None:
     _run(VECTORS)
+
+
+@pytest.mark.slow
+def test_a_member_keeps_its_score_when_a_new_one_finds_no_memory() -> None:
+    _run(RESCORING)
