@@ -19,15 +19,16 @@ Every step must be short, whatever the size of the data. So each segment of a ta
 from libc.stdint cimport uint32_t
 
 from node.engine.memory.alloc cimport block_arena, heap_give
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly
 from node.engine.structures.database cimport GROUP_SLOTS, database_free
 from node.engine.memory.entry cimport (
     ENCODING_LARGE, ENCODING_OBJECT, entry_bytes, entry_cold, entry_encoding, entry_object, entry_value, is_cold,
 )
 from node.engine.memory.hashing cimport SLOT_COUNT
 from node.engine.structures.large cimport object_count, object_free_some
-from node.engine.structures.members cimport Members, members_empty_some
+from node.engine.structures.members cimport Members
 from node.engine.structures.tier_space cimport tier_release
-from node.engine.memory.table cimport GATHER_MAX, Table, __builtin_prefetch, table_dismantle, table_gather, word_entry
+from node.engine.memory.table cimport GATHER_MAX, Table, __builtin_prefetch, table_dismantle, table_gather, table_leave, word_entry
 from node.engine.memory.value cimport value_leave, values_free_some
 
 cdef enum:
@@ -36,12 +37,35 @@ cdef enum:
     FREED_BY_CLEARING = 20000  # the most entries or empty slots that a flush frees itself: 0.2 to 0.7 ms
     UNMAPPED_BYTES = 4194304  # the bytes of very large strings that one step unmaps: about 0.3 ms
     ALL_AT_ONCE = 1 << 20
+    GROWTH_BYTES_MAX = 8388608  # how much the heap may grow between two background steps while deleted values wait
+    FREED_TOGETHER = 1024
+
+# The keyspace that has queued a value since the last background step, and the size of its heap at that moment.
+cdef const Reclaim *_queuing = NULL
+cdef uint64_t _queuing_bytes = 0
+
+
+# No background step runs inside a script or transaction, so one that replaces large values in a loop frees the earlier ones
+# itself. It frees only as much as it has allocated meanwhile: deleting alone stays quick.
+cdef void _keep_pace(Reclaim *reclaim) noexcept nogil:
+    global _queuing, _queuing_bytes
+    cdef Store *store = reclaim.store
+    cdef int64_t budget
+    if _queuing != reclaim or (reclaim.condemned == NULL and store.values.condemned == NULL):
+        _queuing, _queuing_bytes = reclaim, store.heap.used_bytes
+    while store.heap.used_bytes > _queuing_bytes + GROWTH_BYTES_MAX:
+        budget = FREED_TOGETHER
+        if not (values_free_some(&store.values, UNMAPPED_BYTES) or _free_condemned(reclaim, &budget)):
+            _queuing_bytes = store.heap.used_bytes
+        checkpoint_quietly(FREED_TOGETHER * LOOKUP_WORK)
 
 
 cdef void reclaim_entry(Reclaim *reclaim, Entry *entry) noexcept nogil:
     if entry_encoding(entry) == ENCODING_OBJECT:
         reclaim_object(reclaim, <Object *> entry_object(entry))
     elif entry_encoding(entry) == ENCODING_LARGE:
+        if entry_value(entry).mapped:
+            _keep_pace(reclaim)
         value_leave(&reclaim.store.values, entry_value(entry))
     elif is_cold(entry):
         tier_release(reclaim.tier_space, entry_cold(entry))
@@ -52,6 +76,7 @@ cdef void reclaim_object(Reclaim *reclaim, Object *value) noexcept nogil:
     cdef int64_t budget = FREED_AT_ONCE * 2
     if value.reading == 0 and object_count(value) <= FREED_AT_ONCE and not object_free_some(reclaim.store, value, &budget):
         return
+    _keep_pace(reclaim)
     value.next_condemned = reclaim.condemned
     reclaim.condemned = value
     reclaim.condemned_bytes += value.used_bytes
@@ -101,6 +126,12 @@ cdef bint reclaim_waits(const Reclaim *reclaim) noexcept nogil:
     return database != NULL
 
 
+cdef bint _free_names(Store *store, Members **names, int64_t *budget) noexcept nogil:
+    if names[0] != NULL and not object_free_some(store, &names[0].head, budget):
+        names[0] = NULL
+    return names[0] != NULL
+
+
 # Frees about budget_entries of the first cleared database that no snapshot reads.
 cdef bint _free_cleared(Reclaim *reclaim, int64_t *budget_entries) noexcept nogil:
     cdef Database **link = &reclaim.cleared
@@ -131,26 +162,19 @@ cdef bint _free_cleared(Reclaim *reclaim, int64_t *budget_entries) noexcept nogi
         for index in range(found):
             reclaim_entry(reclaim, word_entry(words[index]))
         budget_entries[0] -= found
+        table_leave(reclaim.store, table, database.free_position, following)
         database.free_position = following
         if following == 0:
             table_dismantle(reclaim.store, table)
             database.free_slot += 1
     if database.free_slot < SLOT_COUNT:
         return True
-    if database.hashes_with_expiry != NULL:
-        if members_empty_some(reclaim.store, database.hashes_with_expiry, budget_entries):
-            return True
-        heap_give(reclaim.store.heap, database.hashes_with_expiry, sizeof(Members))
-        database.hashes_with_expiry = NULL
-    if database.idempotent != NULL:
-        if members_empty_some(reclaim.store, database.idempotent, budget_entries):
-            return True
-        heap_give(reclaim.store.heap, database.idempotent, sizeof(Members))
-        database.idempotent = NULL
-    if database.tag_metadata != NULL:
-        if members_empty_some(reclaim.store, database.tag_metadata, budget_entries):
-            return True
-        heap_give(reclaim.store.heap, database.tag_metadata, sizeof(Members))
+    if (
+        _free_names(reclaim.store, &database.hashes_with_expiry, budget_entries)
+        or _free_names(reclaim.store, &database.idempotent, budget_entries)
+        or _free_names(reclaim.store, &database.tag_metadata, budget_entries)
+    ):
+        return True
     link[0] = database.next_cleared
     database_free(database)
     # The remaining databases may be pinned by snapshots, and then cannot be freed yet.
@@ -183,9 +207,11 @@ cdef bint _free_condemned(Reclaim *reclaim, int64_t *budget_elements) noexcept n
 
 
 cdef bint reclaim_some(Reclaim *reclaim, int64_t budget_elements) noexcept nogil:
+    global _queuing
     cdef int64_t left = budget_elements
     cdef Object *newest
     cdef bint more = _free_condemned(reclaim, &left)
+    _queuing = NULL
     newest = reclaim.condemned
     # Call this even if the budget is spent: it reports whether work remains. It may also add collections to `condemned`.
     more = _free_cleared(reclaim, &left) or more or reclaim.condemned != newest
