@@ -21,6 +21,7 @@ when the cache grows, the pace changes but the order of the existing entries doe
 
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free
+from libc.string cimport memmove
 
 from node.engine.memory.entry cimport Entry, entry_recency, entry_set_recency
 
@@ -60,16 +61,29 @@ cdef void heat_change(Heat *heat, int kind, bint empty) noexcept nogil:
             _note_time(heat)
 
 
+cdef inline uint32_t _ticks_since(const Heat *heat, int index) noexcept nogil:
+    return (heat.tick - heat.checkpoints[index].tick) & TICKS_24
+
+
+cdef void _drop_checkpoints(Heat *heat, int first, int count) noexcept nogil:
+    heat.checkpoint_count -= count
+    memmove(&heat.checkpoints[first], &heat.checkpoints[first + count], (heat.checkpoint_count - first) * sizeof(Checkpoint))
+
+
 cdef void _note_time(Heat *heat) noexcept nogil:
-    cdef int index
-    cdef int kept = 0
+    cdef int index, chosen = 1
+    cdef double closeness, closest = 0
+    for index in range(heat.checkpoint_count - 1, 0, -1):
+        if _ticks_since(heat, index - 1) < _ticks_since(heat, index):  # the tick has wrapped around since the older ones
+            _drop_checkpoints(heat, 0, index)
+            break
     if heat.checkpoint_count == CHECKPOINTS_MAX:
-        # Drop every second checkpoint of the older half: old access times need less precision.
-        for index in range(CHECKPOINTS_MAX):
-            if index >= CHECKPOINTS_MAX // 2 or index % 2 == 0:
-                heat.checkpoints[kept] = heat.checkpoints[index]
-                kept += 1
-        heat.checkpoint_count = kept
+        # Drop the one whose neighbours are closest in proportion to their age, so that all idle times have the same relative error.
+        for index in range(1, CHECKPOINTS_MAX - 1):
+            closeness = _since(heat, heat.checkpoints[index + 1].clock) / (_since(heat, heat.checkpoints[index - 1].clock) + 1.0)
+            if closeness > closest:
+                chosen, closest = index, closeness
+        _drop_checkpoints(heat, chosen, 1)
     heat.checkpoints[heat.checkpoint_count].clock = heat.clock
     heat.checkpoints[heat.checkpoint_count].tick = heat.tick
     heat.checkpoint_count += 1
@@ -91,7 +105,7 @@ cdef uint32_t _idle(const Heat *heat, const Entry *entry) noexcept nogil:
     # Find the latest checkpoint at or before the access.
     while low < high:
         middle = (low + high + 1) // 2
-        if (heat.tick - heat.checkpoints[middle].tick) & TICKS_24 >= age:
+        if _ticks_since(heat, middle) >= age:
             low = middle
         else:
             high = middle - 1

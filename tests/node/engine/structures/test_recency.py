@@ -151,3 +151,16 @@ def test_a_write_that_changes_nothing_is_one_use(made: str, write: str) -> None:
     before = int(session.feed(b"OBJECT FREQ k\r\n")[1:])
     session.feed(write.encode() + b"\r\n")
     assert int(session.feed(b"OBJECT FREQ k\r\n")[1:]) == before + 1
+
+
+def test_lru_keeps_idle_times_that_are_far_shorter_than_the_uptime() -> None:
+    engine, session = make()
+    engine.evictor.set_policy("allkeys-lru")
+    engine.evictor.set_limit(1 << 30)
+    used_s = 20_000
+    for now_s in range(100, 2 * used_s):
+        engine.set_clock_ms(START_MS + now_s * 1000)
+        if now_s == used_s:
+            session.feed(b"GET k\r\n")
+        elif now_s > used_s and now_s % 100 == 0:
+            assert idle_s(session) == pytest.approx(now_s - used_s, rel=0.05, abs=2)
