@@ -36,6 +36,7 @@ from libc.stdlib cimport malloc
 from libc.string cimport memcpy, memmove, memset
 
 from node.engine.memory.alloc cimport heap_block_bytes, heap_give, heap_take
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly
 from node.engine.memory.directory cimport directory_free, directory_insert, directory_move, directory_remove, word_count, word_of
 from node.engine.memory.entry cimport TYPE_LIST
 from node.engine.memory.run cimport item_bytes, item_write, run_skip
@@ -276,6 +277,7 @@ cdef List *list_copy(Heap *heap, const List *l) noexcept nogil:
         chunk = list_chunk(l, index)
         count = word_count(directory_at(&l.directory, index)[0])
         used = chunk.end - chunk.first
+        checkpoint_quietly(LOOKUP_WORK + used)
         fresh = _chunk_new(heap, copied, used)
         if fresh != NULL:
             memcpy(chunk_bytes(fresh), chunk_bytes(chunk) + chunk.first, used)

@@ -275,6 +275,7 @@ cdef int group_consumer_remove(
             pass  # fall back to removing the entries one by one, which needs no memory
     while pending_seek(&consumer.pending, id_of(0, 0), &cursor):
         pending_remove(heap, s, group, cursor_pending(&cursor))
+        checkpoint_quietly(3 * LOOKUP_WORK)
     directory_remove(&group.consumers, _consumer_place(group, consumer_name(consumer)), 1)
     _consumer_free(heap, s, consumer)
     return 0
@@ -306,6 +307,7 @@ cdef Stream *_shed(Heap *heap, Stream *s, StreamGroup *group, StreamConsumer *co
             more = pending_seek(&other.pending, id_of(0, 0), &cursor)
             while more:
                 ordered_insert(heap, &kept, _by_id, &cursor_pending(&cursor).id, ordered_word(&cursor))
+                checkpoint_quietly(LOOKUP_WORK)
                 more = ordered_next(&cursor)
     except MemoryError:
         ordered_free_some(heap, &kept, &budget)
