@@ -46,7 +46,7 @@ cdef bint packed_open(Packed *packed, int form, Span blob) noexcept nogil:
 cdef int _listpack_next(Packed *packed, Item *item) noexcept nogil:
     cdef const uint8_t *after
     cdef uint64_t element_bytes, back = 0
-    cdef int shift = 0
+    cdef int _byte
     if packed.at[0] >= 0xF5:
         return -1
     after = run_next(packed.at, packed.end, item)
@@ -54,21 +54,14 @@ cdef int _listpack_next(Packed *packed, Item *item) noexcept nogil:
         return -1
     # The back length: seven bits a byte, the highest first; all but the first byte have their top bit set.
     element_bytes = <uint64_t> (after - packed.at)
-    shift = 0 if element_bytes <= 127 else 7 if element_bytes < 16383 else 14 if element_bytes < 2097151 else 21
-    if element_bytes >= 268435455:
-        shift = 28
-    while True:
-        if after == packed.end:
-            return -1
+    # The value decides where it ends: some servers put a zero byte before 16,383, 2,097,151 and 268,435,455, and others do not.
+    for _byte in range(min(packed.end - after, 5)):
         back = (back << 7) | (after[0] & 0x7F)
         after += 1
-        if shift == 0:
-            break
-        shift -= 7
-    if back != element_bytes:
-        return -1
-    packed.at = after
-    return 1
+        if back == element_bytes:
+            packed.at = after
+            return 1
+    return -1
 
 
 cdef int _ziplist_next(Packed *packed, Item *item) noexcept nogil:
