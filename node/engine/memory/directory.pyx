@@ -27,7 +27,7 @@ cdef bint directory_insert(Heap *heap, Directory *directory, uint64_t *used_byte
         if index > 0:
             place = directory.word + directory.first
             memmove(place, place + 1, index * sizeof(uint64_t))
-    elif directory.first + directory.count < directory.room:
+    elif (index >= behind or directory.count < DIRECTORY_ROOM_MIN) and directory.first + directory.count < directory.room:
         if behind > 0:
             place = directory_at(directory, index)
             memmove(place + 1, place, behind * sizeof(uint64_t))
