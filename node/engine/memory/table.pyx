@@ -257,18 +257,10 @@ cdef void _collapse(Store *store, Table *table) noexcept nogil:
     while place < place_count:
         segment = places[place]
         place += (<uint32_t> 1) << (table.root.depth - segment.depth)
-        if segment.bucket_count == 0:
-            if segment.count == 1:
-                word = <uint64_t> segment.line
-                entry_hash = _hash_of_word(store, word)
-                word = (word & 0x0000FFFFFFFFFFFFULL) | (entry_hash >> 48) << 48
-                _place(joined.line, want, word, hash_tag(entry_hash), &at)
-        else:
-            for index in range(segment.bucket_count):
-                for way in range(BUCKET_WAYS):
-                    if (segment.line[index].control >> (8 * way)) & 0xFF == 0:
-                        continue
-                    word = segment.line[index].word[way]
+        for index in range(max(segment.bucket_count, 1)):
+            for way in range(BUCKET_WAYS if segment.bucket_count > 0 else 1):
+                word = segment.line[index].word[way] if segment.bucket_count > 0 else <uint64_t> segment.line
+                if word != 0:
                     entry_hash = _hash_of_word(store, word)
                     word = (word & 0x0000FFFFFFFFFFFFULL) | (entry_hash >> 48) << 48
                     _place(joined.line, want, word, hash_tag(entry_hash), &at)
