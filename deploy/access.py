@@ -157,12 +157,11 @@ def enter_own(directory: Path, settings: Sequence[str] = ()) -> None:
         OSError: the password cannot be read.
     """
     from client.login import MEMBER_USER, Login, log_in_as
-    from deploy.local.password import own_config, read_password
+    from deploy.local.password import read_password, shared_config
     from deploy.local.tls_files import speak_as_in
-    from node.config.config import Config, ConfigError
+    from node.config.config import ConfigError
 
-    shared = own_config(directory)
-    config = Config.load(shared if shared.exists() else None, settings)
+    config = shared_config(directory, settings)
     try:
         speak_as_in(directory, config.text("tls-ca-cert-file"))
     except ValueError as error:

@@ -23,7 +23,7 @@ from deploy.commands.scale import scaling_alone
 from deploy.local.adoption import Adopted
 from deploy.local.interrupts import until_interrupted
 from deploy.local.launcher import RESIZE, log_path
-from deploy.local.password import own_config
+from deploy.local.password import shared_config
 from deploy.local.plan import MEMCACHED, OWN_TO_EACH, ProcessPlan, last_settings
 from deploy.local.processes import ProcessKey, command_line, is_alive, send_signal
 from deploy.local.record import ClusterRecord, RecordError, WantedNodes, read_record, write_wanted
@@ -207,9 +207,8 @@ class RollingRestart:
         Args:
             settings: those of the next processes; None for the launcher's.
         """
-        shared = own_config(self._directory)
         settings = self.record.settings if settings is None else settings
-        then = Config.load(shared if shared.exists() else None, settings).shown()
+        then = shared_config(self._directory, settings).shown()
         for view in restarting:
             await refuse_data_loss(view, views.values(), self._processes[view.address].name, then)
 

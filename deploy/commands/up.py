@@ -31,7 +31,7 @@ from deploy.local.endpoint_ports import NOWHERE, choose_endpoints
 from deploy.local.fork_server import ForkServer
 from deploy.local.launcher import Launcher, StartFailed
 from deploy.local.logs import LOG_BYTES_MAX
-from deploy.local.password import empty_password_notice, make_password, own_config
+from deploy.local.password import empty_password_notice, make_password, own_config, shared_config
 from deploy.local.plan import (
     ENDPOINT_PARAMETERS,
     MEMCACHED,
@@ -291,8 +291,7 @@ def _run(options: UpOptions, reporter: Reporter, stack: contextlib.ExitStack) ->
         record = replace(record, launcher=identify(os.getpid()), started=started)
         plan = record.plan(options.directory)
         # Report invalid settings before anything starts.
-        shared = own_config(options.directory)
-        config = Config.load(shared if shared.exists() else None, plan.settings)
+        config = shared_config(options.directory, plan.settings)
         if not plan.host and {LOCAL_HOST, "0.0.0.0", "localhost"}.isdisjoint(addresses_to_bind(config)):
             raise UpError(
                 f"bind {config.text('bind')}: the launcher reaches its processes at {LOCAL_HOST}; add it:"
@@ -367,8 +366,8 @@ def _is_large(options: UpOptions) -> bool:
 
 def _key_file(options: UpOptions) -> str:
     """The key file for an encrypted backup: the one that the new cluster's processes use."""
-    shared, own = own_config(options.directory), encryption_key(options.directory)
-    config = Config.load(shared if shared.exists() else None, options.settings)
+    own = encryption_key(options.directory)
+    config = shared_config(options.directory, options.settings)
     return config.text("encryption-key-file") or (str(own) if own.exists() else "")
 
 

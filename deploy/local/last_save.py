@@ -12,10 +12,10 @@ import trio
 from client.errors import Failed
 from client.node_view import NodeView, observe_all
 from client.settings import settings_at
-from deploy.local.password import own_config
+from deploy.local.password import shared_config
 from deploy.local.plan import MEMCACHED, ClusterPlan, ProcessPlan
 from deploy.stopping import Unsaved, find_unsaved, finds_data_again, saves_at_sigterm
-from node.config.config import Config, ConfigError
+from node.config.config import ConfigError
 from node.slots.shape_planner import some
 
 ASK_MS: Final = 2_000  # timeout for reading the roles, and again for the parameters
@@ -135,8 +135,7 @@ def _written_ns(path: Path) -> int | None:
 
 def _next_parameters(plan: ClusterPlan) -> dict[str, str] | None:
     """The parameters with which the nodes start next time; None if they cannot be read."""
-    shared = own_config(plan.directory)
     try:
-        return dict(Config.load(shared if shared.exists() else None, plan.settings).shown())
+        return dict(shared_config(plan.directory, plan.settings).shown())
     except ConfigError:
         return None

@@ -27,6 +27,7 @@ import signal
 import subprocess
 import tempfile
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -51,7 +52,13 @@ from deploy.local.hints import hints_of
 from deploy.local.last_save import LastSave
 from deploy.local.logs import LOG_BYTES_MAX, shorten
 from deploy.local.memcached import memcached_row
-from deploy.local.password import own_config, read_password, write_process_config
+from deploy.local.password import (
+    own_config,
+    password_settings,
+    read_password,
+    shared_config,
+    write_process_config,
+)
 from deploy.local.plan import (
     MEMCACHED,
     ClusterPlan,
@@ -71,7 +78,7 @@ from deploy.local.record import (
 )
 from deploy.local.report import Reporter
 from deploy.local.secret_settings import move_secrets_to_file
-from deploy.local.spawn import child_environment, describe_exit, grapevine_argv, last_line
+from deploy.local.spawn import describe_exit, grapevine_argv, last_line
 from deploy.local.stop_mark import mark_stopping
 from deploy.local.supervision import (
     TERMINATE_MS,
@@ -86,7 +93,7 @@ from deploy.stopping import Unsaved, stop_again
 from gossip.pacing import pause_ms
 from gossip.state import STATE_FILE
 from node.cluster.announcement import announced
-from node.config.config import Config, ConfigError, StartError
+from node.config.config import ConfigError, StartError
 
 POLL_INTERVAL_MS: Final = 40  # between two polls of all processes during formation
 POLL_PER_PROCESS_MS: Final = 5  # each poll loads every member, so large clusters are polled less often
@@ -126,6 +133,8 @@ def process_words(plan: ClusterPlan, process: ProcessPlan) -> list[str]:
         words[1:1] = ["--set", f"encryption-key-file={key.absolute()}"]
     if (shared := own_config(plan.directory)).exists():
         words += ["--config", str(shared)]
+        for setting in password_settings(plan.directory):
+            words[1:1] = ["--set", setting]
     elif password := read_password(plan.directory):
         words += ["--config", str(write_process_config(plan.process_directory(process), password))]
     return move_secrets_to_file(words, plan.process_directory(process))
@@ -239,7 +248,6 @@ class Launcher:
         self._restart = restart
         self._fork_server = fork_server
         self._fork_later = fork_later
-        self._environment = child_environment()
         self._children = [Child(process, restart=restart) for process in plan.processes()]
         self._changed = trio.Event()  # the record is newer than the file
         self._resized = trio.Event()  # a resize was requested
@@ -573,7 +581,6 @@ class Launcher:
                 stdout=log,
                 stderr=subprocess.STDOUT,
                 start_new_session=True,
-                env=self._environment,
             )
 
     async def _watch(self, child: Child, process: Running) -> None:
@@ -703,7 +710,9 @@ class Launcher:
                     self._ready = True
                     self._set_record(replace(self.record, formed=True))
                     if self.plan.engine != MEMCACHED:
-                        self.reporter.note(describe_data(self.record.settings))
+                        with suppress(ConfigError):  # the file has changed since the processes read it
+                            config = shared_config(self.plan.directory, self.plan.settings)
+                            self.reporter.note(describe_data(config.shared()))
                     self._report_ready(seen)
                     return True
                 waiting_for = step.waiting_for
@@ -754,11 +763,8 @@ class Launcher:
 
     def _announced_host(self) -> str:
         """The address for other machines, if `bind` admits them; else ''. The launcher uses the loopback."""
-        shared = own_config(self.plan.directory)
         try:
-            host = announced(
-                Config.load(shared if shared.exists() else None, self.plan.settings), "node"
-            ).host
+            host = announced(shared_config(self.plan.directory, self.plan.settings), "node").host
         except (ConfigError, StartError):  # the file has changed since the processes read it
             return ""
         return "" if self.plan.host or host == LOCAL_HOST else host

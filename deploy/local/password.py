@@ -9,9 +9,11 @@ users, and the credentials that nodes use with each other (masteruser, masteraut
 from __future__ import annotations
 
 import secrets
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from node.config.config import Config, ConfigError
 from node.config.config_file import ConfigFile, UnreadableFile, read_password_file, replace_file
 from node.config.config_text import parameter_line
 
@@ -21,8 +23,27 @@ _PARAMETERS: Final = ("masterauth", "requirepass")
 
 
 def own_config(directory: Path) -> Path:
-    """The path of `processes.conf`, which exists only if a managing program wrote it."""
+    """The path of `processes.conf`, which exists only if the user or a managing program wrote it."""
     return directory / "processes.conf"
+
+
+def shared_config(directory: Path, settings: Sequence[str] = ()) -> Config:
+    """`processes.conf`, if there is one, and then the cluster's settings. Raises ConfigError."""
+    file = own_config(directory)
+    return Config.load(file if file.exists() else None, settings)
+
+
+def password_settings(directory: Path) -> list[str]:
+    """The password as `name=value`, for the logins that `processes.conf` leaves open. Raises OSError."""
+    if not (password := read_password(directory)):
+        return []
+    try:
+        own = shared_config(directory)
+    except ConfigError:  # the process reports that, unless a later setting corrects it
+        own = Config.load(None)
+    if own.text("requirepass") or any(line.startswith("default ") for line in own.user_lines):
+        return []
+    return [f"{name}={password}" for name in _PARAMETERS if not own.text(name)]
 
 
 def password_file(directory: Path, name: str = _OF_CLIENTS) -> Path:

@@ -13,11 +13,13 @@ import trio
 
 from client.cluster_view import Row
 from deploy.local import launcher as module
-from deploy.local.launcher import Launcher, StartFailed, set_aside
+from deploy.local.launcher import Launcher, StartFailed, process_words, set_aside
 from deploy.local.logs import LOG_BYTES_MAX
+from deploy.local.password import own_config, password_file
 from deploy.local.plan import ClusterPlan, ProcessPlan
 from deploy.local.processes import identify, is_alive, send_signal
 from deploy.local.record import ClusterRecord, read_record
+from node.server import build_parser, load_config
 from tests.support.waiting import until
 
 IDLE = "import signal; signal.pause()"
@@ -145,3 +147,23 @@ async def test_a_start_waits_while_a_node_reads_its_files(tmp_path: Path, monkey
     with pytest.raises(StartFailed, match="did not get ready"):
         await launcher(tmp_path, {"node-1": IDLE, "node-2": IDLE}, Notes()).run()
     assert next(figures, None) is None
+
+
+@pytest.mark.parametrize(
+    ("text", "settings", "passwords"),
+    [
+        ("timeout 5", (), ("made", "made")),
+        ("masteruser repl\nmasterauth own", (), ("made", "own")),
+        ("requirepass own\nmasterauth own", (), ("own", "own")),
+        ("user default off", (), ("", "")),
+        ("timeout 5", ("requirepass=set", "masterauth=set"), ("set", "set")),
+    ],
+)
+def test_the_generated_password_applies_beside_processes_conf(tmp_path, text, settings, passwords) -> None:
+    own_config(tmp_path).write_text(text)
+    password_file(tmp_path).write_text("made")
+    plan = ClusterPlan(1, 0, 7000, 0, tmp_path, settings)
+    words = process_words(plan, next(plan.nodes()))
+    config = load_config(build_parser().parse_args(words[1:]))
+    assert (config.text("requirepass"), config.text("masterauth")) == passwords
+    assert "=made" not in " ".join(words)
