@@ -36,6 +36,8 @@ from deploy.local.plan import (
     ENDPOINT_PARAMETERS,
     MEMCACHED,
     OWN_TO_EACH,
+    PORT_MAX,
+    ClusterPlan,
     PlanError,
     last_settings,
 )
@@ -501,11 +503,13 @@ def _router_port(options: UpOptions, record: ClusterRecord | None, running: Cont
         return first - 1 if plain else first  # with cluster mode disabled, `first` forwards to the primary
     shards = options.shards or (record.shards if record else 1 if plain else SHARDS)
     replicas = (record.replicas if record else REPLICAS) if options.replicas is None else options.replicas
-    nodes: Sequence[int] = range(first, first + shards * (1 + replicas))
-    if record is not None and record.ports:
-        nodes = record.ports
+    # The plan refuses impossible numbers, for which no port can be searched.
+    ports = record.ports if record else ()
+    nodes = ClusterPlan(shards, replicas, first, NO_ROUTER, options.directory, ports=ports).node_ports
     if plain:  # the usual port is an endpoint for clients, which never use the router's own port
-        return next(port for port in range(nodes[-1] + 1, nodes[-1] + BUS_OFFSET) if is_free(port))
+        for port in range(nodes[-1] + 1, PORT_MAX - BUS_OFFSET + 1):
+            if port not in options.endpoints.ports() and is_free(port):
+                return port
     return choose_router_port(nodes)
 
 

@@ -8,10 +8,11 @@ import pytest
 
 from client.ports import COUNT, FIRST, free_ports
 from client.topology import EndpointPorts
-from deploy.commands.up import NO_ROUTER, UpOptions, resolve, with_free_ports
+from deploy.commands.up import NO_ROUTER, UpOptions, _router_port, resolve, with_free_ports
 from deploy.local.plan import ClusterPlan, PlanError, last_settings
 from deploy.local.ports import PortTaken, check_ports, choose_router_port
 from deploy.local.record import ClusterRecord
+from tests.cluster.local import grapevine
 
 HERE = Path("/somewhere")
 
@@ -146,3 +147,31 @@ def ports_of_any_port(given: dict) -> list[int]:
     ports = [port for port in (*plan.node_ports, *plan.router_ports, plan.memcached_port, *endpoints) if port]
     assert len(set(ports)) == len(ports)
     return ports
+
+
+@pytest.mark.parametrize("given", [{"replicas": -1}, {"port": 70_000}, {"port": 60_000}, {"port": -9}])
+def test_an_impossible_group_is_refused_before_a_port_is_searched(given) -> None:
+    with pytest.raises(PlanError, match=f"--{next(iter(given))}"):
+        _router_port(UpOptions(HERE, cluster_mode=False, **given), None, ())
+
+
+def test_the_router_leaves_a_requested_port_to_its_endpoint() -> None:
+    ports = free_ports(4)
+    options = UpOptions(HERE, port=ports[0], cluster_mode=False, endpoints=EndpointPorts(primary=ports[2]))
+    assert _router_port(options, None, ()) == ports[3]
+
+
+@pytest.mark.slow
+def test_auth_protects_a_cluster_with_a_processes_conf(tmp_path: Path) -> None:
+    (tmp_path / "processes.conf").write_text("appendonly yes\n")
+    port, directory = free_ports(2).start, ("--dir", str(tmp_path))
+    shape = ("--shards", "1", "--no-router", "--port", str(port), "--fork")
+    try:
+        started = grapevine("up", "--detach", "--auth", *shape, *directory)
+        assert started.returncode == 0, started.stderr
+        with socket.create_connection(("127.0.0.1", port)) as stranger:
+            stranger.sendall(b"GET a\r\n")
+            assert stranger.recv(100).startswith(b"-NOAUTH"), started.stdout
+        assert "on disk in a log" in started.stdout
+    finally:
+        grapevine("down", *directory)
