@@ -44,11 +44,16 @@ async def wait_healthy(
         ]
         if not troubles:
             return views
-        if any(view.loading for view in views.values()):
+        if any(map(is_loading, seen.values())):
             deadline_s = trio.current_time() + HEALTHY_S
         if trio.current_time() > deadline_s:
             raise Failed(f"the cluster is not healthy, so no other node is stopped: {'; '.join(troubles)}")
         await trio.sleep(POLL_S)
+
+
+def is_loading(view: NodeView | str) -> bool:
+    """Whether a member loads or copies data. One that reads its own files answers LOADING, so has no view."""
+    return "LOADING" in view if isinstance(view, str) else view.loading
 
 
 async def wait_out_leases(address: Address) -> None:
@@ -62,9 +67,9 @@ async def is_in_sync(replica: NodeView) -> bool:
     return replica.id in info.get("grapevine_in_sync", "").split(",")
 
 
-async def parameters(address: Address) -> dict[str, str]:
-    """The present values of all parameters of a member."""
-    reply = await call_ok(address, "CONFIG", "GET", "*")
+async def parameters(address: Address, *names: str) -> dict[str, str]:
+    """The present values of these parameters of a member, or of all."""
+    reply = await call_ok(address, "CONFIG", "GET", *(names or ["*"]))
     assert isinstance(reply, list)
     words = [word.decode(errors="replace") for word in reply if isinstance(word, bytes)]
     return dict(zip(words[::2], words[1::2], strict=True))

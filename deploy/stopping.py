@@ -13,12 +13,13 @@ from contextlib import suppress
 from enum import Enum
 from typing import Final
 
-from client.call import call, call_ok
+from client.call import call
 from client.connection import NoAnswer
 from client.errors import Failed
 from client.node_view import NodeView
 from client.settings import settings_at
 from client.topology import Address, BadView, parse_info
+from deploy.rolling import parameters
 
 DATA_FILES: Final = ("appendonly", "appenddirname", "appendfilename", "dbfilename")
 AT_SIGTERM: Final = "shutdown-on-sigterm"
@@ -60,18 +61,11 @@ async def finds_data_again(address: Address, then: Mapping[str, str] | None = No
     Raises:
         Failed: the node cannot be asked.
     """
-    now = await _parameters(address, "save", AT_SIGTERM, *DATA_FILES)
+    now = await parameters(address, "save", AT_SIGTERM, *DATA_FILES)
     if then is None:
         return saves_data(now)
     then = {**then, **await settings_at(address)}
     return saves_at_sigterm(now) and all(now.get(name) == then[name] for name in DATA_FILES)
-
-
-async def _parameters(address: Address, *names: str) -> dict[str, str]:
-    reply = await call_ok(address, "CONFIG", "GET", *names)
-    assert isinstance(reply, list)
-    words = [word.decode(errors="replace") for word in reply if isinstance(word, bytes)]
-    return dict(zip(words[::2], words[1::2], strict=True))
 
 
 async def refuse_data_loss(
@@ -113,6 +107,6 @@ async def stop_again(address: Address) -> None:
     """
     options = ""
     with suppress(Failed):  # CONFIG may be disabled
-        options = (await _parameters(address, AT_SIGTERM)).get(AT_SIGTERM, "")
+        options = (await parameters(address, AT_SIGTERM)).get(AT_SIGTERM, "")
     with suppress(NoAnswer):  # it exits without a reply
         await call(address, "SHUTDOWN", *(["SAVE"] if "save" in options.split() else []))

@@ -17,7 +17,7 @@ from client.risks import crowded_shards
 from client.slot_moves import Interrupted
 from client.topology import Address
 from deploy.machines.repair import Copy, next_repair
-from deploy.rolling import HEALTHY_S, POLL_S, is_in_sync, parameters, wait_healthy
+from deploy.rolling import HEALTHY_S, POLL_S, is_in_sync, is_loading, parameters, wait_healthy
 
 if TYPE_CHECKING:
     from deploy.local.report import Reporter
@@ -93,7 +93,7 @@ async def _replicate(primaries: dict[Address, str], reporter: Reporter, stop: tr
         deadline_s = trio.current_time() + HEALTHY_S
         while True:
             view = (await observe_all([address], ROLE_MS))[address]
-            if "LOADING" in view if isinstance(view, str) else view.loading:
+            if is_loading(view):
                 deadline_s = trio.current_time() + HEALTHY_S
             elif isinstance(view, NodeView) and view.primary_id and view.link_up and await is_in_sync(view):
                 break

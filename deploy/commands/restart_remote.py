@@ -31,6 +31,7 @@ from deploy.rolling import (
     ORDER,
     POLL_S,
     describe_changes,
+    is_loading,
     parameters,
     wait_healthy,
     wait_out_leases,
@@ -148,7 +149,7 @@ async def _wait_for_restart(old: NodeView) -> None:
                 END_S if view.info.get("grapevine_shutdown") == Unsaved.SAVING.value else HEALTHY_S
             ):
                 raise Failed(f"{address} is still the same process: see its log, or check --exec")
-        elif "LOADING" in view:
+        elif is_loading(view):
             answered_s = now_s
         elif now_s - answered_s > HEALTHY_S:
             raise Failed(

@@ -3,8 +3,11 @@
 from dataclasses import replace
 
 import pytest
+import trio
 
+from client.errors import Failed
 from client.topology import Address
+from deploy import rolling
 from deploy.stopping import is_last_copy
 from tests.support.views import node_views
 
@@ -20,3 +23,14 @@ def test_a_replica_protects_its_primary_only_if_it_may_be_promoted(info, alone):
     views = node_views(ADDRESSES)
     views[2] = replace(views[2], info=info)
     assert [view.address for view in views if is_last_copy(view, views)] == alone
+
+
+async def test_the_time_in_which_a_node_reads_its_files_does_not_count(monkeypatch, autojump_clock):
+    async def observe_all(addresses, _timeout_ms):
+        loading = "answers CLUSTER NODES with: LOADING Redis is loading the dataset in memory"
+        return dict.fromkeys(addresses, loading if trio.current_time() < 100 else "Connection refused")
+
+    monkeypatch.setattr(rolling, "observe_all", observe_all)
+    with pytest.raises(Failed, match="not healthy"):
+        await rolling.wait_healthy({ADDRESSES[0]: "node"})
+    assert autojump_clock.current_time() == pytest.approx(100 + rolling.HEALTHY_S, abs=1)
