@@ -26,7 +26,13 @@ from deploy.local.launcher import RESIZE, log_path
 from deploy.local.password import shared_config
 from deploy.local.plan import MEMCACHED, OWN_TO_EACH, ProcessPlan, last_settings
 from deploy.local.processes import ProcessKey, command_line, is_alive, send_signal
-from deploy.local.record import ClusterRecord, RecordError, WantedNodes, read_record, write_wanted
+from deploy.local.record import (
+    ClusterRecord,
+    RecordError,
+    WantedNodes,
+    existing_record,
+    write_wanted,
+)
 from deploy.local.shared_settings import for_existing_cluster, settings_of, with_changes
 from deploy.local.spawn import last_line
 from deploy.rolling import (
@@ -111,10 +117,7 @@ class RollingRestart:
     @property
     def record(self) -> ClusterRecord:
         """The launcher's latest record of the cluster."""
-        record = read_record(self._directory)
-        if record is None:
-            raise Failed(f"there is no cluster in {self._directory}: pass its directory with --dir")
-        return record
+        return existing_record(self._directory)
 
     async def run(self, settings: tuple[str, ...], stop: trio.Event, *, force: bool) -> int:
         """Restarts all processes with these settings, unless `stop` is set. Returns the exit status."""

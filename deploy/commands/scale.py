@@ -36,7 +36,13 @@ from deploy.local.interrupts import until_interrupted
 from deploy.local.launcher import RESIZE, answering_port
 from deploy.local.plan import MEMCACHED, PORT_MAX, ClusterPlan
 from deploy.local.processes import is_alive, send_signal
-from deploy.local.record import ClusterRecord, RecordError, WantedNodes, read_record, write_wanted
+from deploy.local.record import (
+    ClusterRecord,
+    RecordError,
+    WantedNodes,
+    existing_record,
+    write_wanted,
+)
 from deploy.local.reshaping import ScaleStep, dead_nodes, foresee, missed_replicas, next_step, nodes_of
 from gossip.pacing import pause_ms
 from gossip.shape import Shape, ShapeError
@@ -203,9 +209,7 @@ def scalable(directory: Path) -> ClusterRecord:
     Raises:
         Failed, RecordError: it cannot be scaled; the text gives the reason.
     """
-    record = read_record(directory)
-    if record is None:
-        raise Failed(f"there is no cluster in {directory}: pass its directory with --dir")
+    record = existing_record(directory)
     if record.engine == MEMCACHED:
         raise Failed(
             "memcached nodes are independent of each other: change their number with --nodes"
@@ -248,14 +252,8 @@ class _Scaling:
         self._by_hand = False  # older members lack CLUSTER SHAPE, so this command takes each step
         self._slots_moving = 0
 
-    def _record(self) -> ClusterRecord:
-        record = read_record(self._directory)
-        if record is None:
-            raise Failed(f"{self._directory / 'cluster.json'} is missing")
-        return record
-
     def _plan(self) -> ClusterPlan:
-        return self._record().plan(self._directory)
+        return existing_record(self._directory).plan(self._directory)
 
     async def run(self, stop: trio.Event, ending: Sequence[int] = ()) -> None:
         plan = self._plan()
@@ -313,7 +311,7 @@ class _Scaling:
             listed = plan.listed_addresses(views.values())
             step = next_step(views, listed, self._shape, _zones(plan), self._down)
             if step.done and self._settled(views):
-                await self._resize(plan.node_ports)
+                await resize(self._directory, self._shape, plan.node_ports)
                 return
             waits = self._waits(step, views)
             if waits != waiting or not waiting:
@@ -370,7 +368,7 @@ class _Scaling:
         if step.start:
             ports = _free_ports(plan, step.start)
             self._reporter.progress(f"starting {step.start} nodes")
-            await self._resize(sorted([*plan.node_ports, *ports]))
+            await resize(self._directory, self._shape, sorted([*plan.node_ports, *ports]))
         elif step.commands:
             self._reporter.progress("assigning replicas")
             for command in step.commands:
@@ -417,24 +415,25 @@ class _Scaling:
                 return  # the next poll retries
         self._refusal = ""
         self._down = [port for port in self._down if port in staying]  # a new node may get a freed port
-        await self._resize(staying)
+        await resize(self._directory, self._shape, staying)
 
-    async def _resize(self, ports: Sequence[int]) -> None:
-        """Makes the launcher supervise exactly the nodes at these ports."""
-        wanted = WantedNodes(self._shape.shards, self._shape.replicas, tuple(ports))
-        launcher = self._record().launcher
-        try:
-            write_wanted(self._directory, wanted)
-        except OSError as error:
-            raise Failed(f"cannot write to {self._directory}: {error.strerror}") from None
-        if launcher is None or not send_signal(launcher, RESIZE):
-            raise Failed(f"the launcher of the cluster has exited: grapevine up --dir {self._directory}")
-        deadline = trio.current_time() + LAUNCHER_S
-        while (record := self._record()).ports != wanted.ports or record.shards != wanted.shards:
-            if trio.current_time() > deadline:
-                log = self._directory / "launcher.log"
-                raise Failed(f"the launcher did not change its nodes within {LAUNCHER_S:.0f} s: see {log}")
-            await trio.sleep(POLL_INTERVAL_S / 4)
+
+async def resize(directory: Path, shape: Shape, ports: Sequence[int]) -> None:
+    """Makes the launcher supervise exactly the nodes at these ports. Raises Failed or RecordError."""
+    wanted = WantedNodes(shape.shards, shape.replicas, tuple(ports))
+    launcher = existing_record(directory).launcher
+    try:
+        write_wanted(directory, wanted)
+    except OSError as error:
+        raise Failed(f"cannot write to {directory}: {error.strerror}") from None
+    if launcher is None or not send_signal(launcher, RESIZE):
+        raise Failed(f"the launcher of the cluster has exited: grapevine up --dir {directory}")
+    deadline = trio.current_time() + LAUNCHER_S
+    while (record := existing_record(directory)).ports != wanted.ports or record.shards != wanted.shards:
+        if trio.current_time() > deadline:
+            log = directory / "launcher.log"
+            raise Failed(f"the launcher did not change its nodes within {LAUNCHER_S:.0f} s: see {log}")
+        await trio.sleep(POLL_INTERVAL_S / 4)
 
 
 def _has_to_save(view: NodeView) -> bool:

@@ -20,8 +20,7 @@ from client.errors import Failed
 from client.ports import BUS_OFFSET, can_bind
 from client.resp import ErrorReply
 from deploy.access import enter_own
-from deploy.commands.scale import scaling_alone
-from deploy.local.launcher import RESIZE
+from deploy.commands.scale import resize, scaling_alone
 from deploy.local.plan import (
     MEMCACHED,
     PORT_MAX,
@@ -29,15 +28,20 @@ from deploy.local.plan import (
     ClusterPlan,
     memcached_nodes,
 )
-from deploy.local.processes import is_alive, send_signal
-from deploy.local.record import ClusterRecord, RecordError, WantedNodes, read_record, write_wanted
+from deploy.local.processes import is_alive
+from deploy.local.record import (
+    RecordError,
+    existing_record,
+    read_record,
+)
+from gossip.shape import Shape
 from node.config.config import ConfigError
 
 if TYPE_CHECKING:
     from deploy.screen import Screen
 
 POLL_INTERVAL_S: Final = 0.05
-START_S: Final = 45.0  # time for new nodes to answer, and for old ones to exit
+START_S: Final = 45.0  # time for new nodes to answer
 HEARD_S: Final = 1.0  # delay between delisting a node and stopping it, for requests in flight
 
 
@@ -70,7 +74,7 @@ def scale_nodes(
 def _scale(
     directory: Path, count: int | None, ending: Sequence[int], screen: Screen, *, dry_run: bool
 ) -> None:
-    record = _known(directory)
+    record = existing_record(directory)
     ports = record.plan(directory).node_ports
     wanted = len(ports) if count is None else count
     if not 1 <= wanted <= SHARDS_MAX:
@@ -88,13 +92,6 @@ def _scale(
     if not dry_run:
         trio.run(_change, directory, then)
         screen.note(f"there are {wanted} nodes")
-
-
-def _known(directory: Path) -> ClusterRecord:
-    record = read_record(directory)
-    if record is None:
-        raise Failed(f"{directory / 'cluster.json'} is missing")
-    return record
 
 
 def _fewer(ports: Sequence[int], count: int, ending: Sequence[int]) -> tuple[int, ...]:
@@ -119,13 +116,13 @@ def _more(plan: ClusterPlan, count: int) -> tuple[int, ...]:
 
 
 async def _change(directory: Path, ports: tuple[int, ...]) -> None:
-    before = _known(directory).plan(directory)
+    before = existing_record(directory).plan(directory)
     staying = [port for port in before.node_ports if port in ports]
     if len(ports) < len(before.node_ports):
         await _announce_nodes(before, staying, ports)
         await trio.sleep(HEARD_S)
-    await _resize(directory, ports)
-    plan = _known(directory).plan(directory)
+    await resize(directory, Shape(len(ports), 0), ports)
+    plan = existing_record(directory).plan(directory)
     await _announce_nodes(plan, ports, ports)
 
 
@@ -151,19 +148,3 @@ async def _announce_to(plan: ClusterPlan, port: int, nodes: str) -> None:
         if isinstance(reply, ErrorReply):
             raise Failed(f"{address} rejected the list of nodes: {reply.text}")
         return
-
-
-async def _resize(directory: Path, ports: tuple[int, ...]) -> None:
-    """Makes the launcher supervise exactly the nodes at these ports."""
-    launcher = _known(directory).launcher
-    try:
-        write_wanted(directory, WantedNodes(len(ports), 0, ports))
-    except OSError as error:
-        raise Failed(f"cannot write to {directory}: {error.strerror}") from None
-    if launcher is None or not send_signal(launcher, RESIZE):
-        raise Failed(f"the launcher has exited: grapevine up --dir {directory}")
-    with trio.move_on_after(START_S):
-        while _known(directory).ports != ports:  # noqa: ASYNC110 (another process writes it)
-            await trio.sleep(POLL_INTERVAL_S)
-        return
-    raise Failed(f"the launcher did not change its nodes within {START_S:.0f} s: {directory}/launcher.log")

@@ -125,6 +125,14 @@ def read_record(directory: Path) -> ClusterRecord | None:
     return record
 
 
+def existing_record(directory: Path) -> ClusterRecord:
+    """Like `read_record`, but it also raises RecordError if there is none."""
+    record = read_record(directory)
+    if record is None:
+        raise RecordError(f"there is no cluster in {directory}: pass its directory with --dir")
+    return record
+
+
 def _locks_another(process: ProcessKey | None, lock: Path) -> bool:
     """Whether the process has a lock file of this name open, but not `lock` itself."""
     held = [] if process is None else open_files(process, lock.name)
