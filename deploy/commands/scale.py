@@ -34,7 +34,7 @@ from deploy.commands.rebalance import check_copies, check_versions, room_warning
 from deploy.local.formation import Command
 from deploy.local.interrupts import until_interrupted
 from deploy.local.launcher import RESIZE, answering_port
-from deploy.local.plan import MEMCACHED, PORT_MAX, ClusterPlan
+from deploy.local.plan import MEMCACHED, PORT_MAX, ClusterPlan, last_settings
 from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import (
     ClusterRecord,
@@ -165,6 +165,7 @@ async def forecast(plan: ClusterPlan, record: ClusterRecord, shape: Shape) -> Fo
     wanted = all(each is not None and (each.shards, each.replicas) == _numbers(shape) for each in targets)
     if (
         len(nodes) == shape.nodes
+        and all(node.slots or node.primary_id for node in nodes)
         and not moves
         and not down
         and (record.shards, record.replicas) == _numbers(shape)
@@ -258,8 +259,11 @@ class _Scaling:
     async def run(self, stop: trio.Event, ending: Sequence[int] = ()) -> None:
         plan = self._plan()
         if going := [port for port in ending if port in plan.node_ports]:
+            views = await self._poll(plan)
+            if owners := [f"node-{port}" for port in going if port in views and views[port].owned]:
+                raise Failed(f"--ending: only replicas can be removed, not {some(owners)}")
             # Remove them before the shape is set. Afterwards, the members would choose by themselves.
-            await self._retire(going, plan, await self._poll(plan))
+            await self._retire(going, plan, views)
             if self._refusal:
                 raise Failed(f"--ending: only replicas can be removed{self._refusal}")
         await self._want(str(self._shape.shards), str(self._shape.replicas))
@@ -454,7 +458,7 @@ def _free_ports(plan: ClusterPlan, count: int) -> list[int]:
     Raises:
         Failed: too few ports are free.
     """
-    pages = next((int(each.partition("=")[2]) for each in plan.settings if each.startswith("http-port=")), 0)
+    pages = int(last_settings(plan.settings).get("http-port", 0))
     found: list[int] = []
     for port in range(plan.port, PORT_MAX - BUS_OFFSET + 1):
         beside = {port - BUS_OFFSET, port + BUS_OFFSET} & {plan.router_port, *plan.node_ports, *found}

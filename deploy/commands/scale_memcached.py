@@ -97,6 +97,8 @@ def _scale(
 def _fewer(ports: Sequence[int], count: int, ending: Sequence[int]) -> tuple[int, ...]:
     """The ports that stay: without `ending`, then without the newest. Repeating the call is harmless."""
     staying = [port for port in ports if port not in ending]
+    if len(staying) < count:
+        raise Failed(f"--ending would leave {len(staying)} nodes, but --nodes is {count}: name fewer")
     return tuple(staying[:count])
 
 

@@ -28,7 +28,7 @@ from deploy.local.interrupts import until_interrupted
 from deploy.local.reshaping import dead_nodes, foresee, missed_replicas, nodes_of
 from deploy.machines.roles import next_trade, planned_nodes
 from deploy.rolling import wait_healthy
-from gossip.shape import Shape, ShapeError
+from gossip.shape import COPIES_MAX, Shape, ShapeError
 
 if TYPE_CHECKING:
     from deploy.local.report import Reporter
@@ -83,7 +83,7 @@ async def _want(
         if stop.is_set():
             return 130
         views = list((await see(address, needs_slots=False, needs_all=False)).values())
-        there = _shape_of(views)
+        there = _shape_of(views, shards)
         shape = Shape(
             there.shards if shards is None else shards, there.replicas if replicas is None else replicas
         )
@@ -182,11 +182,15 @@ async def reach(address: Address, shape: Shape, reporter: Reporter, stop: trio.E
     return 130
 
 
-def _shape_of(views: list[NodeView]) -> Shape:
-    """The wanted shape if one is set, or else the current one."""
+def _shape_of(views: list[NodeView], shards: int | None) -> Shape:
+    """The wanted shape if one is set, or else the current one.
+
+    Nodes without a role count as replicas only if the requested `shards` keep the present number.
+    """
     wanted = next((view.shape for view in views if view.shape is not None), None)
     if wanted is not None:
         return Shape(wanted.shards, wanted.replicas)
-    primaries = [view for view in views if view.owned]
-    node_count = sum(view.role != "router" for view in views) + len(dead_nodes(views))
-    return Shape(len(primaries), (node_count - len(primaries)) // max(1, len(primaries)))
+    primaries = sum(bool(view.owned) for view in views)
+    others = [view for view in views if view.role != "router" and not view.owned]
+    count = sum(bool(view.primary_id) or shards in (None, primaries) for view in others)
+    return Shape(primaries, min((count + len(dead_nodes(views))) // max(1, primaries), COPIES_MAX - 1))

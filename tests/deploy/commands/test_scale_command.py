@@ -1,0 +1,67 @@
+"""`grapevine scale`: which nodes it chooses, and what it refuses before it changes anything."""
+
+import socket
+from dataclasses import replace
+
+import pytest
+
+from client.ports import free_ports
+from client.topology import Address
+from deploy.commands.scale import _free_ports
+from deploy.commands.scale_remote import _shape_of
+from deploy.local.plan import ClusterPlan
+from deploy.local.record import read_record
+from gossip.shape import Shape
+from tests.cluster.local import grapevine, running_cluster
+from tests.support.views import node_views
+from tests.support.waiting import wait_until
+
+
+@pytest.mark.parametrize(
+    ("spares", "shards", "replicas"), [(0, 1, 1), (2, 1, 1), (2, 3, 1), (12, 8, 1), (2, None, 2), (12, 2, 5)]
+)
+def test_the_nodes_for_new_shards_do_not_count_as_replicas(spares, shards, replicas):
+    views = node_views([Address("127.0.0.1", port) for port in range(7000, 7004)])
+    views += [replace(views[0], id=f"spare{number}") for number in range(spares)]
+    assert _shape_of(views, shards) == Shape(2, replicas)
+
+
+def test_a_new_node_avoids_the_http_port_that_the_router_has(tmp_path):
+    ports = free_ports(6)
+    plan = ClusterPlan(1, 0, ports[0], 0, tmp_path, ("http-port=0", f"http-port={ports[3]}"))
+    with socket.create_server(("127.0.0.1", ports[4])):
+        assert _free_ports(plan, 1) == [ports[2]]
+
+
+@pytest.mark.slow
+def test_no_more_memcached_nodes_end_than_the_count_allows(tmp_path):
+    ports, directory = free_ports(2), ("--dir", str(tmp_path))
+    shape = ("--engine", "memcached", "--nodes", "2", "--port", str(ports[0]), "--fork")
+    try:
+        assert grapevine("up", "--detach", *shape, *directory).returncode == 0
+        refused = grapevine("scale", "--nodes", "1", "--ending", f"{ports[0]},{ports[1]}", *directory)
+        assert "would leave 0 nodes" in refused.stderr, (tmp_path / "launcher.log").read_text()
+        assert len(read_record(tmp_path).started) == 2
+    finally:
+        grapevine("down", *directory)
+
+
+@pytest.mark.slow
+@pytest.mark.long
+def test_no_replica_ends_if_a_primary_is_named_too(tmp_path):
+    with running_cluster(tmp_path, shards=2, replicas=1, secured=False) as cluster:
+        ending = f"{cluster.ports[3]},{cluster.ports[1]}"
+        refused = grapevine("scale", "--replicas", "0", "--ending", ending, "--dir", str(tmp_path))
+        assert "only replicas can be removed" in refused.stderr
+        assert len(cluster.node(cluster.port).execute_command("CLUSTER NODES")) == 4
+
+
+@pytest.mark.slow
+@pytest.mark.long
+def test_a_node_without_a_role_gets_one(tmp_path):
+    with running_cluster(tmp_path, shards=1, replicas=1, secured=False) as cluster:
+        node = cluster.node(cluster.ports[1])
+        node.execute_command("CLUSTER", "REPLICATE", "NO", "ONE")  # as an interrupted scaling leaves it
+        wait_until(lambda: node.info("replication")["role"] == "master", "it has left its shard")
+        done = grapevine("scale", "--replicas", "1", "--dir", str(tmp_path))
+        assert node.info("replication")["role"] == "slave", done.stdout + done.stderr
