@@ -31,6 +31,7 @@ async def test_the_time_in_which_a_node_reads_its_files_does_not_count(monkeypat
         return dict.fromkeys(addresses, loading if trio.current_time() < 100 else "Connection refused")
 
     monkeypatch.setattr(rolling, "observe_all", observe_all)
+    monkeypatch.setattr(rolling, "POLL_S", 25)
     with pytest.raises(Failed, match="not healthy"):
         await rolling.wait_healthy({ADDRESSES[0]: "node"})
-    assert autojump_clock.current_time() == pytest.approx(100 + rolling.HEALTHY_S, abs=1)
+    assert autojump_clock.current_time() == 150  # the first poll that is over a minute after the last LOADING
