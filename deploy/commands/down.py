@@ -21,7 +21,7 @@ from deploy.local.last_save import LastSave
 from deploy.local.launcher import Launcher
 from deploy.local.plan import ProcessPlan
 from deploy.local.processes import is_alive, send_signal
-from deploy.local.record import DirectoryLock, RecordError, read_record
+from deploy.local.record import DirectoryLock, RecordError, existing_record, read_record
 from deploy.local.report import Reporter
 from deploy.local.stop_mark import is_stopping
 from deploy.local.supervision import TERMINATE_MS
@@ -41,12 +41,9 @@ def down(directory: Path, reporter: Reporter, *, force: bool = False) -> int:
         force: also stop a primary that cannot save its data, or cannot be asked whether it has.
     """
     try:
-        record = read_record(directory)
+        record = existing_record(directory)
     except RecordError as error:
         reporter.failed(str(error))
-        return 1
-    if record is None:
-        reporter.failed(f"there is no cluster in {directory}: pass its directory with --dir")
         return 1
     try:
         enter_own(directory, record.settings)

@@ -6,7 +6,6 @@ identified by the lock that it holds on its directory.
 
 import os
 import signal
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Protocol
 
@@ -69,14 +68,7 @@ class Adopted:
 
 def find_running(plan: ClusterPlan, record: ClusterRecord) -> dict[str, ProcessKey]:
     """The running processes of a cluster by name, including those that this launcher did not start."""
-    return dict(_running(plan, record))
-
-
-def _running(plan: ClusterPlan, record: ClusterRecord) -> Iterator[tuple[str, ProcessKey]]:
-    for process in plan.processes():
-        key = running_as(plan, process, record)
-        if key is not None:
-            yield process.name, key
+    return {each.name: key for each in plan.processes() if (key := running_as(plan, each, record))}
 
 
 def running_as(plan: ClusterPlan, process: ProcessPlan, record: ClusterRecord) -> ProcessKey | None:

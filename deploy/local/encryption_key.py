@@ -6,10 +6,11 @@ To store it elsewhere, use --set encryption-key-file=FILE.
 
 from __future__ import annotations
 
-import os
 import secrets
 from pathlib import Path
 from typing import Final
+
+from node.config.config_file import replace_file
 
 _KEY_BYTES: Final = 32
 
@@ -26,11 +27,5 @@ def make_encryption_key(directory: Path) -> None:
         OSError: it could not be written.
     """
     file = encryption_key(directory)
-    if file.exists():
-        return
-    beside = file.with_name(f"{file.name}.new")
-    with os.fdopen(os.open(beside, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w") as stream:
-        stream.write(secrets.token_hex(_KEY_BYTES) + "\n")
-        stream.flush()
-        os.fsync(stream.fileno())  # losing the key would lose all encrypted data
-    beside.replace(file)
+    if not file.exists():
+        replace_file(file, f"{secrets.token_hex(_KEY_BYTES)}\n".encode())
