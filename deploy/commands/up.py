@@ -424,6 +424,8 @@ def _taken_over(options: UpOptions, running: Mapping[str, ProcessKey]) -> str:
     text += f"; its {len(running)} running processes are supervised again"
     if options.settings:
         text += ". --set applies when a process next starts (use CONFIG SET to apply it now)"
+    if options.auth or options.encrypts:
+        text += ". A new --auth or --at-rest-encryption protects them only after grapevine down and up"
     return text
 
 
