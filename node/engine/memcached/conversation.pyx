@@ -121,7 +121,7 @@ cdef class Memcached:
     def tick(self):
         """Runs a delayed flush_all if it is due, as the user who asked for it. Call it periodically."""
         cdef MemcachedSession session
-        if 0 < self.flush_due_ms <= self.engine.keyspace.now_ms and not self.engine.read_only and not progress.halted:
+        if 0 < self.flush_due_ms <= self.engine.keyspace.now_ms and not progress.halted:
             session = self(self.engine)
             self.counters.connections -= 1
             session.user = self.flush_user

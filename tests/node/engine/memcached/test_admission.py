@@ -59,3 +59,9 @@ def test_a_held_reply_to_a_router_says_whether_the_request_wrote(ours, line, err
     assert session.feed(request([b"SET", b"other", b"1"]) + request([b"MEMCACHED", line, b"k"])) == b""
     assert session.end_held(b"WROTE", b"READ") == 2
     assert session.take_output() == b"-WROTE\r\n" + error
+
+
+def test_a_flush_that_was_due_on_a_replica_does_not_run_after_its_promotion(ours):
+    assert ours.connect().feed(b"flush_all 1\r\n") == b"OK\r\n"
+    for ours.engine.read_only in (True, False):
+        assert left_after_the_delay(ours) == ITEM
