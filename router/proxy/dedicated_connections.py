@@ -399,16 +399,18 @@ class DedicatedConnections:
 
     async def execute(self, client: Client, links: NodeConnections) -> bytes:
         """EXEC."""
+        if not client.in_transaction:
+            raise CommandError("ERR EXEC without MULTI")
         watch = self._watches.get(client)
         try:
-            if not client.in_transaction or client.transaction_aborted:
+            if client.transaction_aborted:
                 client.execute_transaction()  # raises the matching error
             slot, queued = client.take_transaction()
             if slot == SEVERAL_SLOTS or (watch is not None and slot not in (NO_SLOT, watch.slot)):
                 raise CommandError(CROSSSLOT)
             if watch is not None:
                 _check_database(watch, links.identity)
-            queued = [_without_select(words, links) for words in queued]
+            queued = [_without_select(words, links.identity) for words in queued]
             await self._check_flush(links, queued)
             is_elsewhere = links.owner(max(slot, 0) if watch is None else watch.slot) != links.owner(0)
             if is_elsewhere and any(words[0].lower() == b"pubsub" for words in queued):
@@ -457,16 +459,13 @@ def _check_database(watch: Watch, now: Identity) -> None:
         raise CommandError("ERR SELECT between WATCH and EXEC does not work through a router: SELECT first")
 
 
-def _without_select(words: list[bytes], links: NodeConnections) -> list[bytes]:
+def _without_select(words: list[bytes], identity: Identity) -> list[bytes]:
     """A queued command as the node gets it. SELECT must not change a connection that clients share."""
-    identity = links.identity
     if words[0].lower() != b"select":
         return words
     if words[1] == b"%d" % (identity.database or identity.node_database):
         return [b"CLIENT", b"PREFIX", prefix_of(identity.database)] if identity.database else words
-    if links.pool.engine.keyspace.shown_count > 1:
-        raise CommandError("EXECABORT SELECT inside MULTI does not work through a router: SELECT first")
-    return [words[0], b"-1"] if words[1].isdigit() else words  # SELECT -1 fails on every node
+    raise CommandError("EXECABORT SELECT inside MULTI does not work through a router: SELECT first")
 
 
 def _keys_of(commands: list[list[bytes]]) -> Iterator[bytes]:
