@@ -23,7 +23,7 @@ from node.commands import find_command
 from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT
 from node.engine.requests.reply import UNBLOCK_NOTE, UNBLOCKED, CommandError
 from router.proxy.databases import are_others_used, prefix_of
-from router.proxy.fan_out import all_succeeded, fewest
+from router.proxy.fan_out import all_succeeded, fewest, join_of
 from router.proxy.node_connections import BROKEN, Identity, LoginRefused, NodeConnections, send_and_wait
 from router.proxy.retries import (
     ASKING,
@@ -216,7 +216,7 @@ class DedicatedConnections:
         return fewest(replies) if replies else timed_out(0, 0)
 
     async def tell_all(self, links: NodeConnections, words: list[bytes]) -> bytes:
-        """Sends a command to all primaries, on connections where no paused request is ahead of it."""
+        """Sends a command to all primaries, on connections where no paused or running request is ahead."""
 
         async def tell(slot: int) -> bytes:
             backend = await self._borrow(links, slot, None)
@@ -227,7 +227,7 @@ class DedicatedConnections:
             return b"-ERR %b has gone\r\n" % backend.address.encode() if reply in BROKEN else reply
 
         replies = await gather([partial(tell, slot) for slot in links.routes.slots])
-        return all_succeeded(replies) if replies else timed_out(0, 0)
+        return (join_of(words) or all_succeeded)(replies) if replies else timed_out(0, 0)
 
     def leaves(self, client: Client) -> None:
         """The client has closed its sending side. As at a node, it does not wait on: it may be gone."""

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Sequence
-from typing import Final
+from typing import Any, Final, cast
 
 from client.resp import ReplyParser, encode_array, encode_bulk
 from node.commands import commands_by_name, find_command
@@ -27,8 +27,8 @@ def all_succeeded(replies: Sequence[bytes]) -> bytes:
 
 
 def one_succeeded(replies: Sequence[bytes]) -> bytes:
-    """The first reply that is not an error, or else the first error."""
-    return next((reply for reply in replies if not reply.startswith(b"-")), replies[0])
+    """The first reply that is not an error, or else the first error. That of a busy node goes first."""
+    return min(replies, key=lambda reply: (reply.startswith(b"-"), reply.startswith(b"-NOTBUSY")))
 
 
 def total(replies: Sequence[bytes]) -> bytes:
@@ -70,20 +70,12 @@ def any_value(replies: Sequence[bytes]) -> bytes:
 
 
 def summed_pairs(replies: Sequence[bytes]) -> bytes:
-    """Merges arrays of alternating names and numbers by adding the numbers of each name."""
+    """Merges arrays of alternating names and numbers by adding the numbers at each position."""
     if error := first_error(replies):
         return error
-    totals: dict[bytes, int] = {}
-    for reply in replies:
-        [row] = ReplyParser().feed(reply)
-        assert isinstance(row, list)
-        for name, number in zip(row[::2], row[1::2], strict=True):
-            assert isinstance(name, bytes)
-            assert isinstance(number, int)
-            totals[name] = totals.get(name, 0) + number
-    return encode_array(
-        [item for name, number in totals.items() for item in (encode_bulk(name), b":%d\r\n" % number)]
-    )
+    rows = cast("list[list[Any]]", ReplyParser().feed(b"".join(replies)))
+    columns = enumerate(zip(*rows, strict=True))
+    return encode_array([b":%d\r\n" % sum(each) if at % 2 else encode_bulk(each[0]) for at, each in columns])
 
 
 JOINS: Final[dict[FanOut, Join | None]] = {

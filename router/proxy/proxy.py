@@ -461,6 +461,10 @@ class Proxy:
                 reply = await self._dedicated.tell_all(self._for_no_database(links), words)
                 _run_here(client, words)
                 return reply
+            case "script" | "function" if words[1].lower() == b"kill":
+                # A busy node would refuse the other commands that set up a connection.
+                login = Identity(links.identity.name, links.identity.password)
+                return await self._dedicated.tell_all(self._links_of(login), words)
             case "client|no-touch":
                 _run_here(client, words)
                 self._move(client, replace(links.identity, no_touch=client.no_touch))

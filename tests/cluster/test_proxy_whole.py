@@ -408,3 +408,28 @@ def test_the_slow_log_names_a_memcached_client_and_no_poll(cluster, say, connect
     entries = say.value("SLOWLOG GET -1")
     assert [entry[3] for entry in entries if entry[5] == b"grapevine-poll"] == [[b"GET", b"b"]]
     assert b"127.0.0.1:%d" % client.socket.getsockname()[1] in [entry[4] for entry in entries], entries
+
+
+@pytest.mark.parametrize(("here", "meant"), [(0, 1), (1, 0), (1, 2)])
+def test_a_transaction_does_not_run_in_another_database_than_it_selects(say, here, meant):
+    lines = (f"SELECT {here}", "MULTI", f"SELECT {meant}", "DEL a", "EXEC")
+    assert [say(line) for line in lines][-1].startswith(b"-EXECABORT SELECT")
+    assert say.value("GET a") == b"1"
+
+
+def test_exec_without_multi_keeps_the_watch(say):
+    lines = ("WATCH a", "EXEC", "SET a 2", "MULTI", "SET a 3", "EXEC")
+    assert [say(line) for line in lines][-1] == b"*-1\r\n"
+
+
+@pytest.mark.parametrize("database", [0, 1])
+def test_script_kill_does_not_wait_behind_the_script(say, connect, database):
+    runner = connect()
+    assert [each(f"SELECT {database}") for each in (say, runner)] == [OK, OK]
+    assert say("CONFIG SET busy-reply-threshold 10") == OK
+    try:
+        runner.send("EVAL while(1)do(type)(1)end 1 a")
+        wait_until(lambda: say("SCRIPT KILL") == OK, "the kill")
+        assert b"killed" in runner.socket.recv(1_000)
+    finally:
+        assert say("CONFIG SET busy-reply-threshold 5000") == OK

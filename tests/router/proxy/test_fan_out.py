@@ -22,6 +22,12 @@ from router.proxy.retries import is_repeatable, redirection, words_of
         (b"RANDOMKEY", [b"$-1\r\n", b"$-1\r\n"], b"$-1\r\n"),
         (b"SCRIPT EXISTS a b", [b"*2\r\n:1\r\n:1\r\n", b"*2\r\n:1\r\n:0\r\n"], b"*2\r\n:1\r\n:0\r\n"),
         (b"SCRIPT KILL", [b"-NOTBUSY no\r\n", b"+OK\r\n"], b"+OK\r\n"),
+        (b"SCRIPT KILL", [b"-NOTBUSY no\r\n", b"-UNKILLABLE no\r\n"], b"-UNKILLABLE no\r\n"),
+        (
+            b"PUBSUB NUMSUB a a",
+            [b"*4\r\n" + b"$1\r\na\r\n:1\r\n" * 2] * 2,
+            b"*4\r\n" + b"$1\r\na\r\n:2\r\n" * 2,
+        ),
         (
             b"PUBSUB NUMSUB a",
             [b"*2\r\n$1\r\na\r\n:1\r\n", b"*2\r\n$1\r\na\r\n:2\r\n"],
