@@ -663,6 +663,8 @@ cdef class Client(Requester):
             if self.first != self.next:
                 return self._wait_for_replies(0)
             self.pending_error = None
+            if self.in_waiting:  # it must leave this list, or no other pool would take it into its own
+                self.pool.wake()
             self._refuse(text)
             return TAKEN
         if self.waits_ms == 0:
