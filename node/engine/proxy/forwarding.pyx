@@ -97,8 +97,8 @@ cdef frozenset CHANGES_CONNECTION = frozenset((
     "client|capa", "client|import-source", "client|no-evict", "client|no-touch", "client|prefix", "client|reply",
     "client|setinfo", "client|setname", "client|tracking",
 ))
-# These are meant for the router's clients, of which a node knows nothing.
-cdef frozenset ACTS_ON_CLIENTS = frozenset(("client|kill", "client|list", "client|pause", "client|unblock", "client|unpause"))
+# These are meant for the router or its clients, of which a node knows nothing.
+cdef frozenset ACTS_ON_ROUTER = frozenset(("client|kill", "client|list", "client|pause", "client|unblock", "client|unpause", "debug"))
 cdef frozenset WHOLE_DATABASE = frozenset(("dbsize", "flushdb", "keys", "randomkey", "scan"))
 
 
@@ -158,7 +158,7 @@ cdef bint _sets_a_guard(Client client, Command command) except -1:
 
 # Whether the one node that runs a transaction would give this command a wrong result.
 cdef bint _needs_the_router(Client client, Command command) except -1:
-    if command.name in CHANGES_CONNECTION or command.name in ACTS_ON_CLIENTS:
+    if command.name in CHANGES_CONNECTION or command.name in ACTS_ON_ROUTER:
         return True
     if len(client.pool.backends) <= 1 or command.first_key > 0:
         return False

@@ -155,6 +155,7 @@ async def test_what_the_proxy_refuses_is_refused_inside_a_transaction_too(nurser
     node, address = await start_node(nursery, tmp_path)
     async with proxy_for(address, tmp_path) as (router, proxy):
         lines = ["CONFIG SET requirepass x", "config set timeout 0 RequirePass x", "CLIENT PREFIX {a}"]
+        lines.append("DEBUG SLEEP 0")  # to a node on its machine, the router is a local client
         for spec in all_commands():
             forwarded = spec.name in HANDLED_IN_PYTHON or spec.proxy is not None
             if router.engine.registry.get(spec.name).handler is refuse and not forwarded:
@@ -232,3 +233,16 @@ async def test_a_subscriber_of_key_events_learns_that_a_primary_refuses_it(nurse
             router.proxy.apply_topology(topology_of({"s": "a", "t": "b"}, ranges, voters="a", **members))
             with pytest.raises(trio.BrokenResourceError), trio.fail_after(20):
                 await client.reply()
+
+
+async def test_a_client_whose_request_has_timed_out_can_log_in_again(nursery, tmp_path):
+    node, address = await start_node(nursery, tmp_path)
+    async with proxy_for(address, tmp_path) as (router, proxy):
+        router.users.set_user("app", ["on", ">old", ">new", "~*", "+@all"])
+        node.users.set_user("app", ["on", ">new", "~*", "+@all"])
+        router.config.set_many([("router-timeout-ms", "100")])
+        async with talking(proxy, "AUTH app old", "GET k") as client:
+            router.config.set_many([("router-timeout-ms", "10000")])
+            await client.stream.send_all(b"AUTH app new\r\nINCR k\r\n")
+            with trio.fail_after(10):
+                assert [await client.reply(), await client.reply()] == [b"OK", 1]
