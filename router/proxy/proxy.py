@@ -204,9 +204,7 @@ class Proxy:
         """Called by the pump when a connection has ended."""
         if isinstance(session, Client):
             self._dedicated.unwatch(session)
-            subscription = self._subscriptions.pop(session, None)
-            if subscription is not None:
-                subscription.end()
+            self._unsubscribe(session)
             if self._of[session.pool].identity.owner:
                 self._end(self._of[session.pool])
 
@@ -219,9 +217,13 @@ class Proxy:
 
     def apply_topology(self, topology: Topology) -> None:
         """Updates the routes. Call it together with the engine's update, without awaiting in between."""
+        owners = self._routes.owners
         self._routes = routes_of(topology, self._config.text("zone"), helped=self.hot.replica_ms > 0)
         for links in self._links.values():
             links.apply_routes(self._routes)
+        if owners != self._routes.owners:
+            for subscription in list(self._subscriptions.values()):
+                subscription.check_routes()
         self._changed.set()
         self._changed = trio.Event()
 
@@ -487,7 +489,7 @@ class Proxy:
             case "monitor":
                 self._unsubscribe(client)
                 self._subscriptions[client] = monitors = Monitors(
-                    client, self._push_connections(links), self._pump, self._pump.pubsub_hard_limit_bytes
+                    client, self._push_connections(links), self._pump
                 )
                 reply = await monitors.begin()
                 client.listens = not reply.startswith(b"-")
@@ -602,9 +604,12 @@ class Proxy:
         subscription = self._subscriptions.get(client)
         if not isinstance(subscription, Subscription):
             self._unsubscribe(client)
-            limit_bytes = self._pump.pubsub_hard_limit_bytes
             self._subscriptions[client] = subscription = Subscription(
-                client, self._push_connections(links), self._pump, self._begin_task, limit_bytes
+                client,
+                self._push_connections(links),
+                self._pump,
+                self._begin_task,
+                self._retries.timeout_ms(),
             )
         client.subscribed, client.listens = client.resp == 2, True
         try:

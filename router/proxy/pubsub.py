@@ -13,10 +13,12 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from client.resp import encode_bulk, encode_command
+from client.topology import parse_address
 from node.engine.requests.reply import CommandError
-from router.proxy.dedicated_connections import one_slot
+from router.proxy.dedicated_connections import RETRY_INTERVAL_S, one_slot
 from router.proxy.key_events import BEGINNING, KeyEvents
-from router.proxy.node_connections import BROKEN, LoginRefused, NodeConnections, send_and_wait
+from router.proxy.node_connections import LoginRefused, NodeConnections, send_and_wait
+from router.proxy.retries import timed_out
 
 if TYPE_CHECKING:
     from node.engine.proxy.backends import Backend
@@ -24,7 +26,6 @@ if TYPE_CHECKING:
     from node.engine.requests.session import Session
     from node.engine.sockets.pump import Pump
 
-RETRY_INTERVAL_S: Final = 0.01
 ADDS: Final = {b"subscribe": "channels", b"psubscribe": "patterns", b"ssubscribe": "shard channels"}
 TAKES: Final = {b"unsubscribe": "channels", b"punsubscribe": "patterns", b"sunsubscribe": "shard channels"}
 COMMANDS: Final = frozenset(word.decode() for word in (*ADDS, *TAKES))
@@ -45,27 +46,62 @@ def _nothing_received(client: Client, word: bytes) -> bytes:
     return b"%b\r\n%b%b\r\n:0\r\n" % (head, encode_bulk(word.lower()), null)
 
 
-class Subscription:
-    """One client's subscriptions.
+class Listener:
+    """The node connections whose messages one client gets."""
 
-    Args:
-        limit_bytes: the client is disconnected if more unread output than this piles up; 0 for no limit.
-    """
-
-    def __init__(
-        self, client: Client, links: NodeConnections, pump: Pump, start: Callable[..., None], limit_bytes: int
-    ) -> None:
+    def __init__(self, client: Client, links: NodeConnections, pump: Pump) -> None:
         self._client = client
         self.links = links
         self._pump = pump
-        self._start = start
-        self._limit_bytes = limit_bytes
         self._backends: dict[int, Backend] = {}  # by slot
+
+    def _adopt(self, slot: int, backend: Backend, on_message: Callable[[bytes], None]) -> None:
+        backend.on_push = on_message
+        backend.on_resume = partial(self._lost, backend.on_resume)
+        self._backends[slot] = backend
+
+    def _lost(self, also: Callable[[Session], None] | None, session: Session) -> None:
+        """Called by the pump when one of the connections has ended."""
+        if also is not None:
+            also(session)
+        if session in self._backends.values():
+            self._miss()
+
+    def check_routes(self) -> None:
+        """Gives up a primary that has been replaced. A machine that has failed closes no connection."""
+        if any(parse_address(each.address) not in self.links.owners for each in self._backends.values()):
+            self._miss()
+
+    def _miss(self) -> None:
+        """Disconnects the client, because it may have missed messages."""
+        self._pump.close(self._client, "its subscription's node disconnected: messages may be lost")
+
+    def _pass_on(self, message: bytes) -> None:
+        if 0 < self._pump.pubsub_hard_limit_bytes < self._client.output_pending_bytes:
+            self._pump.close(self._client, "it does not read its messages")
+        else:
+            self._client.write(message)
+
+    def end(self) -> None:
+        """Closes the node connections."""
+        backends, self._backends = self._backends, {}
+        for backend in backends.values():
+            self._pump.close(backend, "its client unsubscribed")
+
+
+class Subscription(Listener):
+    """One client's subscriptions. `timeout_ms` limits the wait for a connection."""
+
+    def __init__(
+        self, client: Client, links: NodeConnections, pump: Pump, start: Callable[..., None], timeout_ms: int
+    ) -> None:
+        super().__init__(client, links, pump)
+        self._start = start
+        self._timeout_ms = timeout_ms
         self._names: dict[tuple[str, int], set[bytes]] = {}  # by kind and slot
         self._events: KeyEvents | None = None
         self._awaited = 0
         self._confirmed = trio.Event()
-        self._ended = False
 
     @property
     def count(self) -> int:
@@ -80,7 +116,11 @@ class Subscription:
         )
 
     async def send(self, words: list[bytes]) -> None:
-        """Sends a subscribe or unsubscribe command, and returns when the nodes have confirmed it."""
+        """Sends a subscribe or unsubscribe command, and returns when the nodes have confirmed it.
+
+        Raises:
+            CommandError, LoginRefused: no node takes it.
+        """
         word, names = words[0].lower(), words[1:]
         kind = ADDS.get(word) or TAKES[word]
         if not names and self._names.get((kind, EVENTS)):
@@ -99,10 +139,7 @@ class Subscription:
             self._events = KeyEvents(self.links, self._pump, self._pass_on, self._event_names, self._miss)
             self._start(self._events.run)
         known = self._names.setdefault((kind, EVENTS), set())
-        try:
-            await self._events.send(word, name, partial(known.add if word in ADDS else known.discard, name))
-        except LoginRefused as error:
-            raise CommandError(error.reply[1:-2]) from None
+        await self._events.send(word, name, partial(known.add if word in ADDS else known.discard, name))
         head = b"*3" if self._client.resp == 2 else b">3"
         self._client.write(
             b"%b\r\n%b%b:%d\r\n" % (head, encode_bulk(word), encode_bulk(name), self._count(kind))
@@ -122,42 +159,24 @@ class Subscription:
             if not subscribed:
                 self._client.write(_nothing_received(self._client, words[0]))
             return
+        connection = self._backends.get(slot) or await self._listen(slot)
         self._awaited += max(1, len(names) or len(self._names.get((kind, slot), ())))
         self._confirmed = trio.Event()
-        connection = self._backends.get(slot)
-        if connection is None or connection.closing:
-            connection = await self._listen(slot)
         connection.say(encode_command(*words))
         await self._confirmed.wait()
 
     async def _listen(self, slot: int) -> Backend:
-        while True:
+        until_s = trio.current_time() + self._timeout_ms / 1000
+        while trio.current_time() < until_s or self._client.engine.paused:
             address = self.links.owner(max(slot, 0))  # PUBLISH goes to the owner of slot 0 too
-            backend = None
-            if address is not None:
-                try:
-                    backend = await self.links.open(address, listens=True)
-                except LoginRefused as error:
-                    raise CommandError(error.reply[1:-2]) from None
-            if backend is not None and not backend.closing:
-                backend.on_push = partial(self._on_message, slot)
-                backend.on_resume = partial(self._lost, slot, backend.on_resume)
-                self._backends[slot] = backend
+            backend = None if address is None else await self.links.open(address, listens=True)
+            if backend is not None:
+                self._adopt(slot, backend, partial(self._on_message, slot))
                 return backend
             if self._client.leaves:
                 self._miss()
             await trio.sleep(RETRY_INTERVAL_S)
-
-    def _lost(self, slot: int, also: Callable[[Session], None] | None, session: Session) -> None:
-        """Called by the pump when a node connection of this subscription has ended."""
-        if also is not None:
-            also(session)
-        if not self._ended and self._backends.get(slot) is session:
-            self._miss()
-
-    def _miss(self) -> None:
-        """Disconnects the client, because it may have missed messages."""
-        self._pump.close(self._client, "its subscription's node disconnected: messages may be lost")
+        raise CommandError(timed_out(max(slot, 0), self._timeout_ms)[1:-2])
 
     def _on_message(self, slot: int, message: bytes) -> None:
         """Handles a message, a confirmation or an error from a node."""
@@ -176,12 +195,6 @@ class Subscription:
             names.add(name) if word in ADDS else names.discard(name)
         self._answered(message[: message.rindex(b":")] + b":%d\r\n" % self._count(kind), 1)
 
-    def _pass_on(self, message: bytes) -> None:
-        if 0 < self._limit_bytes < self._client.output_pending_bytes:
-            self._pump.close(self._client, "it does not read its messages")
-        else:
-            self._client.write(message)
-
     def _answered(self, message: bytes, count: int) -> None:
         self._client.write(message)
         self._awaited -= count
@@ -190,54 +203,30 @@ class Subscription:
             self._confirmed.set()
 
     def end(self) -> None:
-        """Closes the subscription's node connections."""
-        self._ended = True
         self._confirmed.set()
         if self._events is not None:
             self._events.end()
-        for connection in self._backends.values():
-            self._pump.close(connection, "its client unsubscribed")
+        super().end()
 
 
-class Monitors:
+class Monitors(Listener):
     """MONITOR through the proxy: relays the MONITOR output of all primaries."""
-
-    def __init__(self, client: Client, links: NodeConnections, pump: Pump, limit_bytes: int) -> None:
-        self._client = client
-        self.links = links
-        self._pump = pump
-        self._limit_bytes = limit_bytes
-        self._backends: list[Backend] = []
-        self._answered = False
 
     async def begin(self) -> bytes:
         """Starts MONITOR on all primaries, and returns the client's reply. Earlier output is dropped."""
-        for address in self.links.owners:
+        for address, slot in zip(self.links.owners, self.links.routes.slots, strict=True):
             try:
                 backend = await self.links.open(address, listens=True)
             except LoginRefused as error:
                 return error.reply
             if backend is None:
                 return b"-ERR %b cannot be reached\r\n" % str(address).encode()
-            self._backends.append(backend)
-            backend.on_push = self._on_message
-            reply = (await send_and_wait(backend, encode_command("MONITOR")))[0]
+            self._adopt(slot, backend, self._on_message)
+            [reply] = await send_and_wait(backend, encode_command("MONITOR"))
             if reply.startswith(b"-"):
                 return reply
-            if reply in BROKEN:
-                return b"-ERR %b has gone\r\n" % str(address).encode()
-        self._answered = True
         return b"+OK\r\n"
 
     def _on_message(self, line: bytes) -> None:
-        if not self._answered:
-            return
-        if 0 < self._limit_bytes < self._client.output_pending_bytes:
-            self._pump.close(self._client, "it does not read what it monitors")
-        else:
-            self._client.write(line)
-
-    def end(self) -> None:
-        """Closes the node connections."""
-        for connection in self._backends:
-            self._pump.close(connection, "its client stopped monitoring")
+        if self._client.listens:
+            self._pass_on(line)

@@ -181,3 +181,24 @@ async def test_the_requests_for_a_moving_slot_share_one_timeout(cluster):
     cluster.replies["a"] = [b"-TRYAGAIN Multiple keys request during rehashing of slot\r\n"] * 10_000
     await cluster.send("|".join(["GET k"] * 30))
     assert "CLUSTERDOWN" in str(await cluster.outcome(30))  # 30 timeouts would exceed its patience
+
+
+async def test_a_subscriber_waits_for_a_dead_node_until_the_timeout(cluster):
+    cluster.router.config.set_many([("router-timeout-ms", "100")])
+    cluster.kill("a")
+    await cluster.send("SUBSCRIBE news")
+    assert "CLUSTERDOWN" in str(await cluster.outcome())
+
+
+@pytest.mark.parametrize("dies", [True, False], ids=["dead", "replaced"])
+@pytest.mark.parametrize("line", ["SUBSCRIBE c", "PSUBSCRIBE c", "SSUBSCRIBE c", "MONITOR"])
+async def test_a_listener_does_not_stay_with_a_failed_primary(cluster, line, dies):
+    word = line.split()[0].lower().encode()
+    cluster.replies["a"] = [b"*3\r\n$%d\r\n%b\r\n$1\r\nc\r\n:1\r\n" % (len(word), word)]
+    await cluster.send(line)
+    assert await cluster.outcome() != CLOSED
+    if dies:
+        cluster.kill("a")
+    else:
+        cluster.promote("b")
+    assert await cluster.outcome() == CLOSED
