@@ -124,6 +124,8 @@ class Scripts:
         script = self.find(digest)
         if script is None or backend is None or script in backend.scripts:
             return
+        if len(backend.scripts) > 2 * (len(self._loaded) + len(self._evaled)):  # most have been dropped
+            backend.scripts.clear()
         backend.scripts.add(script)
         backend.ask(encode_command("SCRIPT", "LOAD", script.text), partial(_loaded, backend, script))
 

@@ -90,3 +90,11 @@ def test_texts_do_not_fill_the_memory(monkeypatch: pytest.MonkeyPatch) -> None:
     assert len(known._evaled) == scripts.EVALED_MAX
     known.load(b"return '%b'" % (b"x" * 90))
     assert known.find(DIGEST) is None
+
+
+def test_a_connection_does_not_keep_the_scripts_that_the_proxy_has_dropped(nodes: Nodes) -> None:
+    for _ in range(10):
+        nodes.pool.scripts.flush()
+        nodes.pool.scripts.load(TEXT)
+        nodes.pool.scripts.asked_for(nodes.backends[0], "evalsha", DIGEST)
+    assert len(nodes.backends[0].scripts) <= 3
