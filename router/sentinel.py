@@ -19,7 +19,7 @@ import trio
 
 from client.call import call
 from client.connection import NoAnswer
-from client.topology import Address
+from client.topology import Address, BadView, parse_info, whole_number
 from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import shard_register
 from node.acl.certificate_login import watch_certificate_logins
@@ -417,10 +417,7 @@ def _routers(cluster: ClusterMember) -> frozenset[str]:
 async def _sentinel_port(address: Address) -> int:
     """The Sentinel port of the router at `address`; 0 if it has none or does not answer."""
     try:
-        reply = await call(address, "CONFIG", "GET", "sentinel-port", timeout_ms=PROBE_TIMEOUT_MS)
-    except NoAnswer:
+        reply = await call(address, "INFO", "cluster", timeout_ms=PROBE_TIMEOUT_MS)
+        return whole_number(parse_info(reply, address), "grapevine_sentinel_port", address)
+    except (NoAnswer, BadView):
         return 0
-    match reply:
-        case [_, bytes() as port] if port.isdigit():
-            return int(port)
-    return 0

@@ -164,7 +164,7 @@ async def test_a_new_primary_is_announced_only_when_it_serves(port):
 
 async def test_only_living_routers_are_listed_as_sentinels(port):
     for replies in port.cluster.replies.values():
-        replies["CONFIG GET sentinel-port"] = ["sentinel-port", "26379"]
+        replies["INFO cluster"] = "grapevine_sentinel_port:26379"
     for status, listed in (("alive", ["26379"]), ("dead", [])):
 
         async def is_current(listed=listed):
