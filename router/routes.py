@@ -46,26 +46,24 @@ class Redirections:
             table.set_slot_range(first, last, owner)
 
 
+def owners_of(topology: Topology) -> tuple[dict[str, MemberView], tuple[tuple[int, int, int], ...]]:
+    """The primaries by shard, in the order of their indexes, and the slot ranges with their owner's index."""
+    shards = sorted({shard for _, _, shard in topology.ranges()})
+    owners = {shard: primary for shard in shards if (primary := topology.primary_of(shard)) is not None}
+    index_of = {shard: index for index, shard in enumerate(owners)}
+    ranges = ((first, last, index_of[shard]) for first, last, shard in topology.ranges() if shard in owners)
+    return owners, tuple(ranges)
+
+
 def redirections_of(topology: Topology, preferred: str = "ip") -> Redirections:
-    """Builds the routes of `topology`, in one pass over its ranges and shards.
+    """Builds the routes of `topology`.
 
     Args:
         preferred: how redirections name members (node/cluster/endpoints.py).
     """
-    index_of: dict[str, int] = {}
-    owners: list[MemberView] = []
-    for shard_id in sorted({shard_id for _, _, shard_id in topology.ranges()}):
-        primary = topology.primary_of(shard_id)
-        if primary is not None:
-            index_of[shard_id] = len(owners)
-            owners.append(primary)
-    ranges = tuple(
-        (first, last, index_of[shard_id])
-        for first, last, shard_id in topology.ranges()
-        if shard_id in index_of
-    )
+    owners, ranges = owners_of(topology)
     return Redirections(
-        tuple(redirection(each, preferred) for each in owners),
+        tuple(redirection(each, preferred) for each in owners.values()),
         ranges,
-        tuple(redirection(each, preferred, secure=True) for each in owners),
+        tuple(redirection(each, preferred, secure=True) for each in owners.values()),
     )

@@ -47,9 +47,9 @@ def current_primary(topology: Topology) -> PrimaryAddress | None:
     return address_of(primary)
 
 
-def readable(topology: Topology) -> tuple[MemberView, ...]:
-    """The live in-sync replicas that have a complete copy."""
-    shard = only_shard(topology)
+def readable(topology: Topology, shard: ShardView | None = None) -> tuple[MemberView, ...]:
+    """The live in-sync replicas that have a complete copy, of this shard or else the only one."""
+    shard = shard or only_shard(topology)
     if shard is None:
         return ()
     return tuple(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import socket
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from node.config.config import StartError
@@ -17,10 +18,10 @@ from node.network.unix_socket import listening_at_path
 from node.version import MEMCACHED_VERSION
 
 if TYPE_CHECKING:
+    from node.acl.users import Users
     from node.config.config import Config
     from node.context import NodeContext
     from node.engine.requests.engine import Engine
-    from node.engine.requests.session import Session
     from node.engine.sockets.pump import Pump
     from node.network.client_ports import ClientPorts
 
@@ -33,6 +34,14 @@ def make_memcached(engine: Engine) -> Memcached:
     memcached = Memcached(engine, COUNTS_AS, version=MEMCACHED_VERSION.encode())
     for module in (classic, meta, binary, listing):
         module.install(memcached)
+    return memcached
+
+
+def configured_memcached(engine: Engine, config: Config, users: Users) -> Memcached:
+    """`make_memcached` with the logins and the limit of a node or a router."""
+    memcached = make_memcached(engine)
+    memcached.log_in, memcached.has_logins = users.authenticate, users.has_logins
+    config.on_change("item-size-max", partial(setattr, memcached, "item_size_max"))
     return memcached
 
 
@@ -100,14 +109,8 @@ class MemcachedPort:
         """The state that all memcached clients share, including those that come through a router."""
         if self._memcached is None:
             node = self._node
-            self._memcached = memcached = make_memcached(node.engine)
-            memcached.ask = Answers(node, memcached)
-            memcached.log_in = self._log_in
-            memcached.has_logins = node.users.has_logins
-            node.config.on_change(
-                "item-size-max",
-                lambda _: setattr(memcached, "item_size_max", node.config.integer("item-size-max")),
-            )
+            self._memcached = configured_memcached(node.engine, node.config, node.users)
+            self._memcached.ask = Answers(node, self._memcached)
         return self._memcached
 
     def bound(self) -> AbstractContextManager[None]:
@@ -127,6 +130,3 @@ class MemcachedPort:
         """Runs a delayed flush_all when it is due. Call it a few times a second."""
         if self._memcached is not None:
             self._memcached.tick()
-
-    def _log_in(self, session: Session, name: bytes, password: bytes) -> bool:
-        return self._node.users.authenticate(session, name, password)

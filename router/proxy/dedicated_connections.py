@@ -21,6 +21,7 @@ from client.topology import Address, parse_address
 from gossip.slots import slot_of
 from node.commands import find_command
 from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT
+from node.engine.proxy.forwarding import CROSSSLOT
 from node.engine.requests.reply import UNBLOCK_NOTE, UNBLOCKED, CommandError
 from router.proxy.databases import are_others_used, prefix_of
 from router.proxy.fan_out import all_succeeded, fewest, join_of
@@ -46,10 +47,6 @@ if TYPE_CHECKING:
     from node.engine.sockets.pump import Pump
 
 NO_SLOT, SEVERAL_SLOTS = -1, -2  # as Client.take_transaction returns them
-CROSSSLOT: Final = (
-    "CROSSSLOT Keys in request don't hash to the same slot: database 0 is spread over shards, in others"
-    " (SELECT 1) any keys go together"
-)
 RETRY_INTERVAL_S: Final = 0.01
 # Goes ahead of a blocking write, in one piece with it. If only this is answered, the write is waiting at the
 # node. Every user may send HELLO.

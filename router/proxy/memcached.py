@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from client.resp import encode_bulk, encode_command
 from node.memcached.endpoint import ConfigurationEndpoint
-from node.memcached.listener import make_memcached
+from node.memcached.listener import configured_memcached
 from router.proxy import fan_out
 
 if TYPE_CHECKING:
@@ -39,13 +39,7 @@ class MemcachedProxyPort:
 
     def __init__(self, proxy: Proxy, engine: Engine, config: Config, users: Users) -> None:
         self._proxy = proxy
-        self._memcached = memcached = make_memcached(engine)
-        memcached.log_in = users.authenticate
-        memcached.has_logins = users.has_logins
-        config.on_change(
-            "item-size-max",
-            lambda _: setattr(memcached, "item_size_max", config.integer("item-size-max")),
-        )
+        self._memcached = configured_memcached(engine, config, users)
 
     def __call__(self, _engine: Engine, *, address: str, local_address: str) -> MemcachedClient:
         return self._proxy.welcome_memcached(self._memcached, address, local_address)

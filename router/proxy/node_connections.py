@@ -29,7 +29,8 @@ from node.engine.sockets.tls import TlsStream
 from node.network.member_tls import present_context, shake_hands
 from router.proxy.databases import prefix_of
 from router.proxy.tiering_connections import HELLO_FIELD, UNUSED, UNUSED_MS, Lanes
-from router.single_shard import nearest_first
+from router.routes import owners_of
+from router.single_shard import nearest_first, readable
 
 if TYPE_CHECKING:
     from gossip.topology import Topology
@@ -153,33 +154,17 @@ def routes_of(topology: Topology, zone: str, *, helped: bool = False) -> SlotOwn
         zone: the router's zone. Replicas there are preferred.
         helped: replicas serve hot keys.
     """
-    owners: list[Address] = []
+    owners, ranges = owners_of(topology)
     readers: list[Address] = []
     helpers: list[tuple[Address, ...]] = []
-    index_of: dict[str, int] = {}
-    for shard_id in sorted({shard_id for _, _, shard_id in topology.ranges()}):
-        primary = topology.primary_of(shard_id)
-        if primary is None:
-            continue
-        index_of[shard_id] = len(owners)
-        in_sync = topology.shards[shard_id].in_sync
-        replicas = tuple(
-            each
-            for each in topology.replicas_of(shard_id)
-            if each.usable and each.offset >= 0 and each.id in in_sync
-        )
+    for shard_id, primary in owners.items():
+        replicas = readable(topology, topology.shards[shard_id])
         nearest = next(iter(nearest_first(replicas, zone, {})), primary)
-        owners.append(member_address(primary))
         readers.append(member_address(nearest))
         helpers.append(tuple(member_address(each) for each in replicas) if helped else ())
-    ranges = tuple(
-        (first, last, index_of[shard_id])
-        for first, last, shard_id in topology.ranges()
-        if shard_id in index_of
-    )
     slots = {owner: first for first, _, owner in reversed(ranges)}
     return SlotOwners(
-        tuple(owners),
+        tuple(map(member_address, owners.values())),
         tuple(readers),
         tuple(helpers),
         tuple(slots[each] for each in range(len(owners))),

@@ -71,11 +71,6 @@ class Unanswered(NamedTuple):
         return self.why not in BROKEN and not self.why.startswith(REFUSALS)
 
 
-def words_of(request: bytes) -> list[bytes]:
-    """The words of a request's first command."""
-    return next(commands_of(request))
-
-
 def redirection(reply: bytes) -> Address | None:
     """The address in a MOVED or ASK reply; None for any other reply."""
     words = reply.split()

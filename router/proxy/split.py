@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Final
 
 from client.resp import encode_command
 from gossip.slots import slot_of
+from node.engine.proxy.forwarding import CROSSSLOT
 from node.engine.requests.reply import CommandError
 from router.proxy import fan_out
-from router.proxy.dedicated_connections import CROSSSLOT
 from router.proxy.scratch import content_of, run_apart
 
 if TYPE_CHECKING:

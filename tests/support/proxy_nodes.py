@@ -11,7 +11,7 @@ from node.engine.requests.engine import Engine
 from router.commands import router_commands
 from router.proxy.command_routing import routings_of
 from router.proxy.proxy import HANDLED_IN_PYTHON
-from router.proxy.retries import words_of
+from router.proxy.repeats import commands_of
 from tests.support.protocol import split_replies
 
 OWNERS = 3
@@ -59,7 +59,7 @@ class Nodes:
         replies = b""
         for request in split_replies(self.waiting[owner])[:count]:
             self.waiting[owner] = self.waiting[owner][len(request) :]
-            replies += refusal or self.execute(owner, words_of(request))
+            replies += refusal or self.execute(owner, next(commands_of(request)))
         return replies
 
     def execute(self, owner: int, words: list[bytes]) -> bytes:

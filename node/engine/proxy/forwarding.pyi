@@ -2,7 +2,7 @@ from node.engine.proxy.backends import Pool
 from node.engine.requests.session import Session
 from node.engine.sockets.pump import Pump
 
-GUARDS: frozenset[str]
+CROSSSLOT: bytes
 
 def after_loss(reply: bytes) -> bytes: ...
 

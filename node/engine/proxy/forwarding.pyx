@@ -79,7 +79,7 @@ cdef enum:  # results of _slot
     SEVERAL = -2
 
 cdef bytes DROPPED = b"-ERR the reply exceeds client-output-buffer-limit\r\n"
-cdef bytes CROSSSLOT = (
+CROSSSLOT = (
     b"CROSSSLOT Keys in request don't hash to the same slot: database 0 is spread over shards, in others (SELECT 1) any"
     b" keys go together"
 )
@@ -89,7 +89,7 @@ cdef bytes NO_PASSWORD = (
     b" use ACL SETUSER default >PASSWORD"
 )
 # The router applies these parameters to itself too (router/proxy/config_set.py), which it cannot do in a transaction.
-GUARDS = frozenset(("client-allow", "http-allow", "cluster-allow", "protected-mode", "tls-auth-clients"))
+cdef frozenset GUARDS = frozenset(("client-allow", "http-allow", "cluster-allow", "protected-mode", "tls-auth-clients"))
 # A transaction runs on a node connection that clients share. These commands would change it for all of them.
 cdef frozenset CHANGES_CONNECTION = frozenset((
     "auth", "hello", "monitor", "asking", "readonly", "readwrite", "replconf",
@@ -305,11 +305,9 @@ cdef class Client(Requester):
                 return WAITS
         if self.transaction is not None and is_queued(command):
             return self._queue(command)
-        if routing == ROUTING_REFUSED:
-            routing = ROUTING_OWN
-        if routing == ROUTING_OWN or routing == ROUTING_IN_PYTHON or self.subscribed:
-            if routing == ROUTING_IN_PYTHON or self.subscribed:
-                return self._hand_to_python(command)
+        if routing == ROUTING_IN_PYTHON or self.subscribed:
+            return self._hand_to_python(command)
+        if routing == ROUTING_OWN or routing == ROUTING_REFUSED:
             if self.first == self.next and command.name == "client|prefix":  # the selected database decides it
                 self._reject(command, NO_PREFIX)
                 return TAKEN

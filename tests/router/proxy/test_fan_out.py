@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from client.resp import encode_command
 from client.topology import Address
 from router.proxy.dedicated_connections import shortened, waits
 from router.proxy.fan_out import join_of, scan_slot, scanned
-from router.proxy.retries import is_repeatable, redirection, words_of
+from router.proxy.retries import is_repeatable, redirection
 
 
 @pytest.mark.parametrize(
@@ -73,7 +72,7 @@ def test_a_walk_takes_the_slots_in_order_and_each_from_its_node() -> None:
     ],
 )  # fmt: skip
 def test_only_idempotent_writes_are_retried(line: str, repeatable: bool) -> None:
-    assert is_repeatable(words_of(encode_command(*line.split()))) is repeatable
+    assert is_repeatable(line.encode().split()) is repeatable
 
 
 def test_redirections() -> None:

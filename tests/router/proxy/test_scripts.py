@@ -8,9 +8,8 @@ import pytest
 
 from client.resp import encode_command
 from router.proxy import scripts
-from router.proxy.retries import words_of
+from router.proxy.repeats import commands_of
 from router.proxy.scripts import Scripts
-from tests.support.protocol import split_replies
 from tests.support.proxy_nodes import OWNERS, Nodes, keys_of_all
 
 TEXT = b"return redis.call('GET', KEYS[1])"
@@ -27,7 +26,7 @@ def nodes() -> Nodes:
 
 def heard(nodes: Nodes, owner: int) -> list[list[bytes]]:
     """What this node was asked since the last time."""
-    return [words_of(request) for request in split_replies(nodes.backends[owner].take_output())]
+    return list(commands_of(nodes.backends[owner].take_output()))
 
 
 @pytest.mark.parametrize("digest", [DIGEST, DIGEST.upper()])
