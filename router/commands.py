@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, Final
 
 from gossip.slots import slot_of
 from node.cluster.endpoints import redirection
-from node.commands.secret_arguments import all_from
 from node.commands.table import CommandSpec
 from node.context import process_of
 from node.engine.requests.reply import CommandError, Reply
@@ -40,9 +39,9 @@ def router_commands(specs: Iterable[CommandSpec]) -> Iterator[CommandSpec]:
 
 
 def _answered_by(handler: "Callable[[Session, list[bytes]], Reply]", spec: CommandSpec) -> CommandSpec:
-    """Replaces the row's handler and drops its subcommands. If one has a secret, no argument is logged."""
-    secrets = all_from(1) if any(each.secrets for each in spec.subcommands) else spec.secrets
-    return replace(spec, handler=handler, subcommands=(), secrets=secrets)
+    """Replaces the handlers of a row. Its subcommands stay, because users' rules depend on them."""
+    subcommands = tuple(_answered_by(handler, each) for each in spec.subcommands)
+    return replace(spec, handler=handler, subcommands=subcommands)
 
 
 def stays(spec: CommandSpec) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Final
 
 from node.commands import find_command
@@ -44,12 +44,11 @@ def routing_of(spec: CommandSpec, handled_in_python: frozenset[str]) -> int:
 def routings_of(registry: Registry, specs: Iterable[CommandSpec], handled_in_python: frozenset[str]) -> bytes:
     """One routing byte for each Command.number of the registry. Commands outside `specs` get OWN."""
     numbers = {}
-    for spec in _all(specs):
-        command = registry.get(spec.name)
-        if command is not None:
-            numbers[command.number] = routing_of(spec, handled_in_python)
-            if numbers[command.number] == OWN and "|" not in spec.name and not stays(spec):
-                numbers[command.number] = REFUSED
+    for parent in specs:
+        for spec in (parent, *parent.subcommands):
+            command, routing = registry.get(spec.name), routing_of(spec, handled_in_python)
+            if command is not None:
+                numbers[command.number] = REFUSED if routing == OWN and not stays(parent) else routing
     routings = bytearray(max(numbers, default=0) + 1)
     for number, routing in numbers.items():
         routings[number] = routing
@@ -68,9 +67,3 @@ def needs_all_shards(words: Sequence[bytes]) -> bool:
     if spec.name == "config|set":  # the proxy sends it to the others after EXEC
         return False
     return spec.fan_out not in (None, "any_primary") or spec.name in JOINS or spec.name in OF_A_SLOT
-
-
-def _all(specs: Iterable[CommandSpec]) -> Iterator[CommandSpec]:
-    for spec in specs:
-        yield spec
-        yield from spec.subcommands

@@ -463,7 +463,7 @@ class Proxy:
                 reply = await self._dedicated.tell_all(self._for_no_database(links), words)
                 _run_here(client, words)
                 return reply
-            case "script" | "function" if words[1].lower() == b"kill":
+            case "script|kill" | "function|kill":
                 # A busy node would refuse the other commands that set up a connection.
                 login = Identity(links.identity.name, links.identity.password)
                 return await self._dedicated.tell_all(self._links_of(login), words)
@@ -509,7 +509,7 @@ class Proxy:
             return await self._tracking_info(links, name, words)
         if name in COMMANDS:
             return await self._listen(client, links, words)
-        if name == "script":
+        if name.startswith("script|"):
             return self._scripts.answer(words, await self._ask_everybody(links, words))
         if name == "pfcount":
             return await self._count_distinct(links, words[1:])
@@ -524,7 +524,7 @@ class Proxy:
         if name not in self._data_commands:
             links = self._for_no_database(links)
         reply = await self._ask_everybody(links, words)
-        if [word.lower() for word in words[:2]] == [b"config", b"set"] and reply == b"+OK\r\n":
+        if name == "config|set" and reply == b"+OK\r\n":
             await config_set.follow(process_of(client), links.identity, words)
         return reply
 

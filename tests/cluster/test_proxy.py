@@ -123,7 +123,7 @@ def test_hotkeys_and_the_command_log_cover_all_primaries(client: redis.Redis) ->
         assert sorted(re.findall(r"'([abc])'", repr(run("HOTKEYS", "GET")))) == list(keys)
         run("HOTKEYS", "RESET")
     assert run("COMMANDLOG", "LEN", "large-request") == 6
-    assert sorted(entry[3][1] for entry in run("COMMANDLOG", "GET", 1, "large-request")) == list("abc")
+    assert sorted(entry[3][1] for entry in run("COMMANDLOG", "GET", 6, "large-request")) == list("aabbcc")
 
 
 def test_only_an_import_source_sees_expired_keys(cluster: LocalCluster, client: redis.Redis) -> None:

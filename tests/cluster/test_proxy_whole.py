@@ -405,6 +405,7 @@ def test_the_slow_log_names_a_memcached_client_and_no_poll(cluster, say, connect
     assert client.socket.recv(100) == b"2\r\n"
     poll("CLUSTER NODES"), poll("GET b")
     assert say("CONFIG SET slowlog-log-slower-than 10000") == OK
+    assert len(say.value("COMMANDLOG GET 1 slow")) == 1
     entries = say.value("SLOWLOG GET -1")
     assert [entry[3] for entry in entries if entry[5] == b"grapevine-poll"] == [[b"GET", b"b"]]
     assert b"127.0.0.1:%d" % client.socket.getsockname()[1] in [entry[4] for entry in entries], entries
@@ -433,3 +434,17 @@ def test_script_kill_does_not_wait_behind_the_script(say, connect, database):
         assert b"killed" in runner.socket.recv(1_000)
     finally:
         assert say("CONFIG SET busy-reply-threshold 5000") == OK
+
+
+def test_rules_about_subcommands_work_as_on_a_node(cluster, say, connect):
+    assert say("ACL SETUSER coder on >x +@scripting +@pubsub -script|flush") == OK
+    wait_until(lambda: all("coder" in cluster.node(port).acl_users() for port in cluster.all_ports()), "user")
+    lines = (
+        "AUTH coder x",
+        "SCRIPT LOAD return",
+        "FUNCTION LIST",
+        "PUBSUB NUMPAT",
+        "SCRIPT FLUSH",
+        "SCRIPT X",
+    )
+    assert list(map(connect(), lines)) == list(map(connect(cluster.port), lines))

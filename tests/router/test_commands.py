@@ -74,3 +74,10 @@ def test_the_refusal_says_where_to_go() -> None:
         refuse(None, [b"dbSize"])  # type: ignore[arg-type]
     assert refused.value.failure.text.startswith(b"ERR DBSIZE needs data, and this is a router")
     assert b"CLUSTER SLOTS" in refused.value.failure.text
+
+
+def test_a_router_has_the_subcommands_that_rules_name() -> None:
+    for ours, theirs in zip(router_commands(ROWS), ROWS, strict=True):
+        for each, original in zip(ours.subcommands, theirs.subcommands, strict=True):
+            assert (each.name, each.categories) == (original.name, original.categories)
+            assert each is original or each.handler is ours.handler
