@@ -125,7 +125,10 @@ class Identity:
 
 def redirect_at(words: Sequence[bytes]) -> int | None:
     """The index of REDIRECT's argument in a CLIENT TRACKING command; None without REDIRECT."""
-    return next((at for at in range(4, len(words)) if words[at - 1].lower() == b"redirect"), None)
+    at = 3
+    while at + 1 < len(words) and words[at].lower() != b"redirect":
+        at += 2 if words[at].lower() == b"prefix" else 1
+    return at + 1 if at + 1 < len(words) else None
 
 
 @dataclass(frozen=True, slots=True)

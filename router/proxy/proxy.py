@@ -622,7 +622,8 @@ class Proxy:
     async def _track(self, client: Client, links: NodeConnections, words: list[bytes]) -> bytes:
         """CLIENT TRACKING. Nodes track keys per connection, so the client gets its own connections."""
         old = links.identity
-        if [word.lower() for word in words[2:]] == [b"off"]:
+        if words[2].lower() == b"off":
+            _run_here(client, words)  # checks the options
             client.lead = None
             self._move(client, replace(old, tracking=(), owner=0))
             return b"+OK\r\n"

@@ -36,8 +36,9 @@ EVENTS: Final = -2  # in place of a slot: keyspace notifications (key_events.py)
 
 def ping(words: list[bytes]) -> bytes:
     """The answer to PING of a client that has subscribed in RESP2."""
-    said = words[1] if len(words) > 1 else b""
-    return encode_command(b"pong", said)
+    if len(words) > 2:
+        return b"-ERR wrong number of arguments for 'ping' command\r\n"
+    return encode_command(b"pong", b"".join(words[1:]))
 
 
 def _nothing_received(client: Client, word: bytes) -> bytes:

@@ -448,3 +448,15 @@ def test_rules_about_subcommands_work_as_on_a_node(cluster, say, connect):
         "SCRIPT X",
     )
     assert list(map(connect(), lines)) == list(map(connect(cluster.port), lines))
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        ("CLIENT TRACKING ON BCAST PREFIX redirect PREFIX b", "CLIENT GETREDIR"),
+        ("CLIENT TRACKING ON", "CLIENT TRACKING OFF X", "CLIENT TRACKING OFF NOLOOP", "CLIENT GETREDIR"),
+        ("SUBSCRIBE pings", "PING a b", "PING a", "PING", "UNSUBSCRIBE"),
+    ],
+)
+def test_commands_about_the_connection_are_read_as_a_node_reads_them(cluster, connect, lines):
+    assert list(map(connect(), lines)) == list(map(connect(cluster.port), lines))
