@@ -10,6 +10,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from client.resp import encode_bulk, encode_command
+from node.context import process_of
+from node.engine.proxy.memcached_client import MemcachedClient
 from node.memcached.endpoint import ConfigurationEndpoint
 from node.memcached.listener import configured_memcached
 from router.proxy import fan_out
@@ -17,7 +19,6 @@ from router.proxy import fan_out
 if TYPE_CHECKING:
     from node.acl.users import Users
     from node.config.config import Config
-    from node.engine.proxy.memcached_client import MemcachedClient
     from node.engine.requests.engine import Engine
     from router.proxy.fan_out import Join
     from router.proxy.node_connections import NodeConnections
@@ -66,7 +67,10 @@ class WholeCluster:
             said = self._endpoint.answer(client, words)
             return said if words[0] == b"config" else said + b"END\r\n"
         request = encode_command("MEMCACHED", b" ".join(words) + b"\r\n")
-        join: Join = added_up if words[0] == b"stats" else fan_out.all_succeeded
+        join: Join = fan_out.all_succeeded
+        if words[0] == b"stats":
+            sessions = process_of(client).pump.sessions.values()
+            join = partial(added_up, connections=sum(isinstance(each, MemcachedClient) for each in sessions))
         if words[1:2] in ([b"cachedump"], [b"metadump"]):
             limited = words[1] == b"cachedump" and len(words) > 3 and words[3].isdigit()
             join = partial(_concatenated, int(words[3][-10:]) if limited else 0)
@@ -74,8 +78,8 @@ class WholeCluster:
         return reply if reply.startswith(b"-") else _inside(reply)
 
 
-def added_up(replies: Sequence[bytes]) -> bytes:
-    """Merges the `stats` replies of several nodes."""
+def added_up(replies: Sequence[bytes], connections: int = 0) -> bytes:
+    """Merges the `stats` replies of several nodes. `connections`: the router's memcached clients."""
     if error := fan_out.first_error(replies):
         return error
     figures: dict[bytes, bytes] = {}
@@ -97,6 +101,8 @@ def added_up(replies: Sequence[bytes]) -> bytes:
                 value = b"%d" % (int(figures[name]) + int(value))
                 figures[name] = value
             figures.setdefault(name, value)
+    if b"curr_connections" in figures:
+        figures[b"curr_connections"] = b"%d" % connections
     text = b"".join(b"STAT %b %b\r\n" % figure for figure in figures.items())
     text += b"".join(
         b"PREFIX %b " % prefix + b"get %d hit %d set %d del %d\r\n" % tuple(counts)

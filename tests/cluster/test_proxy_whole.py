@@ -460,3 +460,9 @@ def test_rules_about_subcommands_work_as_on_a_node(cluster, say, connect):
 )
 def test_commands_about_the_connection_are_read_as_a_node_reads_them(cluster, connect, lines):
     assert list(map(connect(), lines)) == list(map(connect(cluster.port), lines))
+
+
+def test_memcached_stats_count_the_clients_of_the_router(cluster, connect):
+    client = connect(cluster.memcached_port)
+    client.socket.sendall(b"stats\r\nquit\r\n")
+    assert re.search(rb"curr_connections [1-9]", client.rest())
