@@ -6,7 +6,7 @@ import os
 import re
 import signal
 import socket
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, contextmanager
 from itertools import product
 
 import pytest
@@ -466,3 +466,34 @@ def test_memcached_stats_count_the_clients_of_the_router(cluster, connect):
     client = connect(cluster.memcached_port)
     client.socket.sendall(b"stats\r\nquit\r\n")
     assert re.search(rb"curr_connections [1-9]", client.rest())
+
+
+def test_the_transactions_of_a_client_that_has_closed_still_run(say, connect):
+    client = connect()
+    client.send(*["MULTI", "INCR a", "EXEC", "INCR b"] * 50)
+    client.close()
+    wait_until(lambda: say.value("MGET a b") == [b"51"] * 2, "all writes")
+
+
+@contextmanager
+def half_moved(cluster, connect, key):
+    """The key is at the target of a migration, and the other keys of its slot are still at the source."""
+    ports = sorted(cluster.ports, key=lambda port: connect(port)(f"EXISTS {key}").startswith(b"-"))
+    source, target = map(connect, ports)
+    slot = source.value(f"CLUSTER KEYSLOT {key}")
+    assert target(f"CLUSTER SETSLOT {slot} IMPORTING {source.value('CLUSTER MYID').decode()}") == OK
+    assert source(f"CLUSTER SETSLOT {slot} MIGRATING {target.value('CLUSTER MYID').decode()}") == OK
+    try:
+        assert source(f"MIGRATE 127.0.0.1 {ports[1]} {key} 0 60000") == OK
+        yield
+    finally:
+        assert target("FLUSHALL") == OK
+        assert [each(f"CLUSTER SETSLOT {slot} STABLE") for each in (source, target)] == [OK, OK]
+
+
+def test_pipelines_pops_and_watches_follow_a_key_that_has_moved(cluster, say, connect):
+    assert say.value("RPUSH {b}l x") == 1
+    with half_moved(cluster, connect, "{b}l"):
+        lines = ("RPUSH {b}l y", "INCR b", "BLPOP {b}l 0", "WATCH {b}l", "MULTI", "LLEN {b}l", "EXEC")
+        replies = b"".join(say.wire.pipeline([line.encode().split() for line in lines]))
+        assert ReplyParser().feed(replies) == [2, 2, [b"{b}l", b"x"], b"OK", b"OK", b"QUEUED", [1]]
