@@ -13,13 +13,14 @@ With `cluster-databases` N, the numbers below N are the nodes' own databases, an
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
+from uuid import uuid4
 
 from client.resp import ErrorReply, ReplyParser, encode_command
 from gossip.slots import slot_of
 from node.commands.arguments import NOT_AN_INTEGER, SYNTAX_ERROR, integer
 from node.engine.requests.reply import CommandError
 from node.slots.databases import PREFIX_DATABASE_KEY
-from router.proxy.fan_out import SLOT_BITS, first_error
+from router.proxy.fan_out import SLOT_BITS, all_succeeded, first_error
 
 if TYPE_CHECKING:
     from router.proxy.node_connections import NodeConnections
@@ -69,13 +70,16 @@ async def are_others_used(retries: Retries, links: NodeConnections, count: int) 
     """
     for database in range(1, count):
         home = home_of(database)
-        cursor = home << SLOT_BITS
-        while cursor >> SLOT_BITS == home:
-            cursor, names = await _page(retries, links, home, cursor, prefix_of(database) + b"*")
-            if names:
-                return True
-            if cursor == 0:
-                break
+        # While the slot moves key by key, its keys go from the owner to any other primary.
+        owner, primaries = links.owner(home), zip(links.owners, links.routes.slots, strict=True)
+        for slot in (home, *(slot for address, slot in primaries if address != owner)):
+            cursor = home << SLOT_BITS
+            while cursor >> SLOT_BITS == home:
+                cursor, names = await _page(retries, links, slot, cursor, prefix_of(database) + b"*")
+                if names:
+                    return True
+                if cursor == 0:
+                    break
     return False
 
 
@@ -95,18 +99,23 @@ async def flush(retries: Retries, links: NodeConnections, database: int, request
             return error
         if cursor == 0:
             break
-    return await retries.ask(links, home, request)
+    reply = await retries.ask(links, home, request)
+    probe = encode_command("UNLINK", uuid4().hex)  # no such key exists
+    if reply.startswith(b"-") or not await retries.is_refused(links, home, probe):
+        return reply
+    # Its slot is moving, so another primary has some of its keys.
+    return all_succeeded(await retries.ask_each(links, [(slot, request) for slot in links.routes.slots]))
 
 
 async def flush_first(retries: Retries, links: NodeConnections) -> bytes:
     """FLUSHDB of database 0 that keeps the other databases' keys. It scans all keys."""
-    for first, last, _ in links.routes.ranges:
-        cursor = first << SLOT_BITS
-        while cursor >> SLOT_BITS <= last:
-            cursor, names = await _page(retries, links, first, cursor, b"*")
+    for slot in links.routes.slots:
+        cursor = 0  # all slots, because a primary also has keys of those that it is importing
+        while True:
+            cursor, names = await _page(retries, links, slot, cursor, b"*")
             own = [name for name in names if not PREFIX_DATABASE_KEY.match(name)]
             unlinks = [(slot_of(name), encode_command("UNLINK", name)) for name in own]
-            if error := first_error(await retries.ask_together(links, first, unlinks)):
+            if error := first_error(await retries.ask_together(links, slot, unlinks)):
                 return error
             if cursor == 0:
                 break

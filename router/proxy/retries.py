@@ -170,6 +170,10 @@ class Retries:
             return await self.ask_each(links, requests)
         return got
 
+    async def is_refused(self, links: NodeConnections, slot: int, request: bytes) -> bool:
+        """Sends a request once to the owner of `slot`. Returns whether the reply is ASK or the like."""
+        return bool(refusal_among(await _attempt(links, links.pool.backend(slot), request, 1, again=False)))
+
     async def _settle(self, client: Client, links: NodeConnections) -> None:
         serving.set(client.id)
         with boundary("the retries of a client", partial(self._pump.close, client)):

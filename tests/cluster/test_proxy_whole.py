@@ -497,3 +497,11 @@ def test_pipelines_pops_and_watches_follow_a_key_that_has_moved(cluster, say, co
         lines = ("RPUSH {b}l y", "INCR b", "BLPOP {b}l 0", "WATCH {b}l", "MULTI", "LLEN {b}l", "EXEC")
         replies = b"".join(say.wire.pipeline([line.encode().split() for line in lines]))
         assert ReplyParser().feed(replies) == [2, 2, [b"{b}l", b"x"], b"OK", b"OK", b"QUEUED", [1]]
+
+
+@pytest.mark.parametrize("key", ["a", "b", "{db1}:a"])
+@pytest.mark.parametrize(("database", "left"), [(0, [None, None, b"1"]), (1, [b"1", b"1", None])])
+def test_flushdb_empties_just_its_database_while_a_slot_moves(cluster, say, connect, key, database, left):
+    with half_moved(cluster, connect, key):
+        assert [say(line) for line in (f"SELECT {database}", "FLUSHDB", "SELECT 0")] == [OK] * 3
+        assert say.value("MGET a b {db1}:a") == left
