@@ -505,3 +505,24 @@ def test_flushdb_empties_just_its_database_while_a_slot_moves(cluster, say, conn
     with half_moved(cluster, connect, key):
         assert [say(line) for line in (f"SELECT {database}", "FLUSHDB", "SELECT 0")] == [OK] * 3
         assert say.value("MGET a b {db1}:a") == left
+
+
+def test_a_key_that_has_arrived_is_redirected_while_migrate_deletes_another(cluster, say, connect):
+    source, target, mover = (connect(port) for port in (*cluster.ports, cluster.port))
+    slot = source.value("CLUSTER KEYSLOT b")
+    assert say("SET {b}kept 1") == OK
+    assert source(f"CLUSTER SETSLOT {slot} MIGRATING {target.value('CLUSTER MYID').decode()}") == OK
+    try:
+        with socket.create_server(("127.0.0.1", 0)) as slow_target:
+            address = slow_target.getsockname()
+            mover.socket.sendall(encode_command("MIGRATE", *address, "", 0, 60_000, "KEYS", "b", "{b}kept"))
+            with slow_target.accept()[0] as link:
+                assert b"{b}kept" in link.recv(1_000)
+                assert source.value("DEL b") == 1
+                link.sendall(OK * 2)
+                assert b"DEL" in link.recv(1_000)
+                assert (source("INCR {b}kept")[:4], source.value("GET b")) == (b"-ASK", None)
+                link.sendall(OK + b":1\r\n")
+                assert mover.socket.recv(100) == OK
+    finally:
+        assert source(f"CLUSTER SETSLOT {slot} STABLE") == OK
