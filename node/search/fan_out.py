@@ -19,7 +19,8 @@ from node.engine.requests.reply import CommandError, Reply
 from node.follow.slot_set import from_ranges
 from node.halting import run_as_request
 from node.search.gathering import Gathering, ShardAnswer, ShardRequest, unpack
-from node.search.node_indexes import Steps, timed_out
+from node.search.merging import Steps
+from node.search.node_indexes import timed_out
 
 if TYPE_CHECKING:
     from node.cluster.background_jobs import BackgroundJobs

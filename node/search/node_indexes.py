@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Generator
-from typing import TYPE_CHECKING, Final, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 
 import msgspec
 
@@ -17,6 +16,7 @@ from node.engine.requests.queries import QUERIES
 from node.engine.requests.reply import CommandError
 from node.search.catalog import Catalog, Definition, IndexKey, encode, renamed
 from node.search.local_index import LocalIndex
+from node.search.merging import Steps
 from node.search.query import Query
 from node.search.schema import decode_schema
 from node.search_hooks import CATALOG_COMMAND
@@ -28,7 +28,6 @@ if TYPE_CHECKING:
 log = logging.getLogger("grapevine.search")
 
 T = TypeVar("T")
-Steps: TypeAlias = Generator[None, None, T]
 
 KEYS_PER_SEARCH: Final = 50_000
 KEYS_PER_STEP: Final = 100

@@ -36,7 +36,8 @@ from node.search.cluster_catalog import ClusterCatalog
 from node.search.cursors import Cursors
 from node.search.gathering import Gathering, ShardRequest
 from node.search.local_index import check_schema
-from node.search.node_indexes import NodeIndexes, Steps, within
+from node.search.merging import Steps
+from node.search.node_indexes import NodeIndexes, within
 from node.search.query import Query
 from node.search.schema import encode_schema
 from node.search_hooks import CATALOG_COMMAND, SEARCH_LEVEL, search_service
@@ -166,7 +167,7 @@ class SearchService:
         if cluster is None:
             if not session.may_block:
                 raise CommandError("ERR FT.DROPINDEX with DD cannot run inside MULTI or a script")
-            return session.reply_in_steps(_replying(self._drop_with_keys(definition)))
+            return session.reply_in_steps(self._drop_with_keys(definition))
 
         async def job() -> Reply:
             if delete_keys:
@@ -224,7 +225,7 @@ class SearchService:
                     results.append([(yield from index.search(query, partial))])
                 return (yield from finish(*results))
 
-            return session.reply_in_steps(_replying(within(timeout_ms, alone(), index)))
+            return session.reply_in_steps(within(timeout_ms, alone(), index))
 
         def merge(gatherings: list[Gathering]) -> Steps[Reply]:
             results = []
@@ -241,7 +242,7 @@ class SearchService:
         key = session.database, schema.name
         if self.cluster is None:
             index = self.indexes.built[key]
-            return session.reply_in_steps(_replying(within(timeout_ms, index.tag_values(field), index)))
+            return session.reply_in_steps(within(timeout_ms, index.tag_values(field), index))
 
         def merge(gatherings: list[Gathering]) -> Steps[Reply]:
             return [hit[0] for result in (yield from gatherings[0].results()) for hit in result.hits]
@@ -375,10 +376,3 @@ def _require(levels: dict[str, int], needed: int, what: str) -> None:
     for address, level in levels.items():
         if level < needed:
             raise CommandError(f"ERR {address} runs a version without {what}: upgrade it first")
-
-
-def _replying(steps: Steps[Reply]) -> Steps[Reply]:
-    try:
-        return (yield from steps)
-    except CommandError as error:
-        return error.failure

@@ -11,7 +11,8 @@ from node.cluster.replies import shard_id_of
 from node.engine.data.hidden_databases import ARRIVED, ARRIVING
 from node.engine.requests.reply import CommandError, Reply
 from node.search.gathering import ShardAnswer, ShardRequest, pack
-from node.search.node_indexes import NodeIndexes, Steps, within
+from node.search.merging import Steps
+from node.search.node_indexes import NodeIndexes, within
 from node.slots.databases import used_databases
 
 if TYPE_CHECKING:
@@ -61,12 +62,9 @@ class Shard:
         return session.reply_in_steps(self._packed_answer(request))
 
     def _packed_answer(self, request: ShardRequest) -> Steps[Reply]:
-        try:
-            data = yield from pack((yield from self.answer(request)))
-            if len(data) > BULK_BYTES_MAX:
-                raise CommandError(f"ERR the result exceeds {BULK_BYTES_MAX >> 20} MiB: narrow the query")
-        except CommandError as error:
-            return error.failure
+        data = yield from pack((yield from self.answer(request)))
+        if len(data) > BULK_BYTES_MAX:
+            raise CommandError(f"ERR the result exceeds {BULK_BYTES_MAX >> 20} MiB: narrow the query")
         return data
 
     def answer(self, request: ShardRequest, *, as_replica: bool = False) -> Steps[ShardAnswer]:

@@ -10,7 +10,7 @@ from libc.stdint cimport INT64_MAX, int64_t, uint64_t
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 
-from node.engine.memory.checkpoints cimport begin_work, checkpoint_quietly, end_work, progress, require_open
+from node.engine.memory.checkpoints cimport CHECK_WORK, begin_work, checkpoint, checkpoint_quietly, end_work, progress, require_open
 from node.engine.memory.decimals cimport parse_decimal
 from node.engine.requests.admission cimport WOKEN, cannot_serve
 from node.engine.requests.authorization cimport forbids
@@ -256,11 +256,12 @@ cdef class Blocking(Call):
 
         Args:
             steps: a generator that yields after each fraction of a millisecond and returns the reply. Other clients are served
-                between the steps, except within EXEC and scripts.
+                between the steps, except within EXEC and scripts, which may only halt there. Like a handler, it may raise CommandError.
         """
         try:
             next(steps)
             while not self.may_block or self.waker is None:
+                checkpoint(CHECK_WORK)
                 next(steps)
         except StopIteration as end:
             return end.value
@@ -274,6 +275,8 @@ cdef class Blocking(Call):
             next(self.steps)
         except StopIteration as end:
             self.unblock(end.value)
+        except CommandError as error:
+            self.unblock(error.failure)
         except Exception as error:
             self.call_mark = self.out.used_bytes
             self.broke(error)

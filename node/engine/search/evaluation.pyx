@@ -19,7 +19,7 @@ from libc.stdlib cimport free, malloc
 from libc.string cimport memcpy
 
 from node.engine.memory.buf cimport Buf, buf_free, buf_reserve
-from node.engine.memory.checkpoints cimport CHECK_WORK, checkpoint
+from node.engine.memory.checkpoints cimport checkpoint
 from node.engine.search.documents cimport FIELD_NUMERIC, FIELD_TAG, Document, Field, compare_spans, section_number, section_vector
 from node.engine.memory.entry cimport TYPE_JSON, Entry, entry_key
 from node.engine.requests.queries cimport CountedList, QueryMemory, count_peak
@@ -103,16 +103,10 @@ cdef bint _accepts(void *search, void *document) noexcept:
     return (<Search> search).accepts(<Document *> document)
 
 
-# Within EXEC and scripts one step follows the other at once, so the command must be able to halt between them.
-cdef bint _pause() except -1:
-    checkpoint(CHECK_WORK)
-    return True
-
-
 def make_current(Index index not None, bint partial, int64_t budget_ns):
     if index.engine.loading:  # a full sync began during the search
         raise CommandError("LOADING Redis is loading the dataset in memory")
-    return index.make_current(partial, &budget_ns) or not _pause()
+    return index.make_current(partial, &budget_ns)
 
 
 cdef class Search(Ordering):
@@ -194,7 +188,7 @@ cdef class Search(Ordering):
         if self.loading is not None and self.continue_loading():
             return True
         if not self.index.make_current(self.partial, &budget_ns):
-            return _pause()
+            return True
         self.begin_step(max(budget_ns, 1))
         while self.budget_ns > 0 and self.phase != DONE and self.loading is None:
             if self.phase == PLANNING:
@@ -217,7 +211,7 @@ cdef class Search(Ordering):
             else:
                 self.load_one()
         self.count_memory(0)
-        return self.phase != DONE and _pause()
+        return self.phase != DONE
 
     # --- finding -----------------------------------------------------------------------------------------
 

@@ -470,6 +470,15 @@ def test_a_search_in_a_transaction_halts_while_it_indexes_long_texts(server, cli
     assert client.flushall()
 
 
+def test_an_aggregation_in_a_transaction_halts_in_its_stages(server, client):
+    client.execute_command("ft.create", "index", "schema", "t", "tag")
+    client.eval("for n = 1, 10 do redis.call('hset', n, 't', string.rep('a,', 1000)) end", 0)
+    client.execute_command("ft.search", "index", "*")  # so that finding the keys takes one step
+    stages = [b"filter", b"split(@t)" + b"&&split(@t)" * 250]
+    with sent(server, [b"multi"], *[[b"ft.aggregate", b"index", b"*", *stages]] * 40, [b"exec"]):
+        assert client.client_kill_filter(_id=running(client, "ft.aggregate")) == 1
+
+
 def test_a_search_times_out_while_it_loads_fields(client):
     client.execute_command("ft.create", "index", "on", "json", "schema", "$[0].a", "as", "a", "numeric")
     client.execute_command("json.set", "json", "$", json.dumps([{"a": at} for at in range(20_000)]))
