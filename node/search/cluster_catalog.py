@@ -19,6 +19,7 @@ from client.resp import ErrorReply
 from gossip.register import ChangeRefused, NoMajority
 from gossip.search_register import NO_INDEXES, SEARCH_REGISTER, SearchIndexes
 from node.cluster.endpoints import member_address
+from node.engine.memory.checkpoints import is_halted
 from node.search.catalog import Catalog, CatalogChange, decode, in_register
 from node.search.fan_out import TEMPORARY, UNREADABLE, FanOut, member_refusal
 from node.search.member_connections import MemberConnections
@@ -55,9 +56,9 @@ class ClusterCatalog:
         return self._decided.revision
 
     def observe(self) -> None:
-        """Installs the decided catalog, if it has changed."""
+        """Installs the decided catalog, if it has changed. Not during a halt, in which INFO calls this."""
         decided = self._service.topology.search
-        if decided is self._decided:
+        if decided is self._decided or is_halted():
             return
         first, self._decided = not self.revision, decided
         try:

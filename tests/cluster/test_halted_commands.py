@@ -306,3 +306,20 @@ def test_a_member_refuses_too_many_arguments_and_watched_keys(cluster):
         pipeline.watch(*(b"{w}%d" % number for number in range(count_max)))
         with pytest.raises(redis.ResponseError, match=f"more than {count_max} arguments"):
             pipeline.watch("{w}another")
+
+
+def test_an_index_that_is_created_during_a_halt_waits_for_its_end(cluster):
+    port, _ = shard_ports(cluster)
+    primary = node(cluster, port)
+    other = next(row[2][1] for row in primary.execute_command("CLUSTER", "SLOTS") if row[2][1] != port)
+    primary.sadd("{w}halting", LONG)
+    with sent(port, request([b"sscan", b"{w}halting", b"0", b"match", PATTERN])):
+        slow_id = running(primary, "sscan")
+        try:
+            node(cluster, other).execute_command(
+                "FT.CREATE", "late", "PREFIX", 1, "late:", "SCHEMA", "t", "TAG"
+            )
+            assert primary.info()["role"] == "master"
+        finally:
+            primary.client_kill_filter(_id=slow_id)
+    wait_until(lambda: b"late" in primary.execute_command("FT._LIST"), "the index")

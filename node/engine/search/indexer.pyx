@@ -696,7 +696,8 @@ cdef class Index:
 
     def backfill_some(self):
         cdef int64_t budget_ns = BACKGROUND_NS
-        if not self.dropped and _may_backfill_for_client(self.engine):
+        # INFO also comes here during a halt, when a key may be half written and a search holds pointers to documents.
+        if not self.dropped and not progress.halted and _may_backfill_for_client(self.engine):
             try:
                 self.make_current(False, &budget_ns)
             except CommandError:  # the disk does not answer, or RAM is short. The figures show that the backfill is incomplete

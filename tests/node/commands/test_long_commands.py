@@ -479,6 +479,15 @@ def test_an_aggregation_in_a_transaction_halts_in_its_stages(server, client):
         assert client.client_kill_filter(_id=running(client, "ft.aggregate")) == 1
 
 
+def test_info_indexes_no_key_during_a_halt(server, client):
+    client.eval("for n = 1, 50000 do redis.call('hset', n, 'n', n) end", 0)
+    with sent(server, b"ft.create index schema n numeric".split(), ENDLESS_READ):
+        slow_id = running(client, "sscan")
+        before, after = client.info("search"), client.info("search")
+        client.client_kill_filter(_id=slow_id)
+    assert before == after
+
+
 def test_a_search_times_out_while_it_loads_fields(client):
     client.execute_command("ft.create", "index", "on", "json", "schema", "$[0].a", "as", "a", "numeric")
     client.execute_command("json.set", "json", "$", json.dumps([{"a": at} for at in range(20_000)]))
