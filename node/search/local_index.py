@@ -67,6 +67,10 @@ class LocalIndex:
         """Ends the index at once. Its memory is freed in the background."""
         self._index.drop()
 
+    def has_type(self, name: bytes) -> bool:
+        """Whether this key exists, and has the type that the index covers."""
+        return self._index.has_type(name)
+
     def stats(self) -> IndexStats:
         """The figures for FT.INFO."""
         self._index.backfill_some()

@@ -124,6 +124,7 @@ class NodeIndexes:
                 keys = [hit[0] for hit in hits if not (spares and PREFIX_DATABASE_KEY.match(hit[0]))]
                 spared += len(hits) - len(keys)
                 self._check_deletion(index, keys)
+                keys = [key for key in keys if index.has_type(key)]  # a client may have replaced it since
                 session.feed(b"".join(encode_command(b"UNLINK", key) for key in keys))
                 self.hold_replies()
                 if session.closing:

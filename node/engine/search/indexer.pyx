@@ -86,7 +86,7 @@ cdef bint _add_point(Span value, Buf *record) except -1:
 
 # Its bytes sort as the number does.
 cdef bint _add_ordered_number(double number, Buf *record) except -1:
-    cdef uint64_t key = key_of_double(0 if number == 0 else number)
+    cdef uint64_t key = key_of_double(number)
     cdef uint8_t section[9]
     cdef int at
     section[0] = 0xFF
@@ -693,6 +693,9 @@ cdef class Index:
                 before = before.next
             before.next = self.next
         self.next = None
+
+    def has_type(self, bytes name not None):
+        return _stored(self, self.database, _span(name)) != NULL
 
     def backfill_some(self):
         cdef int64_t budget_ns = BACKGROUND_NS

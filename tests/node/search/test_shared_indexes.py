@@ -166,6 +166,18 @@ async def test_dd_waits_for_the_log_and_spares_a_database_that_was_swapped_in(nu
     assert await call(address, "DBSIZE") == 3
 
 
+async def test_dd_spares_a_key_that_got_another_type_meanwhile(nursery, tmp_path) -> None:
+    node, address = await start_node(nursery, tmp_path)
+    await run(address, CREATE, *WRITES, SEARCH)
+    indexes = node.engine.search.indexes
+    steps = indexes.delete_keys(indexes.built[0, b"i"])
+    for _ in range(2):  # it has found the names
+        next(steps)
+    await run(address, "SET a text")
+    list(steps)
+    assert await call(address, "KEYS *") == [b"a"]
+
+
 async def test_a_search_shows_no_unconfirmed_writes_after_a_step_down(nursery, tmp_path, monkeypatch) -> None:
     node, address = await start_node(nursery, tmp_path)
     await run(address, CREATE, *WRITES)
