@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 from node.engine.requests.reply import OK, CommandError, Reply
 from node.search.explaining import explain as explanation
 from node.search.hybrid import HybridParser, hybrid_cursors_reply, hybrid_reply
-from node.search.permissions import READ_WRITE, permits, require
+from node.search.permissions import READ, READ_WRITE, permits, require
 from node.search.query import Keys, Query
 from node.search.replies import (
     aggregate_reply,
@@ -21,7 +21,7 @@ from node.search.replies import (
     synonyms_reply,
 )
 from node.search.request_parser import RESULTS_MAX, TIMEOUT_MS, PlanCache, parse_aggregate, parse_search
-from node.search.schema import TagField
+from node.search.schema import Schema, TagField
 from node.search.schema_parser import parse_alteration, parse_schema, parse_synonyms
 from node.search.service import service_of
 from node.search.text_parser import NEEDS_VERSION_2
@@ -29,7 +29,6 @@ from node.search.words import Words, no_such_index
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session
-    from node.search.schema import Schema
 
 _SEARCHES: Final = PlanCache(parse_search)
 _AGGREGATIONS: Final = PlanCache(parse_aggregate)
@@ -57,18 +56,20 @@ def create(session: Session, args: list[bytes]) -> Reply:
 
 def drop(session: Session, args: list[bytes]) -> Reply:
     """FT.DROPINDEX index [DD]. Older versions of redis-py send an empty argument in place of DD."""
-    words = Words(args, 2)
+    service, words = service_of(session), Words(args, 2)
     delete_keys = words.accept(b"DD")
     words.accept(b"")
     if words:
         words.keyword()
         raise words.error("the only option is DD")
-    if service_of(session).schema(session, args[1]) is None:
+    try:
+        schema = service.schema(session, args[1])
+    except CommandError:  # this node cannot build it. Its prefixes are unknown, so the user needs all keys
+        schema = Schema(name=args[1], fields=())
+    if schema is None:
         raise CommandError("Unknown index name")  # Redis OM compares the whole text
-    schema = _schema(session, args)
-    if delete_keys:
-        require(session, args, schema, READ_WRITE)
-    return service_of(session).drop(session, schema.name, delete_keys)
+    require(session, args, schema, READ_WRITE if delete_keys else READ)
+    return service.drop(session, schema.name, delete_keys)
 
 
 def list_indexes(session: Session, args: list[bytes]) -> Reply:

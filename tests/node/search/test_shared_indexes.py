@@ -16,6 +16,7 @@ from deploy.commands.restore import fill
 from gossip.slots import slot_of
 from node.engine.requests.reply import CommandError
 from node.monitoring.metrics import metrics
+from node.search.catalog import Definition
 from node.search.gathering import ShardRequest
 from node.search_hooks import search_service
 from node.server import Node
@@ -176,6 +177,17 @@ async def test_dd_spares_a_key_that_got_another_type_meanwhile(nursery, tmp_path
     await run(address, "SET a text")
     list(steps)
     assert await call(address, "KEYS *") == [b"a"]
+
+
+async def test_an_index_that_cannot_be_built_can_be_dropped(nursery, tmp_path) -> None:
+    node, address = await start_node(nursery, tmp_path)
+    newer = msgspec.msgpack.encode([{"name": b"i", "fields": [], "version": 99}])
+    search_service(node.engine).load(msgspec.msgpack.encode([Definition(0, b"i", newer, b"1")]))
+    await run(address, *WRITES, "ACL SETUSER app on >pw ~a* +@all")
+    assert "cannot build" in await refusal(address, "FT.DROPINDEX i DD")
+    assert code_of((await pipeline(address, "AUTH app pw", "FT.DROPINDEX i"))[1]) == "NOPERM"
+    await run(address, "FT.DROPINDEX i", CREATE)
+    assert await call(address, SEARCH) == ALL
 
 
 async def test_a_search_shows_no_unconfirmed_writes_after_a_step_down(nursery, tmp_path, monkeypatch) -> None:
