@@ -11,6 +11,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, TypeAlias
 
+from node.engine.memory.checkpoints import with_checkpoints
+from node.engine.requests.queries import QueryMemory
 from node.engine.requests.reply import CommandError
 from node.search.words import NUMBER, Parameters, Scanner, quoted, to_number
 
@@ -238,6 +240,19 @@ _OPERATOR: Final = re.compile(b"|".join(map(re.escape, OPERATORS)))
 _negate: Final = _arithmetic(operator.neg)
 
 
+def _apply(function: Callable[..., Value], arguments: list[Expression], row: Row) -> Value:
+    """A row takes one step, so long texts need checkpoints, and their copies must be counted."""
+    values, memory = [], None
+    for argument in arguments:
+        values.append(value := argument(row))
+        if isinstance(value, bytes) and len(value) > STRING_BYTES_MAX:
+            next(with_checkpoints([value], len(value)))
+            if all(value is not stored for stored in row.values()):
+                memory = memory or QueryMemory()
+                memory.add(len(value))
+    return function(*values)
+
+
 class ExpressionParser(Scanner):
     """Compiles the expressions of one request.
 
@@ -317,4 +332,4 @@ class ExpressionParser(Scanner):
             raise self.error(f"the number of arguments must be {expected}", start)
         if name == b"case":  # the branch that is not chosen may fail
             return lambda row: function(*[partial(argument, row) for argument in arguments])
-        return lambda row: function(*[argument(row) for argument in arguments])
+        return lambda row: _apply(function, arguments, row)

@@ -205,11 +205,8 @@ class FanOut:
 
     async def _compute(self, steps: Steps[T]) -> T:
         """Like `_run`, for steps that read no keys. The first is usually the last, and does not wait."""
-        try:
-            next(steps)
-        except StopIteration as end:
-            return cast("T", end.value)
-        return await self._run(steps)
+        is_done, result = await run_as_request(partial(_take_step, steps))
+        return cast("T", result) if is_done else await self._run(steps)
 
     async def _run(self, steps: Steps[T]) -> T:
         """Runs the steps. Only one search takes a step per turn, however many are running."""

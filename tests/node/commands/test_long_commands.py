@@ -479,6 +479,16 @@ def test_an_aggregation_in_a_transaction_halts_in_its_stages(server, client):
         assert client.client_kill_filter(_id=running(client, "ft.aggregate")) == 1
 
 
+def test_an_expression_halts_within_one_row(server, client):
+    client.execute_command("ft.create", "index", "schema", "t", "tag")
+    client.hset("hash", "text", LONG * 20)
+    stages = [b"load", b"1", b"text", b"filter", b"+".join([b"contains(@text,'xx')"] * 170)]
+    with sent(server, [b"multi"], [b"ft.aggregate", b"index", b"*", *stages], [b"exec"]):
+        for _ in range(20):  # more than the halts between its few steps
+            slow_id = running(client, "ft.aggregate")
+        assert client.client_kill_filter(_id=slow_id) == 1
+
+
 def test_info_indexes_no_key_during_a_halt(server, client):
     client.eval("for n = 1, 50000 do redis.call('hset', n, 'n', n) end", 0)
     with sent(server, b"ft.create index schema n numeric".split(), ENDLESS_READ):

@@ -102,6 +102,26 @@ def test_a_query_above_the_limit_fails_and_changes_nothing(ours, line):
         assert not ours.call(*words_of(line)).startswith(b"-")
 
 
+@pytest.mark.parametrize(
+    "stages",
+    [
+        b"LOAD 1 other FILTER concat(%b)" % b",".join([b"upper(@other)"] * 50),
+        b"WITHCURSOR LOAD 150" + b"".join(b" other AS a%d" % n for n in range(50)),
+    ],
+    ids=["arguments", "cursor"],
+)
+def test_one_row_cannot_multiply_a_long_value(ours, stages):
+    line = b"FT.AGGREGATE hashes @n:[-1~-1] "
+    ours.call(*words_of(line))
+    tracemalloc.start()
+    try:
+        with limited(5 * len(LONG)):
+            assert ours.call(*words_of(line + stages)).startswith(b"-OOM")
+        assert tracemalloc.get_traced_memory()[1] < 10 * len(LONG)
+    finally:
+        tracemalloc.stop()
+
+
 @pytest.mark.parametrize("resp", [b"2", b"3"])
 @pytest.mark.parametrize("line", SEARCHES[:4] + SEARCHES[-2:], ids=lambda line: line[:60].decode())
 def test_the_account_covers_the_python_objects_of_a_search(ours, line, resp):
