@@ -7,6 +7,7 @@ import random
 from array import array
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from itertools import product
 from typing import Any, Final, TypeAlias
 
 from node.engine.requests.queries import QueryMemory
@@ -220,19 +221,21 @@ class GroupBy:
     def __call__(self, rows: list[Row], run: Run) -> Steps[list[Row]]:
         # A group is a chain of positions. With a list for each, the garbage collector would pause long.
         last: dict[tuple[Value, ...], int] = {}
-        previous = array("i")
-        for position, row in enumerate(rows):
-            values = tuple(map(row.get, self.names))
-            previous.append(last.get(values, -1))
-            last[values] = position
-            if run.due():
-                yield
+        previous, placed = array("i"), list[Row]()
+        for row in drain(rows):
+            own = tuple(map(row.get, self.names))
+            for values in _combinations(own, run) if tuple in map(type, own) else (own,):
+                previous.append(last.get(values, -1))
+                last[values] = len(placed)
+                placed.append(row)
+                if run.due():
+                    yield
         groups = []
         while last:
             values, position = last.popitem()
             members = []
             while position >= 0:
-                members.append(rows[position])
+                members.append(placed[position])
                 position = previous[position]
                 if run.due():
                     yield
@@ -242,9 +245,16 @@ class GroupBy:
                 group[name] = run.keep((yield from reducer(members, run)))
             groups.append(group)
             members.clear()
-        yield from truncate(rows, 0)
+        yield from truncate(placed, 0)
         groups.reverse()
         return groups
+
+
+def _combinations(values: tuple[Value, ...], run: Run) -> Iterable[tuple[Value, ...]]:
+    """A row with a list is in the group of each item. An empty list is a missing value."""
+    for chosen in product(*((each or (None,)) if isinstance(each, tuple) else (each,) for each in values)):
+        run.keep(chosen)
+        yield chosen
 
 
 Stage: TypeAlias = Apply | FilterRows | Limit | SortBy | GroupBy

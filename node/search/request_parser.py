@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from functools import partial
 from typing import Final, NamedTuple, TypeVar
@@ -555,7 +556,7 @@ class Pipeline(_Request):
         keys = []
         while listed:
             keys.append((self._expression(listed), listed.descending()))
-        return SortBy(tuple(keys), count or (ROWS_MAX if self._has_limit else PAGE))
+        return SortBy(tuple(keys), count or (sys.maxsize if self._has_limit else PAGE))
 
     def _group_by(self, listed: Words, reducers: list[tuple[bytes, Words, bytes]]) -> Stage:
         names = []

@@ -199,3 +199,12 @@ def test_functions_of_text(expression: str, value: object) -> None:
 def test_functions_of_text_refuse(expression: str, problem: str) -> None:
     with pytest.raises(CommandError, match=problem):
         rows_of(f"APPLY '{expression}' AS out", [("x" * 40_000, 3)])
+
+
+def test_a_row_is_in_the_group_of_each_item_of_a_list(monkeypatch: pytest.MonkeyPatch) -> None:
+    pipeline = "APPLY split(@t) AS p GROUPBY 1 @p REDUCE SUM 1 @n AS s"
+    rows = rows_of(pipeline, [("a,b", 1), ("b", 2), (",", 4), (None, 8)])
+    assert {row[b"p"]: row[b"s"] for row in rows} == {b"a": b"1", b"b": b"3", None: b"12"}
+    monkeypatch.setattr(aggregation, "COMPUTED_BYTES_MAX", 100_000)
+    with pytest.raises(CommandError, match="computes more"):
+        rows_of("APPLY split(@t) AS p APPLY @p AS q GROUPBY 2 @p @q", [("a," * 100, 1)])
