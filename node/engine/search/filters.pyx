@@ -23,6 +23,7 @@ from node.engine.search.documents cimport (
     UNPOSTED,
     DocumentPage,
     Field,
+    document_id,
     next_term,
     number_key,
     prefix_mask,
@@ -229,12 +230,18 @@ cdef bint _matches(Filter self, const Clause *clause, const Document *document) 
 cdef int _plan(Filter self, const Clause *clause, set fields) except -1:
     cdef const Clause *operand = clause + 1
     cdef PostingRange words
+    cdef Document *document
     cdef Leaf *leaf
     cdef int at
     if clause.kind == CLAUSE_WORDS:
         leaf = <Leaf *> self.words.leaves.data + clause.first_leaf
         for at in range(leaf.first_link, leaf.end_link):
             words = PostingRange(NULL, 0, 0, at)
+            buf_append(&self.ranges, &words, sizeof(PostingRange))
+    elif clause.kind == CLAUSE_KEY:  # a range without postings or a term stands for the document `first`
+        document = self.documents.find(_needle(self, clause))
+        if document != NULL:
+            words = PostingRange(NULL, document_id(document), 0, -1)
             buf_append(&self.ranges, &words, sizeof(PostingRange))
     elif clause.candidates.postings != NULL:
         buf_append(&self.ranges, &clause.candidates, sizeof(PostingRange))
@@ -289,7 +296,13 @@ cdef uint64_t _next_posted(Filter self) noexcept:
     cdef PostingRange *words = <PostingRange *> (self.ranges.data + self.ranges.used_bytes) - 1
     cdef uint64_t id
     self.budget_ns -= POSTING_NS if self.has_cursor else LOOKUP_NS + POSTING_NS
-    id = _next_of_term(self, words) if words.postings == NULL else _next_in_tree(self, words)
+    if words.postings != NULL:
+        id = _next_in_tree(self, words)
+    elif words.link >= 0:
+        id = _next_of_term(self, words)
+    else:
+        id = words.first
+        words.first = NO_DOCUMENT
     if id == NO_DOCUMENT:
         self.has_cursor = False
         self.ranges.used_bytes -= sizeof(PostingRange)
@@ -366,6 +379,7 @@ cdef class Filter:
 
     def add_key(self, bytes name not None):
         _add_with_needle(self, _clause(self, CLAUSE_KEY, 0), name)
+        _last_clause(self).estimate = 1
 
     def add_tag_pattern(self, int field, bytes pattern not None):
         self.check_field(field, FIELD_TAG, FIELD_TAG)

@@ -16,7 +16,7 @@ from node.engine.requests.reply import CommandError
 from node.engine.requests.slot_import import arriving_session
 from node.lifecycle.housekeeping import Housekeeping
 from node.search.local_index import LocalIndex
-from node.search.query import Filter, Knn, Not, NumericRange, Query, TagMatch, VectorRange
+from node.search.query import And, Filter, Keys, Knn, Not, NumericRange, Query, TagMatch, VectorRange
 from node.search.schema import NumericField, Schema, TagField, VectorField
 from tests.fuzz.guide import Guide
 from tests.node.engine.search.search_model import SearchNode, check_result, pack, read_documents, search
@@ -284,3 +284,12 @@ def test_the_index_is_complete_again_after_the_system_refused_memory() -> None:
     root = Path(__file__).parents[4]
     done = subprocess.run([sys.executable, "-c", REFUSED_MEMORY], cwd=root, capture_output=True, check=False)
     assert done.returncode == 0, done.stderr.decode()
+
+
+def test_named_keys_are_found_without_a_walk_over_the_index() -> None:
+    _, index = filled(3000)
+    names = Keys((b"none", b"k3", *(b"k%d" % n for n in range(40))))
+    assert keys(index, And((TagMatch(1, (b"3",)), names))) == {b"k3", b"k13", b"k23", b"k33"}
+    steps: list[int] = []
+    assert search(index, Query(names, load=()), lambda: steps.append(1)).total == 40
+    assert len(steps) <= 1
