@@ -431,15 +431,7 @@ class AppendLog:
             resume = self._rewrite = _Rewrite(now_ms)
             self._jobs.start_own(lambda: self._resume(resume, writer), urgent=True)
         elif writer.lost or writer.broken or not self._complete:
-            if self._complete:
-                if self._stream_restarted and not writer.broken:
-                    log.info("the stream of changes starts anew, as after a full sync: rewriting the log")
-                else:
-                    why = "a flush failed" if writer.broken else "it fell behind the stream of changes"
-                    log.warning("the append-only log cannot continue: %s. Rewriting it", why)
-                self._complete = False
-                self._needs_new_base = self._awaited != "written"
-                self._watch_disk(writer, now_ms)
+            self._note_gap(writer)
             self.rewrite()
         elif self._has_grown(writer):
             log.info("the log has grown to %d bytes: rewriting it", self._size_bytes(writer))
@@ -454,6 +446,19 @@ class AppendLog:
     def _stream_restarted(self) -> bool:
         """Whether the stream was reset, as by a full sync or a restore, after the current file began."""
         return self._engine.effects.breaks != self._begun_breaks
+
+    def _note_gap(self, writer: EffectsWriter) -> None:
+        """Records that the manifest's files lack data until a new base is complete."""
+        if not self._complete:
+            return
+        if self._stream_restarted and not writer.broken:
+            log.info("the stream of changes starts anew, as after a full sync: rewriting the log")
+        else:
+            why = "a flush failed" if writer.broken else "it fell behind the stream of changes"
+            log.warning("the append-only log cannot continue: %s. Rewriting it", why)
+        self._complete = False
+        self._needs_new_base = self._awaited != "written"
+        self._watch_disk(writer, self._clock_ms())
 
     async def _resume(self, resume: _Rewrite, writer: EffectsWriter) -> None:
         """Tries again to add the increment for which the disk had no space at startup."""
@@ -699,6 +704,9 @@ class AppendLog:
         except BaseException:
             self._files.close(fd)
             raise
+        if not continuous:
+            self._note_gap(writer)
+            writer.let_go(self._engine.effects)  # the snapshot has what the writer has not taken
         self._other_bytes = self._size_bytes(writer)
         if self._postponed is not None:
             self._postponed.position = None  # the writer has a file that the manifest does not name
@@ -750,6 +758,3 @@ class AppendLog:
         for file in self.manifest.outdated:
             await self._blocking(self._files.remove, self.directory / file.name)
         await self._save(self.manifest.tidied())
-
-
-__all__ = ["AppendLog", "EffectsWriter", "LogFile"]
