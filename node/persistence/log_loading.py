@@ -221,14 +221,16 @@ class LogLoader:
         for file in manifest.increments:
             if count := databases_in_head(await self._head(self._directory / file.name, LOG_HEAD_BYTES)):
                 self._databases[file.name] = count
-        stream_position = await self._load_base(manifest.base)
+        stream_position, found = await self._load_base(manifest.base)
+        last, count = manifest.base, 0
+        while count < len(manifest.increments) and not (found and found.good_bytes < found.size_bytes):
+            last, found = manifest.increments[count], self._found[count]
+            stream_position = await self._apply(last, found, stream_position)
+            count += 1
         torn = False
-        for at, (file, each) in enumerate(zip(manifest.increments, self._found, strict=True)):
-            stream_position = await self._apply(file, each, stream_position)
-            if each.why and each.good_bytes < each.size_bytes:
-                shorter = await self._cut(manifest, at, each)
-                manifest, torn = shorter or manifest, shorter is None
-                break
+        if last and found and found.good_bytes < found.size_bytes:
+            shorter = await self._cut(manifest, last, count, found)
+            manifest, torn = shorter or manifest, shorter is None
         self._check_databases()
         return LoadedLog(manifest, self._total_bytes, stream_position, self._dropped_bytes, torn)
 
@@ -264,11 +266,12 @@ class LogLoader:
                 f" the rest: --set aof-load-corrupt-tail-max-size={lost_bytes}"
             )
 
-    async def _load_base(self, base: LogFile | None) -> StreamPosition | None:
+    async def _load_base(self, base: LogFile | None) -> tuple[StreamPosition | None, ScannedFile | None]:
+        """Returns the position after the base, and the scan of its commands if it has any."""
         effects = self._engine.effects
         effects.activate()
         if base is None:
-            return None
+            return None, None
         path = self._directory / base.name
         self._total_bytes += await self._blocking(self._files.size, path) or 0
         begin = 0
@@ -285,8 +288,8 @@ class LogLoader:
             found = await self._scan_file(base, begin)
             if found.damaged or (found.why and any(each.scan.command_count for each in self._found)):
                 raise LoadError(f"cannot load {path}: {found.why}. {_REPAIR}")
-            stream_position = await self._apply(base, found, stream_position, begin)
-        return stream_position
+            return await self._apply(base, found, stream_position, begin), found
+        return stream_position, None
 
     def _check_databases(self) -> None:
         """Refuses keys beyond cluster-databases. They would be mistaken for arriving slots and deleted."""
@@ -361,14 +364,16 @@ class LogLoader:
             )
         return _position_after(found, before, session.database)
 
-    async def _cut(self, manifest: LogManifest, at: int, found: ScannedFile) -> LogManifest | None:
-        """Moves the unloadable end of increment `at`, and all later increments, into separate files.
+    async def _cut(
+        self, manifest: LogManifest, file: LogFile, count: int, found: ScannedFile
+    ) -> LogManifest | None:
+        """Moves the unloadable end of `file` and the increments after the first `count` into separate files.
 
         If this is interrupted, the next start loads the same data. Returns the new manifest, or None if a
         mere torn tail has to stay because the disk is full.
         """
-        self._dropped_bytes = self._lost_bytes(at)
-        file, *later = manifest.increments[at:]
+        self._dropped_bytes = self._lost_bytes(count - 1) if count else 0
+        later = manifest.increments[count:]
         rests = [self._beside(each) for each in (file, *later)]
         try:
             await self._blocking(
@@ -376,7 +381,7 @@ class LogLoader:
             )
             for each, rest in zip(later, rests[1:], strict=True):
                 await self._blocking(self._files.link, self._directory / each.name, rest)
-            manifest = replace(manifest, increments=manifest.increments[: at + 1])
+            manifest = replace(manifest, increments=manifest.increments[:count])
             await self._blocking(manifest.write, self._files, self._directory / f"{self._name}.manifest")
             await self._blocking(self._files.truncate, self._directory / file.name, found.good_bytes)
             for each in later:
