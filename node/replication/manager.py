@@ -149,8 +149,7 @@ class ReplicationManager:
             "masterauth",
         ):
             config.on_change(name, self._settings_changed)
-        self._choose_load(config.text("repl-diskless-load"))
-        config.on_change("repl-diskless-load", self._choose_load)
+        config.on_change("repl-diskless-load", lambda _: self._choose_load())
         config.after_change("replica-serve-stale-data", self._apply_stale_data_rule)
         for name in ("replica-announce-ip", "replica-announce-port"):
             config.after_change(name, lambda: link.announce(self._myself()))
@@ -289,9 +288,10 @@ class ReplicationManager:
         new data is complete, unless `repl-diskless-load` overrides that.
         """
         self._counted_on = quorum
-        self._choose_load(self._config.text("repl-diskless-load"))
+        self._choose_load()
 
-    def _choose_load(self, mode: object) -> None:
+    def _choose_load(self) -> None:
+        mode = self._config.text("repl-diskless-load")
         fits = self._second_copy_fits and self._second_copy_fits_disk
         may_keep = mode == "auto" and fits and not self._second_copy_failed
         self._link.keeps_old = mode == "swapdb" or (may_keep and self._counted_on)
@@ -310,7 +310,7 @@ class ReplicationManager:
             second_copy: whether a full sync has room to keep the old data.
         """
         self._second_copy_fits = second_copy
-        self._choose_load(self._config.text("repl-diskless-load"))
+        self._choose_load()
         if window_bytes != self._window_bytes_max:
             self._window_bytes_max = window_bytes
             self._settings_changed(None)
@@ -318,7 +318,7 @@ class ReplicationManager:
     def limit_disk(self, *, second_copy: bool) -> None:
         """Says whether the tiering file has room for the old data during a full sync."""
         self._second_copy_fits_disk = second_copy
-        self._choose_load(self._config.text("repl-diskless-load"))
+        self._choose_load()
 
     def cut_backlog(self, kept_bytes: int) -> None:
         """Frees the backlog beyond its newest bytes. Readers that needed more must start again."""
@@ -333,7 +333,7 @@ class ReplicationManager:
         """Ends the full sync that is being loaded. With `repl-diskless-load auto` the next one deletes the
         old data first."""
         self._second_copy_failed = True
-        self._choose_load(self._config.text("repl-diskless-load"))
+        self._choose_load()
         self.replicator.differs(reason)
 
     def replicate(
@@ -378,6 +378,8 @@ class ReplicationManager:
             self.replicator.replicate(target, self._myself())
         if changed:
             self._listener.primary_changed()
+        if not promote:
+            self._end_handover()
 
     def _lacks_data_of(self, shard_id: str) -> bool:
         """Whether we have none of that shard's data, so that reads would wrongly find no keys."""
@@ -467,6 +469,8 @@ class ReplicationManager:
         self.resumed = False
         self.replicator.stop()
         self._target = None
+        if not self._link.complete:  # our replicas and the AOF have data that we have given up
+            self._move_stream(self.offset + 1)
         self._link.complete = True
         self._was_up, self._down_since_ms = False, None
         self._engine.read_only = False
@@ -481,6 +485,7 @@ class ReplicationManager:
             self.feeder.drop_all("this node is a primary now, with a history of its own")
             log.info("primary from offset %d on, history %s", self.offset, self.history.id)
         self._listener.primary_changed()
+        self._end_handover()
 
     def hand_over(self, successor: tuple[str, int] | None, *, timeout_ms: int, force: bool) -> bool:
         """FAILOVER: starts a handover to `successor`, or to the first replica that catches up.
@@ -502,8 +507,8 @@ class ReplicationManager:
         return self._hand(self.failover.happened(FailoverEvent.ABORT))
 
     def promoted_by(self, asked_id: str) -> bool:
-        """Promotes this node on PSYNC ... FAILOVER. Returns False unless `asked_id` is our history."""
-        if not self.is_replica or asked_id != self.history.id:
+        """Promotes this node on PSYNC ... FAILOVER. Returns False unless we hold the history `asked_id`."""
+        if not self.is_replica or not self.complete or asked_id != self.history.id:
             return False
         self.become_primary()
         return True
@@ -523,19 +528,22 @@ class ReplicationManager:
                 self.replicate(*successor, promote=True)
             case FailoverStep.RELEASE:
                 log.warning("no replica caught up in time: this node stays the primary")
-                self._release_writes()
+                self._release("failover")
             case FailoverStep.FOLLOW:
-                self._release_writes()
+                self._release("failover")
             case FailoverStep.TAKE_BACK:
                 log.warning("the replica did not take over: this node stays the primary")
                 self.become_primary()
-                self._release_writes()
+                self._release("failover")
             case FailoverStep.NOTHING:
                 pass
         return True
 
-    def _release_writes(self) -> None:
-        self._release("failover")
+    def _end_handover(self) -> None:
+        """Ends a FAILOVER that REPLICAOF has overruled."""
+        if self.failover.phase is not Phase.IDLE:
+            self.failover = StandaloneFailover()
+            self._hand(FailoverStep.FOLLOW)
 
     def _release(self, owner: str) -> None:
         self._engine.unpause(owner)
@@ -564,7 +572,7 @@ class ReplicationManager:
         if link_due_ms is not None:
             due_ms = min(due_ms, link_due_ms)
         self._hand(self.failover.tick(self.feeder.source.attached(), self.offset, now_ms))
-        if self.failover.deadline_ms is not None:
+        if self.failover.phase is Phase.WAITING and self.failover.deadline_ms is not None:
             due_ms = min(due_ms, max(now_ms + 1, self.failover.deadline_ms))
         return due_ms
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Iterator
 from itertools import product
 
@@ -137,3 +138,26 @@ async def test_a_handover_ends_its_own_pause_and_nobody_elses() -> None:
         assert await client(b"GET", b"held") is None, "the handover holds it still"
         assert await client(b"FAILOVER", b"ABORT") == b"OK"
         assert await other.reply() == b"OK"
+
+
+async def test_the_timeout_of_a_past_handover_sets_no_timer() -> None:
+    async with running(1) as (node,):
+        manager = node.replication
+        assert manager.hand_over(None, timeout_ms=1, force=False)
+        later_ms = manager.failover.deadline_ms + 10
+        assert manager.tick(later_ms) > later_ms + 100
+
+
+async def test_replicaof_ends_a_handover() -> None:
+    async with running(2) as (node, other), clients(node) as (client,):
+        manager = node.replication
+        with socket.create_server(("127.0.0.1", 0)) as silent:
+            assert manager.hand_over(silent.getsockname(), timeout_ms=1, force=True)
+            manager.tick(manager.failover.deadline_ms)
+            assert manager.failover.phase is Phase.OFFERING
+            assert await client(b"REPLICAOF", b"NO", b"ONE") == b"OK"
+        assert manager.failover.phase is Phase.IDLE
+        assert await client(b"SET", b"k", b"v") == b"OK"
+        assert manager.hand_over(None, timeout_ms=0, force=False)
+        await node.replicate(other)
+        assert str(await client(b"SET", b"k", b"v")).startswith("READONLY")
