@@ -96,7 +96,7 @@ def capabilities_of(replica: Replica, announced_version: str, assumed_rdb_versio
         return GRAPEVINE if RDB_13_CAPABILITY in replica.capabilities else OLDER_GRAPEVINE
     if announced_version:
         major = announced_version.split(".", 1)[0]
-        if major.isdigit() and int(major) >= 9:
+        if major.isdecimal() and len(major) < 10 and int(major) >= 9:
             return VALKEY_9
         return Capabilities(f"Valkey {announced_version[:20]}", VERSION_SHARED)
     if REDIS_8_CAPABILITY in replica.capabilities:

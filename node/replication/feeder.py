@@ -473,7 +473,7 @@ class Feeder:
         replica.offset = decision.offset
         replica.ack_offset = decision.offset
         session.start_feed(decision.offset)
-        self._came_online()
+        self.listener.replica_online()
         self.partial_sync_count += 1
         log.info("replica %s resumes from offset %d", session.address, decision.offset)
         return NO_REPLY
@@ -495,11 +495,8 @@ class Feeder:
             self._drop(session.id, ReplicaEvent.OVERRUN, _overrun_text(replica, effects.start))
             return
         session.start_feed(replica.offset)
-        self._came_online()
-        log.info("replica %s is in sync from offset %d on", session.address, replica.offset)
-
-    def _came_online(self) -> None:
         self.listener.replica_online()
+        log.info("replica %s is in sync from offset %d on", session.address, replica.offset)
 
     def _drop(self, session_id: int, event: ReplicaEvent, text: str) -> None:
         session = self._pump.sessions.get(session_id)
@@ -542,6 +539,9 @@ class Feeder:
         except SnapshotBusy as error:
             log.info("full sync postponed: %s", error)
             return BUSY_RETRY_MS
+        except SnapshotError as error:  # the replica has announced another version since its PSYNC
+            self._drop(taking[0].session_id, ReplicaEvent.CLOSED, str(error))
+            return 0
         if "eof" not in taking[0].capabilities:
             self._spool(taking[0], snapshot)
             return 0

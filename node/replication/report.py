@@ -20,7 +20,7 @@ def info_fields(manager: ReplicationManager, now_ms: int) -> Iterator[tuple[str,
     yield "role", "slave" if manager.is_replica else "master"
     if manager.target is not None:
         yield from _replica_fields(manager)
-    replicas = [r for r in manager.feeder.source.attached() if r.stage is not SyncStage.GREETING]
+    replicas = list(manager.feeder.source.attached())
     yield "connected_slaves", len(replicas)
     for number, replica in enumerate(replicas):
         yield (

@@ -206,6 +206,7 @@ class Source:
             replica.session_id
             for replica in self.attached()
             if now_ms - replica.heard_ms > timeout_ms
+            and replica.stage is not SyncStage.WAITING
             and not (replica.plain_sync and replica.stage is SyncStage.ONLINE)
         ]
 

@@ -552,3 +552,32 @@ async def test_a_replica_that_falls_silent_is_dropped_wherever_it_is(stage: Sync
         feeder.tick(began_ms + 120_000)
         assert list(feeder.source.attached()) == []
         assert len(primary.pump.sessions) == 1, "its connection is closed"
+
+
+async def test_a_node_that_a_full_sync_has_emptied_does_not_continue_its_old_stream() -> None:
+    async with running(2) as (node, replica), clients(node) as (client,):
+        await client(b"SET", b"old", b"data")
+        await replica.replicate(node)
+        await caught_up(node, replica)
+        async with half_a_sync(node):
+            node.replication.become_primary()
+        assert await client(b"RPUSH", b"new", b"1") == 1
+        await caught_up(node, replica)
+
+
+async def test_a_node_that_a_full_sync_has_emptied_does_not_take_over() -> None:
+    async with running(1) as (node,), clients(node) as (client,):
+        async with half_a_sync(node):
+            history_id = node.replication.history.id
+        assert not node.replication.promoted_by(history_id)
+        assert (await client(b"ROLE"))[0] == b"slave"
+
+
+@pytest.mark.parametrize("version", ["8.0.0", "\N{SUPERSCRIPT TWO}", "9" * 5_000], ids=["old", "odd", "long"])
+async def test_a_replica_that_changes_its_version_while_it_waits_is_dropped(version: str) -> None:
+    async with running(1) as (node,), clients(node, node) as (client, replica):
+        await client(b"HSETEX", b"hash", b"EX", b"1000", b"FIELDS", b"1", b"field", b"value")
+        await replica(b"REPLCONF", b"capa", b"eof", b"version", b"9.0.0")
+        await replica.stream.send_all(f"PSYNC ? -1\r\nREPLCONF version {version}\r\n".encode())
+        await until(lambda: not node.replication.feeder.source.replicas)
+        assert await client(b"HLEN", b"hash") == 1

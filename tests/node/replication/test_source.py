@@ -101,3 +101,8 @@ def test_who_is_behind_is_online_and_has_not_acknowledged_everything() -> None:
     assert (source.behind(1), source.behind(2)) == ([], [online])
     online.plain_sync = True  # never acknowledges anything
     assert source.behind(2) == []
+
+
+def test_a_replica_that_waits_for_its_snapshot_is_not_silent() -> None:
+    assert at(SyncStage.WAITING).silent(61_000, 60_000) == []
+    assert at(SyncStage.SENDING).silent(61_000, 60_000) == [7]
