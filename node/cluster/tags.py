@@ -206,7 +206,8 @@ class NodeTags(ClusterTags):
         answer = await self._ask(shard_id, (b"INVALIDATED",))
         if isinstance(answer, bytes):
             answered.append(shard_id)
-            if learn_tags(self._engine, answer):
+            # We may have stepped down during the wait, and a replica must add nothing to its stream.
+            if self._role.election.leads and learn_tags(self._engine, answer):
                 log.info(
                     "tags were invalidated while this node did not serve (reported by shard %s)", shard_id
                 )
