@@ -21,7 +21,7 @@ import trio
 from client.resp import encode_command
 from client.tls import open_stream
 from gossip.alarm import Alarm
-from gossip.register import Change, ChangeRefused, NoMajority
+from gossip.register import ChangeRefused, NoMajority
 from gossip.service import Service
 from gossip.topology import SLOTS_REGISTER, ShardView, Topology, shard_register
 from node.cluster.background_jobs import BackgroundJobs
@@ -175,8 +175,7 @@ class ClusterNode(ClusterMember):
             for first, last in topology.ranges_of(self.election.shard.id)
             for slot in range(first, last + 1)
         ]
-        settings = self.replication.settings
-        login = (settings.user, settings.password) if settings.password else ("", "")
+        login = self.replication.settings.login
         if not owned or not alone or self.holds_keys or await _has_any(host, port, owned, login):
             await super().meet(host, port, bus_port)
             return
@@ -190,7 +189,7 @@ class ClusterNode(ClusterMember):
         """CLUSTER ADDSLOTS: assigns free slots to our shard, and founds the shard if we have none."""
         async with self._lock:
             shard_id = await self._shard_to_lead()
-            await self._change_slots(assignment(slots, shard_id))
+            await self.service.propose(SLOTS_REGISTER, assignment(slots, shard_id))
             await self._until(lambda topology: all(topology.slot_owner(slot) == shard_id for slot in slots))
             await self._until_leased()
             return OK
@@ -213,7 +212,7 @@ class ClusterNode(ClusterMember):
             if shard is None:
                 raise CommandError(f"ERR not applied: {member_id} leads no shard. Send it CLUSTER ADDSHARD")
             slots_by_shard[shard.id] = slots
-        await self._change_slots(assignments(slots_by_shard))
+        await self.service.propose(SLOTS_REGISTER, assignments(slots_by_shard))
         self.shard_role.observe()
         return OK
 
@@ -251,7 +250,7 @@ class ClusterNode(ClusterMember):
         """CLUSTER DELSLOTS and FLUSHSLOTS: frees slots that our shard owns."""
         async with self._lock:
             ours = self.election.shard.id
-            await self._change_slots(release(slots, ours))
+            await self.service.propose(SLOTS_REGISTER, release(slots, ours))
             await self._until(lambda topology: all(topology.slot_owner(slot) != ours for slot in slots))
             return OK
 
@@ -313,9 +312,6 @@ class ClusterNode(ClusterMember):
                 self.shard_role.observe()
                 return shard_id
 
-    async def _change_slots(self, change: Change) -> None:
-        await self.service.propose(SLOTS_REGISTER, change)
-
     async def _until(self, seen: Callable[[Topology], bool]) -> None:
         await until_seen(self.shard_role, seen)
 
@@ -324,15 +320,15 @@ def _has_shard(shard_id: str, topology: Topology) -> bool:
     return shard_id in topology.shards
 
 
-async def _has_any(host: str, port: int, slots: Sequence[int], login: tuple[str, str]) -> bool:
+async def _has_any(host: str, port: int, slots: Sequence[int], login: tuple[bytes, ...]) -> bool:
     """Whether that member's cluster has assigned any of these slots. Also True without a valid reply.
 
     Args:
-        login: masteruser and masterauth. Without a password no AUTH is sent.
+        login: the AUTH command; empty without a password.
     """
     question, text = b"CLUSTER NODES\r\n", b""
-    if login[1]:
-        question = encode_command(b"AUTH", *(word for word in login if word)) + question
+    if login:
+        question = encode_command(*login) + question
     with trio.move_on_after(SEEN_TIMEOUT_S):
         try:
             async with await open_stream(host, port) as stream:
@@ -343,7 +339,7 @@ async def _has_any(host: str, port: int, slots: Sequence[int], login: tuple[str,
                         return True
         except (OSError, trio.BrokenResourceError):
             return True
-    if login[1]:  # skip the reply to AUTH; a failed login makes the next reply an error
+    if login:  # skip the reply to AUTH; a failed login makes the next reply an error
         text = text.partition(b"\r\n")[2]
     if not text.startswith(b"$") or not text.endswith(b"\n\r\n"):
         return True

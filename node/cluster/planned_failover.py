@@ -162,12 +162,15 @@ class PlannedFailover:
             raise NotReady("this node cannot write its state file, and the successor was not elected in time")
         return node.topology.shards[self._shard.id]
 
+    async def _log_in(self, line: PeerConnection) -> None:
+        if login := self._node.replication.settings.login:
+            await line.ask(encode_command(*login), b"\r\n")  # a refusal shows in the next reply
+
     async def _until_forced(self) -> None:
         node, line = self._node, self._line
         assert line is not None
         try:
-            if login := node.replication.settings.login:
-                await line.ask(encode_command(*login), b"\r\n")  # a refusal shows in the next reply
+            await self._log_in(line)
             answer = await line.ask(encode_command(*FORCE, b"RELEASED"), b"\r\n")
             if answer.startswith(b"-ERR syntax"):  # a member of 0.6, which never asks its primary first
                 answer = await line.ask(encode_command(*FORCE), b"\r\n")
@@ -211,6 +214,7 @@ class PlannedFailover:
         """
         assert self._line is not None
         try:
+            await self._log_in(self._line)
             while b"\r\nmaster\r\n" not in await self._line.ask(QUESTION, b"\r\n"):
                 await self._node.background_jobs.pause(POLL_INTERVAL_MS)
         except OSError:
