@@ -465,7 +465,9 @@ class Persistence(DataFiles):
             if from_log:
                 stream_position, keys, began_ms = await self._load_log()
             elif found:
-                began_ms, decoder = await self._load(keep_expired=keep_expired)
+                # The AOF's base and replicas that resume have the expired keys too, and need a DEL for each.
+                shared = self._config.flag("appendonly") or self.found is not None
+                began_ms, decoder = await self._load(keep_expired=keep_expired or shared)
                 stream_position, keys = (
                     self._as_log(StreamPosition.from_facts(decoder.aux)),
                     decoder.key_count,

@@ -7,6 +7,7 @@ import os
 import shutil
 import tempfile
 import threading
+import time
 from pathlib import Path
 
 import pytest
@@ -291,3 +292,71 @@ async def test_a_backup_expects_the_values_on_disk_too(nursery, tmp_path):
     await until(lambda: node.engine.keyspace.memory()["used_bytes"] < 2 << 20)
     (reply,) = await pipeline(address, "BACKUP PREPARE")
     assert reply[reply.index(b"bytes") + 1] >= 50 * 50_000
+
+
+async def test_a_failed_rewrite_does_not_hide_a_gap(nursery, tmp_path, monkeypatch):
+    node, _ = await with_log(nursery, tmp_path)
+    log = node.persistence.log
+    fail_bases(monkeypatch, node)
+    log.rewrite()
+    node.replication.discard_data()
+    assert log.lacks_writes
+    await until(lambda: info(node, "aof_last_bgrewrite_status") == "err")
+    assert log.lacks_writes
+    assert not log.has_all
+
+
+async def test_a_second_try_at_the_first_base_needs_no_idle_stream(nursery, tmp_path, monkeypatch):
+    node, address = await start_node(nursery, tmp_path)
+    log = node.persistence.log
+    with monkeypatch.context() as patch:
+        fail_bases(patch, node)
+        await pipeline(address, "SET k precious", "CONFIG SET appendonly yes")
+        await until(lambda: info(node, "aof_last_bgrewrite_status") == "err")
+    take_snapshot = log._take_snapshot
+
+    async def after_an_effect():
+        node.replication.feeder.ask_offsets()
+        return await take_snapshot()
+
+    monkeypatch.setattr(log, "_take_snapshot", after_an_effect)
+    log.rewrite()
+    await until(lambda: not log.rewriting)
+    assert await call((await restarted(nursery, tmp_path, node, "appendonly=yes"))[1], "GET k") == b"precious"
+
+
+async def test_a_torn_single_file_log_survives_the_second_start(nursery, tmp_path):
+    (old := tmp_path / "old").mkdir()
+    (old / "appendonly.aof").write_bytes(encode_command("SET", "old", "1") + b"*3\r\n$3\r\nSE")
+    node, address = await start_node(nursery, tmp_path, f"dir={old}", "appendonly=yes", "appendfsync=always")
+    await call(address, "SET new 2")
+    _, address = await restarted(nursery, tmp_path, node, "appendonly=yes")
+    assert await call(address, "MGET old new") == [b"1", b"2"]
+    assert b"*3\r\n$3\r\nSE" in contents(node.persistence.log.directory)
+
+
+async def with_an_expired_key_on_disk(node, address):
+    node.active_expiry = False
+    await call(address, "SET k 100 PX 1")
+    set_ms = node.engine.now_ms
+    await call(address, "SAVE")
+    await until(lambda: time.time() * 1000 > set_ms + 2)
+
+
+async def test_an_expired_key_of_the_first_base_does_not_swallow_later_writes(nursery, tmp_path):
+    first, address = await start_node(nursery, tmp_path)
+    await with_an_expired_key_on_disk(first, address)
+    second, address = await restarted(nursery, tmp_path, first, "appendonly=yes", "appendfsync=always")
+    assert await call(address, "INCR k") == 1
+    assert await call((await restarted(nursery, tmp_path, second, "appendonly=yes"))[1], "GET k") == b"1"
+
+
+async def test_a_replica_learns_of_keys_that_expired_while_its_primary_was_down(nursery, tmp_path):
+    first, address = await start_node(nursery, tmp_path)
+    first.engine.effects.activate()
+    await with_an_expired_key_on_disk(first, address)
+    primary, address = await restarted(nursery, tmp_path, first)
+    assert await call(address, "INCR k") == 1
+    replica, address = await restarted(nursery, tmp_path, first, f"replicaof=127.0.0.1 {address.port}")
+    await until(lambda: replica.replication.offset == primary.replication.offset)
+    assert await call(address, "GET k") == b"1"
