@@ -278,7 +278,11 @@ class Persistence(DataFiles):
             trouble = await self._write(save)
             return Failure(f"ERR {trouble}".encode()) if trouble else OK
 
-        return self._jobs.start(session, job)
+        try:
+            return self._jobs.start(session, job)
+        except CommandError:
+            self._save = None
+            raise
 
     def save_beside(self) -> None:
         """BGSAVE.

@@ -360,3 +360,11 @@ async def test_a_replica_learns_of_keys_that_expired_while_its_primary_was_down(
     replica, address = await restarted(nursery, tmp_path, first, f"replicaof=127.0.0.1 {address.port}")
     await until(lambda: replica.replication.offset == primary.replication.offset)
     assert await call(address, "GET k") == b"1"
+
+
+async def test_a_refused_save_does_not_block_later_ones(nursery, tmp_path):
+    node, address = await start_node(nursery, tmp_path)
+    while not node.jobs.full:
+        node.jobs.start_own(trio.sleep_forever)
+    assert "try again" in str(await call(address, "SAVE"))
+    assert not info(node, "rdb_bgsave_in_progress")
