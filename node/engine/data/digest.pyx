@@ -9,6 +9,7 @@ would not work, because its key differs in each process. The digest is not colli
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 
 from node.engine.data.contents cimport Contents, Element, contents_next, contents_open
+from node.engine.memory.checkpoints cimport CHECK_WORK, ITEM_WORK, checkpoint_quietly
 from node.engine.memory.crc64 cimport crc64_update
 from node.engine.memory.entry cimport (
     ENCODING_OBJECT,
@@ -56,6 +57,7 @@ cdef uint64_t _mixed(uint64_t sum) noexcept:
 
 cdef uint64_t _text(uint64_t crc, Span text) noexcept:
     cdef int64_t length = text.len_bytes
+    checkpoint_quietly(ITEM_WORK + length)
     crc = crc64_update(crc, <const uint8_t *> &length, 8)
     return crc64_update(crc, text.at, text.len_bytes)
 
@@ -163,6 +165,7 @@ def digest(Keyspace keyspace not None):
         cursor = 0
         while True:
             count = keyspace.walk(database, &cursor, found)
+            checkpoint_quietly(ITEM_WORK * count)
             for index in range(count):
                 if keyspace.is_over(keyspace.databases[database], found[index]):
                     continue
@@ -170,6 +173,7 @@ def digest(Keyspace keyspace not None):
                     copy = keyspace.tier.read_copy(keyspace, found[index])
                     total += _entry_digest(database, copy)
                     keyspace.free_copy(copy)
+                    checkpoint_quietly(CHECK_WORK)  # for the read
                 else:
                     total += _entry_digest(database, found[index])
             if cursor == 0:

@@ -54,6 +54,7 @@ from node.engine.structures.module_types import MODULE_TYPES
 
 cdef enum:
     TRIM_ENTRIES = 200  # returning an arena's pages takes about as long as freeing this many entries
+    LISTED_TOGETHER = 8192  # keys between two checkpoints, so that the samples of INFO and of admission do not halt
     EPOCH_MAX = 255  # a snapshot epoch is stored in one byte of each entry
     EPOCH_SWEEP = 192  # from this epoch on, epochs are reset as soon as no snapshot runs
 
@@ -405,7 +406,7 @@ cdef class Keyspace(Collections):
     def keys_in_slot(self, int database, uint32_t slot, Py_ssize_t limit, *, bint ended=False):
         cdef Entry *found[GATHER_MAX]
         cdef uint64_t cursor = <uint64_t> slot << 32
-        cdef uint32_t count, index
+        cdef uint32_t count, index, seen = 0
         require_open()
         names = []
         self.check_database(database)
@@ -415,6 +416,9 @@ cdef class Keyspace(Collections):
         while True:
             count = self.walk(database, &cursor, found)
             for index in range(count):
+                seen += 1
+                if seen % LISTED_TOGETHER == 0:
+                    checkpoint_quietly(LISTED_TOGETHER * LOOKUP_WORK)
                 if not ended and self.is_over(self.databases[database], found[index]):
                     continue
                 names.append(span_bytes(entry_key(found[index])))
