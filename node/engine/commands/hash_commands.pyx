@@ -84,7 +84,7 @@ cdef bint _set_pairs(Session s, const char *name, int64_t *created) except -1:
         hash_create(s.keyspace, s.database, &key, s.argv + 2, (s.argc - 2) // 2, created)
     else:
         for index in range(2, s.argc, 2):
-            checkpoint(LOOKUP_WORK)
+            checkpoint(LOOKUP_WORK + s.argv[index].len_bytes + s.argv[index + 1].len_bytes)
             entry = hash_put(
                 s.keyspace, s.database, &key, entry, s.argv[index], s.argv[index + 1], FIELD_NO_EXPIRY, &one
             )

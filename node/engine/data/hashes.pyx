@@ -212,7 +212,7 @@ cdef Entry *hash_create(Keyspace keyspace, int database, Key *key, const Span *p
     members = _new_members(keyspace)
     try:
         for index in range(pair_count):
-            checkpoint_quietly(LOOKUP_WORK)
+            checkpoint_quietly(LOOKUP_WORK + pairs[2 * index].len_bytes + pairs[2 * index + 1].len_bytes)
             _put_member(keyspace, members, pairs[2 * index], pairs[2 * index + 1], FIELD_NO_EXPIRY)
     except BaseException:
         _discard(keyspace, members)
@@ -273,16 +273,12 @@ cdef Entry *hash_put(
     cdef uint8_t *into
     cdef Py_ssize_t index = 0, name_bytes, offset
     cdef int64_t count = 0
-    cdef bint again = False
     if entry == NULL:
         pair[0] = field
         pair[1] = value
         entry = hash_create(keyspace, database, key, pair, 1, &count)
         created[0] = True
-        if expiry_ms < 0:
-            return entry
-        entry = hash_make_large(keyspace, database, key, entry)
-        return _put_large(keyspace, database, key, entry, field, value, expiry_ms, &again)
+        return entry if expiry_ms < 0 else hash_set_expiry(keyspace, database, key, entry, field, expiry_ms)
     if entry_encoding(entry) == ENCODING_OBJECT:
         return _put_large(keyspace, database, key, entry, field, value, expiry_ms, created)
     if expiry_ms >= 0 or not _is_small(keyspace, field) or not _is_small(keyspace, value):

@@ -260,7 +260,7 @@ cdef int64_t list_extend(Keyspace keyspace, int database, Key *key, Entry *entry
     if entry == NULL:
         list_making(&making, &keyspace.store)
         for index in range(count):
-            checkpoint_quietly(ITEM_WORK)
+            checkpoint_quietly(ITEM_WORK + values[index].len_bytes)
             item = item_of(values[index])
             list_making_add(&making, &item, front)
         entry = list_making_put(&making, keyspace, database, key, EXPIRY_NONE)
@@ -300,7 +300,7 @@ cdef int64_t list_extend(Keyspace keyspace, int database, Key *key, Entry *entry
             keyspace, LISTPACK_FRAME_BYTES + <int64_t> chunks.item_bytes + text_bytes, chunks.count + count, 1
         )
     for index in range(count):
-        checkpoint_quietly(ITEM_WORK)
+        checkpoint_quietly(ITEM_WORK + values[index].len_bytes)
         item = item_of(values[index])
         done = done and list_push(keyspace.store.heap, chunks, &item, front)
     keyspace.end_edit(&edit)

@@ -200,7 +200,7 @@ cdef int64_t _add_to_members(
     keyspace.begin_edit(database, key, entry, &edit)
     try:
         for index in range(count):
-            checkpoint_quietly(LOOKUP_WORK)
+            checkpoint_quietly(LOOKUP_WORK + wanted[index].len_bytes)
             set_put(keyspace, members, wanted[index])
     finally:
         keyspace.end_edit(&edit)
