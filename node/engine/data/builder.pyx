@@ -22,7 +22,7 @@ from node.engine.memory.entry cimport (
     TYPE_STREAM,
     Entry,
 )
-from node.engine.structures.large cimport object_free_some
+from node.engine.structures.large cimport object_count, object_free_some
 from node.engine.data.lists cimport list_making, list_making_add, list_making_drop, list_making_put
 from node.engine.structures.members cimport Members, members_find, members_new, members_put
 from node.engine.memory.run cimport (
@@ -50,6 +50,9 @@ from node.engine.structures.zset cimport (
     zset_from_run,
 )
 
+cdef enum:
+    FREED_AT_ONCE_MAX = 100000  # elements: a few milliseconds
+
 
 cdef int _compare_int64(const void *left, const void *right) noexcept nogil:
     cdef int64_t first = (<const int64_t *> left)[0]
@@ -64,6 +67,10 @@ cdef class Builder:
         list_making(&self.items, &keyspace.store)
 
     def __dealloc__(self):
+        # The garbage collector may call this anywhere, so it cannot halt.
+        if self.object != NULL and object_count(self.object) > FREED_AT_ONCE_MAX:
+            self.keyspace.release_value(self.object)
+            self.object = NULL
         self.drop()
         buf_free(&self.run)
 
