@@ -8,7 +8,6 @@ in chaos/lifecycle/kinds.py, which takes it through the events on real processes
 from __future__ import annotations
 
 import logging
-import re
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
@@ -139,10 +138,10 @@ def _receive_functions(engine: Engine, codes: Sequence[bytes], new: bool) -> Non
 
 def _follow_functions(engine: Engine, source: SourceCopy) -> Commands:
     """Only the shard's sole source may delete libraries."""
-    codes, ours = dict.fromkeys(source.decoder.functions), dict.fromkeys(library_codes(engine))
-    gone = [re.search(rb"name=\"?(\w+)", code) for code in ours if source.sole and code not in codes]
+    codes = dict.fromkeys(source.decoder.functions)
+    ours = {library.code: library.name for library in scripts_in(engine).libraries.values()}
     return [
-        *((b"FUNCTION", b"DELETE", name[1]) for name in gone if name),
+        *((b"FUNCTION", b"DELETE", name) for code, name in ours.items() if source.sole and code not in codes),
         *((b"FUNCTION", b"LOAD", b"REPLACE", code) for code in codes if code not in ours),
     ]
 

@@ -10,6 +10,7 @@ import pytest
 
 from chaos.lifecycle import kinds as tested
 from node import shard_state
+from node.engine.data.rdb import Decoder
 from node.engine.requests.reply import CommandError
 from node.engine.scripts.functions import load_library
 from node.shard_state import KINDS, StateKind, receive_with_slots, sent_with_slots
@@ -145,3 +146,13 @@ def test_a_library_with_many_functions_loads_in_linear_time() -> None:
     load_library(node.engine, code, False, limited=False)
     assert time.process_time() - began_s < 2
     assert node.value(b"FCALL", b"f10000", b"0") == 10_000
+
+
+@pytest.mark.parametrize("name", [b"name=a", b'name="a"', b"name='a'", b"NAME=a"])
+def test_a_follower_deletes_a_library_that_its_sole_source_lacks(name: bytes) -> None:
+    node, empty = Ours(), Ours().engine.keyspace
+    code = b"#!lua %b\nredis.register_function{function_name='f', callback=function() end}" % name
+    assert node.value(b"FUNCTION", b"LOAD", code) == b"a"
+    for sole in (False, True):
+        source = shard_state.SourceCopy(empty, Decoder(empty, keep_expired=True), sole)
+        assert shard_state.follow(node.engine, source) == [(b"FUNCTION", b"DELETE", b"a")] * sole
