@@ -9,7 +9,7 @@ from typing import Final
 
 from node.backups.backup_store import BackupStore
 from node.backups.manifest import BadManifest, parse_manifest
-from node.backups.schedule import expendable
+from node.backups.schedule import PREFIX, expendable
 from node.cluster.background_jobs import BackgroundJobs
 from node.config.config import Config
 from node.engine.data.rdb import SnapshotError
@@ -39,13 +39,15 @@ class BackupCommands:
         self._blocking = blocking
         self._opened: dict[int, int] = {}  # session -> descriptor
 
-    @property
-    def _store(self) -> BackupStore:
+    def _store(self, *names: str) -> BackupStore:
+        """Raises CommandError unless the store can hold backups of these names."""
+        if not all(map(BackupStore.is_name, names)):
+            raise CommandError("ERR a backup's name is made of letters, digits, - and _")
         return BackupStore(Path(self._config.text("dir")) / "backups", self._files)
 
     def keep(self, session: Session, name: str, snapshot: PacedSnapshot, wanted: Callable[[], bool]) -> Reply:
         """BACKUP KEEP: writes the snapshot to the local disk, then replies with its size and SHA-256."""
-        store = _checked(name, self._store)
+        store = self._store(name)
 
         async def job() -> Reply:
             try:
@@ -70,7 +72,7 @@ class BackupCommands:
 
         Another shard may still fail to seal, so the previous backup stays until the command is repeated.
         """
-        store = _checked(name, self._store)
+        store = self._store(name)
         try:
             parse_manifest(manifest)
         except BadManifest as error:
@@ -81,6 +83,8 @@ class BackupCommands:
             if not store.is_sealed(name, manifest):
                 store.seal(name, manifest.decode())
                 keep = max(2, keep)
+            if not name.startswith(PREFIX):  # a manual backup replaces no automatic one
+                return
             for old in expendable(keep, store.manifests()):  # an unreadable one replaces no other
                 store.drop(old)
                 log.info("dropped backup %s", old)
@@ -89,7 +93,7 @@ class BackupCommands:
 
     def drop(self, session: Session, name: str) -> Reply:
         """BACKUP DROP."""
-        store = _checked(name, self._store)
+        store = self._store(name)
         return self._on_disk(session, lambda: store.drop(name))
 
     def listing(self, session: Session) -> Reply:
@@ -97,7 +101,7 @@ class BackupCommands:
 
         async def job() -> Reply:
             try:
-                found: dict[str, str] = await self._blocking(self._store.manifests)
+                found: dict[str, str] = await self._blocking(self._store().manifests)
             except OSError as error:
                 raise CommandError(f"ERR cannot read {error.filename}: {error.strerror}") from None
             return {name.encode(): text.encode() for name, text in found.items()}
@@ -106,7 +110,7 @@ class BackupCommands:
 
     def open(self, session: Session, name: str) -> Reply:
         """BACKUP OPEN: opens this node's part of a backup for BACKUP READ."""
-        store = _checked(name, self._store)
+        store = self._store(name)
 
         async def job() -> Reply:
             try:
@@ -155,9 +159,3 @@ class BackupCommands:
             return OK
 
         return self._jobs.start(session, job)
-
-
-def _checked(name: str, store: BackupStore) -> BackupStore:
-    if not store.is_name(name):
-        raise CommandError("ERR a backup's name is made of letters, digits, - and _")
-    return store

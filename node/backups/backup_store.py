@@ -14,7 +14,7 @@ import shutil
 from pathlib import Path
 from typing import Final
 
-from node.backups.manifest import BYTES_MAX, MANIFEST, BadManifest, Manifest, parse_manifest
+from node.backups.manifest import BYTES_MAX, MANIFEST, BadManifest, parse_manifest
 from node.engine.memory.crc64 import crc64
 from node.persistence.disk import Files, FreshFile
 
@@ -110,10 +110,6 @@ class BackupStore:
                 continue
             found[name] = text.decode()
         return found
-
-    def manifest(self, name: str) -> Manifest:
-        """Raises BadManifest if the manifest is invalid, and OSError if it cannot be read."""
-        return parse_manifest(self._manifest(name))
 
     def _manifest(self, name: str) -> bytes:
         return self._files.content(self._directory / name / MANIFEST, BYTES_MAX)

@@ -15,7 +15,7 @@ import json
 from dataclasses import asdict, dataclass, fields
 from typing import Any, Final
 
-from gossip.slots import SLOT_COUNT
+from gossip.slots import SLOT_COUNT, slot_ranges
 
 FORMAT: Final = 1
 MANIFEST: Final = "manifest.json"
@@ -159,10 +159,4 @@ def slot_set(ranges: Ranges) -> set[int]:
 
 def joined(slots: set[int]) -> Ranges:
     """Merges slots into the fewest ranges."""
-    ranges: list[tuple[int, int]] = []
-    for slot in sorted(slots):
-        if ranges and ranges[-1][1] + 1 == slot:
-            ranges[-1] = (ranges[-1][0], slot)
-        else:
-            ranges.append((slot, slot))
-    return tuple(ranges)
+    return tuple(slot_ranges(sorted(slots)))

@@ -6,11 +6,13 @@ import os
 import pytest
 
 from node.backups.backup_store import BackupStore
+from node.backups.local_backup import make_kept
 from node.backups.schedule import expendable
 from node.config.backup_parameters import Window, parse_window
 from node.engine.memory.crc64 import crc64
 from node.persistence.disk import Files
 from tests.node.persistence.recorded_files import RecordedFiles
+from tests.support.in_process import start_node
 from tests.support.manifests import WHOLE
 
 SNAPSHOT = b"data" + crc64(b"data", 0).to_bytes(8, "little")
@@ -45,7 +47,7 @@ def test_a_failed_attempt_is_no_backup_and_does_not_block_the_next(store):
     assert store.names() == []
     assert list(store.begin("daily").parent.iterdir()) == []
     make(store, "daily")
-    assert (store.manifest("daily"), store.part("daily").read_bytes()) == (WHOLE, SNAPSHOT)
+    assert (store.manifests()["daily"], store.part("daily").read_bytes()) == (MANIFEST, SNAPSHOT)
 
 
 def test_only_drop_deletes_a_backup_and_only_the_named_one(store, tmp_path):
@@ -83,3 +85,13 @@ def test_a_name_is_never_a_path():
     assert not any(
         map(BackupStore.is_name, ("", ".", "..", "a/b", "/a", "a.partial", "a\n", "-a", "a" * 101))
     )
+
+
+async def test_a_manual_backup_deletes_no_automatic_one(nursery, tmp_path):
+    """A restart has put snapshot-retention-limit back to 0."""
+    _, address = await start_node(nursery, tmp_path)
+    store = BackupStore(tmp_path / str(address.port) / "backups", Files())
+    for name in DAYS:
+        make(store, name)
+    await make_kept([address], "manual")
+    assert store.names() == [*sorted(DAYS), "manual"]
