@@ -105,7 +105,7 @@ class Backups:
         self._check_free(session)
         if not self._engine.keyspace.snapshot_ready():
             raise CommandError("TRYAGAIN no snapshot can begin just now: their numbers are being reset")
-        self._end(session)
+        self._end(self._session)
         self._session = session
         self._outgoing = ShardDump(
             self._take_snapshot, self._clock_ms(), self._replication.settings.timeout_ms
@@ -203,7 +203,7 @@ class Backups:
             raise CommandError(f"ERR this node holds {keys} keys: a backup is restored into an empty cluster")
         if library_codes(self._engine):
             raise CommandError("ERR this node has functions (FUNCTION LIST): a backup brings its own")
-        self._end(session)
+        self._end(self._session)
         slots = slot_set(place.ranges)
         self._session, self._place = session, place
         self._incoming = ShardRestore(
@@ -371,7 +371,8 @@ class Backups:
 
     def _check_free(self, session: Session) -> None:
         other = self._session
-        if other is not None and other is not session and not other.closing:
+        aborted = self._outgoing is not None and self._outgoing.stage is DumpStage.FAILED
+        if other is not None and other is not session and not other.closing and not aborted:
             raise CommandError(f"TRYAGAIN another backup is under way here, for {other.address}")
 
     def _of(self, session: Session) -> ShardDump:

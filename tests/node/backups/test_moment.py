@@ -212,3 +212,21 @@ def test_most_of_these_begin() -> None:
         world.run(START_MS + 300)
         begun += coordinator.begun
     assert begun >= 8
+
+
+def test_a_backup_that_was_aborted_for_silence_does_not_block_the_next() -> None:
+    shard = Shard(world := World(0))
+    first, second = shard.node.connect(), shard.node.connect()
+    first.feed(b"BACKUP PREPARE\r\nBACKUP HOLD 10\r\nBACKUP BEGIN\r\n")
+    assert b"another backup" in second.feed(b"BACKUP PREPARE\r\n")
+    world.now_ms += shard.node.replication.settings.timeout_ms
+    shard.backups._advance()
+    assert b"repl-timeout" in first.feed(b"BACKUP READ\r\n")
+    assert second.feed(b"BACKUP PREPARE\r\n").startswith(b"*")
+
+
+def test_a_backup_ends_that_of_a_connection_which_is_closing() -> None:
+    shard = Shard(World(0))
+    shard.node.connect().feed(b"BACKUP PREPARE\r\nBACKUP HOLD 1000\r\nQUIT\r\n")
+    assert shard.node.connect().feed(b"BACKUP PREPARE\r\n").startswith(b"*")
+    assert not shard.node.engine.paused
