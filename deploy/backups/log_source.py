@@ -7,6 +7,7 @@ understand the log format.
 from __future__ import annotations
 
 import re
+import secrets
 import shutil
 import subprocess
 import time
@@ -218,13 +219,12 @@ async def _save(
         hidden = _cluster_databases(scratch / "appendonlydir", name, files)
     except OSError as error:
         raise Failed(f"cannot read {source}: {error.strerror}") from None
-    words = ["node", "--port", str(port), "--dir", str(scratch), "--set", "appendonly=yes"]
-    words += [
-        "--set",
-        f"appendfilename={name}",
-        "--set",
-        f"databases={max(DATABASES, (ARRIVED + 1) * hidden)}",
-    ]
+    # Any local user can reach the port and read the arguments, but not this directory.
+    login, config = Login("", secrets.token_hex(16)), scratch / "temporary.conf"
+    config.write_text(f'requirepass {login.password}\nbind {LOCAL_HOST}\nsave ""\nappendonly yes\n')
+    words = ["node", str(config), "--port", str(port), "--dir", str(scratch)]
+    words += ["--set", f"appendfilename={name}"]
+    words += ["--set", f"databases={max(DATABASES, (ARRIVED + 1) * hidden)}"]
     words += ["--set", f"encryption-key-file={key_file}"] if key_file else []
     with (scratch / "node.log").open("wb") as log:
         process = await trio.lowlevel.open_process(
@@ -238,7 +238,7 @@ async def _save(
                 )
             primaries: list[Primary] = []
             try:
-                with using_tls(None), acting_as(Login()):  # the temporary node has no TLS and no password
+                with using_tls(None), acting_as(login):  # the temporary node has no TLS
                     primaries = await open_all([Address(LOCAL_HOST, port)])
                 await _check_whole(primaries[0], source)
                 await _drop_hidden(primaries[0], hidden, source)

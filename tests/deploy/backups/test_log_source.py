@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import socket
 from pathlib import Path
 
 import pytest
 
 from client.errors import Failed
+from client.ports import free_port
 from client.resp import encode_command
 from deploy.backups.backup_files import files_with
 from deploy.backups.log_source import copy_log, open_source
@@ -74,6 +76,22 @@ def test_a_log_is_restored_as_a_snapshot_is(log: Path) -> None:
         open_source([damaged(log)], None, Progress()),
     ):
         pass
+
+
+@pytest.mark.slow
+def test_other_users_of_the_machine_cannot_read_the_temporary_node(log: Path, monkeypatch) -> None:
+    port, replies = free_port(), set()
+    monkeypatch.setattr("deploy.backups.log_source.free_port", lambda: port)
+
+    class Neighbour(Progress):
+        def progress(self, text: str, part: float | None = None) -> None:
+            if text.startswith("saving"):
+                with socket.create_connection(("127.0.0.1", port)) as connection:
+                    connection.sendall(b"GET a\r\n")
+                    replies.add(connection.recv(7))
+
+    with open_source([log], None, Neighbour()):
+        assert replies == {b"-NOAUTH"}
 
 
 def damaged(log: Path) -> Path:
