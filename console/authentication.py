@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import secrets
 from collections.abc import Awaitable, Callable, Collection
-from http.cookies import CookieError, SimpleCookie
 from typing import Any, Final, TypeAlias
 from urllib.parse import parse_qsl
 
@@ -136,11 +135,9 @@ class Authentication:
         return answer_json({})
 
     def _cookie(self, request: HttpRequest) -> str:
-        try:
-            found = SimpleCookie(request.headers.get("cookie", "")).get(self._cookie_name)
-        except CookieError:
-            return ""
-        return found.value if found is not None else ""
+        # Other programs on this host set cookies too, and http.cookies gives up at one that it dislikes.
+        cookies = (each.strip().partition("=") for each in request.headers.get("cookie", "").split(";"))
+        return next((value for name, _, value in cookies if name == self._cookie_name), "")
 
 
 def answer_json(body: Json, status: int = 200) -> HttpResponse:

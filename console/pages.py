@@ -5,6 +5,7 @@ GET changes nothing. POST needs the session's CSRF token (see sessions.py).
 
 from __future__ import annotations
 
+import re
 import secrets
 from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
@@ -36,6 +37,8 @@ TYPES: Final = {
 }  # fmt: skip
 FIRST_POLL_S: Final = 2.0  # a router starts its console before it opens its own port
 RETRY_S: Final = 60.0  # after a poll that broke
+SPARE_SEEDS: Final = 3  # members of the last poll, for the time when no seed answers
+_REFUSED: Final = re.compile("NOAUTH|WRONGPASS|NOPERM")  # the other members would refuse this login too
 
 
 class RunningCluster:
@@ -47,9 +50,15 @@ class RunningCluster:
 
     def __init__(self, seeds: Sequence[Address]) -> None:
         self._seeds = seeds
+        self._spare_seeds: list[Address] = []
 
     async def observe(self) -> Views:
-        return await observe_cluster(self._seeds)
+        found = await observe_cluster(self._seeds)
+        if all(isinstance(each, str) and not _REFUSED.search(each) for each in found.values()):
+            found |= await observe_cluster(self._spare_seeds)
+        others = [at for at, each in found.items() if isinstance(each, NodeView) and at not in self._seeds]
+        self._spare_seeds = others[:SPARE_SEEDS] or self._spare_seeds
+        return found
 
     async def plan(self, name: str, fields: Mapping[str, str], members: Views) -> ConfirmedAction:
         if name == "scale":
@@ -133,7 +142,7 @@ class Console:
     async def _proves(self, login: Login) -> bool:
         if self._has_password is not None:
             return self._has_password(login.user)
-        return bool(await self._check(Login(login.user, secrets.token_hex(16))))
+        return "WRONGPASS" in await self._check(Login(login.user, secrets.token_hex(16)))
 
 
 def _as_user(work: Work) -> Work:

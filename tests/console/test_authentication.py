@@ -13,6 +13,7 @@ from console.authentication import WRONG_S, Authentication
 from console.pages import Console, static_pages
 from console.sessions import IDLE_S, SESSIONS_MAX, LoginSessions, is_here, is_ours
 from node.monitoring.http import HttpRequest
+from tests.support.in_process import HANG_UP, pipeline, start_node, start_scripted
 
 ELSEWHERE = "192.0.2.1"
 GOOD = b'{"user": "admin", "password": "right"}'
@@ -128,3 +129,18 @@ async def test_every_page_except_the_static_ones_is_guarded():
         assert (await pages[name](HttpRequest(client=ELSEWHERE))).status == 401, name
         if name.startswith("POST"):
             assert (await pages[name](HttpRequest(client="127.0.0.1"))).status == 403, name
+
+
+@pytest.mark.parametrize("other", ['a={"b":1}', "a=b c", "a", "a[b]=c", "path=a", "a=é"])
+async def test_the_cookies_of_other_programs_on_the_host_do_not_end_a_session(other):
+    browser = Browser()
+    await browser.ask("login", GOOD)
+    assert await browser.ask("read", cookie=f"{other}; {browser.headers['cookie']}; {other}") == 200
+
+
+async def test_only_a_refused_guess_proves_that_a_password_was_needed(nursery, tmp_path):
+    _, address = await start_node(nursery, tmp_path)
+    await pipeline(address, "ACL SETUSER closed on >word +@all", "ACL SETUSER open on nopass +@all")
+    broken = await start_scripted(nursery, lambda _: HANG_UP)
+    for seed, user in ((address, "closed"), (address, "open"), (broken, "open")):
+        assert await Console([seed])._proves(Login(user, "word")) == (user == "closed")
