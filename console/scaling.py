@@ -120,10 +120,9 @@ def _home(members: Views) -> tuple[Path, Address] | None:
 async def _check_rights(address: Address) -> None:
     try:
         async with connect(address) as connection:
-            user = await connection.request("ACL", "WHOAMI")
-            name = user if isinstance(user, bytes) else b"default"
-            words = "ACL", "DRYRUN", name, "CLUSTER", "SHAPE", "1", "0"
-            reply = await connection.request(*words)
+            reply = await connection.request("ACL", "WHOAMI")
+            if isinstance(reply, bytes):
+                reply = await connection.request("ACL", "DRYRUN", reply, "CLUSTER", "SHAPE", "1", "0")
     except NoAnswer as error:
         raise ActionFailed(str(error)) from None
     if reply != b"OK":
