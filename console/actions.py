@@ -94,7 +94,9 @@ def _failover(node: str, members: Views) -> ConfirmedAction:
     address = next(where for where in members if str(where) == node)
 
     async def do(_reporter: Reporter) -> str:
-        _accept(address, await _request(address, "CLUSTER", "FAILOVER", timeout_ms=FAILOVER_MS))
+        reply = await _request(address, "CLUSTER", "FAILOVER", timeout_ms=FAILOVER_MS)
+        if isinstance(reply, ErrorReply):
+            raise ActionFailed(f"{address}: {_why(reply)}")
         return f"Failover of shard {chosen.shard} to {node} has started. The map shows it within a second."
 
     return ConfirmedAction(
@@ -235,11 +237,6 @@ async def _request(address: Address, *words: str | bytes, timeout_ms: float = TI
         return await call(address, *words, timeout_ms=timeout_ms)
     except NoAnswer as error:
         return ErrorReply(str(error))
-
-
-def _accept(address: Address, reply: Reply) -> None:
-    if isinstance(reply, ErrorReply):
-        raise ActionFailed(f"{address}: {_why(reply)}")
 
 
 def _why(reply: Reply) -> str:

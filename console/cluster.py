@@ -218,6 +218,9 @@ class ClusterPages:
         node = str(arguments.get("node", ""))
         primaries = actions.primaries(cached.members)
         has_key = spec is not None and spec.accepts(len(words)) and bool(spec.keys_of(words))
+        in_cluster = any(isinstance(each, NodeView) and each.cluster for each in cached.members.values())
+        if node == "primaries" and has_key and in_cluster:
+            node = ""  # each primary would redirect to the key's owner, which would run it as often
         if node == "primaries" or (not node and command_box.is_for_all_shards(words, spec)):
             chosen = primaries
         elif node:

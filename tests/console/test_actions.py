@@ -5,16 +5,25 @@ from __future__ import annotations
 import json
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from unittest.mock import AsyncMock
 
 import pytest
 
+from client.call import connect
+from client.login import Login, acting_as
 from client.node_view import observe_all, parse_view
 from client.resp import ErrorReply
 from client.topology import Address
 from console.actions import ActionFailed, parameters, plan, primaries
+from console.cluster import ClusterPages
+from console.jobs import Jobs
+from console.pages import RunningCluster
+from console.scaling import _check_rights
+from console.sessions import LoginSession
 from node.config.redis_conf import EFFECTIVE_PARAMETERS, EVERY_PARAMETER
-from tests.support.in_process import HANG_UP, start_node, start_scripted
+from tests.node.follow.clusters import start_ours
+from tests.support.in_process import HANG_UP, call, start_node, start_scripted
 from tests.support.views import node_views
 
 NAME = "slowlog-max-len"
@@ -160,3 +169,44 @@ async def test_in_a_cluster_the_form_makes_a_setting(nursery, tmp_path):
     assert (node.service.topology.settings.values(), node.config.show(NAME)) == ({NAME: "77"}, "77")
     with pytest.raises(ActionFailed, match="each process has its own"):
         plan("parameter", {"name": "zone", "value": "a"}, members)
+
+
+async def test_a_user_who_may_not_ask_its_name_does_not_scale_as_the_default_user(nursery, tmp_path):
+    _, address = await start_node(nursery, tmp_path)
+    await _check_rights(address)
+    await call(address, "ACL SETUSER auditor on >word +acl|dryrun")
+    with acting_as(Login("auditor", "word")), pytest.raises(ActionFailed, match="may not scale"):
+        await _check_rights(address)
+
+
+@pytest.mark.slow
+async def test_a_command_with_a_key_runs_once_wherever_it_is_sent(nursery, tmp_path):
+    ours = await start_ours(nursery, tmp_path, 2)
+    run = ClusterPages(RunningCluster([ours.address]), Jobs()).handlers["run"]
+    for count, node in enumerate(("", *map(str, ours.addresses), "primaries"), 1):
+        found = await run(LoginSession(Login(), ""), {"line": "INCR a", "node": node})
+        assert [each["text"] for each in found["replies"]] == [f"(integer) {count}"]
+
+
+@pytest.mark.slow
+async def test_the_console_outlives_the_member_that_it_was_given(nursery, tmp_path):
+    ours = await start_ours(nursery, tmp_path, 2)
+    running = RunningCluster([ours.address])
+    await running.observe()
+    with acting_as(Login("nobody", "wrong")):
+        assert list(await running.observe()) == [ours.address]
+    assert await call(ours.addresses[1], "ACL LOG") == []
+    async with connect(ours.address) as only_client:
+        assert await only_client.request("CONFIG", "SET", "maxclients", 1) == b"OK"
+        assert primaries(await running.observe()) == ours.addresses[1:]
+
+
+@pytest.mark.slow
+async def test_the_manual_names_the_permissions_to_view_a_replication_group(nursery, tmp_path):
+    page = (Path(__file__).parents[2] / "docs/operate/console.md").read_text()
+    rules = page.partition("To view a cluster")[2].partition("Other views")[0].split("`")[1::2]
+    ours = await start_ours(nursery, tmp_path, 1, group=True)
+    assert await call(ours.address, f"ACL SETUSER viewer on >word {' '.join(rules)}") == b"OK"
+    with acting_as(Login("viewer", "word")):
+        assert primaries(await RunningCluster([ours.address]).observe()) == [ours.address]
+    assert await call(ours.address, "ACL LOG") == []
