@@ -41,14 +41,13 @@ class EpochsRise:
                 f"{first[1]} with {_listed(first[2])}, and epoch {epoch} primary {primary} with"
                 f" {_listed(in_sync)} at {life}"
             )
-        newest, highest = self._highest.get(shard, (0, 0))
-        if version > newest:
-            if epoch < highest:
-                raise Violation(
-                    f"epochs-rise: shard {shard} fell from epoch {highest} (version {newest}) to {epoch} "
-                    f"(version {version})"
-                )
-            self._highest[shard] = (version, epoch)
+        older, newer = sorted([self._highest.get(shard, (0, 0)), (version, epoch)])
+        if newer[1] < older[1]:
+            raise Violation(
+                f"epochs-rise: shard {shard} fell from epoch {older[1]} (version {older[0]}) to {newer[1]} "
+                f"(version {newer[0]})"
+            )
+        self._highest[shard] = newer
 
     def counted_on(self, shard: str, before_epoch: int) -> frozenset[str]:
         """The last in-sync set that was decided under an epoch below `before_epoch`."""

@@ -133,7 +133,7 @@ class Terms:
             term.copies = {life: min(offset, held) for life, held in source.copies.items()}
             term.copies[term.life] = offset
             if not belated:
-                self._count_lost(before, source, offset, alive)
+                self._count_lost(before, term, alive)
         elif before is not None:
             if term.epoch <= before.epoch:
                 raise Violation(
@@ -145,7 +145,7 @@ class Terms:
                     f"prefix: {term.life} takes over shard {term.shard} epoch {term.epoch} with"
                     f" nothing, though {witness} has a copy"
                 )
-            self._count_lost(before, None, 0, alive & counted_on)
+            self._count_lost(before, term, alive & counted_on)
         if dict(term.initial) != expected:
             raise Violation(
                 f"prefix: {term.life} takes over shard {term.shard} epoch {term.epoch} at offset"
@@ -177,6 +177,9 @@ class Terms:
         copies = term.copies
         for holder in holders:
             copies[holder] = write.offset
+        self._check_copies(write, life, holders)
+
+    def _check_copies(self, write: Written, life: str, holders: tuple[str, ...]) -> None:
         if self._durability != "async" and len(holders) < COPIES_MIN:
             raise Violation(
                 f"acknowledged: {life} acknowledged a write to key {write.key.decode()} at offset"
@@ -209,14 +212,13 @@ class Terms:
         found = [each for each in self._by_history.get(history, ()) if each is not term]
         return found[-1] if found else None
 
-    def _count_lost(
-        self, before: Term | None, source: Term | None, offset: int, alive: frozenset[str]
-    ) -> None:
+    def _count_lost(self, before: Term | None, term: Term, alive: frozenset[str]) -> None:
         """Counts lost writes. With `quorum`, a loss is allowed only if no live copy has the write."""
         if before is None:
             return
         written = before.inherited + before.writes
-        lost = [each for each in written if each.acknowledged and (source is None or each.offset > offset)]
+        kept = set(map(id, term.inherited))  # not by offset: histories that have diverged share offsets
+        lost = [each for each in written if each.acknowledged and id(each) not in kept]
         self.lost += len(lost)
         if self._durability == "async" or not lost:
             return
@@ -251,11 +253,7 @@ class MovingKeys(Terms):
         """Records nothing."""
 
     def acknowledges(self, _shard: str, write: Written, life: str, holders: tuple[str, ...]) -> None:
-        if self._durability != "async" and len(holders) < COPIES_MIN:
-            raise Violation(
-                f"acknowledged: {life} acknowledged a write to key {write.key.decode()} at offset"
-                f" {write.offset} that only {', '.join(holders) or 'nobody'} had"
-            )
+        self._check_copies(write, life, holders)
 
     def check_copy(self, *_copy: object) -> None:
         """Checks nothing: see the class."""

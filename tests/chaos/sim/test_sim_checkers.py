@@ -68,6 +68,7 @@ def test_a_set_that_was_decided_twice_is_noticed() -> None:
             "decided twice: epoch 2 primary n2 with n1, and epoch 2 primary n4 with n1 at n2/1",
         ),
         (("n2/1", 4, 1, "n2"), "fell from epoch 2 .version 3. to 1 .version 4."),
+        (("n2/1", 2, 5, "n2"), "fell from epoch 5 .version 2. to 2 .version 3."),
     ],
 )
 def test_falling_epochs_are_noticed(second: tuple[str, int, int, str], text: str) -> None:
@@ -216,3 +217,16 @@ def test_a_replica_may_lead_from_before_its_primary_s_reign() -> None:
     leaderships.begins(3, "c/1", "h3", "h2", 10, {b"k": b"1"})
     with pytest.raises(Violation, match="key k is 2 and should be 1"):
         leaderships.begins(4, "a/1", "h4", "h3", 10, {b"k": b"2"})
+
+
+def test_a_successor_with_a_longer_but_older_history_loses_writes() -> None:
+    """a was deposed with a tail that b never got, and returns with it instead of b's write."""
+    leaderships = Offices()
+    leaderships.begins(1, "a/1", "h1", "none", 0, {})
+    leaderships.terms.executes("s", "a/1", Written(30, b"k", b"tail"))
+    leaderships.begins(2, "b/1", "h2", "h1", 0, {})
+    write = Written(10, b"k", b"acknowledged")
+    leaderships.terms.executes("s", "b/1", write)
+    leaderships.terms.acknowledges("s", write, "b/1", ("b/1", "c/1"))
+    with pytest.raises(Violation, match="are forgotten, one of them to key k at offset 10"):
+        leaderships.begins(3, "a/1", "h3", "h1", 30, {b"k": b"tail"})
