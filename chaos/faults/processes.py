@@ -16,6 +16,7 @@ import ipaddress
 import os
 import signal
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -84,7 +85,7 @@ def prove(address: Address, pid: int) -> Target:
             f"no process of this machine listens on port {address.port}; is {address} forwarded elsewhere?"
         )
     try:
-        held = {os.readlink(entry) for entry in _descriptors(pid)}
+        held = set(_open_files(pid))
     except FileNotFoundError:
         raise Refused(f"{address} reports the process id {pid}, but there is no such process here") from None
     except PermissionError:
@@ -98,10 +99,10 @@ def prove(address: Address, pid: int) -> Target:
     return Target(address, pid)
 
 
-def _descriptors(pid: int) -> Iterable[Path]:
+def _open_files(pid: int) -> Iterable[str]:
     for entry in Path(f"/proc/{pid}/fd").iterdir():
-        if entry.is_symlink():  # a descriptor may be closed after the listing
-            yield entry
+        with suppress(FileNotFoundError):  # a descriptor may be closed after the listing
+            yield os.readlink(entry)
 
 
 def kill(target: Target) -> None:

@@ -107,3 +107,14 @@ def test_an_ended_process_is_refused(listener: tuple[subprocess.Popen[str], Addr
         prove(address, process.pid)
     with pytest.raises(Refused, match="ended by itself"):
         kill(Target(address, process.pid))
+
+
+def test_a_process_that_closes_descriptors_meanwhile_is_proven() -> None:
+    busy = LISTENER.replace("sys.stdin.read()", "while True: [s.dup() for _ in range(50)]")
+    with subprocess.Popen([sys.executable, "-W", "ignore", "-c", busy], stdout=subprocess.PIPE) as process:
+        try:
+            address = Address("127.0.0.1", int(process.stdout.readline()))
+            for _ in range(30):
+                assert prove(address, process.pid) == Target(address, process.pid)
+        finally:
+            process.kill()
