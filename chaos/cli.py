@@ -29,6 +29,7 @@ from chaos.scenarios import hurt_primary, stutter
 from chaos.scenarios.watch import CannotBegin, NotWhole, Timeouts
 from chaos.sim.cli import main as simulate
 from chaos.soak.cli import main as soak
+from chaos.workloads.history import HistoryFull
 from chaos.workloads.writers import Load
 from client.connection import ConnectionLost, NotConnected
 from client.topology import Address, BadView
@@ -186,15 +187,15 @@ def main(argv: Sequence[str]) -> int:
     except ValueError as error:
         return _refuse(str(error))
     refused: list[str] = []
-    result = None
+    result, status = None, 2
     try:
         result = trio.run(_run, plan, peer, progress)
     except* EXPECTED as group:
         refused = [str(error) for error in _leaves(group)]
-    except* KeyboardInterrupt:
-        refused = ["interrupted"]
+    except* (HistoryFull, KeyboardInterrupt) as ended:
+        refused, status = [str(_leaves(ended)[0]) or "interrupted"], 3
     if result is None:
-        return _refuse("; ".join(refused))
+        return _refuse("; ".join(refused), status)
     if isinstance(result, stutter.Result):
         _report(options.json, stutter_json(result), lambda: print_stutter(result, progress))
         # A higher epoch reveals a failover that was undone between two polls.
@@ -270,6 +271,6 @@ def _leaves(group: BaseExceptionGroup[BaseException]) -> list[BaseException]:
     return found
 
 
-def _refuse(text: str) -> int:
+def _refuse(text: str, status: int = 2) -> int:
     sys.stderr.write(f"grapevine chaos: {text}\n")
-    return 2
+    return status

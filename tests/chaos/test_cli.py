@@ -5,6 +5,8 @@ import socket
 import pytest
 
 from chaos.cli import main
+from chaos.scenarios import hurt_primary
+from chaos.workloads.history import HistoryFull
 
 
 @pytest.mark.parametrize(
@@ -59,3 +61,17 @@ def test_nobody_there(capsys: pytest.CaptureFixture[str]) -> None:
     captured = capsys.readouterr()
     assert captured.out.startswith("seed 5 ")
     assert f"127.0.0.1:{port}: Connection refused" in captured.err
+
+
+@pytest.mark.parametrize(
+    ("error", "text"), [(HistoryFull("too many"), "too many"), (KeyboardInterrupt(), "interrupted")]
+)
+def test_a_run_that_breaks_off_reports_neither_a_loss_nor_an_untouched_cluster(
+    monkeypatch, capsys, error, text
+):
+    async def run(*_):
+        raise BaseExceptionGroup("of the writers", [error])
+
+    monkeypatch.setattr(hurt_primary, "run", run)
+    assert main(["kill-primary", "--port", "7000"]) == 3
+    assert capsys.readouterr().err == f"grapevine chaos: {text}\n"
