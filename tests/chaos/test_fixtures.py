@@ -145,6 +145,18 @@ def test_nothing_that_a_test_leaves_reaches_the_next(grapevine_node, left):
     assert state(grapevine_node) == fresh
 
 
+def test_a_cluster_forgets_what_outlives_a_flush(grapevine_cluster):
+    with plain(grapevine_cluster) as client:
+        script = client.script_load("return 1")
+        for command in (*LEFTOVERS["function"], *LEFTOVERS["index"]):
+            client.execute_command(*command)
+    with plain(grapevine_cluster._use()) as client:
+        with pytest.raises(redis.exceptions.NoScriptError):
+            client.evalsha(script, 0)
+        assert not client.function_list()
+        assert not client.execute_command("FT._LIST")
+
+
 def foreign_pytest(project: Path, source: str, *words: str) -> subprocess.Popen[str]:
     """Runs pytest in a project that has modules with the names of Grapevine's packages."""
     for name in ("client", "manage", "node", "chaos"):
