@@ -272,3 +272,10 @@ def test_strict_clients_and_helm_test_accept_the_generated_secrets(tmp_path: Pat
         failed = subprocess.run(probe, check=False, timeout=60, capture_output=True, text=True)
         assert failed.returncode == 1
         assert "does not work" in failed.stderr
+
+
+def test_only_the_named_peers_reach_the_console() -> None:
+    objects = rendered("--set=networkPolicy.httpClients[0].podSelector.matchLabels.app=prometheus")
+    rules = objects["NetworkPolicy/a-grapevine"]["spec"]["ingress"]
+    peers = [peer for rule in rules if {"port": "http"} in rule["ports"] for peer in rule["from"]]
+    assert peers == [{"podSelector": {"matchLabels": {"app": "prometheus"}}}]

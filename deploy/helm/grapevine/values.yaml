@@ -102,6 +102,7 @@ networkPolicy:
   enabled: true
   allowNamespace: true # all pods of this namespace may connect as clients
   extraClients: [] # more peers: podSelector, namespaceSelector or ipBlock
+  httpClients: [] # the peers that may reach port 9121, with the metrics and the routers' console; default: all pods of all namespaces
 
 podDisruptionBudget:
   enabled: true # drains evict one node and one router at a time

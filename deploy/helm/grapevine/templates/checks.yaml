@@ -24,7 +24,7 @@
 {{- if eq $kind "manage" }}
 {{- $_ := merge $unsupported (dict "config" $v.config "maxmemory" $v.maxmemory "tiering.size" $tier.size "metrics.serviceMonitor.enabled" $v.metrics.serviceMonitor.enabled
       "service.type" (ne $v.service.type "ClusterIP") "service.port" $v.service.port
-      "networkPolicy" (or $v.networkPolicy.extraClients (not $v.networkPolicy.allowNamespace))) }}
+      "networkPolicy" (or $v.networkPolicy.extraClients $v.networkPolicy.httpClients (not $v.networkPolicy.allowNamespace))) }}
 {{- else }}
 {{- $_ := merge $unsupported (dict "manage.existingSecret" $v.manage.existingSecret "manage.extraArgs" $v.manage.extraArgs) }}
 {{- end }}

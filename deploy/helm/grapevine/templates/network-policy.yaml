@@ -35,8 +35,12 @@ spec:
       ports:
         - {port: bus}
         - {port: bus-udp, protocol: UDP}
+    {{- with .Values.networkPolicy.httpClients }}
+    - from: {{- toYaml . | nindent 8 }}
+    {{- else }}
     - from: # metrics: any pod
         - namespaceSelector: {}
+    {{- end }}
       ports:
         - {port: http}
 {{- end }}
