@@ -6,7 +6,15 @@ from typing import Final
 
 from deploy.local.plan import MEMCACHED, REPLICAS_MAX, SHARDS_MAX
 from manage.catalogue import CATALOGUE
-from manage.groups import members_of, node_group_id, outlives_restart, password_hash, plan_of, primary_of
+from manage.groups import (
+    is_open,
+    members_of,
+    node_group_id,
+    outlives_restart,
+    password_hash,
+    plan_of,
+    primary_of,
+)
 from manage.operations.creation import (
     check_cluster_mode,
     check_mode_changes,
@@ -211,7 +219,7 @@ def change_token(request: Request, group: Group) -> None:
     new = password_hash(token)
     before = [each for each in group.tokens if each != new]
     # Having no password is the state before the first token, and lasts as long as an old token would.
-    group.token_optional = strategy != "SET" and not before and (not group.tokens or group.token_optional)
+    group.token_optional = strategy != "SET" and not before and group.told is not None and is_open(group.told)
     group.tokens = [new] if strategy == "SET" else [*before, new][-TOKENS_MAX:]
     group.tokens_s = request.now_s
 

@@ -178,10 +178,10 @@ def modify(request: Request) -> Values:
         group.snapshot_window = _window(request.text("DailySnapshotTime"))
     if request.list("SecurityGroupIds"):
         group.security_groups = list(request.list("SecurityGroupIds"))
-    if request.text("UserGroupId"):
-        group.user_groups = [user_group(request, request.text("UserGroupId"))]
     if request.flag("RemoveUserGroup"):
         group.user_groups = []
+    if request.text("UserGroupId"):
+        group.user_groups = [user_group(request, request.text("UserGroupId"))]
     _limit(request, group)
     request.reconciler.settle(group)
     return {"ServerlessCache": _describe(request, group)}

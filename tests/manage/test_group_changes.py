@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from manage.groups import is_open
 from manage.observed_group import ObservedNode
 from manage.wire.faults import Fault
 from tests.manage.groups import DELETE, FEWER, MODIFY, MORE, PAIR, SHARDED, SHARDS, SINGLE, TYPE, Prod
@@ -161,3 +162,17 @@ def test_a_new_primary_does_not_take_the_number_of_an_old_node_group():
     prod.reconciler.on_observed(prod.group, observed=replace(old, nodes=old.nodes | nodes), now_s=prod.now_s)
     assert before.items() <= prod.group.numbers.items()
     assert len(set(prod.group.numbers.values())) == 12
+
+
+@pytest.mark.parametrize("name", ["prod", "easy"])
+def test_a_request_that_replaces_a_user_group_leaves_the_cache_closed(name):
+    prod, easy = Prod(PAIR), {"ServerlessCacheName": "easy"}
+    for team in ("old", "new"):
+        prod.call("CreateUserGroup", UserGroupId=team, Engine="valkey")
+    prod.ask(MODIFY, UserGroupIdsToAdd=["old"])
+    prod.call("CreateServerlessCache", Engine="valkey", UserGroupId="old", **easy)
+    prod.settle()
+    prod.ask(MODIFY, RemoveUserGroups=True, AuthToken="a" * 16)
+    prod.call("ModifyServerlessCache", RemoveUserGroup=True, UserGroupId="new", **easy)
+    prod.settle()
+    assert not is_open(prod.world.clusters[name].config)
