@@ -78,6 +78,7 @@ class GroupReconciler:
         self.machine = machine
         self.observed: dict[str, ObservedGroup] = {}  # by group
         self.renewed: set[tuple[str, str]] = set()  # address and version of each upgrade restart
+        self.failed: dict[str, Step] = {}  # by group: its last step, if that has failed
         self._primaries: dict[tuple[str, int], str] = {}  # the last that a node group had
         self._apply_failed: set[str] = set()  # groups whose last change of users has failed
 
@@ -118,6 +119,8 @@ class GroupReconciler:
                 Promote(Address(successors[0], group.port)) if successors else None
             )  # a failover came in between
         if group.target is not None:  # a group is not healthy while it scales
+            if group.told != wanted and self.cannot_scale_in(group):  # more memory may let it go on
+                return _apply_config(group, plan, wanted)
             return Scale(plan, *group.target, group.told or wanted, tuple(group.leaving))
         if group.tls_target is not None and group.formed:
             return Encrypt(plan, group.told or wanted, group.tls_target)
@@ -136,13 +139,7 @@ class GroupReconciler:
             if host in observed.nodes and observed.nodes[host].role == "replica":
                 return Promote(Address(host, group.port))
         if group.told != wanted or group.unsure_users:
-            before = group.told or AppliedConfig()
-            parameters = {
-                name: _default(name) if value is None else value
-                for name, value in changes(before.parameters, wanted.parameters).items()
-                if BY_ANY_NAME[name].runtime
-            }
-            return ApplyConfig(plan, wanted, parameters, _user_changes(group, wanted))
+            return _apply_config(group, plan, wanted)
         snapshot = self.unsaved(group)
         return Save(plan, snapshot.name, snapshot.folder, group.encrypts) if snapshot is not None else None
 
@@ -160,6 +157,11 @@ class GroupReconciler:
             return Stop(plan, discards=True)
         return Erase(plan)
 
+    def cannot_scale_in(self, group: Group) -> bool:
+        """Whether the group's last step has failed to remove node groups."""
+        step = self.failed.get(group.id)
+        return isinstance(step, Scale) and step.shards < group.shards and not group.deleting
+
     def unsaved(self, group: Group) -> Snapshot | None:
         """A snapshot of this group that is to be taken."""
         return next(
@@ -175,6 +177,9 @@ class GroupReconciler:
 
     def done(self, group: Group, *, step: Step, outcome: StepOutcome, now_s: float) -> None:
         """Records the outcome of a step."""
+        is_retry = self.failed.pop(group.id, None) is not None
+        if outcome.error and not outcome.final:
+            self.failed[group.id] = step
         match step:
             case Start() if outcome.error and not group.formed and outcome.final:
                 group.failure = outcome.error
@@ -204,6 +209,8 @@ class GroupReconciler:
                 self.note(group, now_s, f"TransitEncryptionMode is {step.mode or 'none'} now")
             case Scale() if outcome.scaled is not None:
                 self._scaled(group, outcome.scaled, now_s)
+            case Scale() if not is_retry:
+                self.note(group, now_s, f"Scaling is not complete, and is tried again: {outcome.error}")
             case Save():
                 self._saved(group, self.state.snapshots[step.name], outcome, now_s)
             case Erase() if not outcome.error:
@@ -429,6 +436,16 @@ class GroupReconciler:
         if group.serverless:
             return "Serverless cache"
         return "Cache cluster" if group.alone else "Replication group"
+
+
+def _apply_config(group: Group, plan: ClusterPlan, wanted: AppliedConfig) -> ApplyConfig:
+    before = group.told or AppliedConfig()
+    parameters = {
+        name: _default(name) if value is None else value
+        for name, value in changes(before.parameters, wanted.parameters).items()
+        if BY_ANY_NAME[name].runtime
+    }
+    return ApplyConfig(plan, wanted, parameters, _user_changes(group, wanted))
 
 
 def _user_changes(group: Group, wanted: AppliedConfig) -> dict[str, str | None]:

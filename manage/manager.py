@@ -118,7 +118,7 @@ class Manager:
             self._executor.platform,
             self.reconciler.samples,
         )
-        reconciler.observed = dict(self.reconciler.observed)
+        reconciler.observed, reconciler.failed = dict(self.reconciler.observed), self.reconciler.failed
         perform(reconciler, service, operation, arguments, time.time())
 
     async def _change(self, act: Callable[[], T]) -> T:

@@ -53,18 +53,6 @@ def _with_id(request: Request, cluster_id: str) -> list[tuple[Group, list[CacheN
     return found
 
 
-def _single(request: Request) -> Group:
-    """One that is available and belongs to no replication group."""
-    group, members = find_cluster(request)
-    if not group.alone:
-        raise Fault(
-            "InvalidCacheClusterStateFault",
-            f"{members[0].id} belongs to the replication group {group.id}: modify the group instead",
-        )
-    check_available(group, "InvalidCacheClusterStateFault", or_failed=True)
-    return group
-
-
 def create(request: Request) -> Values:
     cluster_id = new_id(request.text("CacheClusterId"), "CacheClusterId", LONGEST)
     if cluster_id in request.state.groups or any(each[0].id == cluster_id for _, each in _all(request)):
@@ -101,7 +89,13 @@ def describe(request: Request) -> Values:
 
 
 def modify(request: Request) -> Values:
-    group = _single(request)
+    group, members = find_cluster(request)
+    if not group.alone:
+        raise Fault(
+            "InvalidCacheClusterStateFault",
+            f"{members[0].id} belongs to the replication group {group.id}: modify the group instead",
+        )
+    check_available(group, "InvalidCacheClusterStateFault", or_failed=True)
     change_token(request, group)
     _resize(request, group)
     change(request, group)
@@ -142,8 +136,7 @@ def delete(request: Request) -> Values:
         if name := request.text("FinalSnapshotIdentifier"):
             want_snapshot(request, group, name).member = members[0].id
         return {"CacheCluster": response(request, group, members, with_nodes=False)}
-    group = _single(request)
-    end(request, group, request.text("FinalSnapshotIdentifier"))
+    end(request, group, request.text("FinalSnapshotIdentifier"), "InvalidCacheClusterStateFault")
     return {"CacheCluster": _show(request, group)}
 
 

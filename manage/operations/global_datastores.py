@@ -156,7 +156,7 @@ def delete(request: Request) -> Values:
     request.state.tags.pop(f"{KIND}:{datastore.id}", None)
     primary.datastore = ""
     if not retain:
-        end(request, primary, "")
+        end(request, primary, "", WRONG_STATE)
     return {"GlobalReplicationGroup": response}
 
 

@@ -34,6 +34,7 @@ from manage.operations.creation import (
 from manage.operations.datastore_members import check_not_member, secondary_group
 from manage.operations.replicas import check_replica_count, remove_replica
 from manage.operations.request import Handlers, Request, check_available, new_id
+from manage.operations.responses import UNOBSERVED
 from manage.operations.responses import replication_group as response
 from manage.parameters import CLUSTER
 from manage.settings import PLACE_ADDRESSES
@@ -88,7 +89,10 @@ def describe(request: Request) -> Values:
 
 
 def modify(request: Request) -> Values:
-    group = available_group(request)
+    group = find_group(request)
+    only_type = request.arguments.keys() - {"ReplicationGroupId", "ApplyImmediately"} == {"CacheNodeType"}
+    if not (only_type and request.reconciler.cannot_scale_in(group)):
+        available_group(request)
     shared = group.node_type, group.engine, group.engine_version
     change(request, group)
     if shared != (group.node_type, group.engine, group.engine_version):
@@ -235,15 +239,17 @@ def _promote(request: Request, group: Group, member_id: str) -> None:
 def delete(request: Request) -> Values:
     group = find_group(request)
     check_not_member(group, "disassociate the group, or delete the datastore")
-    check_available(
-        group, "InvalidReplicationGroupStateFault", f"Replication group {group.id}", or_failed=True
-    )
-    end(request, group, request.text("FinalSnapshotIdentifier"))
+    snapshot = request.text("FinalSnapshotIdentifier")
+    end(request, group, snapshot, "InvalidReplicationGroupStateFault", f"Replication group {group.id}")
     return {"ReplicationGroup": response(request, group)}
 
 
-def end(request: Request, group: Group, snapshot: str) -> None:
-    """Deletes a group, after its last snapshot if one is named."""
+def end(request: Request, group: Group, snapshot: str, fault: str, subject: str = "") -> None:
+    """Deletes a group, after its last snapshot if one is named. See `check_available` for the rest."""
+    troubles = request.reconciler.observed.get(group.id, UNOBSERVED).troubles
+    may_never_settle = troubles or group.id in request.reconciler.failed
+    if snapshot or not may_never_settle or group.status not in ("creating", "modifying"):
+        check_available(group, fault, subject, or_failed=True)
     if snapshot:
         want_snapshot(request, group, snapshot)
     group.deleting = True

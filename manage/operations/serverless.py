@@ -72,9 +72,9 @@ def _find(request: Request) -> Group:
     return group
 
 
-def _available(request: Request, *, or_failed: bool = False) -> Group:
+def _available(request: Request) -> Group:
     group = _find(request)
-    check_available(group, "InvalidServerlessCacheStateFault", or_failed=or_failed)
+    check_available(group, "InvalidServerlessCacheStateFault")
     return group
 
 
@@ -188,8 +188,8 @@ def modify(request: Request) -> Values:
 
 
 def delete(request: Request) -> Values:
-    group = _available(request, or_failed=True)
-    end(request, group, request.text("FinalSnapshotName"))
+    group = _find(request)
+    end(request, group, request.text("FinalSnapshotName"), "InvalidServerlessCacheStateFault")
     return {"ServerlessCache": _describe(request, group)}
 
 

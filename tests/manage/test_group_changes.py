@@ -8,6 +8,7 @@ import pytest
 
 from manage.groups import is_open
 from manage.observed_group import ObservedNode
+from manage.steps import Scale, StepOutcome
 from manage.wire.faults import Fault
 from tests.manage.groups import DELETE, FEWER, MODIFY, MORE, PAIR, SHARDED, SHARDS, SINGLE, TYPE, Prod
 
@@ -176,3 +177,46 @@ def test_a_request_that_replaces_a_user_group_leaves_the_cache_closed(name):
     prod.call("ModifyServerlessCache", RemoveUserGroup=True, UserGroupId="new", **easy)
     prod.settle()
     assert not is_open(prod.world.clusters[name].config)
+
+
+@pytest.fixture
+def too_full():
+    """A group that scales in, and whose data needs a larger node type for that."""
+    prod = Prod(SHARDED)
+    perform, small = prod.world.perform, prod.group.told
+
+    def refusing(step):
+        is_refused = isinstance(step, Scale) and prod.world.clusters["prod"].config == small
+        return StepOutcome("OOM") if is_refused else perform(step)
+
+    prod.world.perform = refusing
+    prod.ask(SHARDS, NodeGroupCount=1)
+    for _ in range(3):
+        prod.step()
+    return prod
+
+
+def test_a_scale_in_that_does_not_fit_says_so_and_takes_a_larger_node_type(too_full):
+    too_full.ask(MODIFY, CacheNodeType="cache.t4g.medium")
+    too_full.settle()
+    assert (too_full.group.status, too_full.group.shards) == ("available", 1)
+    assert str(too_full.call("DescribeEvents")).count("OOM") == 1
+
+
+def test_a_group_whose_change_fails_can_be_deleted_but_not_saved(too_full):
+    for operation, arguments in ((DELETE, {"FinalSnapshotIdentifier": "last"}), (MODIFY, PREFERRED)):
+        with pytest.raises(Fault, match="is modifying"):
+            too_full.ask(operation, **arguments)
+        too_full.step()
+    too_full.ask(DELETE)
+    too_full.settle()
+    assert too_full.world.clusters == {}
+
+
+def test_a_group_that_has_lost_a_node_for_good_can_be_deleted():
+    prod = Prod(PAIR)
+    prod.world.clusters["prod"].pids.popitem()
+    prod.settle()
+    prod.ask(DELETE)
+    prod.settle()
+    assert prod.world.clusters == {}
