@@ -167,9 +167,8 @@ class LocalPlatform:
             shutil.rmtree(offered(plan.directory))
         await self.configure(plan, step.config)
 
-    async def scale(self, step: Scale, observe: Observe) -> StepOutcome:
+    async def scale(self, step: Scale) -> StepOutcome:
         """Scales in a process that outlives the manager. A restarted manager waits for it."""
-        del observe
         words = ["scale", "--dir", str(step.plan.directory)]
         if step.plan.engine == MEMCACHED:
             words += ["--nodes", str(step.shards)]

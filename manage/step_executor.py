@@ -133,7 +133,7 @@ class StepExecutor:
                 case Save():
                     return await self._save(step)
                 case Scale():
-                    return await platform.scale(step, partial(self.observe, step.plan))
+                    return await platform.scale(step)
                 case Stop():
                     return await platform.stop(step.plan, discards=step.discards)
                 case Erase():

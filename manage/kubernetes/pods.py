@@ -52,7 +52,7 @@ COMES: Final = "its data is not restored yet"
 SERVICES_S: Final = 2.0  # kube-proxy applies new endpoints once a second
 END_S: Final = 120.0
 RESTORE_TRIES: Final = 3  # a pod may restart during one
-SHAPE_S: Final = 3_600.0
+SHAPE_S: Final = 60.0  # of one step, which a revocation waits for; the nodes go on scaling by themselves
 KINDS: Final = (  # the volumes last, when nobody uses them
     *("StatefulSet", "PodDisruptionBudget", "NetworkPolicy", "Service", "ConfigMap", "Secret"),
     "PersistentVolumeClaim",
@@ -274,9 +274,8 @@ class Pods:
             return str(error)
         return ""
 
-    async def scale(self, step: Scale, observe: Observe) -> StepOutcome:
+    async def scale(self, step: Scale) -> StepOutcome:
         """Starts new pods before slots move, and removes surplus pods afterwards."""
-        del observe
         plan = cast(PodPlan, step.plan)
         wanted = replace(plan, shards=step.shards, replicas=step.replicas, ports=())
         grows = wanted.node_count > plan.node_count
@@ -313,9 +312,10 @@ class Pods:
     async def _reach(self, plan: PodPlan) -> None:
         """Redistributes slots and replicas."""
         first = self.reach(plan.address_of(plan.node_ports[0]))
-        shape, why = Shape(plan.shards, plan.replicas), ""
+        shape = Shape(plan.shards, plan.replicas)
         with trio.move_on_after(SHAPE_S):
             while True:
+                why = "slots or replicas are still moving"
                 try:
                     await reach_shape(first, shape, LogReporter(), trio.Event())
                 except (Failed, NoAnswer, BadView) as error:  # new ones come one by one

@@ -92,4 +92,4 @@ class Namespace:
 
     async def scale(self, shards, **changes):
         await self.pods.find(self.plan)
-        return await self.pods.scale(Scale(replace(self.plan, **changes), shards, 0, AppliedConfig()), None)
+        return await self.pods.scale(Scale(replace(self.plan, **changes), shards, 0, AppliedConfig()))

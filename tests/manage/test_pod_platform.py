@@ -32,7 +32,7 @@ def space(tmp_path, monkeypatch):
     monkeypatch.setattr(module, "take_detour", Mock())
     for name in ("reach_shape", "call_ok", "fill"):
         monkeypatch.setattr(module, name, space.record)
-    for name in ("FORM_S", "SHAPE_S", "END_S"):
+    for name in ("FORM_S", "END_S"):
         monkeypatch.setattr(module, name, 5)
     space.pods = module.Pods(
         ManagerSettings(tmp_path, "secret"), Kubernetes("caches", "image"), space, beside_pods=True
@@ -173,3 +173,10 @@ def test_free_memory_is_what_the_limit_leaves(space):
         ({}, 0),
     ):
         assert space.pods.memory_metrics(info) == {"FreeableMemory": free, "SwapUsage": 0}
+
+
+async def test_a_long_scaling_lets_a_revocation_have_its_turn(space, autojump_clock, monkeypatch):
+    monkeypatch.setattr(module, "reach_shape", lambda *_: trio.sleep_forever())
+    with trio.fail_after(120), pytest.raises(Refused, match="still moving"):
+        await space.scale(2)
+    assert space.events == []
