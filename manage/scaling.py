@@ -12,6 +12,7 @@ from manage.group_reconciler import GroupReconciler
 from manage.groups import CacheNode, members_of, plan_of
 from manage.metrics_store import PERIOD_S
 from manage.observed_group import ObservedGroup
+from manage.settings import SCALED_NODES_MAX
 from manage.state import Group, ManagerState, ScalableTarget, ScalingActivity
 
 NODE_GROUPS: Final = "elasticache:replication-group:NodeGroups"
@@ -72,7 +73,8 @@ class Scaler:
             if group.status != "available" or group.id not in reconciler.observed:
                 continue
             decision = scaler.tick(int(now_s * 1000), _readings(reconciler, target, group, now_s))
-            count, present = decision.shards, _capacity(target, group)
+            present = _capacity(target, group)
+            count = min(decision.shards, max(present, _quota(target, group)))
             if count < present and target.dimension == NODE_GROUPS:
                 count = min(present, max(count, _shards_for_data(reconciler, group, now_s)))
             if count != present and _may_scale(state, target, now_s, out=count > present):
@@ -134,6 +136,12 @@ def _shards_for_data(reconciler: GroupReconciler, group: Group, now_s: float) ->
 
 def _capacity(target: ScalableTarget, group: Group) -> int:
     return group.shards if target.dimension == NODE_GROUPS else group.replicas
+
+
+def _quota(target: ScalableTarget, group: Group) -> int:
+    if target.dimension == NODE_GROUPS:
+        return SCALED_NODES_MAX // (1 + group.replicas)
+    return SCALED_NODES_MAX // group.shards - 1
 
 
 def _readings(

@@ -16,6 +16,7 @@ USER_ID_FIELDS: Final = ("runAsUser", "runAsGroup", "fsGroup")
 ACCOUNT: Final = "000000000000"
 NETWORK: Final = IPv4Network("127.64.0.0/10")
 PLACE_ADDRESSES: Final = 512  # for one group: its router, and its nodes with room to grow
+SCALED_NODES_MAX: Final = (PLACE_ADDRESSES - 1) // 2  # the old and the new nodes both run for a while
 
 
 @dataclass(frozen=True, slots=True)

@@ -37,7 +37,7 @@ from manage.operations.request import Handlers, Request, check_available, new_id
 from manage.operations.responses import UNOBSERVED
 from manage.operations.responses import replication_group as response
 from manage.parameters import CLUSTER
-from manage.settings import PLACE_ADDRESSES
+from manage.settings import SCALED_NODES_MAX
 from manage.snapshots import new_snapshot
 from manage.state import EncryptionMode, Group, Restart, Snapshot
 from manage.wire.faults import Fault, bad_combination, bad_value
@@ -333,7 +333,7 @@ def scale(request: Request, group: Group, shards: int, replicas: int) -> Values:
         raise Fault("NoOperationFault", text)
     if not 0 <= replicas <= REPLICAS_MAX or not 1 <= shards <= SHARDS_MAX:
         raise bad_value(f"choose 0 to {REPLICAS_MAX} replicas, and 1 to {SHARDS_MAX} node groups")
-    if 2 * shards * (1 + replicas) >= PLACE_ADDRESSES:  # the old and the new nodes, for a while
+    if shards * (1 + replicas) > SCALED_NODES_MAX:
         raise Fault(
             "NodeQuotaForClusterExceededFault", f"{shards * (1 + replicas)} nodes are too many for one group"
         )

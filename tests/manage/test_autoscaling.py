@@ -66,3 +66,9 @@ def test_a_deleted_group_leaves_no_policy_for_the_next_of_its_name():
     prod.ask(DELETE)
     prod.settle()
     assert prod.target("DescribeScalingPolicies")["ScalingPolicies"] == []
+
+
+def test_a_group_grows_only_to_the_node_quota():
+    prod = Tracked()
+    prod.target("RegisterScalableTarget", MinCapacity=300, MaxCapacity=300)
+    assert prod.shards_after(4, 50) == 127
