@@ -53,23 +53,22 @@ def by_period(
     return {beginning: statistic(name, values) for beginning, values in sorted(found.items())}
 
 
-def judge(wanted: Mapping[str, Any], periods: Sequence[float | None]) -> tuple[AlarmState, str]:
+def judge(wanted: Mapping[str, Any], known: Sequence[float]) -> tuple[AlarmState, str]:
     """Returns an alarm's state and the reason for it.
 
     Args:
         wanted: the arguments of PutMetricAlarm.
-        periods: the last ones, as many as are evaluated, the newest last; None where nothing was measured.
+        known: the datapoints of the evaluated periods that have one, the newest last.
     """
     compare, words = COMPARISONS[wanted["ComparisonOperator"]]
-    threshold = wanted["Threshold"]
+    threshold, periods = wanted["Threshold"], wanted["EvaluationPeriods"]
     missing = wanted.get("TreatMissingData", "missing")
-    needed = wanted.get("DatapointsToAlarm") or len(periods)
-    known = [value for value in periods if value is not None]
+    needed = wanted.get("DatapointsToAlarm") or periods
     breaching = sum(compare(value, threshold) for value in known)
     if missing == "breaching":
-        breaching += len(periods) - len(known)
+        breaching += periods - len(known)
     datapoints = ", ".join(f"{value:.6g}" for value in known) or "none"
-    reason = f"Threshold Crossed: {breaching} of the last {len(periods)} datapoints [{datapoints}]"
+    reason = f"Threshold Crossed: {breaching} of the last {periods} datapoints [{datapoints}]"
     if breaching >= needed:
         return "ALARM", f"{reason} were {words} the threshold ({threshold})."
     if not known and missing in ("missing", "ignore"):

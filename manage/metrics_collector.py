@@ -156,9 +156,8 @@ def ring(request: Request) -> None:
             continue
         period_s, count = wanted["Period"], wanted["EvaluationPeriods"]
         start_s = end_s - count * period_s
-        points = samples_of(request, wanted, start_s, end_s)
+        points = samples_of(request, wanted, max(0, start_s), end_s)
         found = by_period(points, start_s, period_s, wanted.get("ExtendedStatistic") or wanted["Statistic"])
-        periods = [found.get(start_s + number * period_s) for number in range(count)]
-        state, reason = judge(wanted, periods)
+        state, reason = judge(wanted, list(found.values()))
         if wanted.get("TreatMissingData") != "ignore" or found:
             change_state(request, alarm, state, reason)

@@ -19,9 +19,13 @@ from manage.alarms import by_period, judge, statistic
 from manage.cloudwatch_metrics import node_metrics
 from manage.manager import Manager
 from manage.memcached import COUNTERS, LEVELS, memcached_metrics
+from manage.metrics_collector import ring
 from manage.metrics_store import KEPT_S, PERIOD_S, MetricsStore
+from manage.operations.request import Request
+from manage.settings import ManagerSettings
 from manage.state import ManagerState, Topic, TopicMessage, TopicSubscription
 from manage.topics import TRIES, BadEndpoint, TopicDelivery, check_endpoint, may_reach, publish
+from tests.manage.world import CLOUDWATCH, Driver, World
 
 ARN = "arn:aws:sns:local:000000000000:"
 BEFORE = {
@@ -101,7 +105,20 @@ ALARM = {"ComparisonOperator": "GreaterThanThreshold", "Threshold": 80.0}
 def test_an_alarms_state_follows_its_datapoints(
     more: dict[str, Any], periods: list[float | None], state: str
 ) -> None:
-    assert judge(ALARM | more, periods)[0] == state
+    known = [value for value in periods if value is not None]
+    assert judge(ALARM | more | {"EvaluationPeriods": len(periods)}, known)[0] == state
+
+
+def test_an_alarm_costs_only_as_much_as_its_datapoints() -> None:
+    driver = Driver(World(), ManagerSettings(Path("/nowhere"), "secret"))
+    wanted: dict[str, Any] = ALARM | {
+        "Namespace": "AWS/ElastiCache", "MetricName": "x", "Statistic": "Sum", "Period": 60,
+        "Dimensions": [{"Name": "CacheClusterId", "Value": "n"}], "DatapointsToAlarm": 1,
+    }  # fmt: skip
+    driver.call("PutMetricAlarm", CLOUDWATCH, AlarmName="a", EvaluationPeriods=10**30, **wanted)
+    driver.samples.add(10, {"n": {"x": 90.0}})
+    ring(Request(driver.reconciler, {}, driver.now_s))
+    assert driver.reconciler.state.alarms["a"].state == "ALARM"
 
 
 def test_statistics_are_computed_per_period() -> None:
