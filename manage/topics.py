@@ -109,7 +109,7 @@ class TopicDelivery:
         notice = self._notice(message)
         if not message.confirms and (message.id, "") not in self._tries:
             self._directory.mkdir(exist_ok=True)
-            with (self._directory / f"{topic.name}.jsonl").open("a") as file:
+            with (self._directory / f"{topic.name[:249]}.jsonl").open("a") as file:  # at most 255 bytes
                 file.write(json.dumps(notice) + "\n")
             self._tries[message.id, ""] = TRIES
         receivers = [each for each in topic.subscriptions if message.confirms in ("", each.id)]

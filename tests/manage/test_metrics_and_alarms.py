@@ -196,3 +196,10 @@ def test_messages_stay_in_private_networks() -> None:
     for url in ("https://127.0.0.1/", "http://", "file:///etc/passwd", "http://a:b/"):
         with pytest.raises(BadEndpoint):
             check_endpoint(url)
+
+
+def test_a_topic_with_the_longest_name_has_a_file(tmp_path: Path) -> None:
+    name = "t" * 256
+    assert TopicDelivery(tmp_path, ARN, "").deliver(TopicMessage("id", name, "", "", 0.0), Topic(name))
+    (file,) = tmp_path.iterdir()
+    assert json.loads(file.read_text())["TopicArn"] == ARN + name
