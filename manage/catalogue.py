@@ -64,7 +64,7 @@ class Catalogue:
             raise bad_value(f"CacheNodeType is {node_type!r}: choose from {', '.join(near)}")
 
     def find_version(self, engine: str, version: str, family: str = "") -> EngineVersion:
-        """The newest of an engine, or the one that was asked for: `7.0` or `7.0.7`.
+        """The newest of an engine, or the one that was asked for: `7.x`, `7.0` or `7.0.7`.
 
         Args:
             family: without a version, the newest of this parameter group family is preferred.
@@ -79,6 +79,9 @@ class Catalogue:
         if not version:
             return ([each for each in offered if each.family == family] or offered)[-1]
         wanted = version.split(".")[:2]
+        of_major = [each for each in offered if [each.version.partition(".")[0], "x"] == wanted]
+        if of_major and family != "redis6.x":  # 0.6 has created groups of that family for any N.x
+            return of_major[-1]
         for each in offered:
             if each.version.split(".")[: len(wanted)] == wanted or (
                 wanted[-1] == "x" and each.family[-3:] == "6.x"

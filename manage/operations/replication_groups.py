@@ -177,7 +177,8 @@ def change_engine(request: Request, group: Group, wanted: str) -> None:
     if (engine == MEMCACHED) != (group.engine == MEMCACHED):
         raise bad_combination(f"Engine: {group.engine} cannot become {engine}; create another cluster")
     wanted = wanted or (group.engine_version if engine == group.engine else "")
-    version = CATALOGUE.find_version(engine, wanted, named_family(request))
+    own = request.state.parameter_groups.get(group.parameter_group)
+    version = CATALOGUE.find_version(engine, wanted, named_family(request) or (own.family if own else ""))
     name = group.parameter_group
     if name.startswith("default."):
         name = f"default.{version.family}" + ".cluster.on" * group.cluster_mode

@@ -63,3 +63,18 @@ def test_a_serverless_cache_goes_from_redis_to_each_major_version_of_valkey():
         prod.call("ModifyServerlessCache", Engine="valkey", MajorEngineVersion=full[0], **name)
         (cache,) = prod.call("DescribeServerlessCaches")["ServerlessCaches"]
         assert (cache["Engine"], cache["FullEngineVersion"]) == ("valkey", full)
+
+
+@pytest.mark.parametrize(
+    ("asked", "version", "family"), [("6.x", "6.2", "redis6.x"), ("7.x", "7.1", "redis7")]
+)
+def test_a_major_version_selects_its_newest(asked, version, family):
+    assert described(Prod(PAIR | {"EngineVersion": asked})) == {("redis", version, f"default.{family}")}
+
+
+def test_a_group_of_7_x_can_keep_the_parameter_group_that_0_6_demanded():
+    prod, own = Prod(PAIR | {"EngineVersion": "7.x"}), {"CacheParameterGroupName": "own"}
+    prod.call("CreateCacheParameterGroup", CacheParameterGroupFamily="redis6.x", Description="", **own)
+    prod.ask(MODIFY, **own)
+    prod.ask(MODIFY, SnapshotRetentionLimit=1)
+    assert prod.group.parameter_group == "own"
