@@ -50,9 +50,8 @@ def replication_group(request: Request, group_id: str) -> Group:
     if version.engine == MEMCACHED:
         raise bad_value("Engine memcached has no replication groups: see CreateCacheCluster")
     parameters = _parameter_group(request, version)
-    shards, replicas = _shape(request, parameters, source)
-    own = find_parameter_group(request.state, parameters)
-    cluster_mode = own.values.get(CLUSTER) == "yes"
+    cluster_mode = find_parameter_group(request.state, parameters).values.get(CLUSTER) == "yes"
+    shards, replicas = _shape(request, source.group.shards if source is not None and cluster_mode else 1)
     if shards > 1 and not cluster_mode:
         raise bad_combination(
             f"{shards} node groups need a parameter group with {CLUSTER} yes, such as"
@@ -327,11 +326,10 @@ def _parameter_group(request: Request, version: EngineVersion) -> str:
     return found.name
 
 
-def _shape(request: Request, parameters: str, source: Snapshot | None) -> tuple[int, int]:
+def _shape(request: Request, default_shards: int) -> tuple[int, int]:
     """Shards, and replicas of each."""
     configured = request.list("NodeGroupConfiguration")
-    known = source.group.shards if source is not None and parameters.endswith(".cluster.on") else 1
-    shards = request.number("NumNodeGroups", len(configured) or known)
+    shards = request.number("NumNodeGroups", len(configured) or default_shards)
     if configured and len(configured) != shards:
         raise bad_combination(f"NumNodeGroups is {shards}, and NodeGroupConfiguration has {len(configured)}")
     counts = {each["ReplicaCount"] for each in configured if "ReplicaCount" in each}

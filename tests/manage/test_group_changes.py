@@ -220,3 +220,14 @@ def test_a_group_that_has_lost_a_node_for_good_can_be_deleted():
     prod.ask(DELETE)
     prod.settle()
     assert prod.world.clusters == {}
+
+
+def test_a_group_with_its_own_parameters_gets_the_node_groups_of_its_snapshot():
+    prod, own = Prod(SHARDED), {"CacheParameterGroupName": "own"}
+    prod.ask("CreateSnapshot", SnapshotName="old")
+    prod.call("CreateCacheParameterGroup", CacheParameterGroupFamily="redis7", Description="", **own)
+    sharded = [{"ParameterName": "cluster-enabled", "ParameterValue": "yes"}]
+    prod.call("ModifyCacheParameterGroup", ParameterNameValues=sharded, **own)
+    prod.settle()
+    copy = {"ReplicationGroupId": "copy", "ReplicationGroupDescription": "", "SnapshotName": "old"}
+    assert len(prod.call("CreateReplicationGroup", **copy, **own)["ReplicationGroup"]["NodeGroups"]) == 3
