@@ -333,8 +333,8 @@ class GroupReconciler:
         if observed.healthy and not group.formed and not group.deleting:
             group.formed = True
             for cluster_id in clusters_of(group, plan_of(group, self.settings)):
-                self.note_cluster(
-                    group, cluster_id, now_s, "Cache cluster created", "CacheClusterProvisioningComplete"
+                self.note(
+                    group, now_s, "Cache cluster created", "CacheClusterProvisioningComplete", cluster_id
                 )
             if not group.alone:
                 text = f"{self._kind(group)} {group.id} created"
@@ -376,7 +376,7 @@ class GroupReconciler:
                 text, event = "Cache node 0001 restarted", "CacheNodesRebooted"
                 if restart.kill:
                     text, event = "Finished recovery for cache nodes 0001", "CacheNodeReplaceComplete"
-                self.note_cluster(group, names.get(restart.host, group.id), now_s, text, event)
+                self.note(group, now_s, text, event, names.get(restart.host, group.id))
 
     # --- what it is called ---------------------------------------------------------------------------
 
@@ -416,20 +416,15 @@ class GroupReconciler:
         )
         return "available" if settled else "modifying"
 
-    def note(self, group: Group, now_s: float, message: str, event: str = "") -> None:
-        """Records an event. `event`: its AWS name for the group's topic; '': do not publish."""
-        kind = CLUSTER if group.alone else SERVERLESS if group.serverless else GROUP
-        self.state.note(now_s, group.id, kind, message)
-        self._notify_topic(group, group.id, now_s, event)
+    def note(self, group: Group, now_s: float, message: str, event: str = "", cluster_id: str = "") -> None:
+        """Records an event of a group, or of one of its cache clusters.
 
-    def note_cluster(self, group: Group, cluster_id: str, now_s: float, message: str, event: str) -> None:
-        """Records an event of one cache cluster."""
-        self.state.note(now_s, cluster_id, CLUSTER, message)
-        self._notify_topic(group, cluster_id, now_s, event)
-
-    def _notify_topic(self, group: Group, source: str, now_s: float, event: str) -> None:
+        `event`: its AWS name for the group's topic; '': do not publish.
+        """
+        kind = CLUSTER if group.alone or cluster_id else SERVERLESS if group.serverless else GROUP
+        self.state.note(now_s, cluster_id or group.id, kind, message)
         if event and group.topic:
-            publish(self.state, now_s, group.topic, SUBJECT, {f"ElastiCache:{event}": source})
+            publish(self.state, now_s, group.topic, SUBJECT, {f"ElastiCache:{event}": cluster_id or group.id})
 
     @staticmethod
     def _kind(group: Group) -> str:

@@ -156,7 +156,7 @@ class ManagedCluster:
             f"All primaries pause writes for up to half a second, so that snapshot {name} captures one"
             " point in time. It is kept until you delete it, even if the cluster is deleted."
         )
-        return self._action(text, operation, wanted, f"The snapshot {name} is available.")
+        return self._action(text, [(operation, wanted)], f"The snapshot {name} is available.")
 
     def _scale(self, asked: Mapping[str, str]) -> ConfirmedAction:
         group, shape = self._group, wanted_shape(asked)
@@ -179,7 +179,7 @@ class ManagedCluster:
             f"{', and slots move with their keys' if shape.shards != group.shards else ''}."
             " It stays available."
         )
-        return self._action(text, operation, wanted, f"{self._id} has {shape}.")
+        return self._action(text, [(operation, wanted)], f"{self._id} has {shape}.")
 
     def _resize(self, count: int, wanted: Values) -> ConfirmedAction:
         """Changes the number of memcached nodes. The newest are removed first."""
@@ -195,7 +195,9 @@ class ManagedCluster:
             text += " The items on removed nodes are lost."
         elif count == len(numbers):
             raise ActionFailed(f"the node count of {self._id} is already {count}")
-        return self._action(text, "ModifyCacheCluster", wanted, f"The node count of {self._id} is {count}.")
+        return self._action(
+            text, [("ModifyCacheCluster", wanted)], f"The node count of {self._id} is {count}."
+        )
 
     def _parameter(self, name: str, value: str) -> ConfirmedAction:
         """Changes a parameter. A cluster with a default parameter group gets its own."""
@@ -218,28 +220,21 @@ class ManagedCluster:
             modify = "ModifyCacheCluster" if group.alone else "ModifyReplicationGroup"
             wanted = {"CacheParameterGroupName": used, "ApplyImmediately": True}
             steps.append((modify, {**self._named(), **wanted}))
-        self._api.check(*steps[0])
         others = [
             each.id for each in state.groups.values() if each.parameter_group == used and each is not group
         ]
         text = f"{name} becomes {value or 'empty'} in the parameter group {used}, permanently."
         if others:
             text += f" This also affects: {', '.join(others)}."
+        return self._action(text, steps, f"{name} is {value or 'empty'} on all nodes.")
+
+    def _action(self, text: str, steps: list[tuple[str, Values]], done: str) -> ConfirmedAction:
+        """An action that calls operations and waits for their effect."""
+        self._api.check(*steps[0])
 
         async def do(reporter: Reporter) -> str:
             for step in steps:
                 await self._api.call(*step)
-            await self._api.settled(self._id, reporter)
-            return f"{name} is {value or 'empty'} on all nodes."
-
-        return ConfirmedAction(text, do, long=True)
-
-    def _action(self, text: str, operation: str, wanted: Values, done: str) -> ConfirmedAction:
-        """An action that calls one operation and waits for its effect."""
-        self._api.check(operation, wanted)
-
-        async def do(reporter: Reporter) -> str:
-            await self._api.call(operation, wanted)
             await self._api.settled(self._id, reporter)
             return done
 

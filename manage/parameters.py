@@ -14,7 +14,7 @@ from deploy.local.plan import MEMCACHED
 from manage.aws_parameters import MEMCACHED_PARAMETERS, OUTPUT_LIMIT_PARAMETERS
 from manage.catalogue import CATALOGUE
 from manage.state import ParameterGroup
-from manage.wire.faults import Fault, bad_value
+from manage.wire.faults import bad_value
 from node.commands import all_commands
 from node.config.parameter_kinds import BadValue, Choice, Integer, Kind, Only, Parameter, YesNo
 from node.config.redis_conf import BY_ANY_NAME, EVERY_PARAMETER
@@ -218,7 +218,3 @@ def memory_by_type() -> dict[str, Any]:
             for name in CATALOGUE.node_types
         ],
     }
-
-
-def missing(name: str) -> Fault:
-    return Fault("CacheParameterGroupNotFoundFault", f"CacheParameterGroup {name} not found.")

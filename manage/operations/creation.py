@@ -13,8 +13,8 @@ from manage.buckets import url_of_arn
 from manage.catalogue import CATALOGUE, GIB, EngineVersion
 from manage.groups import members_of, password_hash, plan_of
 from manage.operations.replicas import check_replica_count
-from manage.operations.request import Request
-from manage.parameters import CLUSTER, default_groups, missing
+from manage.operations.request import Request, find_in
+from manage.parameters import CLUSTER, default_groups
 from manage.settings import PLACE_ADDRESSES
 from manage.state import Group, ManagerState, ParameterGroup, SecurityGroup, Snapshot, SubnetGroup
 from manage.topics import topic_of
@@ -176,12 +176,8 @@ def find_parameter_group(state: ManagerState, name: str) -> ParameterGroup:
     if name not in state.parameter_groups:
         members = (each for each in state.groups.values() if each.shown_parameter_group == name)
         name = next((each.parameter_group for each in members), name)
-    found = state.parameter_groups.get(name) or next(
-        (each for each in default_groups() if each.name == name), None
-    )
-    if found is None:
-        raise missing(name)
-    return found
+    known = {each.name: each for each in default_groups()} | state.parameter_groups
+    return find_in(known, name, "CacheParameterGroupNotFoundFault", "CacheParameterGroup")
 
 
 def _common(
@@ -201,13 +197,6 @@ def _common(
     port = request.number("Port", usual)
     if port not in PORTS:
         raise bad_value(f"Port is {port}: choose {PORTS.start} to {PORTS.stop - 1}")
-    snapshots = request.text("SnapshotWindow", SNAPSHOTS)
-    maintenance = request.text("PreferredMaintenanceWindow", MAINTENANCE)
-    check_windows(snapshots, maintenance)
-    days = request.number("SnapshotRetentionLimit", 0)
-    check_retention(days)
-    check_topic(request.text("NotificationTopicArn"))
-    name_networks(request)
     group = Group(
         id=group_id,
         description="",
@@ -222,12 +211,8 @@ def _common(
         engine_version=request.text("EngineVersion") or version.version,
         parameter_group=parameters,
         subnet_group=request.name("CacheSubnetGroupName"),
-        security_groups=list(request.list("SecurityGroupIds")),
-        maintenance_window=maintenance,
-        snapshot_window=snapshots,
-        snapshot_days=days,
-        minor_upgrades=request.flag("AutoMinorVersionUpgrade", default=True),
-        topic=request.text("NotificationTopicArn"),
+        maintenance_window=MAINTENANCE,
+        snapshot_window=SNAPSHOTS,
         restore=_restore(request, source),
         encrypts=request.flag("AtRestEncryptionEnabled", default=bool(request.text("KmsKeyId")))
         or (source is not None and source.group.encrypts),
@@ -241,12 +226,11 @@ def _common(
         if not group.tls:
             raise bad_combination("AuthToken requires TransitEncryptionEnabled")
         group.tokens, group.tokens_s = [password_hash(token)], request.now_s
-    check_snapshots(group)
-    remember_fields(request, group)
+    set_options(request, group)
     return group
 
 
-def name_networks(request: Request) -> None:
+def _name_networks(request: Request) -> None:
     """Creates the subnet and security groups that the request names."""
     state = request.state
     subnets = request.name("CacheSubnetGroupName")
@@ -256,28 +240,30 @@ def name_networks(request: Request) -> None:
         state.security_groups.setdefault(name, SecurityGroup(name, "created on first use"))
 
 
-def check_windows(snapshots: str, maintenance: str = MAINTENANCE) -> None:
-    if not _DAILY.fullmatch(snapshots):
-        raise bad_value(f"SnapshotWindow is {snapshots!r}: write it as 05:00-09:00 (UTC)")
-    if not _WEEKLY.fullmatch(maintenance.lower()):
-        raise bad_value(
-            f"PreferredMaintenanceWindow is {maintenance!r}: write it as sun:05:00-sun:06:00 (UTC)"
-        )
-
-
-def check_topic(arn: str) -> None:
-    if arn and not topic_of(arn):
-        raise bad_value(f"NotificationTopicArn is {arn!r}: write arn:aws:sns:REGION:ACCOUNT:NAME")
-
-
-def check_retention(days: int) -> None:
-    if not 0 <= days <= 35:
-        raise bad_value(f"SnapshotRetentionLimit is {days}: choose 0 to 35 days")
-
-
-def check_snapshots(group: Group) -> None:
-    if group.engine == MEMCACHED and group.snapshot_days:
+def set_options(request: Request, group: Group) -> None:
+    """Applies the windows, retention, topic and networks of a request to a new or an existing group."""
+    group.snapshot_window = checked_window(request.text("SnapshotWindow", group.snapshot_window))
+    group.maintenance_window = window = request.text("PreferredMaintenanceWindow", group.maintenance_window)
+    if not _WEEKLY.fullmatch(window.lower()):
+        raise bad_value(f"PreferredMaintenanceWindow is {window!r}: write it as sun:05:00-sun:06:00 (UTC)")
+    group.snapshot_days = request.number("SnapshotRetentionLimit", group.snapshot_days)
+    if not 0 <= group.snapshot_days <= 35:
+        raise bad_value(f"SnapshotRetentionLimit is {group.snapshot_days}: choose 0 to 35 days")
+    if group.engine == MEMCACHED and request.number("SnapshotRetentionLimit", 0):
         raise bad_combination("SnapshotRetentionLimit: memcached has no snapshots")
+    group.topic = request.text("NotificationTopicArn", group.topic)
+    if request.text("NotificationTopicArn") and not topic_of(group.topic):
+        raise bad_value(f"NotificationTopicArn is {group.topic!r}: write arn:aws:sns:REGION:ACCOUNT:NAME")
+    group.minor_upgrades = request.flag("AutoMinorVersionUpgrade", default=group.minor_upgrades)
+    group.security_groups = list(request.arguments.get("SecurityGroupIds", group.security_groups))
+    _name_networks(request)
+    remember_fields(request, group)
+
+
+def checked_window(window: str) -> str:
+    if not _DAILY.fullmatch(window):
+        raise bad_value(f"SnapshotWindow is {window!r}: write it as 05:00-09:00 (UTC)")
+    return window
 
 
 def check_token(token: str, group: Group) -> None:
@@ -289,10 +275,7 @@ def check_token(token: str, group: Group) -> None:
 
 def user_group(request: Request, name: str) -> str:
     """Raises a Fault unless it is there."""
-    name = name.lower()
-    if name not in request.state.user_groups:
-        raise Fault("UserGroupNotFoundFault", f"User group {name} not found.")
-    return name
+    return find_in(request.state.user_groups, name.lower(), "UserGroupNotFoundFault", "User group").id
 
 
 def _version(request: Request, source: Snapshot | None) -> EngineVersion:
@@ -372,13 +355,15 @@ def _zones(request: Request) -> list[str]:
     return [f"{request.region or request.reconciler.settings.region}{letter}" for letter in ZONES]
 
 
+def find_snapshot(request: Request, name: str) -> Snapshot:
+    return find_in(request.state.snapshots, name, "SnapshotNotFoundFault", "Snapshot")
+
+
 def _source(request: Request) -> Snapshot | None:
     name = request.text("SnapshotName") or request.text("ServerlessCacheSnapshotName")
     if not name:
         return None
-    found = request.state.snapshots.get(name)
-    if found is None:
-        raise Fault("SnapshotNotFoundFault", f"Snapshot {name} not found.")
+    found = find_snapshot(request, name)
     if found.status != "available":
         raise Fault("InvalidSnapshotStateFault", f"Snapshot {name} is {found.status}, not available")
     return found

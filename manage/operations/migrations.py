@@ -8,9 +8,9 @@ from typing import Final
 from deploy.access import PORT_MAX, URL_PORT
 from manage.following import ACCEPT_TAG, SKIP_TYPES_TAG, UNKNOWN
 from manage.operations.datastore_members import check_can_follow, check_not_member
-from manage.operations.replication_groups import available_group, find_group
+from manage.operations.replication_groups import available_group, changed, find_group
 from manage.operations.request import Handlers, Request
-from manage.operations.responses import UNOBSERVED, replication_group
+from manage.operations.responses import UNOBSERVED
 from manage.state import Group, Migration
 from manage.wire.faults import Fault, bad_value
 from manage.wire.model import Values
@@ -48,7 +48,7 @@ def _begin(request: Request, *, testing: bool) -> Values:
     group.migration = Migration(
         endpoints, "testing" if testing else "checking", replace, auto_cutover, accept, tuple(skip_types)
     )
-    return _changed(request, group)
+    return changed(request, group)
 
 
 def complete(request: Request) -> Values:
@@ -67,12 +67,7 @@ def complete(request: Request) -> Values:
             f"{group.id} is not in sync ({observed.link_error or 'the copy is in progress'}): wait, or set"
             " Force to accept missing data",
         )
-    return _changed(request, group)
-
-
-def _changed(request: Request, group: Group) -> Values:
-    request.reconciler.settle(group)
-    return {"ReplicationGroup": replication_group(request, group)}
+    return changed(request, group)
 
 
 HANDLERS: Final[Handlers] = {

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from manage.operations.request import Handlers, Request, new_id
+from manage.operations.request import Handlers, Request, find_in, new_id
 from manage.settings import ACCOUNT
 from manage.state import SecurityGroup, SubnetGroup
 from manage.wire.faults import Fault, bad_value
@@ -87,9 +87,9 @@ def _security(request: Request, group: SecurityGroup) -> Values:
 
 def _find_security(request: Request) -> SecurityGroup:
     name = request.name("CacheSecurityGroupName")
-    if name not in request.state.security_groups:
-        raise Fault("CacheSecurityGroupNotFoundFault", f"CacheSecurityGroup {name} not found.")
-    return request.state.security_groups[name]
+    return find_in(
+        request.state.security_groups, name, "CacheSecurityGroupNotFoundFault", "CacheSecurityGroup"
+    )
 
 
 def create_security(request: Request) -> Values:

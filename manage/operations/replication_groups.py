@@ -18,17 +18,12 @@ from manage.groups import (
 from manage.operations.creation import (
     check_cluster_mode,
     check_mode_changes,
-    check_retention,
-    check_snapshots,
     check_token,
-    check_topic,
-    check_windows,
     find_parameter_group,
-    name_networks,
     named_family,
-    remember_fields,
     replication_group,
     set_multi_az,
+    set_options,
     user_group,
 )
 from manage.operations.datastore_members import check_not_member, secondary_group
@@ -65,6 +60,12 @@ def available_group(request: Request, name: str = "ReplicationGroupId") -> Group
     group = find_group(request, name)
     check_available(group, "InvalidReplicationGroupStateFault", f"Replication group {group.id}")
     return group
+
+
+def changed(request: Request, group: Group) -> Values:
+    """The response to a change, with the new status."""
+    request.reconciler.settle(group)
+    return {"ReplicationGroup": response(request, group)}
 
 
 def create(request: Request) -> Values:
@@ -109,8 +110,7 @@ def modify(request: Request) -> Values:
     _change_encryption(request, group)
     if request.text("PrimaryClusterId"):
         _promote(request, group, request.text("PrimaryClusterId"))
-    request.reconciler.settle(group)
-    return {"ReplicationGroup": response(request, group)}
+    return changed(request, group)
 
 
 def _change_encryption(request: Request, group: Group) -> None:
@@ -146,25 +146,10 @@ def _change_encryption(request: Request, group: Group) -> None:
 
 def change(request: Request, group: Group) -> None:
     """Applies the changes that replication groups and cache clusters share."""
-    maintenance = request.text("PreferredMaintenanceWindow", group.maintenance_window)
-    snapshots = request.text("SnapshotWindow", group.snapshot_window)
-    check_windows(snapshots, maintenance)
-    group.maintenance_window, group.snapshot_window = maintenance, snapshots
-    group.snapshot_days = request.number("SnapshotRetentionLimit", group.snapshot_days)
-    check_retention(group.snapshot_days)
-    group.minor_upgrades = request.flag("AutoMinorVersionUpgrade", default=group.minor_upgrades)
-    if "NotificationTopicArn" in request.arguments:
-        check_topic(request.text("NotificationTopicArn"))
-        group.topic = request.text("NotificationTopicArn")
+    set_options(request, group)
     if request.text("NotificationTopicStatus") == "inactive":
         group.topic = ""
-    name_networks(request)
-    remember_fields(request, group)
     set_multi_az(request, group)
-    if request.number("SnapshotRetentionLimit", 0):
-        check_snapshots(group)
-    if "SecurityGroupIds" in request.arguments:
-        group.security_groups = list(request.list("SecurityGroupIds"))
     if request.text("CacheNodeType"):
         CATALOGUE.check_change(group.node_type, request.text("CacheNodeType"))
         group.node_type = request.text("CacheNodeType")
@@ -307,8 +292,7 @@ def test_failover(request: Request) -> Values:
     primary = primary_of(members, observed, names.index(name))
     request.reconciler.note(group, request.now_s, f"Test Failover API called for node group {name}")
     group.restarts.append(Restart(primary, observed.nodes[primary].pid, kill=True))
-    request.reconciler.settle(group)
-    return {"ReplicationGroup": response(request, group)}
+    return changed(request, group)
 
 
 def allowed_types(request: Request) -> Values:
@@ -340,8 +324,7 @@ def scale(request: Request, group: Group, shards: int, replicas: int) -> Values:
         )
     check_replica_count(group, replicas)
     group.target = shards, replicas
-    request.reconciler.settle(group)
-    return {"ReplicationGroup": response(request, group)}
+    return changed(request, group)
 
 
 def change_replicas(request: Request, *, more: bool) -> Values:

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias, TypeVar
 
 from manage.group_reconciler import GroupReconciler
 from manage.settings import ACCOUNT
@@ -14,6 +14,7 @@ from manage.state import Group, ManagerState
 from manage.wire.faults import Fault, bad_value
 from manage.wire.model import Values
 
+T = TypeVar("T")
 _ID: Final = re.compile(r"[a-z](-?[a-z0-9])*")
 
 
@@ -82,6 +83,13 @@ def check_available(group: Group, fault: str, subject: str = "", *, or_failed: b
     if group.status != "available" and not (or_failed and group.status == "create-failed"):
         why = f" ({group.failure})" if group.failure else ""
         raise Fault(fault, f"{subject or group.id} is {group.status}: wait until it is available{why}")
+
+
+def find_in(table: Mapping[str, T], name: str, fault: str, noun: str) -> T:
+    """The resource of this name. Raises that Fault if there is none."""
+    if name not in table:
+        raise Fault(fault, f"{noun} {name} not found.")
+    return table[name]
 
 
 def new_id(text: str, parameter: str, longest: int) -> str:

@@ -12,10 +12,10 @@ from typing import Any, Final
 from manage.catalogue import CATALOGUE
 from manage.groups import READER_OFFSET, plan_of
 from manage.operations.creation import (
-    check_retention,
-    check_windows,
+    checked_window,
     remember_fields,
     replication_group,
+    set_options,
     user_group,
 )
 from manage.operations.replication_groups import change_engine, end, want_snapshot
@@ -81,8 +81,7 @@ def _available(request: Request) -> Group:
 def _window(time: str) -> str:
     """The hour that begins then."""
     window = f"{time}-{(int(time[:2]) + 1) % 24:02d}{time[2:]}" if time[:2].isdecimal() else time
-    check_windows(window)
-    return window
+    return checked_window(window)
 
 
 def _version_of(request: Request, engine: str) -> str:
@@ -172,12 +171,9 @@ def modify(request: Request) -> Values:
     group = _available(request)
     change_engine(request, group, _version_of(request, request.name("Engine", group.engine)))
     group.description = request.text("Description", group.description)
-    group.snapshot_days = request.number("SnapshotRetentionLimit", group.snapshot_days)
-    check_retention(group.snapshot_days)
+    set_options(request, group)
     if request.text("DailySnapshotTime"):
         group.snapshot_window = _window(request.text("DailySnapshotTime"))
-    if request.list("SecurityGroupIds"):
-        group.security_groups = list(request.list("SecurityGroupIds"))
     if request.flag("RemoveUserGroup"):
         group.user_groups = []
     if request.text("UserGroupId"):

@@ -9,6 +9,7 @@ from manage.buckets import export_url
 from manage.catalogue import CATALOGUE, GIB
 from manage.groups import members_of, node_group_id, plan_of
 from manage.operations.cache_clusters import find_cluster
+from manage.operations.creation import find_snapshot
 from manage.operations.replication_groups import claim_snapshot_name, find_group, snapshot_key, want_snapshot
 from manage.operations.request import Handlers, Request, check_available, moment, new_id
 from manage.snapshots import new_folder
@@ -17,16 +18,6 @@ from manage.wire.faults import Fault, bad_combination, bad_value
 from manage.wire.model import Values
 
 MIB: Final = 1 << 20
-
-
-def find_snapshot(request: Request, name: str) -> Snapshot:
-    """
-    Raises:
-        Fault: there is none.
-    """
-    if name not in request.state.snapshots:
-        raise Fault("SnapshotNotFoundFault", f"Snapshot {name} not found.")
-    return request.state.snapshots[name]
 
 
 def _describe(request: Request, snapshot: Snapshot) -> Values:

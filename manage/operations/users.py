@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from manage.groups import DEFAULT, DEFAULT_USER, PROCESS_USER, password_hash
-from manage.operations.request import Handlers, Request, new_id
+from manage.operations.request import Handlers, Request, find_in, new_id
 from manage.reserved_commands import without_reserved
 from manage.state import User, UserGroup
 from manage.wire.faults import Fault, bad_combination, bad_value
@@ -206,10 +206,8 @@ def _describe_group(request: Request, group: UserGroup) -> Values:
 
 
 def _find_group(request: Request) -> UserGroup:
-    name = request.text("UserGroupId").lower()
-    if name not in request.state.user_groups:
-        raise Fault("UserGroupNotFoundFault", f"User group {name} not found.")
-    return request.state.user_groups[name]
+    name = request.name("UserGroupId")
+    return find_in(request.state.user_groups, name, "UserGroupNotFoundFault", "User group")
 
 
 def _check_users(request: Request, users: Sequence[str], engine: str) -> list[str]:
