@@ -390,6 +390,8 @@ class GroupReconciler:
             group.leaving = [plan.index_of(node) + 1 for node in going]
             group.target = group.shards, group.replicas - 1
         group.status = self._status(group)
+        if group.status == "available":
+            self.failed.pop(group.id, None)
 
     def _status(self, group: Group) -> Status:
         if group.deleting:

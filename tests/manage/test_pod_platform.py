@@ -176,7 +176,10 @@ def test_free_memory_is_what_the_limit_leaves(space):
 
 
 async def test_a_long_scaling_lets_a_revocation_have_its_turn(space, autojump_clock, monkeypatch):
-    monkeypatch.setattr(module, "reach_shape", lambda *_: trio.sleep_forever())
+    async def moving(*_):
+        await trio.sleep_forever()
+
+    monkeypatch.setattr(module, "reach_shape", moving)
     with trio.fail_after(120), pytest.raises(Refused, match="still moving"):
         await space.scale(2)
     assert space.events == []
