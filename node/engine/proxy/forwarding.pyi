@@ -3,6 +3,7 @@ from node.engine.requests.session import Session
 from node.engine.sockets.pump import Pump
 
 CROSSSLOT: bytes
+GUARDS: frozenset[str]
 
 def after_loss(reply: bytes) -> bytes: ...
 

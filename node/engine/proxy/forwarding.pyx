@@ -89,7 +89,7 @@ cdef bytes NO_PASSWORD = (
     b" use ACL SETUSER default >PASSWORD"
 )
 # The router applies these parameters to itself too (router/proxy/config_set.py), which it cannot do in a transaction.
-cdef frozenset GUARDS = frozenset(("client-allow", "http-allow", "cluster-allow", "protected-mode", "tls-auth-clients"))
+GUARDS = frozenset(("client-allow", "http-allow", "cluster-allow", "protected-mode", "tls-auth-clients"))
 # A transaction runs on a node connection that clients share. These commands would change it for all of them.
 cdef frozenset CHANGES_CONNECTION = frozenset((
     "auth", "hello", "monitor", "asking", "readonly", "readwrite", "replconf",
