@@ -28,6 +28,25 @@ cdef enum:
     REFUSED_MS = 100  # the time after a refusal until replicas are tried again
 
 
+# Counts a read, and returns whether its key is hot. The first key that is read after a window takes over the place.
+cdef inline bint _count_read(Hot hot, HotKey *key, uint64_t hash, int slot, int64_t now_ms, int64_t window_ms, uint32_t wanted) noexcept:
+    if now_ms - key.since_ms >= window_ms or now_ms < key.since_ms:
+        key.was_hot = key.hash == hash and key.read_count >= wanted and now_ms - key.since_ms < 2 * window_ms
+        key.read_count = 0
+        key.since_ms = now_ms
+        if key.hash != hash:
+            if key.until_ms != 0:
+                hot.kept -= 1
+            key.until_ms = key.alone_until_ms = 0
+            key.writes = 0
+            key.hash = hash
+            key.slot = slot
+    if key.hash != hash:
+        return False
+    key.read_count += 1
+    return key.read_count >= wanted or key.was_hot
+
+
 cdef class Hot:
     def __dealloc__(self):
         cdef int place
@@ -49,38 +68,14 @@ cdef class Hot:
             self.answered += 1
             key.read_count += 1
             return True
-        if now_ms - key.since_ms >= self.keep_ms or now_ms < key.since_ms:
-            key.was_hot = key.hash == found and key.read_count >= HOT and now_ms - key.since_ms < 2 * self.keep_ms
-            key.read_count = 0
-            if key.hash != found:
-                if key.until_ms != 0:
-                    self.kept -= 1
-                key.until_ms = 0
-                key.hash = found
-                key.slot = slot
-            key.since_ms = now_ms
-        if key.hash != found:
-            return False
-        key.read_count += 1
-        if key.read_count >= HOT or key.was_hot:
+        if _count_read(self, key, found, slot, now_ms, self.keep_ms, HOT):
             hash[0] = found
         return False
 
     cdef uint32_t turn(self, const void *readers, Span name, int slot, int64_t now_ms, uint64_t *hash) noexcept:
         cdef uint64_t found = self._hash(readers, name)
         cdef HotKey *key = &self.key[(found >> 8) % PLACES]
-        if now_ms - key.since_ms >= WINDOW_MS or now_ms < key.since_ms:
-            key.was_hot = key.hash == found and key.read_count >= WANTED and now_ms - key.since_ms < 2 * WINDOW_MS
-            key.read_count = 0
-            key.since_ms = now_ms
-            if key.hash != found:
-                key.hash = found
-                key.slot = slot
-                key.alone_until_ms = 0
-        if key.hash != found:
-            return 0
-        key.read_count += 1
-        if key.read_count < WANTED and not key.was_hot:
+        if not _count_read(self, key, found, slot, now_ms, WINDOW_MS, WANTED):
             return 0
         if key.writes != self.writes_to(slot):
             key.writes = self.writes_to(slot)

@@ -415,3 +415,22 @@ def test_a_client_goes_on_when_a_full_connection_has_been_sent(nodes: Nodes) -> 
     assert nodes.pool.waiting == [second]
     nodes.tell_all()  # the queue is empty before the reply arrives
     assert nodes.pool.waiting == []
+
+
+def test_a_key_that_takes_the_place_of_a_hot_key_does_not_get_its_value(nodes: Nodes) -> None:
+    client, hot = nodes.client(), Hot()
+    nodes.pool.hot, hot.keep_ms, hot.replica_ms = hot, 1_000, 50
+
+    def ask(*words: str) -> bytes:
+        at_once = client.feed(encode_command(*words))
+        nodes.tell_all(bulk(words[1].encode()))
+        return at_once + client.feed(b"")
+
+    nodes.engine.set_clock_ms(1_000, 1_000)
+    for number in range(50 * 20):
+        ask("GET", f"hot{number % 50}")
+    assert hot.answered
+    nodes.engine.set_clock_ms(1_200, 1_200)
+    for key in map(str, range(200)):
+        ask("DUMP", key)
+        assert ask("GET", key) == bulk(key.encode())
