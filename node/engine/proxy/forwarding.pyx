@@ -654,13 +654,12 @@ cdef class Client(Requester):
 
     cdef int _wait_for_room(self, int slot) except -1:
         """Pauses the client until the slot's node has a connection with room. Replies with an error if that takes too long."""
-        cdef bytes text = self.pending_error
-        if text is None:
-            text = self.pool.unavailable_reason(slot)
+        if self.waits_ms == 0:  # a new wait
+            self.pending_error = None
+        cdef bytes text = self.pending_error or self.pool.unavailable_reason(slot)
         if text is not None:
             if self.first != self.next:
                 return self._wait_for_replies(0)
-            self.pending_error = None
             if self.in_waiting:  # it must leave this list, or no other pool would take it into its own
                 self.pool.wake()
             self._refuse(text)

@@ -434,3 +434,15 @@ def test_a_key_that_takes_the_place_of_a_hot_key_does_not_get_its_value(nodes: N
     for key in map(str, range(200)):
         ask("DUMP", key)
         assert ask("GET", key) == bulk(key.encode())
+
+
+def test_a_timeout_does_not_fail_a_later_request(nodes: Nodes) -> None:
+    client = nodes.client()
+    for _ in range(2):
+        nodes.pool.connect([None] * OWNERS)
+        assert client.feed(encode_command("GET", "k")) == b""
+        client.refuse(b"CLUSTERDOWN nobody is there")
+        nodes.pool.connect(list(nodes.backends))
+        client.feed(b"")
+        nodes.tell_all()
+        assert client.feed(b"") == bulk(None)
