@@ -203,7 +203,6 @@ class Proxy:
     def _gone(self, session: Session) -> None:
         """Called by the pump when a connection has ended."""
         if isinstance(session, Client):
-            self._dedicated.unwatch(session)
             self._unsubscribe(session)
             if self._of[session.pool].identity.owner:
                 self._end(self._of[session.pool])
@@ -281,6 +280,8 @@ class Proxy:
             self.on_login(client, words[0], words[1])
         elif name == "crossslot":  # a report; the client is not blocked
             self._crossslot.record(words[0].decode(), client.address)
+        elif name == "unwatched":  # a report
+            self._dedicated.unwatch(client)
         elif name == "leaves":  # a report
             self._dedicated.leaves(client)
         elif client.subscribed and name not in WHILE_SUBSCRIBED:
@@ -299,7 +300,6 @@ class Proxy:
         try:
             if name == "discard":
                 client.discard_transaction()
-                self._dedicated.unwatch(client)
                 return client.finish(b"+OK\r\n")
             if name == "debug" and words[1].lower() in DEBUGS_DATA:
                 raise CommandError(
@@ -331,7 +331,6 @@ class Proxy:
         """Updates the client's identity after AUTH, HELLO or RESET."""
         before = self._of[client.pool].identity
         if name == "reset":
-            self._dedicated.unwatch(client)
             self._unsubscribe(client)
             client.lead = None
             _enter_database(client, self._first)  # RESET has left it, even if the identity stays

@@ -622,6 +622,11 @@ cdef class Client(Requester):
             self.wrote_to(transaction.slot)
         return transaction.slot, transaction.queued
 
+    def unwatch(self):
+        """Its WATCH is on a node connection, which Python holds."""
+        if self.pool is not None and self.pool.handle_in_python is not None:
+            self.pool.handle_in_python(self, "unwatched", [])
+
     def wrote_to(self, int slot):
         """Records that the client wrote to this slot over a dedicated connection."""
         self.written[slot >> 12] |= <uint64_t> 1 << (slot // SLOT_GROUP & 63)

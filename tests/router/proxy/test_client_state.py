@@ -246,3 +246,13 @@ async def test_a_client_whose_request_has_timed_out_can_log_in_again(nursery, tm
             await client.stream.send_all(b"AUTH app new\r\nINCR k\r\n")
             with trio.fail_after(10):
                 assert [await client.reply(), await client.reply()] == [b"OK", 1]
+
+
+async def test_a_watch_ends_when_it_would_at_a_node(nursery, tmp_path):
+    node, address = await start_node(nursery, tmp_path)
+    async with proxy_for(address, tmp_path) as (_, proxy):
+        for ending in ("UNWATCH", "RESET", "DISCARD", "EXEC", "MULTI|DISCARD", "MULTI|EXEC x", "EXEC x"):
+            lines = f"WATCH k|{ending}|SET k v|MULTI|GET k|EXEC".split("|")
+            assert (await pipeline(proxy, *lines))[-1] == (await pipeline(address, *lines))[-1], ending
+        await pipeline(proxy, "WATCH k", "SET k v")
+        await until(lambda: not any(each.watch_broken for each in node.pump.sessions.values()))
