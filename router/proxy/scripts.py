@@ -127,12 +127,13 @@ class Scripts:
         if len(backend.scripts) > 2 * (len(self._loaded) + len(self._evaled)):  # most have been dropped
             backend.scripts.clear()
         backend.scripts.add(script)
-        backend.ask(encode_command("SCRIPT", "LOAD", script.text), partial(_loaded, backend, script))
+        backend.ask(encode_command("SCRIPT", "LOAD", script.text), partial(self._on_load, backend, script))
 
-
-def _loaded(backend: Backend, script: Script, reply: bytes) -> None:
-    if not reply.startswith(b"$"):  # the node is not ready, or refused this user: retry with the next request
-        backend.scripts.discard(script)
+    def _on_load(self, backend: Backend, script: Script, reply: bytes) -> None:
+        if not reply.startswith(b"$"):  # the node may be loading, or refuse this user: retry next time
+            backend.scripts.discard(script)
+        if reply.startswith(b"-ERR "):  # the text is invalid
+            self._evaled.pop(_digest(script.text), None)
 
 
 def _digest(text: bytes) -> bytes:

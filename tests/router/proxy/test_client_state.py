@@ -256,3 +256,13 @@ async def test_a_watch_ends_when_it_would_at_a_node(nursery, tmp_path):
             assert (await pipeline(proxy, *lines))[-1] == (await pipeline(address, *lines))[-1], ending
         await pipeline(proxy, "WATCH k", "SET k v")
         await until(lambda: not any(each.watch_broken for each in node.pump.sessions.values()))
+
+
+async def test_a_script_that_does_not_compile_does_not_exist(nursery, tmp_path):
+    _, address = await start_node(nursery, tmp_path)
+    async with proxy_for(address, tmp_path) as (_, proxy):
+        for text, exists in (("return(", 0), ("#!basic", 0), ("error()", 1)):
+            [digest] = await pipeline(address, f"EVAL return(redis.sha1hex(ARGV[1])) 0 {text}")
+            assert (await pipeline(proxy, f"EVAL {text} 0", f"SCRIPT EXISTS {digest.decode()}"))[1] == [
+                exists
+            ]
