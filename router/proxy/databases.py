@@ -19,7 +19,6 @@ from client.resp import ErrorReply, ReplyParser, encode_command
 from gossip.slots import slot_of
 from node.commands.arguments import NOT_AN_INTEGER, SYNTAX_ERROR, integer
 from node.engine.requests.reply import CommandError
-from node.slots.databases import PREFIX_DATABASE_KEY
 from router.proxy.fan_out import SLOT_BITS, all_succeeded, first_error
 
 if TYPE_CHECKING:
@@ -107,13 +106,14 @@ async def flush(retries: Retries, links: NodeConnections, database: int, request
     return all_succeeded(await retries.ask_each(links, [(slot, request) for slot in links.routes.slots]))
 
 
-async def flush_first(retries: Retries, links: NodeConnections) -> bytes:
-    """FLUSHDB of database 0 that keeps the other databases' keys. It scans all keys."""
+async def flush_first(retries: Retries, links: NodeConnections, count: int) -> bytes:
+    """FLUSHDB of database 0 that keeps the keys of the other databases below `count`. It scans all keys."""
+    others = set(map(prefix_of, range(1, count)))
     for slot in links.routes.slots:
         cursor = 0  # all slots, because a primary also has keys of those that it is importing
         while True:
             cursor, names = await _page(retries, links, slot, cursor, b"*")
-            own = [name for name in names if not PREFIX_DATABASE_KEY.match(name)]
+            own = [name for name in names if name[: name.find(b":") + 1] not in others]
             unlinks = [(slot_of(name), encode_command("UNLINK", name)) for name in own]
             if error := first_error(await retries.ask_together(links, slot, unlinks)):
                 return error

@@ -560,7 +560,7 @@ class Proxy:
         if database:
             return await self._retries.ask(links, home_of(database), encode_command(*words))
         if not links.identity.node_database and await are_others_used(self._retries, links, count):
-            return await flush_first(self._retries, links)
+            return await flush_first(self._retries, links, count)
         return await self._ask_everybody(links, words)
 
     async def _ask_everybody(self, links: NodeConnections, words: list[bytes]) -> bytes:

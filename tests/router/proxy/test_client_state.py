@@ -266,3 +266,10 @@ async def test_a_script_that_does_not_compile_does_not_exist(nursery, tmp_path):
             assert (await pipeline(proxy, f"EVAL {text} 0", f"SCRIPT EXISTS {digest.decode()}"))[1] == [
                 exists
             ]
+
+
+async def test_flushdb_spares_only_the_databases_that_exist(nursery, tmp_path):
+    _, address = await start_node(nursery, tmp_path)
+    async with proxy_for(address, tmp_path) as (_, proxy):
+        replies = await pipeline(proxy, "MSET k v {db15}:k v {db16}:k v", "FLUSHDB", "KEYS *")
+        assert replies[-1] == [b"{db15}:k"]
