@@ -95,6 +95,21 @@ def _block_at(words: Sequence[bytes]) -> int | None:
     return found
 
 
+def _last_entry_reads(words: Sequence[bytes]) -> dict[int, bytes]:
+    """For the position of each `$` in an XREAD: the request for the last entry of its stream."""
+    keys = list(_keys_of([list(words)])) if words[0].lower() == b"xread" else []
+    places = enumerate(keys, len(words) - len(keys))
+    return {at: encode_command("XREAD", "STREAMS", key, "+") for at, key in places if words[at] == b"$"}
+
+
+def _last_id(reply: bytes) -> bytes:
+    """The ID to read on from, given the reply to one of `_last_entry_reads`; `$` if that has failed."""
+    if reply in BROKEN or reply.startswith(b"-"):
+        return b"$"
+    key_bytes, _, rest = reply.partition(b"$")[2].partition(b"\r\n")
+    return rest[int(key_bytes) :].partition(b"$")[2].split(b"\r\n", 2)[1] if rest else b"0-0"
+
+
 def shortened(words: list[bytes], passed_s: float) -> list[bytes]:
     """The same command, with its timeout reduced by `passed_s`. With infinity, it times out at once."""
     name = words[0].lower()
@@ -277,8 +292,15 @@ class DedicatedConnections:
                 return b"-%b\r\n" % UNBLOCKED.text
             sent_s, was_unblocked = trio.current_time(), wait.unblocked_with_error is not None
             request = encode_command(*shortened(words, inf if was_unblocked else sent_s - begun_s))
-            ahead = [RECEIPT] * (takes_from is not None) + [ASKING] * (target is not None)
+            asking, reads = [ASKING] * (target is not None), _last_entry_reads(words)
+            ahead = [RECEIPT] * (takes_from is not None) + asking
+            ahead += [each for read in reads.values() for each in (read, *asking)]
             *receipts, reply = await self._send(client, links, backend, [*ahead, request])
+            # A second `$` would skip the entries that were added in between.
+            found = dict(zip(reads, receipts[1::2] if asking else receipts, strict=False))
+            words = [_last_id(found[at]) if at in found else word for at, word in enumerate(words)]
+            if reply.startswith(REFUSALS):  # only the first refusal names the other node
+                reply = refusal_among(found.values()) or reply
             is_stopped = client.leaves or (wait.unblocked_with_error is not None and not was_unblocked)
             if is_stopped or reply in BROKEN or reply.startswith(b"-UNBLOCKED "):
                 self._pump.close(backend, "its wait has ended")
