@@ -18,7 +18,7 @@ from node.engine.requests.reply import CommandError
 from router.proxy.dedicated_connections import RETRY_INTERVAL_S, one_slot
 from router.proxy.key_events import BEGINNING, KeyEvents
 from router.proxy.node_connections import LoginRefused, NodeConnections, send_and_wait
-from router.proxy.retries import timed_out
+from router.proxy.retries import REFUSALS, timed_out
 
 if TYPE_CHECKING:
     from node.engine.proxy.backends import Backend
@@ -102,6 +102,7 @@ class Subscription(Listener):
         self._names: dict[tuple[str, int], set[bytes]] = {}  # by kind and slot
         self._events: KeyEvents | None = None
         self._awaited = 0
+        self._refusal = b""  # MOVED or the like, for the last command
         self._confirmed = trio.Event()
 
     @property
@@ -160,28 +161,38 @@ class Subscription(Listener):
             if not subscribed:
                 self._client.write(_nothing_received(self._client, words[0]))
             return
-        connection = self._backends.get(slot) or await self._listen(slot)
-        self._awaited += max(1, len(names) or len(self._names.get((kind, slot), ())))
-        self._confirmed = trio.Event()
-        connection.say(encode_command(*words))
-        await self._confirmed.wait()
-
-    async def _listen(self, slot: int) -> Backend:
         until_s = trio.current_time() + self._timeout_ms / 1000
         while trio.current_time() < until_s or self._client.engine.paused:
-            address = self.links.owner(max(slot, 0))  # PUBLISH goes to the owner of slot 0 too
-            backend = None if address is None else await self.links.open(address, listens=True)
-            if backend is not None:
-                self._adopt(slot, backend, partial(self._on_message, slot))
-                return backend
+            if connection := self._backends.get(slot) or await self._listen(slot):
+                self._awaited = max(1, len(names) or len(self._names.get((kind, slot), ())))
+                self._refusal, self._confirmed = b"", trio.Event()
+                connection.say(encode_command(*words))
+                await self._confirmed.wait()
+                if slot != ANY_SLOT and not self._names.get((kind, slot)):  # the slot may move meanwhile
+                    self._names.pop((kind, slot), None)
+                    self._backends.pop(slot, None)
+                    self._pump.close(connection, "it has no subscriptions")
+                if not self._refusal:
+                    return
             if self._client.leaves:
                 self._miss()
             await trio.sleep(RETRY_INTERVAL_S)
-        raise CommandError(timed_out(max(slot, 0), self._timeout_ms)[1:-2])
+        raise CommandError(timed_out(max(slot, 0), self._timeout_ms, self._refusal)[1:-2])
+
+    async def _listen(self, slot: int) -> Backend | None:
+        address = self.links.owner(max(slot, 0))  # PUBLISH goes to the owner of slot 0 too
+        backend = None if address is None else await self.links.open(address, listens=True)
+        if backend is not None:
+            self._adopt(slot, backend, partial(self._on_message, slot))
+        return backend
 
     def _on_message(self, slot: int, message: bytes) -> None:
         """Handles a message, a confirmation or an error from a node."""
-        if message.startswith(b"-"):  # the node refused the command
+        if message.startswith(REFUSALS):
+            self._refusal = message
+            self._confirmed.set()
+            return
+        if message.startswith(b"-"):
             self._answered(message, self._awaited)
             return
         _, _, word, rest = message.split(b"\r\n", 3)
@@ -200,7 +211,6 @@ class Subscription(Listener):
         self._client.write(message)
         self._awaited -= count
         if self._awaited <= 0:
-            self._awaited = 0
             self._confirmed.set()
 
     def end(self) -> None:

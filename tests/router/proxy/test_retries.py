@@ -202,3 +202,23 @@ async def test_a_listener_does_not_stay_with_a_failed_primary(cluster, line, die
     else:
         cluster.promote("b")
     assert await cluster.outcome() == CLOSED
+
+
+def confirmation(word):
+    return b"*3\r\n$%d\r\n%b\r\n$1\r\nc\r\n:1\r\n" % (len(word), word)
+
+
+async def test_a_refused_subscription_is_sent_again(cluster):
+    cluster.replies["a"] = [b"-MOVED 1 127.0.0.1:%d\r\n" % cluster.ports["b"], confirmation(b"ssubscribe")]
+    await cluster.send("SSUBSCRIBE c")
+    assert await cluster.outcome() == [b"ssubscribe", b"c", 1]
+
+
+async def test_the_connection_for_a_slot_ends_with_its_last_channel(cluster):
+    cluster.replies["a"] = [b":1\r\n", *map(confirmation, (b"subscribe", b"ssubscribe", b"sunsubscribe"))]
+    await cluster.send("GET k|SUBSCRIBE c")
+    await cluster.outcome(2)
+    before = set(cluster.router.pump.sessions)
+    await cluster.send("SSUBSCRIBE c|SUNSUBSCRIBE c|PING")
+    assert await cluster.outcome(3) == [b"pong", b""]
+    assert set(cluster.router.pump.sessions) <= before
