@@ -443,8 +443,12 @@ class NodeConnections:
             log.warning("no connection to %s: %s", address, error)
             return None
         replies = [UNKNOWN]
-        with trio.move_on_after(DIAL_S):
-            replies = await send_and_wait(backend, b"".join(greeting), len(greeting))
+        try:
+            with trio.move_on_after(DIAL_S):
+                replies = await send_and_wait(backend, b"".join(greeting), len(greeting))
+        except trio.Cancelled:
+            self._pump.close(backend, UNUSED)
+            raise
         # CLIENT NO-TOUCH may be from before a login as a user who lacks it.
         errors = (each for each in replies[:-2] if each.startswith(b"-") and b"'client|no-touch'" not in each)
         refusal = next(errors, None)

@@ -222,3 +222,13 @@ async def test_the_connection_for_a_slot_ends_with_its_last_channel(cluster):
     await cluster.send("SSUBSCRIBE c|SUNSUBSCRIBE c|PING")
     assert await cluster.outcome(3) == [b"pong", b""]
     assert set(cluster.router.pump.sessions) <= before
+
+
+async def test_a_request_that_times_out_leaves_no_connection(cluster):
+    await cluster.send("GET k")
+    await cluster.outcome()
+    cluster.router.config.set_many([("router-timeout-ms", "100")])
+    cluster.frozen, before = {"a"}, set(cluster.router.pump.sessions)
+    await cluster.send("BLPOP k 0")
+    assert "CLUSTERDOWN" in str(await cluster.outcome())
+    assert set(cluster.router.pump.sessions) <= before
