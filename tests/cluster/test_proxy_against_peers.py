@@ -8,7 +8,6 @@ from tests.cluster.proxy_differential.faults import MOVES, arena
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.long,
     pytest.mark.oracle,
     pytest.mark.skipif(not all(map(shutil.which, ("redis-server", "memcached"))), reason="needs the peers"),
 ]
@@ -20,18 +19,26 @@ def playing(tmp_path_factory):
         yield made
 
 
+def test_a_short_round(playing):
+    playing.play(5, [], batches=300)
+
+
+@pytest.mark.long
 def test_in_a_quiet_cluster(playing):
     playing.play(1, [], batches=1_000)
 
 
+@pytest.mark.long
 def test_while_slots_move(playing):
     playing.play(2, [*MOVES] * 4, batches=30)
 
 
+@pytest.mark.long
 def test_while_node_connections_break(playing):
     playing.play(3, ["cut_request", "cut_reply"] * 40, batches=10)
     assert playing.counts["unknown outcomes"]
 
 
+@pytest.mark.long
 def test_while_primaries_fail_over(playing):
     playing.play(4, ["hand_over", "move_by_key", "crash", "move_at_once", "cut_reply"], batches=30)
