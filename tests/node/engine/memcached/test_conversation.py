@@ -114,6 +114,7 @@ def test_refusals_are_in_memcacheds_words() -> None:
     ours.redis().feed(request([b"SET", b"a", b"b"]))
     assert session.feed(b"set k 0 0 1\r\nx\r\n") == b"SERVER_ERROR out of memory storing object\r\n"
     assert session.feed(b"set k 0 0 1 noreply\r\nx\r\nget k\r\n") == b"END\r\n"
+    assert session.feed(b"mg k N0\r\nget k\r\n") == b"EN\r\nEND\r\n"
 
 
 def test_requests_wait_for_the_end_of_a_pause() -> None:
