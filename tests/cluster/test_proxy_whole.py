@@ -6,7 +6,7 @@ import os
 import re
 import signal
 import socket
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, nullcontext
 from itertools import product
 
 import pytest
@@ -526,3 +526,29 @@ def test_a_key_that_has_arrived_is_redirected_while_migrate_deletes_another(clus
                 assert mover.socket.recv(100) == OK
     finally:
         assert source(f"CLUSTER SETSLOT {slot} STABLE") == OK
+
+
+def test_flushdb_spares_only_the_databases_that_exist(say):
+    assert [say("MSET {db15}:k v {db16}:k v"), say("FLUSHDB")] == [OK, OK]
+    assert sorted(say.value("KEYS *")) == [b"{db15}:k", b"{db1}:a"]
+
+
+@pytest.mark.parametrize("setup", ["HELLO 2", "HELLO 3", "SELECT 1", None], ids=lambda line: line or "moved")
+def test_a_resent_stream_read_skips_no_entry(cluster, say, connect, setup):
+    for line in (setup or "PING", "XADD {s}a 1-0 f v", "XADD {s}a 2-0 f v", "XDEL {s}a 2-0"):
+        say(line)
+    keys, ids = ("{s}a {s}b {s}c", "$ $ 4") if setup else ("{s}a", "$")
+    prefix, nodes = "{db1}:" * (setup == "SELECT 1"), list(map(connect, cluster.ports))
+    blocked = re.compile(rb"\bid=(\d+) .* flags=\w*b.* cmd=xread ")
+    with nullcontext() if setup else half_moved(cluster, connect, keys):
+        say.send(f"XREAD BLOCK 10000 STREAMS {keys} {ids}")
+        [(node, number)] = wait_until(
+            lambda: [(node, int(found)) for node in nodes for found in blocked.findall(node("CLIENT LIST"))],
+            "the waiting read",
+        )
+        adds = [f"XADD {prefix}{key} 5-0 f v" for key in keys.split()]
+        for line in ("ASKING", "MULTI", f"CLIENT KILL ID {number}", *adds):
+            node(line)
+        assert node.value("EXEC") == [1] + [b"5-0"] * len(adds)
+        say.send("QUIT")
+        assert re.findall(rb"\d-0", say.rest()) == [b"5-0"] * len(adds)

@@ -266,31 +266,3 @@ async def test_a_script_that_does_not_compile_does_not_exist(nursery, tmp_path):
             assert (await pipeline(proxy, f"EVAL {text} 0", f"SCRIPT EXISTS {digest.decode()}"))[1] == [
                 exists
             ]
-
-
-async def test_flushdb_spares_only_the_databases_that_exist(nursery, tmp_path):
-    _, address = await start_node(nursery, tmp_path)
-    async with proxy_for(address, tmp_path) as (_, proxy):
-        replies = await pipeline(proxy, "MSET k v {db15}:k v {db16}:k v", "FLUSHDB", "KEYS *")
-        assert replies[-1] == [b"{db15}:k"]
-
-
-async def test_a_resent_stream_read_skips_no_entry(nursery, tmp_path):
-    node, address = await start_node(nursery, tmp_path)
-
-    def waiting():
-        return [each.id for each in node.pump.sessions.values() if each.blocked]
-
-    async def add_during_a_break(prefix):
-        await until(waiting)
-        adds = [f"XADD {prefix}{{s}}{name} 5-0 f v" for name in "abc"]
-        await pipeline(address, "MULTI", f"CLIENT KILL ID {waiting()[0]}", *adds, "EXEC")
-
-    async with proxy_for(address, tmp_path) as (_, proxy):
-        for setup, prefix in (("HELLO 2", ""), ("HELLO 3", ""), ("SELECT 1", "{db1}:")):
-            nursery.start_soon(add_during_a_break, prefix)
-            *_, got, expected = await pipeline(
-                proxy, "FLUSHALL", setup, "XADD {s}a 1-0 f v", "XADD {s}a 2-0 f v", "XDEL {s}a 2-0",
-                "XREAD BLOCK 0 STREAMS {s}a {s}b {s}c $ $ 4", "XREAD STREAMS {s}a {s}b {s}c 4 4 4",
-            )  # fmt: skip
-            assert got == expected, setup
