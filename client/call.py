@@ -56,7 +56,7 @@ async def call(address: Address, *words: bytes | str | int, timeout_ms: float = 
         return await connection.request(*words)
 
 
-async def call_ok(address: Address, *words: str | int, timeout_ms: float = TIMEOUT_MS) -> Reply:
+async def call_ok(address: Address, *words: bytes | str | int, timeout_ms: float = TIMEOUT_MS) -> Reply:
     """Like `call`, for a command that must succeed.
 
     Raises:
