@@ -489,9 +489,12 @@ class Config:
     # --- inside --------------------------------------------------------------------------------------
 
     def _take_back(self, before: Mapping[str, Value], acted: Sequence[tuple[str, Apply]]) -> None:
-        """Restores the old values, and passes them to the callbacks that already got the new ones."""
+        """Restores the old values, and passes them to the callbacks that already got the new ones.
+
+        They run in the same order as for a change, because one may read what an earlier one has built.
+        """
         self._values.update(before)
-        for name, apply in reversed(acted):
+        for name, apply in acted:
             try:
                 apply(before[name])
             except ValueError as reason:  # the system can no longer provide the old value
