@@ -23,7 +23,6 @@ from node.engine.memory.checkpoints import set_debug_halts
 from node.engine.requests.engine import Engine
 from node.engine.scripts.scripts import scripts_in
 from node.engine.sockets.pump import Pump
-from node.memory.limits import clients_limit_bytes
 from node.network.client_networks import ClientNetworks
 from node.network.listeners import allow_clients
 
@@ -100,8 +99,6 @@ def watch_config(
     watch_setting("script-memory-limit", scripts, "memory_limit_bytes")
     evictor = engine.evictor
     config.on_change("maxmemory", lambda _: evictor.set_limit(config.integer("maxmemory")))
-    for name in ("maxmemory", "maxmemory-clients"):
-        config.on_change(name, lambda _: pump.limit_clients(clients_limit_bytes(config, 0)))
     config.on_change("maxmemory-policy", lambda _: evictor.set_policy(config.text("maxmemory-policy")))
     config.on_change("maxmemory-samples", lambda _: evictor.set_samples(config.integer("maxmemory-samples")))
     for name in ("lfu-log-factor", "lfu-decay-time"):

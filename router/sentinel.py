@@ -35,6 +35,7 @@ from node.engine.requests.acl import Selector, User
 from node.engine.requests.reply import NULL_ARRAY, OK, CommandError, Reply, Status
 from node.engine.sockets.pump import Pump
 from node.engine_factory import assemble_engine
+from node.memory.limits import clients_limit_bytes
 from node.network.listeners import listening
 from node.slots.slot_register import nomination
 from node.version import GRAPEVINE_VERSION, REDIS_VERSION
@@ -112,6 +113,8 @@ class Sentinel:
         )
         self.pump = Pump(self.engine)
         watch_config(config, self.engine, self.pump, cluster.hosts)
+        for name in ("maxmemory", "maxmemory-clients"):  # this pump has no MemoryKeeper
+            config.on_change(name, lambda _: self.pump.limit_clients(clients_limit_bytes(config, 0)))
         self._cluster, self._watch = cluster, watch
         self._sentinels: dict[str, Instance] = {}  # other routers' Sentinel ports
         self._as_map: MonitoredGroup | None = None

@@ -120,6 +120,14 @@ def test_a_percentage_follows_maxmemory(servers):
             admin.config_set("maxmemory-clients", "101%")
 
 
+def test_a_refused_change_keeps_a_percentage_of_memory_limit(tmp_path):
+    settings = ("memory-limit=256mb", "maxmemory-clients=25%")
+    with node(tmp_path / "node", *settings) as server, redis.Redis("127.0.0.1", server.port) as admin:
+        with pytest.raises(redis.ResponseError, match="needs a cluster"):
+            admin.config_set("maxmemory", "100mb", "write-durability", "quorum")
+        assert admin.info("memory")["maxmemory_clients"] == 64 << 20
+
+
 def test_a_node_gives_way_and_stays_below_its_limit(tmp_path):
     with node(tmp_path, "memory-limit=128mb") as server, Client(server.port) as client, ExitStack() as stack:
         STALLS["unfinished uploads"](stack, server.port, 12, 8 * MB)
