@@ -13,6 +13,7 @@ import sys
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import accumulate, islice
 from typing import TYPE_CHECKING, Final
 
@@ -65,9 +66,13 @@ class CommandLog:
         call = LoggedCall(self._next_id, unix_s, amount, tuple(words), address, client_name)
         self._calls.appendleft(call)
         self._next_id += 1
+        self.trim()
+        return call
+
+    def trim(self) -> None:
+        """Drops the oldest entries beyond `length_max`."""
         while len(self._calls) > self.length_max:
             self._calls.pop()
-        return call
 
     def newest(self, count: int) -> list[LoggedCall]:
         """At most `count` calls; -1 for all."""
@@ -154,19 +159,20 @@ class SlowCommands:
         def sizes(_value: object) -> None:
             for kind, log in large_logs.items():
                 log.threshold = config.integer(f"commandlog-{kind}-larger-than")
-                log.length_max = config.integer(f"commandlog-large-{kind}-max-len")
             wanted = [log.threshold for log in large_logs.values() if log.threshold >= 0]
             self._engine.set_large_bytes(min(wanted, default=-1))
 
         for kind in large_logs:
             config.on_change(f"commandlog-{kind}-larger-than", sizes)
-            config.on_change(f"commandlog-large-{kind}-max-len", sizes)
         config.on_change("slowlog-log-slower-than", thresholds)
         config.on_change("latency-monitor-threshold", thresholds)
-        config.on_change(
-            "slowlog-max-len",
-            lambda _: setattr(self.slow_log, "length_max", config.integer("slowlog-max-len")),
-        )
+        for name, log in (
+            ("slowlog-max-len", self.slow_log),
+            ("commandlog-large-request-max-len", self.large_requests),
+            ("commandlog-large-reply-max-len", self.large_replies),
+        ):
+            config.on_change(name, partial(setattr, log, "length_max"))
+            config.after_change(name, log.trim)
         config.on_change(
             "latency-tracking",
             lambda _: setattr(self._engine, "latency_tracking", config.flag("latency-tracking")),

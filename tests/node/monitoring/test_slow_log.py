@@ -367,3 +367,11 @@ def test_evictions_of_a_command_are_timed_while_someone_watches(clocked: Clocked
     clocked.call(b"GET", b"k1")
     assert [event for event, _ in heard] == ["eviction-cycle"]
     assert 0 <= heard[0][1] < 10_000_000
+
+
+def test_a_lower_length_shortens_the_log_at_once(ours: Ours) -> None:
+    log = ours.slow_commands.slow_log
+    for _ in range(3):
+        log.add(1, 10**9, [b"GET", b"k"], b"a:1", b"")
+    ours.config.set_many([("slowlog-max-len", "1")])
+    assert [call.id for call in log.newest(-1)] == [2]
