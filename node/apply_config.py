@@ -101,13 +101,8 @@ def watch_config(
     config.on_change("maxmemory", lambda _: evictor.set_limit(config.integer("maxmemory")))
     config.on_change("maxmemory-policy", lambda _: evictor.set_policy(config.text("maxmemory-policy")))
     config.on_change("maxmemory-samples", lambda _: evictor.set_samples(config.integer("maxmemory-samples")))
-    for name in ("lfu-log-factor", "lfu-decay-time"):
-        config.on_change(
-            name,
-            lambda _: evictor.set_frequency(
-                config.integer("lfu-log-factor"), config.integer("lfu-decay-time")
-            ),
-        )
+    frequency = ("lfu-log-factor", "lfu-decay-time")
+    config.watch(frequency, lambda: evictor.set_frequency(*map(config.integer, frequency)))
     config.on_change(
         "cluster-slot-stats-enabled",
         lambda _: engine.measure_slots(config.flag("cluster-slot-stats-enabled")),
@@ -187,7 +182,7 @@ def limit_collections(engine: Engine, config: Config) -> None:
 def watch_compaction(engine: Engine, config: Config) -> None:
     """Applies the parameters of compaction, now and at each change."""
 
-    def configure(_value: object) -> None:
+    def configure() -> None:
         engine.compactor.configure(
             enabled=config.flag("activedefrag"),
             ignore_bytes=config.integer("active-defrag-ignore-bytes"),
@@ -200,8 +195,7 @@ def watch_compaction(engine: Engine, config: Config) -> None:
         engine.set_debug_compaction(config.integer("debug-compaction"))
         set_debug_halts(config.integer("debug-halts"))
 
-    for parameter in COMPACTION_PARAMETERS:
-        config.on_change(parameter.name, configure)
+    config.watch((each.name for each in COMPACTION_PARAMETERS), configure)
 
 
 def users_of(process: ProcessContext) -> Users:

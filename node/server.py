@@ -227,18 +227,9 @@ class Node:
         """Awaited after a stop request, while the process still serves normally."""
         self._loading = trio.CancelScope()
         watch_config(config, self.engine, self.pump, self._member_hosts)
-        for name in ("min-replicas-to-write", "min-replicas-max-lag"):
-            config.on_change(name, lambda _: self._count_replicas())
-        try:
-            config.on_change("write-durability", self._check_durability)
-            for name in ("write-durability", "appendonly"):
-                config.on_change(name, self._check_log)
-        except ValueError as error:
-            raise StartError(f"write-durability: {error}") from error
-        try:
-            config.on_change("snapshot-retention-limit", self._check_tcp_port)
-        except ValueError as error:
-            raise StartError(str(error)) from error
+        config.watch(["min-replicas-to-write", "min-replicas-max-lag"], self._count_replicas)
+        config.watch(["write-durability", "appendonly"], self._check_durability)
+        config.watch(["snapshot-retention-limit"], self._check_tcp_port)
         config.before_rewrite(self._check_log_in_file)
         self.users: Users = users_of(self)
         watch_renames(config, self.engine)
@@ -311,16 +302,14 @@ class Node:
         for listener in self._close_listeners:
             listener(session)
 
-    def _check_durability(self, wanted: object) -> None:
+    def _check_durability(self) -> None:
+        wanted = self.config.text("write-durability")
         if wanted != "async" and not self.config.is_member:
             raise ValueError(
-                f"'{wanted}' needs a cluster: its voters decide which replicas must acknowledge. On a"
-                " stand-alone server use appendfsync always"
+                f"write-durability '{wanted}' needs a cluster: its voters decide which replicas must"
+                " acknowledge. On a stand-alone server use appendfsync always"
             )
-
-    def _check_log(self, _value: object) -> None:
-        config = self.config
-        if config.text("write-durability") == "fsync" and not config.flag("appendonly"):
+        if wanted == "fsync" and not self.config.flag("appendonly"):
             raise ValueError("write-durability fsync needs appendonly yes: it relies on the log of each copy")
 
     def _check_log_in_file(self) -> None:
@@ -332,7 +321,7 @@ class Node:
                 " CONFIG SET appendonly yes, or set another write-durability"
             )
 
-    def _check_tcp_port(self, _value: object) -> None:
+    def _check_tcp_port(self) -> None:
         config = self.config
         if config.integer("port") or config.integer("tls-port") or not any(map(config.text, UNIX_SOCKETS)):
             return

@@ -143,11 +143,7 @@ class Router:
         watch_config(config, self.engine, self.pump, self.cluster.hosts)
         self.users = users_of(self)
         self.settings = ClusterSettings(config, service, lambda: self.users.member_login)
-        try:
-            for name in NOT_FOR_PROXIES:
-                config.on_change(name, self._check_proxy_mode)
-        except ValueError as error:
-            raise StartError(str(error)) from None
+        config.watch(NOT_FOR_PROXIES, self._check_proxy_mode)
         watch_renames(config, self.engine)
         self.endpoints = Endpoints(self.cluster, config, self.pump, self.users)
         self.proxy = Proxy(self.engine, self.pump, config)
@@ -186,7 +182,7 @@ class Router:
     def abort_stop(self) -> bool:
         return False
 
-    def _check_proxy_mode(self, _value: object) -> None:
+    def _check_proxy_mode(self) -> None:
         config = self.config
         if config.text("router-mode") != "proxy":
             return

@@ -303,6 +303,19 @@ class Config:
         if now:
             apply(self._values[BY_ANY_NAME[name].name])
 
+    def watch(self, names: Iterable[str], apply: Callable[[], None]) -> None:
+        """Like `on_change`, for a callback that reads the parameters itself. It runs once now.
+
+        Raises:
+            StartError: `apply` refuses the present values.
+        """
+        try:
+            apply()
+        except ValueError as reason:
+            raise StartError(str(reason)) from None
+        for name in names:
+            self.on_change(name, lambda _: apply(), now=False)
+
     def after_change(self, name: str, follow: Callable[[], None]) -> None:
         """Calls `follow` after each successful CONFIG SET of a parameter."""
         self._watchers.setdefault(BY_ANY_NAME[name].name, []).append(follow)

@@ -145,7 +145,7 @@ class SlowCommands:
     def watch(self, config: Config) -> None:
         """Applies the parameters, now and at each change."""
 
-        def thresholds(_value: object) -> None:
+        def thresholds() -> None:
             self.slow_log.threshold = config.integer("slowlog-log-slower-than")
             self.latency.threshold_ms = config.integer("latency-monitor-threshold")
             wanted = [self.slow_log.threshold] if self.slow_log.threshold >= 0 else []
@@ -156,16 +156,14 @@ class SlowCommands:
 
         large_logs = {"request": self.large_requests, "reply": self.large_replies}
 
-        def sizes(_value: object) -> None:
+        def sizes() -> None:
             for kind, log in large_logs.items():
                 log.threshold = config.integer(f"commandlog-{kind}-larger-than")
             wanted = [log.threshold for log in large_logs.values() if log.threshold >= 0]
             self._engine.set_large_bytes(min(wanted, default=-1))
 
-        for kind in large_logs:
-            config.on_change(f"commandlog-{kind}-larger-than", sizes)
-        config.on_change("slowlog-log-slower-than", thresholds)
-        config.on_change("latency-monitor-threshold", thresholds)
+        config.watch((f"commandlog-{kind}-larger-than" for kind in large_logs), sizes)
+        config.watch(["slowlog-log-slower-than", "latency-monitor-threshold"], thresholds)
         for name, log in (
             ("slowlog-max-len", self.slow_log),
             ("commandlog-large-request-max-len", self.large_requests),
@@ -173,10 +171,7 @@ class SlowCommands:
         ):
             config.on_change(name, partial(setattr, log, "length_max"))
             config.after_change(name, log.trim)
-        config.on_change(
-            "latency-tracking",
-            lambda _: setattr(self._engine, "latency_tracking", config.flag("latency-tracking")),
-        )
+        config.on_change("latency-tracking", partial(setattr, self._engine, "latency_tracking"))
 
     def on_command(self, session: Session, command: Command, duration_us: int, words: list[bytes]) -> None:
         """Records a command that reached one of the time thresholds.

@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING
 import trio
 
 from client.problems import CERTIFICATE_FIELDS, DAY_S, WARN_AHEAD_S
-from node.config.config import StartError
 from node.config.tls_parameters import TLS_PARAMETERS
 
 if TYPE_CHECKING:
@@ -52,13 +51,10 @@ class CertificateExpiry:
     def __init__(self, config: Config) -> None:
         self._config = config
         self._in_use: list[_Expiry] = []
-        try:
-            self._check(None)
-        except ValueError as reason:
-            raise StartError(str(reason)) from None
-        for parameter in TLS_PARAMETERS:  # each of them reloads the files
-            config.on_change(parameter.name, self._check, now=False)
-            config.after_change(parameter.name, self._note)
+        names = [each.name for each in TLS_PARAMETERS]  # each of them reloads the files
+        config.watch(names, self._check)
+        for name in names:
+            config.after_change(name, self._note)
         self._note()
 
     def info_fields(self) -> Iterator[tuple[str, object]]:
@@ -77,7 +73,7 @@ class CertificateExpiry:
             if each.left_s < WARN_AHEAD_S:
                 log.warning("%s", each)
 
-    def _check(self, _value: object) -> None:
+    def _check(self) -> None:
         for each in self._read():
             if each.left_s <= 0:
                 raise ValueError(str(each))

@@ -53,12 +53,7 @@ class ClientPorts:
         self._others: list[tuple[Pump, socket.socket]] = []
         self._tls: TlsContext | None = None
         self._bound = self._open = False
-        try:
-            self._renew(None)
-        except ValueError as reason:
-            raise StartError(str(reason)) from None
-        for parameter in TLS_PARAMETERS:
-            config.on_change(parameter.name, self._renew, now=False)
+        config.watch((each.name for each in TLS_PARAMETERS), self._renew)
 
     @contextmanager
     def bound(self) -> Iterator[None]:
@@ -162,7 +157,7 @@ class ClientPorts:
         if self._open:
             self.open()
 
-    def _renew(self, _value: object) -> None:
+    def _renew(self) -> None:
         """Reloads the TLS settings for new connections. Open connections keep the old certificate.
 
         Raises:

@@ -19,7 +19,7 @@ import trio
 
 from client.tls import speak_tls, trusting
 from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms
-from node.config.config import SetError, StartError
+from node.config.config import SetError
 from node.config.tls_parameters import TLS_PARAMETERS
 from node.engine.sockets.pump import boottime_ms
 from node.engine.sockets.tls import WANTS_READ, TlsContext, TlsStream
@@ -81,14 +81,9 @@ class MemberTls:
         self.replication: TlsContext | None = None
         self.to_primary: ssl.SSLContext | None = None
         self._config = config
-        try:
-            self._renew(None)
-        except ValueError as reason:
-            raise StartError(str(reason)) from None
-        for name in (*(each.name for each in TLS_PARAMETERS), "gossip-key-file"):
-            config.on_change(name, self._renew, now=False)
+        config.watch((*(each.name for each in TLS_PARAMETERS), "gossip-key-file"), self._renew)
 
-    def _renew(self, _value: object) -> None:
+    def _renew(self) -> None:
         """Rebuilds the contexts. Open connections keep their old ones.
 
         Raises:

@@ -22,7 +22,7 @@ import struct
 from typing import Final
 
 from gossip.sealing import PLAIN, Keyring, key_id
-from node.config.config import Config, StartError
+from node.config.config import Config
 from node.config.key_file import load_keyring
 from node.engine.files.records import RecordOpener, RecordSealer
 
@@ -113,14 +113,11 @@ def watch_file_keys(config: Config) -> FileKeys:
     """
     keys = FileKeys()
 
-    def use(_value: object) -> None:
+    def use() -> None:
         keyring = load_keyring(PARAMETER, config.text(PARAMETER))
         if keyring != keys.keyring:
             log.info("keys for files on disk: %s", keyring)
         keys.keyring = keyring
 
-    try:
-        config.on_change(PARAMETER, use)
-    except ValueError as error:
-        raise StartError(str(error)) from error
+    config.watch([PARAMETER], use)
     return keys
