@@ -317,9 +317,7 @@ def _stats(node: ProcessContext) -> Fields:
     yield "instantaneous_input_repl_kbps", f"{rates.received_from_primary_bytes / 1024:.2f}"
     yield "instantaneous_output_repl_kbps", f"{rates.sent_to_replicas_bytes / 1024:.2f}"
     yield "rejected_connections", counters["rejected_connections"]
-    section = node.info_sections.get("syncs")
-    if section is not None:
-        yield from section()
+    yield from node.info_sections.get("syncs", tuple)()
     yield "expired_keys", keyspace.expired
     yield "expired_subkeys", keyspace.expired_fields
     yield "expired_stale_perc", f"{100 * stale_share(keyspace):.2f}"
@@ -426,10 +424,6 @@ def _cpu(_node: ProcessContext) -> Fields:
     yield "used_cpu_user_main_thread", f"{thread.ru_utime:.6f}"
 
 
-def _modules(_node: ProcessContext) -> Fields:
-    return iter(_MODULES)
-
-
 _MODULES: Final = tuple(
     ("module", f"name={module.name},ver={module.version},api=1,filters=0,usedby=[],using=[],options=[]")
     for module in MODULES
@@ -470,9 +464,7 @@ def _errorstats(node: ProcessContext) -> Fields:
 
 def _cluster(node: ProcessContext) -> Fields:
     yield "cluster_enabled", node.engine.cluster
-    section = node.info_sections.get("cluster")
-    if section is not None:
-        yield from section()
+    yield from node.info_sections.get("cluster", tuple)()
 
 
 def _keyspace(node: ProcessContext) -> Fields:
@@ -516,7 +508,7 @@ _SECTIONS: Final[dict[str, tuple[str, Callable[[ProcessContext], Iterable[tuple[
     "stats": ("Stats", _stats),
     "replication": ("Replication", _replication),
     "cpu": ("CPU", _cpu),
-    "modules": ("Modules", _modules),
+    "modules": ("Modules", lambda _: _MODULES),
     "commandstats": ("Commandstats", _commandstats),
     "errorstats": ("Errorstats", _errorstats),
     "latencystats": ("Latencystats", _latencystats),

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import resource
-from dataclasses import dataclass
 from functools import cache
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -16,20 +15,6 @@ if TYPE_CHECKING:
 
 _PAGE_BYTES: Final = resource.getpagesize()
 _SAMPLES: Final = 16  # at ten a second: rates are means of the last 1.6 s
-
-
-@dataclass(frozen=True, slots=True)
-class _Sample:
-    """The counters at one moment. Rates are computed from two samples."""
-
-    at_ms: int
-    commands: int
-    received_bytes: int
-    sent_bytes: int
-    sent_to_replicas_bytes: int
-    received_from_primary_bytes: int
-    turns: int
-    turns_us: int
 
 
 class Rates(NamedTuple):
@@ -56,7 +41,7 @@ class Meter:
 
     def __init__(self, engine: Engine, now_ms: int) -> None:
         self._engine = engine
-        self._samples: list[_Sample] = []
+        self._samples: list[tuple[int, Rates]] = []  # the time in ms, and the totals so far
         self._starting = _SAMPLES
         self._exceeded_since_ms: int | None = None
         self.started_s = self.peak_s = engine.now_ms // 1000
@@ -85,8 +70,7 @@ class Meter:
         """
         counters = self._engine.statistics()
         sync_bytes = self._engine.event_counts["sync_input_bytes"]
-        taken = _Sample(
-            now_ms,
+        taken = Rates(
             counters["commands"],
             counters["net_input_bytes"] + sync_bytes,
             counters["net_output_bytes"] + counters["net_repl_output_bytes"],
@@ -95,11 +79,11 @@ class Meter:
             self.turns,
             self.turns_us,
         )
-        if self._samples and taken.commands < self._samples[-1].commands:
+        if self._samples and taken.commands < self._samples[-1][1].commands:
             self._samples.clear()  # the counters were reset
-        if self._samples and self._samples[-1].at_ms >= now_ms:
+        if self._samples and self._samples[-1][0] >= now_ms:
             self._samples.pop()
-        self._samples = [*self._samples[-_SAMPLES:], taken]
+        self._samples = [*self._samples[-_SAMPLES:], (now_ms, taken)]
         if self._counted_changes != self._engine.keyspace.changes:
             self._counted_changes, self.key_counts = self._engine.keyspace.changes, self.count_keys()
         heap = self._engine.keyspace.memory()
@@ -120,7 +104,7 @@ class Meter:
 
     def exceeding_ms(self) -> int:
         """How long memory has currently been above maxmemory; 0 if it is below."""
-        return 0 if self._exceeded_since_ms is None else self._samples[-1].at_ms - self._exceeded_since_ms
+        return 0 if self._exceeded_since_ms is None else self._samples[-1][0] - self._exceeded_since_ms
 
     def add_turns(self, count: int, total_us: int, longest_us: int) -> None:
         """Adds the result of the pump's `take_turns`."""
@@ -153,20 +137,13 @@ class Meter:
         """The rates per second over the stored samples."""
         if not self._samples:
             return Rates()
-        first, last = self._samples[0], self._samples[-1]
-        seconds = (last.at_ms - first.at_ms) / 1000
+        (first_ms, first), (last_ms, last) = self._samples[0], self._samples[-1]
+        seconds = (last_ms - first_ms) / 1000
         if seconds <= 0:
             return Rates()
+        rates = Rates(*((new - old) / seconds for old, new in zip(first, last, strict=True)))
         turns = last.turns - first.turns
-        return Rates(
-            (last.commands - first.commands) / seconds,
-            (last.received_bytes - first.received_bytes) / seconds,
-            (last.sent_bytes - first.sent_bytes) / seconds,
-            (last.sent_to_replicas_bytes - first.sent_to_replicas_bytes) / seconds,
-            (last.received_from_primary_bytes - first.received_from_primary_bytes) / seconds,
-            turns / seconds,
-            (last.turns_us - first.turns_us) / turns if turns else 0.0,
-        )
+        return rates._replace(turn_us=(last.turn_us - first.turn_us) / turns if turns else 0.0)
 
 
 def resident_bytes() -> int:
