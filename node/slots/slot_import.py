@@ -327,6 +327,8 @@ class SlotImports:
             while self._node.election.leads and (
                 names := keyspace.keys_in_slot(number, slot, KEYS_PER_SLICE, ended=True)
             ):
+                if any(slot in each.slots for each in self._live.values()):
+                    break  # the slot became empty while we paused, and these keys belong to a new import
                 self._drop_some(number, names)
                 await self._node.background_jobs.pause(0)
 

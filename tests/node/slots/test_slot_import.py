@@ -209,3 +209,20 @@ async def test_a_replica_with_other_databases_never_receives_hidden_keys(shards,
     attach(shards.source)
     shards.source.imports.dismiss([SLOT])
     assert shards.source.key_counts() == (1, 0, 0)
+
+
+async def test_a_running_cleanup_spares_the_keys_of_a_new_import(shards, autojump_clock):
+    target = shards.target
+    session = begin(target)
+    target.imports.take(session, "move", SET)
+    target.imports.on_close(session)
+    pause = target.background_jobs.pause
+
+    async def import_again(_pause_ms):
+        target.background_jobs.pause = pause
+        target.imports.take(begin(target, name="again"), "again", SET)
+
+    target.background_jobs.pause = import_again
+    await target.tend()
+    assert [each.name for each in target.migrations.history if each.active] == ["again"]
+    assert target.key_counts() == (0, 1, 0)
