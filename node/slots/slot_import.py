@@ -48,6 +48,7 @@ FLUSH_MS: Final = 250  # the part of it in which we wait for a flush that `appen
 QUIET_MS: Final = 2_000  # with `save` rules, a snapshot starts when no slots have arrived for this long
 KEYS_PER_SLICE: Final = 200  # how many keys are deleted before other tasks get a turn
 RECHECK_INTERVAL_MS: Final = 1_000
+SILENT_MS: Final = 2_000  # an import ends after this much silence, if its source's shard has a new epoch
 
 
 @dataclass(slots=True)
@@ -67,6 +68,7 @@ class SlotImport:
     changed_ms: int
     heard_ms: int
     epoch: int  # our shard's epoch at the start; after a failover, received data may be lost
+    source_epoch: int
     state: str = "receiving-snapshot"
     message: str = ""
     operation: str = field(default="IMPORT", init=False)
@@ -100,13 +102,13 @@ class SlotImports:
             self._founding = node.background_jobs.start_own(self._found)
         topology, ours = node.topology, node.election.shard.id
         check_import(node, slots_in(ranges), source_shard)
-        source = topology.shards.get(source_shard)
+        source = topology.shards.get(source_shard, ShardView(source_shard))
         now_ms = node.engine.now_ms
         node.engine.effects.activate()
         made = SlotImport(
-            name, ranges, source_shard, "" if source is None else source.primary, node.id, session,
+            name, ranges, source_shard, source.primary, node.id, session,
             arriving_session(node.engine, ARRIVING), frozenset(slots_in(ranges)), now_ms, now_ms, now_ms,
-            node.election.shard.epoch,
+            node.election.shard.epoch, source.epoch,
         )  # fmt: skip
         self._live[name] = made
         self._on_begin(made)
@@ -281,6 +283,12 @@ class SlotImports:
 
     def tend(self, now_ms: int) -> None:
         """Cleans up hidden slots that no source is sending. A serving primary calls it periodically."""
+        # A lost machine closes no connection. The epoch alone proves nothing: we may have learned it late.
+        for found in list(self._live.values()):
+            source = self._node.topology.shards.get(found.source_shard)
+            silent = self._node.engine.now_ms - found.heard_ms >= SILENT_MS
+            if silent and source is not None and source.epoch > found.source_epoch:
+                self._end(found, "the source is silent, and its shard has failed over")
         keyspace = self._node.engine.keyspace
         if self._tidying or now_ms < self._recheck_ms:
             return

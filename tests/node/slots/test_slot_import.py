@@ -226,3 +226,18 @@ async def test_a_running_cleanup_spares_the_keys_of_a_new_import(shards, autojum
     await target.tend()
     assert [each.name for each in target.migrations.history if each.active] == ["again"]
     assert target.key_counts() == (0, 1, 0)
+
+
+@pytest.mark.parametrize(
+    ("silent_ms", "epoch", "ends"), [(60_000, 2, True), (60_000, 1, False), (0, 2, False)]
+)
+async def test_an_import_ends_when_its_silent_source_is_replaced(
+    shards, autojump_clock, silent_ms, epoch, ends
+):
+    target = shards.target
+    target.imports.take(begin(target), "move", SET)
+    shards.change_shard("s", epoch=epoch)
+    target.migrations.history[0].heard_ms = target.engine.now_ms - silent_ms
+    await target.tend()
+    assert target.key_counts() == (0, int(not ends), 0)
+    assert target.imports.incoming() == (set() if ends else {SLOT})
