@@ -50,7 +50,7 @@ OTHERS_MS: Final = 1_000  # other primaries give the new owner this long before 
 RETRY_INTERVAL_MS: Final = 200
 SEEN_MS: Final = 2_000
 REPLICAS_MS: Final = 900
-COUNT_MS: Final = 500
+COUNT_MS: Final = 500  # the time for an owner to count its keys, plus 1 ms for each slot
 POLL_INTERVAL_MS: Final = 1
 SLOT_HAS_KEYS: Final = (
     "ERR Can't assign hashslot {slot} to a different node while I still hold keys for this hash slot."
@@ -221,12 +221,15 @@ class ManualMoves:
             batch = {
                 slot: (due.source, due.target) for slot, due in self._due.items() if due.since_ms <= now_ms
             }
-            for slot in await self._filled(batch):
-                source, _ = batch.pop(slot)
+            counts = await self._key_counts(batch)
+            for slot in filter(counts.get, batch):
                 self._due.pop(slot, None)
                 log.warning(
-                    "slot %d stays with shard %s, which has keys of it: MIGRATE them first", slot, source
+                    "slot %d stays with shard %s, which has keys of it: MIGRATE them first",
+                    slot,
+                    batch[slot][0],
                 )
+            batch = {slot: move for slot, move in batch.items() if counts.get(slot) == 0}
             if not batch:
                 continue
             try:
@@ -240,28 +243,31 @@ class ManualMoves:
         self._due.clear()
         self._voting = False
 
-    async def _filled(self, slots: Mapping[int, tuple[str, str]]) -> list[int]:
-        """The slots that still have keys at their owner. Reassigning them would make those keys unreachable.
+    async def _key_counts(self, slots: Mapping[int, tuple[str, str]]) -> dict[int, int]:
+        """How many keys each slot still has at its owner. Reassigning it would make those keys unreachable.
 
-        An unreachable owner counts as having none, so a dead shard's slot can be reassigned.
+        An unreachable owner counts as having none, so a dead shard's slot can be reassigned. The slots of an
+        owner that is slow or busy are left out, and wait for the next vote.
 
         Args:
             slots: maps each slot to its (source, target) shards.
         """
-        node, found = self._node, []
+        node = self._node
+        counts: dict[int, int] = {}
         for shard_id in dict.fromkeys(source for source, _ in slots.values()):
             mine = [slot for slot, (source, _) in slots.items() if source == shard_id]
-            if shard_id == node.election.shard.id:
-                found += [slot for slot in mine if slot_size(node.engine.keyspace, slot)]
-                continue
             primary = node.topology.primary_of(shard_id)
-            counts: list[int] = []
-            if primary is not None and primary.usable:
-                await node.background_jobs.within(COUNT_MS, self._count_keys(primary, mine, counts))
-            found += [slot for slot, count in zip(mine, counts, strict=False) if count]
-        return found
+            if shard_id == node.election.shard.id:
+                counts |= {slot: slot_size(node.engine.keyspace, slot) for slot in mine}
+            elif primary is not None and primary.usable:
+                await node.background_jobs.within(
+                    COUNT_MS + len(mine), self._count_keys(primary, mine, counts)
+                )
+            else:
+                counts |= dict.fromkeys(mine, 0)
+        return counts
 
-    async def _count_keys(self, primary: MemberView, slots: list[int], counts: list[int]) -> None:
+    async def _count_keys(self, primary: MemberView, slots: list[int], counts: dict[int, int]) -> None:
         # Older members support only the first command, which counts database 0 alone.
         questions = ((b"CLUSTER", b"COUNTKEYSINSLOT"), (b"CLUSTER", b"SYNCSLOTS", b"COUNT"))
         commands = [(*words, b"%d" % slot) for slot in slots for words in questions]
@@ -269,9 +275,12 @@ class ManualMoves:
             replies = await ask_member(self._node, primary, commands)
         except OSError as error:
             log.info("member %s did not report its key counts: %s", primary.id, error)
+            counts.update(dict.fromkeys(slots, 0))
+            return
+        if any(reply.startswith((b"-BUSY", b"-LOADING")) for reply in replies):
             return
         numbers = [int(reply[1:]) if reply.startswith(b":") else 0 for reply in replies]
-        counts += map(max, numbers[::2], numbers[1::2])
+        counts.update(zip(slots, map(max, numbers[::2], numbers[1::2]), strict=False))
 
     async def _gather(self) -> None:
         began_ms, count = self._node.service.now_ms(), 0

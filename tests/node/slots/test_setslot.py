@@ -118,3 +118,28 @@ async def test_a_member_that_was_told_sees_to_it_that_a_slot_changes_hands(tmp_p
         refused = await left.call("CLUSTER", "SETSLOT", "5", "STABLE")
         assert str(refused).startswith("TRYAGAIN slot 5 is going to shard")
         await until(lambda: left.cluster.topology.slot_owner(5) == right.cluster.election.shard.id)
+
+
+@pytest.mark.parametrize("first", [None, b"-BUSY a script runs", b"-LOADING the data"])
+@pytest.mark.parametrize(("count", "owner"), [(b":1", "s"), (b":0", "t")])
+async def test_an_owner_that_cannot_count_its_keys_yet_is_asked_again(
+    shards: Any,
+    autojump_clock: object,
+    monkeypatch: pytest.MonkeyPatch,
+    first: bytes | None,
+    count: bytes,
+    owner: str,
+) -> None:
+    replies = [first, count]
+
+    async def ask(*_: object) -> list[bytes | None]:
+        if (reply := replies.pop(0)) is None:
+            await trio.sleep_forever()
+        return [reply, reply]
+
+    monkeypatch.setattr("node.slots.setslot.ask_member", ask)
+    moves = shards.target.manual_moves
+    moves.mark(b"importing", SLOT, "a")
+    assert moves.assign_soon(SLOT, "b")
+    await trio.sleep(10)
+    assert (shards.topology.slot_owner(SLOT), moves.undecided) == (owner, False)
