@@ -743,11 +743,6 @@ class Service(Membership):
             await self._move(secrets.token_hex(ID_BYTES), (), VoterSet(1, (self.id,)), {})
 
 
-class _Socket(Datagrams):
-    def fileno(self) -> int:
-        return self._socket.fileno()
-
-
 class DatagramSockets:
     """Combines a member's UDP sockets, one for each listening address. The caller must `close` it.
 
@@ -756,11 +751,11 @@ class DatagramSockets:
     """
 
     def __init__(self, hosts: Sequence[str], port: int) -> None:
-        self._sockets: dict[str, _Socket] = {}
+        self._sockets: dict[str, Datagrams] = {}
         self._any: select.epoll | None = None
         try:
             for host in dict.fromkeys(hosts):
-                self._sockets[host] = _Socket(host, port)
+                self._sockets[host] = Datagrams(host, port)
             if len(self._sockets) > 1:  # the epoll descriptor is readable when any socket is
                 self._any = select.epoll()
                 for each in self._sockets.values():

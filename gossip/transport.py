@@ -92,6 +92,9 @@ class Datagrams:
         self.unreachable: list[Address] = []
         """The addresses that caused an ICMP port unreachable. The shell empties the list."""
 
+    def fileno(self) -> int:
+        return self._socket.fileno()
+
     async def wait_readable(self) -> None:
         """Returns when a datagram or an error report is there. A checkpoint."""
         await trio.lowlevel.wait_readable(self._socket)
@@ -106,9 +109,7 @@ class Datagrams:
                 data, source = self._socket.recvfrom(bytes_max + 1)
             except BlockingIOError:
                 return
-            except OSError as error:
-                if not _about_a_peer(error):
-                    raise
+            except OSError:  # the kernel reports each kind of ICMP error with another errno
                 self._read_errors()
                 continue
             address = (source[0], source[1])
@@ -129,9 +130,7 @@ class Datagrams:
                 self._socket.sendto(data, address)
             except BlockingIOError:
                 return False
-            except OSError as error:
-                if not _about_a_peer(error):
-                    raise
+            except OSError:
                 self._read_errors()
             else:
                 return True
@@ -153,15 +152,6 @@ class Datagrams:
                     (code,) = struct.unpack_from("=I", report)
                     if code == errno.ECONNREFUSED and isinstance(about, tuple) and len(about) >= 2:
                         self.unreachable.append((about[0], about[1]))
-
-
-def _about_a_peer(error: OSError) -> bool:
-    """Whether the error is a network condition. Any other error means a bug or a broken machine."""
-    return isinstance(error, socket.gaierror) or error.errno in (  # the first: an unknown IPv6 scope
-        errno.ECONNREFUSED, errno.ECONNRESET, errno.EHOSTUNREACH, errno.ENETUNREACH, errno.EHOSTDOWN,
-        errno.ENETDOWN, errno.ETIMEDOUT, errno.EACCES, errno.EPERM, errno.EMSGSIZE, errno.ENOBUFS,
-        errno.ENOPROTOOPT, errno.EPROTO, errno.EADDRNOTAVAIL, errno.EINVAL,
-    )  # fmt: skip
 
 
 async def send_frame(stream: trio.abc.SendStream, data: bytes) -> None:

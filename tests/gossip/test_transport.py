@@ -1,6 +1,8 @@
 """Datagrams and frames: sizes, cuts, refusals, and what the kernel reports about closed ports."""
 
+import errno
 import socket
+from unittest.mock import DEFAULT, Mock
 
 import pytest
 import trio
@@ -67,6 +69,19 @@ async def test_what_is_no_address_of_ours_is_not_sent_to(
     assert not pair[0].send(b"x", (host, 7000))
     pair[0].close()
     pair[1].close()
+
+
+@pytest.mark.parametrize("code", [errno.ENONET, errno.EOPNOTSUPP, errno.ENOMEM, errno.ENODEV])
+def test_no_network_error_stops_the_datagrams(code: int, pair: tuple[Datagrams, Datagrams]) -> None:
+    one, other = pair
+    one._socket, other._socket = sender, receiver = Mock(wraps=one._socket), Mock(wraps=other._socket)
+    sender.sendto.side_effect = receiver.recvfrom.side_effect = [OSError(code, "reported once"), DEFAULT]
+    try:
+        assert one.send(b"x", (LOCAL, other.port))
+        assert [data for data, _source in other.receive(100, 2)] == [b"x"]
+    finally:
+        one.close()
+        other.close()
 
 
 async def test_names_are_resolved_and_addresses_kept() -> None:
