@@ -68,7 +68,6 @@ from gossip.messages import (
 from gossip.pacing import SMALL_CLUSTER, TokenBucket, pause_ms
 from gossip.probes import Probes
 from gossip.refusal import Refusals
-from gossip.refutation import SELF_TABLE, Presence, SelfEffect, event_of
 from gossip.suspicion import Suspicion
 from gossip.timer_alignment import on_beat
 
@@ -134,7 +133,7 @@ class Detector:
         self.me = me
         self.meta = meta
         self.incarnation = incarnation
-        self.presence = Presence.PRESENT
+        self.leaving = False
         self.offset = -1
         self.stored = NOTHING_STORED
         self.epoch_seen = 0
@@ -231,7 +230,7 @@ class Detector:
 
     def records(self) -> tuple[MemberRecord, ...]:
         """Our half of a state exchange: our own record first, then all listed members."""
-        status = "left" if self.presence is Presence.LEAVING else "alive"
+        status = "left" if self.leaving else "alive"
         mine = MemberRecord(status, self.me, self.incarnation, self.meta, self.offset, self.serial)
         others = [
             MemberRecord(
@@ -359,7 +358,7 @@ class Detector:
         The voters and some other members are told directly, and the rest by gossip.
         """
         self._now_ms = max(self._now_ms, now_ms)
-        self.presence = Presence.LEAVING
+        self.leaving = True
         farewell = Left(self.me, self.incarnation)
         self._spread(farewell)
         first = [member for member in self.members if member.id in self.voters and member.status in PRESENT]
@@ -453,7 +452,7 @@ class Detector:
         self.refusals.found(member, incarnation, now_ms)
         if listed.status is MemberStatus.DEAD:
             return  # already dead; the evidence still shows our voter that its lease is unused
-        self._change(self.members.claim(Suspect(member, incarnation, self.me), now_ms))
+        self._changed(self.members.claim(Suspect(member, incarnation, self.me), now_ms))
         self._report_refusal(member, incarnation)
         self._judge(member)
 
@@ -470,7 +469,7 @@ class Detector:
         for silent in self._probes.tick(now_ms):
             if self._slow and self._may_be_busy(silent):
                 continue
-            self._change(self.members.claim(Suspect(silent.id, silent.incarnation, self.me), now_ms))
+            self._changed(self.members.claim(Suspect(silent.id, silent.incarnation, self.me), now_ms))
         for change in self.members.tick(now_ms, self._kept):
             self._changed(change)
         for member, incarnation in self.refusals.due(now_ms, REFUSED_RESEND_MS):
@@ -613,7 +612,6 @@ class Detector:
                 listed.epoch_seen = vitals.epoch_seen
                 listed.stored_epoch, listed.stored_offset = stored
                 self._note_vitals(listed, vitals.offset)
-            listed.registers_sum = vitals.registers_sum
         if self._catch_up_left and listed.status is MemberStatus.ALIVE:
             return  # the next exchange delivers whatever we have missed
         if vitals.incarnation > listed.incarnation and not listed.behind:
@@ -649,17 +647,19 @@ class Detector:
         elif claim.member == self.me:
             self._about_me(claim)
         else:
-            self._change(self.members.claim(claim, self._now_ms))
+            self._changed(self.members.claim(claim, self._now_ms))
 
     def _about_me(self, claim: MemberClaim) -> None:
+        """Refutes a false claim about us with a higher incarnation, unless it is outdated or we are leaving.
+
+        A false alive claim comes from an earlier run, or from a copy of our directory (duplicates.py).
+        """
         if claim.incarnation < self.incarnation:
             self._stale_accuser = not isinstance(claim, Alive)  # the sender missed our refutation: repeat it
-        effect = SELF_TABLE[self.presence][event_of(claim, self.incarnation, self.meta)]
-        if effect is SelfEffect.REFUTE:
-            self.awareness.worse()
-        if effect is SelfEffect.NOTHING:
+        elif self.leaving or claim == Alive(self.me, self.incarnation, self.meta):
             return
-        if not isinstance(claim, Alive):
+        elif not isinstance(claim, Alive):
+            self.awareness.worse()  # the accuser may have a reason
             self._raise_above(claim.incarnation)
         elif self._duplicates.is_alive(claim) and is_younger(self.meta, claim.meta):
             self._out.append(DuplicateFound(claim.meta.bus_address))
@@ -718,15 +718,13 @@ class Detector:
     def _judge(self, member: str) -> None:
         listed = self.members.get(member)
         if listed is not None and self.refusals.majority(member, listed.incarnation, self.voters):
-            self._change(self.members.refused(member, listed.incarnation, self._now_ms))
+            self._changed(self.members.refused(member, listed.incarnation, self._now_ms))
 
     # -- changes and news -------------------------------------------------------------------------------
 
-    def _change(self, change: Change | None) -> None:
-        if change is not None:
-            self._changed(change)
-
-    def _changed(self, change: Change) -> None:
+    def _changed(self, change: Change | None) -> None:
+        if change is None:
+            return
         if change.spread is not None:
             # A new incarnation without a visible change refutes an accusation that we missed: not routine.
             unaccused = change.after is MemberStatus.ALIVE and (
@@ -750,7 +748,6 @@ class Detector:
             self.refusals.contradicted(change.member)
         elif (
             change.before is MemberStatus.ALIVE
-            and change.after is MemberStatus.SUSPECT
             and isinstance(change.spread, Suspect)
             and change.spread.accuser != self.me
         ):

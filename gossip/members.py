@@ -163,7 +163,7 @@ class Member:
         since_ms: when `status` last changed.
         answered_ms: when it last completed a round trip with us; 0 if never.
         heard_ms: when we last received any message directly from it; 0 if never.
-        offset, epoch_seen, registers_sum: its last known vitals; initially -1, 0, 0.
+        offset, epoch_seen: its last known vitals; initially -1, 0.
         serial: the highest known serial of its state file.
         stored_epoch, stored_offset: as in Vitals.
         behind: it sent a message with a higher incarnation than we know, so we missed its alive claim.
@@ -178,7 +178,6 @@ class Member:
     heard_ms: int = 0
     offset: int = -1
     epoch_seen: int = 0
-    registers_sum: int = 0
     serial: int = 0
     stored_epoch: int = 0
     stored_offset: int = -1

@@ -8,7 +8,6 @@ from gossip.follow_setting import FOLLOW_REGISTER, FollowSetting
 from gossip.members import Member, MemberStatus
 from gossip.messages import Meta
 from gossip.recovery_register import RECOVERY_REGISTER, Recovery
-from gossip.refutation import Presence
 from gossip.search_register import SEARCH_REGISTER, SearchIndexes
 from gossip.settings_register import SETTINGS_REGISTER, Settings
 from gossip.shape import SHAPE_REGISTER, Wish
@@ -171,7 +170,7 @@ _STATUSES: Final[Mapping[MemberStatus, ViewStatus]] = {
 
 
 def _own_view(me: Detector) -> MemberView:
-    status: ViewStatus = "left" if me.presence is Presence.LEAVING else "alive"
+    status: ViewStatus = "left" if me.leaving else "alive"
     return _view(me.me, me.meta, status, me.incarnation, me.offset, me.epoch_seen, me.stored)
 
 

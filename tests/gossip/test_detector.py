@@ -37,7 +37,6 @@ from gossip.messages import (
     Vitals,
 )
 from gossip.probes import RELAYS_MAX
-from gossip.refutation import SelfEffect
 
 ME, A, B, C, D = (digit * 40 for digit in "0abcd")
 CONFIG = GossipConfig()
@@ -270,29 +269,27 @@ def test_the_dead_are_tried_again() -> None:
 @pytest.mark.parametrize(
     ("claim", "effect"),
     [
-        (Suspect(ME, 3, A), SelfEffect.REFUTE),
-        (Suspect(ME, 9, A), SelfEffect.REFUTE),
-        (Dead(ME, 3, A), SelfEffect.REFUTE),
-        (Left(ME, 3), SelfEffect.REFUTE),
-        (Suspect(ME, 2, A), SelfEffect.NOTHING),
-        (Alive(ME, 3, meta(ME)), SelfEffect.NOTHING),
-        (Alive(ME, 2, meta(B)), SelfEffect.NOTHING),
-        (Alive(ME, 3, meta(B)), SelfEffect.RAISE),
-        (Alive(ME, 8, meta(ME)), SelfEffect.RAISE),
+        (Suspect(ME, 3, A), "refute"),
+        (Suspect(ME, 9, A), "refute"),
+        (Dead(ME, 3, A), "refute"),
+        (Left(ME, 3), "refute"),
+        (Suspect(ME, 2, A), "nothing"),
+        (Alive(ME, 3, meta(ME)), "nothing"),
+        (Alive(ME, 2, meta(B)), "nothing"),
+        (Alive(ME, 3, meta(B)), "raise"),
+        (Alive(ME, 8, meta(ME)), "raise"),
     ],
 )
 @pytest.mark.parametrize("leaving", [False, True])
-def test_a_member_refutes_only_false_claims_about_itself(
-    claim: Claim, effect: SelfEffect, leaving: bool
-) -> None:
+def test_a_member_refutes_only_false_claims_about_itself(claim: Claim, effect: str, leaving: bool) -> None:
     core = detector(A)
     if leaving:
         core.leave(START_MS)
         quiet(core)
-        effect = SelfEffect.NOTHING
+        effect = "nothing"
     actions = deliver(core, A, News(), claim)
     raised = [action for action in actions if isinstance(action, IncarnationRaised)]
-    if effect is SelfEffect.NOTHING:
+    if effect == "nothing":
         assert raised == []
         assert core.incarnation == 3
     else:
@@ -300,7 +297,7 @@ def test_a_member_refutes_only_false_claims_about_itself(
         assert core.incarnation == max(3, claim.incarnation) + 1
         assert raised == [IncarnationRaised(core.incarnation)]
         assert core.news.take(1_000, 1) == [Alive(ME, core.incarnation, meta(ME))]
-    assert core.awareness.score == (1 if effect is SelfEffect.REFUTE else 0)
+    assert core.awareness.score == (1 if effect == "refute" else 0)
 
 
 def test_a_stale_accuser_hears_our_denial_with_the_answer() -> None:
