@@ -427,14 +427,6 @@ def _array(value: Any, least: int) -> tuple[Any, ...]:
     return value
 
 
-def _plain(value: Any) -> Plain:
-    """Any msgpack value without extension types. Depth and length are bounded by the unpacker and the
-    frame.
-    """
-    plain: Plain = value
-    return plain
-
-
 @lru_cache(maxsize=4096)
 def _meta_to_wire(meta: Meta) -> tuple[Any, ...]:
     items = tuple(getattr(meta, field.name) for field in fields(meta))
@@ -466,7 +458,8 @@ _STATUS_NUMBERS: Final = {"alive": 0, "suspect": 1, "dead": 2, "left": 3}
 _STATUSES: Final = ("alive", "suspect", "dead", "left")
 
 
-def _record_to_wire(record: MemberRecord) -> tuple[Any, ...]:
+def record_to_plain(record: MemberRecord) -> Plain:
+    """Encodes a record, for the wire and the state file."""
     return (
         _STATUS_NUMBERS[record.status],
         bytes.fromhex(record.member),
@@ -477,7 +470,8 @@ def _record_to_wire(record: MemberRecord) -> tuple[Any, ...]:
     )
 
 
-def _record(value: Any) -> MemberRecord:
+def record_from_plain(value: Any) -> MemberRecord:
+    """The inverse of `record_to_plain`. Raises PeerError if the value is invalid."""
     items = _array(value, 5)
     number = _integer(items[0])
     if not 0 <= number < len(_STATUSES):
@@ -499,23 +493,12 @@ def _hashable_meta(value: Any) -> Meta:
         raise _malformed("a member's meta", value) from None
 
 
-def record_to_plain(record: MemberRecord) -> Plain:
-    """Encodes a record for the state file, as the same array as on the wire."""
-    wire: Plain = _record_to_wire(record)
-    return wire
-
-
-def record_from_plain(item: Plain) -> MemberRecord:
-    """The inverse of `record_to_plain`. Raises PeerError if the item is invalid."""
-    return _record(item)
-
-
 def _news_to_wire(news: RegisterNews) -> tuple[Any, ...]:
     return (4, news.name, news.version, news.data)
 
 
 def _register_news(items: tuple[Any, ...]) -> RegisterNews:
-    return RegisterNews(_text(items[1]), _integer(items[2]), _plain(items[3]))
+    return RegisterNews(_text(items[1]), _integer(items[2]), items[3])
 
 
 def _registers(value: Any) -> tuple[RegisterNews, ...]:
@@ -528,11 +511,11 @@ _FLAG = _Field(_same, _flag)
 _TEXT = _Field(_same, _text)
 _LONG_TEXT = _Field(_same, _long_text)
 _ID = _Field(bytes.fromhex, _id)
-_PLAIN = _Field(_same, _plain)
-_RECORD = _Field(_record_to_wire, _record)
+_PLAIN = _Field(_same, _same)  # any msgpack value; the unpacker and the frame bound its depth and length
+_RECORD = _Field(record_to_plain, record_from_plain)
 _RECORDS = _Field(
-    lambda records: tuple(_record_to_wire(record) for record in records),
-    lambda value: tuple(_record(item) for item in _array(value, 0)),
+    lambda records: tuple(record_to_plain(record) for record in records),
+    lambda value: tuple(record_from_plain(item) for item in _array(value, 0)),
 )
 _REGISTERS = _Field(lambda registers: tuple(_news_to_wire(news) for news in registers), _registers)
 _NAMES = _Field(_same, lambda value: tuple(_text(item) for item in _array(value, 0)))

@@ -454,7 +454,7 @@ class Registers:
 
     def _on_wait_at_gate(self, proposal: Proposal, sender: str, reply: Reply | None, now_ms: int) -> None:
         assert isinstance(reply, Conflict)
-        self._note(proposal, sender, reply)
+        self._on_note_ballot(proposal, sender, reply, now_ms)
         if reply.promised > proposal.ballot:  # our ballot was too low: the gate may be free
             self._on_start(proposal, sender, reply, now_ms)
         else:
@@ -591,7 +591,7 @@ class Registers:
 
     def _on_count_against(self, proposal: Proposal, sender: str, reply: Reply | None, now_ms: int) -> None:
         """Handles a voter's conflict or refusal. The round continues while a quorum is still possible."""
-        self._note(proposal, sender, reply)
+        self._on_note_ballot(proposal, sender, reply, now_ms)
         if sender in proposal.replies:
             return  # it has already agreed; this reply is to a repeated request
         if isinstance(reply, Declined):
@@ -611,9 +611,6 @@ class Registers:
         proposal.wake_ms = min(proposal.wake_ms, proposal.round_ends_ms)
 
     def _on_note_ballot(self, proposal: Proposal, sender: str, reply: Reply | None, _now_ms: int) -> None:
-        self._note(proposal, sender, reply)
-
-    def _note(self, proposal: Proposal, sender: str, reply: Reply | None) -> None:
         if isinstance(reply, Conflict):
             self._counter = max(self._counter, reply.promised.counter)
             proposal.reasons[sender] = f"promised to {reply.promised.member_id[:8]}"

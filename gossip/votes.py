@@ -202,6 +202,9 @@ class VoteRequest(Message):
 
     voter_set: VoterSet
 
+    def _rest(self) -> tuple[Plain, ...]:
+        return (self.voter_set.to_wire(),)
+
 
 @dataclass(frozen=True, slots=True)
 class Reply(Message):
@@ -211,9 +214,6 @@ class Reply(Message):
 @dataclass(frozen=True, slots=True)
 class Prepare(VoteRequest):
     KIND: ClassVar[str] = "prepare"
-
-    def _rest(self) -> tuple[Plain, ...]:
-        return (self.voter_set.to_wire(),)
 
 
 @dataclass(frozen=True, slots=True)
@@ -230,9 +230,6 @@ class ListNames(VoteRequest):
     """Requests the names of a voter's registers in a change of the voter set. The voter adopts that set."""
 
     KIND: ClassVar[str] = "list"
-
-    def _rest(self) -> tuple[Plain, ...]:
-        return (self.voter_set.to_wire(),)
 
 
 @dataclass(frozen=True, slots=True)

@@ -111,16 +111,12 @@ class SlotExport:
         self._offset = 0
         self._breaks = 0
         self._waiting: list[bytes] = []
-        self._waiting_bytes = 0
+        self.remaining_bytes = 0
         self._sent_state: dict[bytes, frozenset[bytes]] = {}  # the non-key state sent so far, by kind
 
     @property
     def active(self) -> bool:
         return self.state not in ("success", "failed", "cancelled")
-
-    @property
-    def remaining_bytes(self) -> int:
-        return self._waiting_bytes
 
     def cancel(self) -> None:
         """Cancels the migration, unless writes are already held for its decision."""
@@ -292,7 +288,7 @@ class SlotExport:
     def _pressure(self) -> float:
         assert self._snapshot is not None
         progress = max(self._snapshot.progress, 0.01)
-        return min(1.0, self._waiting_bytes / self._node.replication.settings.window_bytes / progress)
+        return min(1.0, self.remaining_bytes / self._node.replication.settings.window_bytes / progress)
 
     def _keep_stream(self) -> None:
         feeder = self._node.replication.feeder
@@ -310,12 +306,12 @@ class SlotExport:
             found = self._changes.take(data)
             if found:
                 self._waiting.append(found)
-                self._waiting_bytes += len(found)
+                self.remaining_bytes += len(found)
         if self._changes.cleared:
             raise MigrationAborted("all keys were deleted meanwhile (FLUSHALL); try again")
-        if self._waiting_bytes > self._node.replication.settings.window_bytes:
+        if self.remaining_bytes > self._node.replication.settings.window_bytes:
             raise MigrationAborted(
-                f"clients changed {self._waiting_bytes} bytes in the slots before the target had them"
+                f"clients changed {self.remaining_bytes} bytes in the slots before the target had them"
                 " (its limit is that of client-output-buffer-limit replica)"
             )
         self._keep_stream()
@@ -327,14 +323,14 @@ class SlotExport:
                 pieces.append(self._waiting.pop(0))
             data = b"".join(pieces)
             await self._send(data)
-            self._waiting_bytes -= len(data)
+            self.remaining_bytes -= len(data)
 
     async def _catch_up(self) -> None:
         self._enter("streaming")
         for _ in range(ROUNDS_MAX):
             self._check()
             self._collect()
-            near = self._waiting_bytes < NEAR_BYTES
+            near = self.remaining_bytes < NEAR_BYTES
             await self._send_changes()
             if near:
                 return
@@ -389,8 +385,7 @@ class SlotExport:
         node.engine.hold_slots(list(self.ranges), False, began_ms + HOLD_MS)
         if not await node.background_jobs.within(DRAIN_MS, self._drain()):
             raise MigrationAborted(f"the target did not catch up within {DRAIN_MS} ms")
-        if not self._may_give():
-            raise MigrationAborted("this node does not lead the slots' shard any more")
+        self._check()
         node.engine.hold_slots(list(self.ranges), True, began_ms + HOLD_MS)
 
     async def _drain(self) -> None:
@@ -435,7 +430,7 @@ class SlotExport:
         if self._snapshot is not None:
             self._snapshot.close()
         self._waiting.clear()
-        self._waiting_bytes = 0
+        self.remaining_bytes = 0
 
     async def _withdraw(self) -> None:
         node = self._node

@@ -69,14 +69,7 @@ def release(slots: Iterable[int], shard_id: str) -> Change:
 
 def transfer(slot: int, source: str, target: str) -> Change:
     """Moves one slot from the shard `source` ('' if it is unassigned) to the shard `target`."""
-
-    def edit(owners: list[str]) -> None:
-        if owners[slot] not in (source, target):
-            owner = owners[slot] or "none"
-            raise ChangeRefused(f"Slot {slot} is owned by shard {owner} by now, not by {source or 'none'}")
-        owners[slot] = target
-
-    return _edited(edit)
+    return handover((slot,), source, target, lambda: True)
 
 
 def transfers(wanted: Mapping[int, tuple[str, str]]) -> Change:
@@ -103,9 +96,8 @@ def handover(slots: Iterable[int], source: str, target: str, may: Callable[[], b
     def edit(owners: list[str]) -> None:
         for slot in wanted:
             if owners[slot] not in (source, target):
-                raise ChangeRefused(
-                    f"Slot {slot} is owned by shard {owners[slot] or 'none'} by now, not by {source}"
-                )
+                owner, expected = owners[slot] or "none", source or "none"
+                raise ChangeRefused(f"Slot {slot} is owned by shard {owner} by now, not by {expected}")
         if any(owners[slot] == source for slot in wanted) and not may():
             raise ChangeRefused("this node does not lead the slots' shard any more")
         for slot in wanted:
@@ -143,22 +135,24 @@ def vacating(member_id: str, shard_id: str) -> Change:
     return change
 
 
+def _still_led(member_id: str, seen: ShardView, data: Plain) -> ShardView:
+    shard = ShardView.from_data(seen.id, data)
+    if shard.primary != member_id or shard.epoch != seen.epoch:
+        raise ChangeRefused(
+            f"member {member_id[:8]} is not the primary of shard {seen.id} at epoch {seen.epoch} any more"
+        )
+    return shard
+
+
 def in_sync_set(
     member_id: str, seen: ShardView, in_sync: tuple[str, ...], *, quorum: bool = False, synced: bool = False
 ) -> Change:
     """A change that sets the in-sync set and whether writes wait for it. Only the primary of that epoch may
     make it.
     """
-
-    def change(data: Plain) -> Plain:
-        shard = ShardView.from_data(seen.id, data)
-        if shard.primary != member_id or shard.epoch != seen.epoch:
-            raise ChangeRefused(
-                f"member {member_id[:8]} is not the primary of shard {seen.id} at epoch {seen.epoch} any more"
-            )
-        return replace(shard, in_sync=in_sync, quorum=quorum, synced=synced).to_data()
-
-    return change
+    return lambda data: replace(
+        _still_led(member_id, seen, data), in_sync=in_sync, quorum=quorum, synced=synced
+    ).to_data()
 
 
 def nomination(successor: str, seen: ShardView) -> Change:
@@ -176,16 +170,7 @@ def nomination(successor: str, seen: ShardView) -> Change:
 def gift(member_id: str, seen: ShardView, giving: str) -> Change:
     """A change by which the primary records the slots that may be about to leave; '' for none. See
     ShardView."""
-
-    def change(data: Plain) -> Plain:
-        shard = ShardView.from_data(seen.id, data)
-        if shard.primary != member_id or shard.epoch != seen.epoch:
-            raise ChangeRefused(
-                f"member {member_id[:8]} is not the primary of shard {seen.id} at epoch {seen.epoch} any more"
-            )
-        return replace(shard, giving=giving).to_data()
-
-    return change
+    return lambda data: replace(_still_led(member_id, seen, data), giving=giving).to_data()
 
 
 def new_epoch(member_id: str, seen: ShardView, *, floor: int = 0) -> Change:
