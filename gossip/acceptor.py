@@ -45,8 +45,8 @@ BUSY_TIMEOUTS_MAX: Final = 3  # a round reserves a voter for at most this many `
 
 INITIAL_BALLOT: Final = Ballot(0, "initial")  # above ZERO_BALLOT, below the ballot of any round
 
-MayChange: TypeAlias = Callable[[str, Plain, Plain], "bool | str"]
-"""(register, old content as this voter knows it, new content) -> True, or the reason to decline."""
+MayChange: TypeAlias = Callable[[str, Plain], "bool | str"]
+"""(register, new content) -> True, or the reason to decline."""
 
 
 @dataclass(slots=True)
@@ -64,7 +64,7 @@ class Ledger:
     promised_ms: int = 0
 
 
-def always(_register: str, _old: Plain, _new: Plain) -> bool | str:
+def always(_register: str, _new: Plain) -> bool | str:
     """The rule of a voter that has no leases to honour."""
     return True
 
@@ -98,8 +98,8 @@ class Acceptor:
         self.voter_set = voter_set
         return True
 
-    def handle(self, request: VoteRequest, known: Value | None, now_ms: int) -> tuple[Reply, bool]:
-        """Answers one request. `known` is the newest value of that register that we know to be decided."""
+    def handle(self, request: VoteRequest, now_ms: int) -> tuple[Reply, bool]:
+        """Answers one request."""
         ours = self.voter_set
         theirs = request.voter_set
         if theirs.version < ours.version or (theirs.version == ours.version and theirs != ours):
@@ -123,7 +123,7 @@ class Acceptor:
             return Conflict(request.register, request.ballot, ledger.promised), changed
         if isinstance(request, Accept):
             ledger.busy_until_ms = 0
-            return self._accept(request, ledger, known, changed)
+            return self._accept(request, ledger, changed)
         if now_ms < ledger.busy_until_ms and request.ballot.member_id != ledger.promised.member_id:
             return Conflict(request.register, request.ballot, ledger.promised), changed
         if isinstance(request, Prepare):
@@ -135,19 +135,14 @@ class Acceptor:
         ledger.promised = request.ballot
         return Promise(request.register, request.ballot, ledger.accepted_ballot, ledger.accepted), changed
 
-    def _accept(
-        self, request: Accept, ledger: Ledger, known: Value | None, changed: bool
-    ) -> tuple[Reply, bool]:
+    def _accept(self, request: Accept, ledger: Ledger, changed: bool) -> tuple[Reply, bool]:
         if request.register == VOTERS:
             if request.value.version != request.voter_set.version + 1:
                 reason = f"voter set {request.value.version} does not follow {request.voter_set.version}"
                 return Declined(request.register, request.ballot, reason), changed
             VoterSet.from_value(request.value)  # raises before a malformed set is stored
         else:
-            old = ledger.accepted
-            if known is not None and (old is None or known.version > old.version):
-                old = known
-            verdict = self.may_change(request.register, None if old is None else old.data, request.value.data)
+            verdict = self.may_change(request.register, request.value.data)
             if verdict is not True:
                 reason = verdict if isinstance(verdict, str) else "this voter may not change it now"
                 return Declined(request.register, request.ballot, reason[:REASON_CHARACTERS_MAX]), changed

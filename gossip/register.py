@@ -363,8 +363,7 @@ class Registers:
     def _dispatch(self, sender: str, message: Message, now_ms: int) -> None:
         if isinstance(message, VoteRequest):
             before = self.voter_set
-            known = self.decided.get(message.register)
-            reply, changed = self.acceptor.handle(message, known, now_ms)
+            reply, changed = self.acceptor.handle(message, now_ms)
             if changed:
                 self._persist(message.register)
             if self.voter_set is not before:

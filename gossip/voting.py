@@ -394,7 +394,7 @@ class Voting:
             asked = (incarnation, release.sent_ms)
             self.granted.release(release.shard_id, sender, release.epoch, asked, now_ms)
 
-    def may_change(self, register: str, _old: Plain, new: Plain) -> bool | str:
+    def may_change(self, register: str, new: Plain) -> bool | str:
         """Returns True if our voter may accept the change, otherwise the reason.
 
         It declines malformed values, and a new primary while the old one may still serve under our grant.

@@ -45,55 +45,52 @@ def test_ballots_and_voter_sets_only_go_forward_also_across_restarts():
     ):
         voter = Acceptor(OLD)
         voter.restore(state)
-        reply, changed = voter.handle(request, None, 0)
+        reply, changed = voter.handle(request, 0)
         assert (type(reply), changed) == (kind, must_save), request
         state = voter.durable_state()
-    assert voter.handle(Prepare("r", HIGH, NEXT), None, 0)[0] == Promise("r", HIGH, MIDDLE, VALUE)
+    assert voter.handle(Prepare("r", HIGH, NEXT), 0)[0] == Promise("r", HIGH, MIDDLE, VALUE)
 
 
 def test_only_the_next_and_usable_voter_set_is_accepted():
     voter = Acceptor(NOW)
     with pytest.raises(MessageError):
-        voter.handle(Accept(VOTERS, LOW, NOW, Value(3, "nonsense")), None, 0)
+        voter.handle(Accept(VOTERS, LOW, NOW, Value(3, "nonsense")), 0)
     for version, kind in ((2, Declined), (4, Declined), (3, Accepted)):
         assert (
-            type(voter.handle(Accept(VOTERS, LOW, NOW, VoterSet(version, ("a",)).as_value()), None, 0)[0])
-            is kind
+            type(voter.handle(Accept(VOTERS, LOW, NOW, VoterSet(version, ("a",)).as_value()), 0)[0]) is kind
         )
 
 
-def test_a_change_is_judged_against_the_newest_value_that_the_voter_knows():
+def test_a_change_is_declined_with_the_reason_of_the_rule():
     voter = Acceptor(NOW, may_change := Mock())
-    for known, may_change.return_value, old, reason in (
-        (None, "wait", None, "wait"),
-        (Value(4, "decided"), True, "decided", ""),
-        (None, False, "accepted", "this voter may not change it now"),
-        (Value(5, "decided"), "wait", "accepted", "wait"),
-        (Value(6, "decided"), "wait", "decided", "wait"),
+    for may_change.return_value, reason in (
+        ("wait", "wait"),
+        (True, ""),
+        (False, "this voter may not change it now"),
     ):
-        reply, _ = voter.handle(Accept("r", Ballot(may_change.call_count + 1, "a"), NOW, VALUE), known, 0)
-        assert (may_change.call_args.args[1], getattr(reply, "reason", "")) == (old, reason)
+        reply, _ = voter.handle(Accept("r", Ballot(may_change.call_count + 1, "a"), NOW, VALUE), 0)
+        assert (may_change.call_args.args, getattr(reply, "reason", "")) == (("r", VALUE.data), reason)
 
 
 @pytest.mark.parametrize("end", ["timeout", "accept", "rest"])
 def test_a_round_under_way_keeps_other_proposers_out_until_it_ends(end):
     voter = Acceptor(NOW, busy_timeout_ms=10)
     voter.let_others_in("r", LOW)
-    replies = [voter.handle(Prepare("r", ballot, NOW), None, 0)[0] for ballot in (LOW, MIDDLE)]
+    replies = [voter.handle(Prepare("r", ballot, NOW), 0)[0] for ballot in (LOW, MIDDLE)]
     voter.let_others_in("r", LOW)
-    replies.append(voter.handle(Prepare("r", HIGH, NOW), None, 0)[0])
+    replies.append(voter.handle(Prepare("r", HIGH, NOW), 0)[0])
     if end == "accept":
-        voter.handle(Accept("r", MIDDLE, NOW, VALUE), None, 0)
+        voter.handle(Accept("r", MIDDLE, NOW, VALUE), 0)
     if end == "rest":
         voter.let_others_in("r", MIDDLE)
-    replies.append(voter.handle(Prepare("r", HIGH, NOW), None, 10 if end == "timeout" else 0)[0])
+    replies.append(voter.handle(Prepare("r", HIGH, NOW), 10 if end == "timeout" else 0)[0])
     assert list(map(type, replies)) == [Promise, Promise, Conflict, Promise]
 
 
 def test_the_number_of_registers_is_bounded(monkeypatch):
     monkeypatch.setattr("gossip.acceptor.NAMES_MAX", 1)
     voter = Acceptor(NOW)
-    assert [type(voter.handle(Prepare(name, LOW, NOW), None, 0)[0]) for name in "aba"] == [
+    assert [type(voter.handle(Prepare(name, LOW, NOW), 0)[0]) for name in "aba"] == [
         Promise,
         Declined,
         Promise,
@@ -104,7 +101,7 @@ def test_users_cannot_take_the_room_of_shards_or_of_their_lists(monkeypatch):
     monkeypatch.setattr("gossip.acceptor.USER_NAMES_MAX", 1)
     voter = Acceptor(NOW)
     names = ("user/a", "user/b", "user/ 7", "shard/c", "user/a")
-    replies = [type(voter.handle(Prepare(name, LOW, NOW), None, 0)[0]) for name in names]
+    replies = [type(voter.handle(Prepare(name, LOW, NOW), 0)[0]) for name in names]
     assert replies == [Promise, Declined, Promise, Promise, Promise]
 
 

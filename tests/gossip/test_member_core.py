@@ -319,7 +319,7 @@ def restarted(house: House, lease_ms: int, at_ms: int) -> House:
 
 def agrees(house: House, successor: str) -> bool:
     """Whether our voter lets somebody else lead the shard of P now."""
-    return house.core.voting.may_change("shard/s", None, shard(successor, 2)) is True
+    return house.core.voting.may_change("shard/s", shard(successor, 2)) is True
 
 
 def test_leases_granted_before_a_restart_are_honoured_for_as_long_as_they_were() -> None:

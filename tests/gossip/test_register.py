@@ -486,7 +486,7 @@ def test_declining_voters_delay_a_change_until_they_agree() -> None:
     lease_until_ms = 1200
     world = World(4, 3)
     for registers in world.up.values():
-        registers.acceptor.may_change = lambda register, old, new: (
+        registers.acceptor.may_change = lambda register, new: (
             True if world.now_ms >= lease_until_ms else "lease runs"
         )
     (outcome,) = world.settle(world.propose(world.ids[0], "a"))
@@ -499,7 +499,7 @@ def test_to_wait_for_a_lease_costs_the_voters_one_promise() -> None:
     world = World(4, 3)
     lease_until_ms, written = 1_200, dict.fromkeys(world.ids, 0)
     for registers in world.up.values():
-        registers.acceptor.may_change = lambda register, old, new: (
+        registers.acceptor.may_change = lambda register, new: (
             True if world.now_ms >= lease_until_ms else "lease runs"
         )
     key = world.propose(world.ids[0], "a")
@@ -582,7 +582,7 @@ def test_a_silent_voter_does_not_hold_up_a_declined_round() -> None:
     silent, *others = world.ids[1:]
     del world.up[silent]
     for name in others[:2]:
-        world.up[name].acceptor.may_change = lambda register, old, new: (
+        world.up[name].acceptor.may_change = lambda register, new: (
             True if world.now_ms >= lease_until_ms else "lease runs"
         )
     (outcome,) = world.settle(world.propose(world.ids[0], "a"))
@@ -594,7 +594,7 @@ def test_a_silent_voter_does_not_hold_up_a_declined_round() -> None:
 def test_a_declined_change_says_why() -> None:
     world = World(5, 3)
     for registers in world.up.values():
-        registers.acceptor.may_change = lambda register, old, new: f"{register} has a lease"
+        registers.acceptor.may_change = lambda register, new: f"{register} has a lease"
     (outcome,) = world.settle(world.propose(world.ids[0], "a", "shard/x"))
     assert isinstance(outcome, ProposalFailed)
     assert "shard/x has a lease" in str(outcome.error)
@@ -856,6 +856,6 @@ def test_two_proposers_that_block_each_others_voter_both_finish(round_timeout_ms
     for seed in range(20):
         world = World(seed, 2, make=partial(Registers, timing=timing))
         for voter, rival in (world.ids, reversed(world.ids)):
-            world.up[voter].acceptor.handle(Prepare("r", Ballot(0, rival), world.voter_set), None, 0)
+            world.up[voter].acceptor.handle(Prepare("r", Ballot(0, rival), world.voter_set), 0)
         keys = [world.propose(member, member[-1]) for member in world.ids]
         assert [type(each) for each in world.settle(*keys)] == [Decided, Decided], seed

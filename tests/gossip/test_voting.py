@@ -10,7 +10,7 @@ from tests.gossip.voting import ME, House, P, Q, led_by, shard
 
 
 def may(house: House, primary: str, epoch: int = 2) -> bool | str:
-    return house.voting.may_change("shard/s", None, shard(primary, epoch))
+    return house.voting.may_change("shard/s", shard(primary, epoch))
 
 
 def test_a_lease_that_runs_blocks_a_new_primary() -> None:
@@ -145,7 +145,7 @@ def test_a_release_of_a_version_that_does_not_say_what_it_gives_back_is_not_reli
     ],
 )
 def test_what_nobody_could_read_is_declined(register: str, new: Plain) -> None:
-    assert isinstance(House().voting.may_change(register, None, new), str)
+    assert isinstance(House().voting.may_change(register, new), str)
 
 
 def test_garbage_is_the_peers_fault() -> None:
