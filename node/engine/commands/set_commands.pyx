@@ -87,12 +87,13 @@ cdef int _smove(Session s) except -1:
         return s.reply_int64(0)
     if entry_type(from_entry) != TYPE_SET or (to_entry != NULL and entry_type(to_entry) != TYPE_SET):
         return s.reply_wrong_type()
-    if from_entry == to_entry:
-        return s.reply_int64(set_has(s.keyspace, from_entry, s.argv[3]))
-    set_remove(s.keyspace, s.database, &source, from_entry, s.argv[3], &removed)
-    if not removed:
+    if not set_has(s.keyspace, from_entry, s.argv[3]):
         return s.reply_int64(0)
+    if from_entry == to_entry:
+        return s.reply_int64(1)
+    # Add first, so that a lack of memory cannot lose the member.
     set_add(s.keyspace, s.database, &target, to_entry, s.argv + 3, 1, &added)
+    set_remove(s.keyspace, s.database, &source, from_entry, s.argv[3], &removed)
     if added == 0:  # the target had it already
         s.changed_at(1)
     else:

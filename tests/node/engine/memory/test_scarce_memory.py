@@ -279,6 +279,19 @@ assert audit(engine.keyspace) == []
 """
 )
 
+# There is no block for a key with the target's long name.
+MOVING: Final = (
+    SESSION
+    + """
+asked(b"SADD s a", b"RPUSH l a")
+use_up()
+for line in (b"SMOVE s %b a", b"LMOVE l %b LEFT LEFT", b"RENAME s %b"):
+    assert asked(line % (b"t" * 600))[0].startswith(b"-OOM"), line
+    assert asked(b"SCARD s", b"LLEN l") == [b":1\\r\\n"] * 2, line
+assert audit(engine.keyspace) == []
+"""
+)
+
 
 def _run(script: str) -> None:
     keyspace = Keyspace(clock_ms=1)
@@ -328,3 +341,8 @@ def test_a_vector_set_stays_whole_when_a_write_finds_no_memory() -> None:
 @pytest.mark.slow
 def test_a_member_keeps_its_score_when_a_new_one_finds_no_memory() -> None:
     _run(RESCORING)
+
+
+@pytest.mark.slow
+def test_an_element_stays_in_its_source_when_the_target_finds_no_memory() -> None:
+    _run(MOVING)
