@@ -15,7 +15,7 @@ Source: https://redis.io/docs/latest/commands/restore/
 """
 
 from libc.stdint cimport INT64_MAX, int64_t, uint8_t, uint16_t, uint32_t, uint64_t
-from libc.string cimport memcpy, memset
+from libc.string cimport memcpy
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 
@@ -26,7 +26,7 @@ from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.long_copy cimport PIECE_BYTES
 from node.engine.memory.crc64 cimport crc64_update
 from node.engine.memory.entry cimport TYPE_STRING, Entry, entry_type
-from node.engine.commands.field_expiry cimport begin_effects, effect_field_expiry, end_effects
+from node.engine.commands.field_expiry cimport begin_effects, effect_field_expiry
 from node.engine.commands.stream_ids cimport close_array
 from node.engine.commands.tags cimport write_tag_meta
 from node.engine.structures.recency cimport heat_set_frequency, heat_set_idle
@@ -134,9 +134,9 @@ cdef int _effect_restored(Session s, Key *key, const Entry *entry, int64_t expir
     cdef Contents contents
     cdef Element element
     cdef bint lapses = kind_lapses(value_kind(entry, FIELDS_REDIS))
-    cdef bint begun = lapses and begin_effects(s)
-    cdef Buf out
-    memset(&out, 0, sizeof(Buf))
+    cdef Buf out = Buf(NULL, 0, 0)
+    if lapses:
+        begin_effects(s)
     try:
         write_payload(&out, entry, FIELDS_ALONE | MAY_HALT)
         _effect_restore(s, key, span_of(out.data, out.used_bytes), expire_ms)
@@ -148,7 +148,7 @@ cdef int _effect_restored(Session s, Key *key, const Entry *entry, int64_t expir
             checkpoint(LOOKUP_WORK)
             if element.expiry_ms >= 0:
                 effect_field_expiry(s, key.name, element.name, element.expiry_ms)
-    return end_effects(s, begun)
+    return 0
 
 
 cdef int _effect_restore(Session s, Key *key, Span payload, int64_t expire_ms) except -1:
@@ -173,7 +173,7 @@ cdef int _restore(Session s) except -1:
     cdef int index = 4, version, idle_times = 0
     cdef uint8_t note[NOTE_BYTES_MAX]
     cdef TagMetadata tag_meta
-    cdef bint tagged = False, begun
+    cdef bint tagged = False
     while index < s.argc:
         if span_is(s.argv[index], "REPLACE"):
             replace = True
@@ -236,7 +236,8 @@ cdef int _restore(Session s) except -1:
         s.effect(2)
         s.effect_arg_word("PING")
         s.effect_arg(span_of(note, write_note(entry, note)))
-    begun = tagged and idle_times != 3 and begin_effects(s)  # no MULTI may come between the memcached note and its RESTORE
+    if tagged and idle_times != 3:  # no MULTI may come between the memcached note and its RESTORE
+        begin_effects(s)
     if version <= VERSION_OLDEST or entry == NULL or s.apply_stream or not s.engine.effects.active:
         _effect_restore(s, &key, value, expire_ms)
     else:
@@ -244,7 +245,6 @@ cdef int _restore(Session s) except -1:
     if tagged:
         admit_version(s.keyspace, &tag_meta)
         write_tag_meta(s, &key, &tag_meta)
-        end_effects(s, begun)
     return s.reply_ok()
 
 

@@ -10,6 +10,5 @@ from node.engine.memory.span cimport Span
 cdef int delete_fields(Session s, Key *key, Entry *entry, int first, int end, int step) except -1
 # Replicates a field's expiry as HPEXPIREAT. Call it after the effect that sets the field's value.
 cdef int effect_field_expiry(Session s, Span key, Span field, int64_t when_ms) except -1
-# Groups the effects up to end_effects into one transaction. 0: a transaction is already open, and end_effects will not close it.
+# Groups the command's further effects into one transaction, which ends with the command. 0: a transaction is already open.
 cdef bint begin_effects(Session s) noexcept
-cdef int end_effects(Session s, bint begun) except -1

@@ -171,10 +171,6 @@ cdef bint begin_effects(Session s) noexcept:
     return True
 
 
-cdef int end_effects(Session s, bint begun) except -1:
-    return s.close_transaction_effects() if begun else 0
-
-
 # Tells listeners that an event concerns the fields argv[first:end:step].
 cdef int _name_fields(Session s, const char *event, int first, int end, int step) except -1:
     cdef int index
@@ -514,8 +510,9 @@ cdef int delete_fields(Session s, Key *key, Entry *entry, int first, int end, in
 
 cdef int _effect_setex(Session s, Key *key, Entry *entry, int first, int end, int64_t when_ms, bint keep) except -1:
     cdef int64_t kept_ms = FIELD_NO_EXPIRY
-    cdef bint begun = (keep or when_ms >= 0) and begin_effects(s)
     cdef int index
+    if keep or when_ms >= 0:
+        begin_effects(s)
     s.effect(2 + end - first)
     s.effect_arg_word("HSET")
     s.effect_arg(key.name)
@@ -530,7 +527,7 @@ cdef int _effect_setex(Session s, Key *key, Entry *entry, int first, int end, in
             checkpoint(LOOKUP_WORK)
             if hash_expiry(s.keyspace, entry, s.argv[index], &kept_ms) and kept_ms >= 0:
                 effect_field_expiry(s, key.name, s.argv[index], kept_ms)
-    return end_effects(s, begun)
+    return 0
 
 
 def install(Registry registry not None):

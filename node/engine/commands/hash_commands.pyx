@@ -11,11 +11,9 @@ from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.decimals cimport DECIMAL_BYTES_MAX, is_finite, parse_decimal, write_decimal
 from node.engine.memory.entry cimport (
     ENCODING_OBJECT,
-    ENTRY_HAS_EXPIRY,
     TYPE_HASH,
     Entry,
     entry_encoding,
-    entry_expiry_ms,
     entry_key,
     entry_object,
     entry_run,
@@ -28,14 +26,15 @@ from node.engine.data.hashes cimport (
     fields_next,
     hash_count,
     hash_create,
+    hash_expiry,
     hash_get,
     hash_members,
     hash_put,
     hash_remove,
 )
-from node.engine.commands.field_expiry cimport begin_effects, delete_fields, effect_field_expiry, end_effects
+from node.engine.commands.field_expiry cimport begin_effects, delete_fields, effect_field_expiry
 from node.engine.data.keyspace cimport Key
-from node.engine.structures.members cimport Members, members_find
+from node.engine.structures.members cimport Members
 from node.engine.commands.picks cimport picks_fit, picks_wanted, reply_picked, reply_picked_of_run, reply_walked
 from node.engine.requests.registry cimport Registry
 from node.engine.data.sample cimport sample_one
@@ -174,12 +173,12 @@ cdef int _hincrby(Session s) except -1:
 cdef int _hincrbyfloat(Session s) except -1:
     cdef Key key = s.key_at(1)
     cdef Entry *entry = NULL
-    cdef Entry *member
+    cdef int64_t expire_ms = FIELD_NO_EXPIRY
     cdef long double value = 0, by = 0
     cdef Span text
     cdef uint8_t digits[24]
     cdef char written[DECIMAL_BYTES_MAX]
-    cdef bint created = False, begun
+    cdef bint created = False
     if not parse_decimal(s.argv[3], &by):
         return s.reply_error("ERR value is not a valid float")
     if not is_finite(by):
@@ -194,14 +193,11 @@ cdef int _hincrbyfloat(Session s) except -1:
     text = span_of(written, write_decimal(value, written))
     entry = hash_put(s.keyspace, s.database, &key, entry, s.argv[2], text, FIELD_KEEP_EXPIRY, &created)
     s.changed(1)
-    member = NULL
-    if hash_members(entry) != NULL:
-        member = members_find(&s.keyspace.store, hash_members(entry), s.argv[2])
-    begun = member != NULL and member.flags & ENTRY_HAS_EXPIRY and begin_effects(s)
+    if _has_expiring_fields(entry) and hash_expiry(s.keyspace, entry, s.argv[2], &expire_ms) and expire_ms != FIELD_NO_EXPIRY:
+        begin_effects(s)
     _effect_hset(s, &key, text)
-    if member != NULL and member.flags & ENTRY_HAS_EXPIRY:  # the HSET has cleared the expiry on the replica
-        effect_field_expiry(s, key.name, s.argv[2], entry_expiry_ms(member))
-    end_effects(s, begun)
+    if expire_ms != FIELD_NO_EXPIRY:  # the HSET has cleared the expiry on the replica
+        effect_field_expiry(s, key.name, s.argv[2], expire_ms)
     return s.reply_bulk(text)
 
 

@@ -10,7 +10,7 @@ from libc.float cimport LDBL_MAX
 from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint8_t
 from libc.string cimport memset
 
-from node.engine.commands.field_expiry cimport begin_effects, end_effects
+from node.engine.commands.field_expiry cimport begin_effects
 from node.engine.data.items cimport client_flags_of, has_notes, put_item
 from node.engine.data.keyspace cimport EXPIRY_KEEP, EXPIRY_NONE, Key
 from node.engine.memory.buf cimport buf_append
@@ -142,7 +142,6 @@ cdef int _effect(Session s, const char *name, int argc) except -1:
 # `added` is used only for integers.
 cdef int _store(Session s, Key *key, Entry *entry, const Options *options, Span value, int64_t added) except -1:
     cdef int64_t expire_ms = _new_expiry(options, entry)
-    cdef bint begun
     if 0 <= expire_ms <= s.keyspace.now_ms and not s.keyspace.replica_mode and not s.keyspace.keeps_expired:
         if s.keyspace.remove(s.database, key):
             s.changed(1)
@@ -158,7 +157,8 @@ cdef int _store(Session s, Key *key, Entry *entry, const Options *options, Span 
     if expire_ms != EXPIRY_KEEP:
         s.keyspace.set_expiry(s.database, key, entry, expire_ms)
     s.changed(1)
-    begun = expire_ms != EXPIRY_KEEP and begin_effects(s)
+    if expire_ms != EXPIRY_KEEP:
+        begin_effects(s)
     if options.flags & BY_FLOAT:
         s.did_besides("incrbyfloat", key.name)
         _effect(s, "SET", 4)
@@ -175,7 +175,7 @@ cdef int _store(Session s, Key *key, Entry *entry, const Options *options, Span 
         s.did_besides("expire", key.name)
         _effect(s, "PEXPIREAT", 3)
         s.effect_arg_int64(expire_ms)
-    return end_effects(s, begun)
+    return 0
 
 
 # --- adding ----------------------------------------------------------------------------------------------

@@ -5,7 +5,7 @@ from functools import partial
 from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint8_t, uint32_t, uint64_t
 
 from node.engine.commands.common cimport effect_delete, read_key
-from node.engine.commands.field_expiry cimport begin_effects, end_effects
+from node.engine.commands.field_expiry cimport begin_effects
 from node.engine.memory.checkpoints cimport CHECK_WORK, ITEM_WORK, LOOKUP_WORK, checkpoint, progress
 from node.engine.memory.entry cimport (
     ENCODING_INT,
@@ -466,23 +466,20 @@ cdef int _delete_own(Session s) except -1:
     cdef bytes name
     cdef Key key
     cdef int begin
-    cdef bint begun
     _own_names(s, names)
-    begun = len(names) > DELETED_TOGETHER and begin_effects(s)
-    try:
-        for begin in range(0, len(names), DELETED_TOGETHER):
-            part = names[begin : begin + DELETED_TOGETHER]
-            checkpoint(LOOKUP_WORK * len(part))
-            for name in part:
-                key = s.keyspace.locate(span_of(<const char *> name, len(name)))
-                s.keyspace.remove(s.database, &key)
-                s.touched_elsewhere(s.database, key.name)
-            s.effect(1 + <int> len(part))
-            s.effect_arg_word("DEL")
-            for name in part:
-                s.effect_arg(span_of(<const char *> name, len(name)))
-    finally:
-        end_effects(s, begun)
+    if len(names) > DELETED_TOGETHER:
+        begin_effects(s)
+    for begin in range(0, len(names), DELETED_TOGETHER):
+        part = names[begin : begin + DELETED_TOGETHER]
+        checkpoint(LOOKUP_WORK * len(part))
+        for name in part:
+            key = s.keyspace.locate(span_of(<const char *> name, len(name)))
+            s.keyspace.remove(s.database, &key)
+            s.touched_elsewhere(s.database, key.name)
+        s.effect(1 + <int> len(part))
+        s.effect_arg_word("DEL")
+        for name in part:
+            s.effect_arg(span_of(<const char *> name, len(name)))
     s.changed(len(names))
     return s.reply_ok()
 
@@ -502,7 +499,8 @@ def propagate_deletions(Session s not None, dict names not None):
         for s.database, part in parts:
             s.propagate([b"DEL", *part])
     finally:
-        end_effects(s, begun)
+        if begun:  # while the last database is still selected
+            s.close_transaction_effects()
         s.database = selected
 
 

@@ -11,7 +11,7 @@ from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.entry cimport TYPE_SET, Entry, entry_key, entry_run, entry_type
 from node.engine.data.keyspace cimport Edit, Key
 from node.engine.structures.members cimport Members, members_random, members_remove
-from node.engine.commands.field_expiry cimport begin_effects, end_effects
+from node.engine.commands.field_expiry cimport begin_effects
 from node.engine.commands.picks cimport picks_fit, picks_wanted, reply_picked, reply_picked_of_run, reply_walked
 from node.engine.requests.registry cimport Registry
 from node.engine.memory.run cimport Item, item_text, run_at, run_next
@@ -197,7 +197,6 @@ cdef int _spop(Session s) except -1:
     cdef Key key = s.key_at(1)
     cdef Entry *entry = NULL
     cdef int64_t wanted = 1, count
-    cdef bint begun
     if s.argc > 3:
         return s.reply_syntax_error()
     if s.argc == 3 and (not span_to_int64(s.argv[2], &wanted) or wanted < 0):
@@ -220,11 +219,9 @@ cdef int _spop(Session s) except -1:
     if wanted == 0:
         return 0
     s.changed(wanted)
-    begun = wanted > POPPED_TOGETHER and begin_effects(s)
-    try:
-        return _pop(s, &key, entry, count, wanted)
-    finally:
-        end_effects(s, begun)
+    if wanted > POPPED_TOGETHER:
+        begin_effects(s)
+    return _pop(s, &key, entry, count, wanted)
 
 
 # Removes `wanted` random members, and writes each as a bulk string.

@@ -12,7 +12,7 @@ from libc.stdint cimport int64_t, uint8_t, uint32_t
 from libc.string cimport memcpy
 
 from node.engine.commands.common cimport effect_delete, read_key
-from node.engine.commands.field_expiry cimport begin_effects, end_effects
+from node.engine.commands.field_expiry cimport begin_effects
 from node.engine.data.builder cimport Builder
 from node.engine.data.contents cimport Contents, Element, contents_count, contents_next, contents_open
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
@@ -279,20 +279,17 @@ cdef class _Rows:
 
 # Replicates the result, not the command, because the result may depend on keys that change meanwhile.
 cdef int _effect_list(Session s, Span key, list rows) except -1:
-    cdef bint begun = begin_effects(s)
     cdef Py_ssize_t index
     cdef bytes value
-    try:
-        effect_delete(s, key)
-        for index, value in enumerate(rows):
-            checkpoint(LOOKUP_WORK)
-            if index % PUSHED_TOGETHER == 0:
-                s.effect(2 + <int> min(len(rows) - index, <Py_ssize_t> PUSHED_TOGETHER))
-                s.effect_arg_word("RPUSH")
-                s.effect_arg(key)
-            s.effect_arg(_span(value if value is not None else b""))
-    finally:
-        end_effects(s, begun)
+    begin_effects(s)
+    effect_delete(s, key)
+    for index, value in enumerate(rows):
+        checkpoint(LOOKUP_WORK)
+        if index % PUSHED_TOGETHER == 0:
+            s.effect(2 + <int> min(len(rows) - index, <Py_ssize_t> PUSHED_TOGETHER))
+            s.effect_arg_word("RPUSH")
+            s.effect_arg(key)
+        s.effect_arg(_span(value if value is not None else b""))
     return 0
 
 

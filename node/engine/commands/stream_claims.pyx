@@ -35,7 +35,7 @@ from node.engine.structures.stream_position cimport entries_up_to
 from node.engine.structures.released cimport holds_released, is_released, shown_consumer
 from node.engine.structures.stream cimport StreamEntry, stream_find
 from node.engine.structures.stream_id cimport id_compare, id_is_zero, id_of
-from node.engine.commands.field_expiry cimport begin_effects, end_effects
+from node.engine.commands.field_expiry cimport begin_effects
 from node.engine.commands.stream_ids cimport (
     ID_BYTES_MAX,
     STRICT,
@@ -365,7 +365,6 @@ cdef int _xclaim(Session s) except -1:
     cdef Claim claim
     cdef StreamId id
     cdef int behind = 5
-    cdef bint begun
     cdef Edit edit
     if not check_type(s, entry, TYPE_STREAM):
         return 0
@@ -381,12 +380,11 @@ cdef int _xclaim(Session s) except -1:
     if not _claim_options(s, behind, &claim):
         return 0
     s.keyspace.begin_edit(s.database, &key, entry, &edit)
-    begun = begin_effects(s)
+    begin_effects(s)
     try:
         _claim_ids(s, &key, stream, group, behind, &claim)
     finally:
         s.keyspace.end_edit(&edit)
-        end_effects(s, begun)
     return 0
 
 
@@ -432,7 +430,6 @@ cdef int _xautoclaim(Session s) except -1:
     cdef StreamId least
     cdef int64_t count = 100
     cdef int index = 6
-    cdef bint begun
     cdef Edit edit
     if not number_at(s, 4, "ERR Invalid min-idle-time argument for XAUTOCLAIM", &claim.idle_ms):
         return 0
@@ -464,12 +461,11 @@ cdef int _xautoclaim(Session s) except -1:
     if group == NULL:
         return no_group(s, key.name, s.argv[2], b"")
     s.keyspace.begin_edit(s.database, &key, entry, &edit)
-    begun = begin_effects(s)
+    begin_effects(s)
     try:
         _claim_some(s, &key, stream, group, least, count, &claim)
     finally:
         s.keyspace.end_edit(&edit)
-        end_effects(s, begun)
     return 0
 
 

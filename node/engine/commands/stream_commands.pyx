@@ -31,7 +31,7 @@ from node.engine.commands.stream_ids cimport (
     reply_range,
     stream_of,
 )
-from node.engine.commands.field_expiry cimport begin_effects, end_effects
+from node.engine.commands.field_expiry cimport begin_effects
 from node.engine.commands.stream_deletion cimport (
     NOT_GIVEN,
     TRIM_ID,
@@ -177,24 +177,20 @@ cdef int64_t _finish_adding(
     cdef char text[ID_BYTES_MAX]
     cdef int64_t trimmed
     cdef int index
-    cdef bint begun
     if trim.references == NOT_GIVEN and message.producer.len_bytes == 0:
         trimmed = trim_front(s, stream, trim)
         _effect(s, stream, trim, id_index, id)
         return trimmed
-    begun = begin_effects(s)
-    try:
-        s.effect(2 + s.argc - id_index)
-        s.effect_arg_word("XADD")
-        s.effect_arg(key.name)
-        s.effect_arg(id_text(id, text))
-        for index in range(id_index + 1, s.argc):
-            s.effect_arg(s.argv[index])
-        if message.producer.len_bytes > 0:
-            record_message(s, key, stream, message, id)
-        return trim_with_effects(s, stream, trim)
-    finally:
-        end_effects(s, begun)
+    begin_effects(s)
+    s.effect(2 + s.argc - id_index)
+    s.effect_arg_word("XADD")
+    s.effect_arg(key.name)
+    s.effect_arg(id_text(id, text))
+    for index in range(id_index + 1, s.argc):
+        s.effect_arg(s.argv[index])
+    if message.producer.len_bytes > 0:
+        record_message(s, key, stream, message, id)
+    return trim_with_effects(s, stream, trim)
 
 
 # Computes the id of the next entry; 0: it would not be higher than the last id.
@@ -285,7 +281,6 @@ cdef int _xtrim(Session s) except -1:
     cdef Edit edit
     cdef int64_t removed
     cdef MessageId message
-    cdef bint begun = False
     if _read_options(s, False, &trim, &message, &no_new, &id, &id_given, &automatic) == 0:
         return 0
     entry = s.keyspace.find(s.database, &key)
@@ -300,11 +295,10 @@ cdef int _xtrim(Session s) except -1:
             if removed > 0:
                 _effect(s, stream_of(entry), &trim, s.argc, id_of(0, 0))
         else:
-            begun = begin_effects(s)
+            begin_effects(s)
             removed = trim_with_effects(s, stream_of(entry), &trim)
     finally:
         s.keyspace.end_edit(&edit)
-        end_effects(s, begun)
     s.changed(removed)
     return s.reply_int64(removed)
 

@@ -8,7 +8,7 @@ Source: https://redis.io/docs/latest/commands/xackdel/, and the replies of redis
 from libc.stdint cimport UINT64_MAX, uint32_t
 
 from node.engine.commands.common cimport check_type
-from node.engine.commands.field_expiry cimport begin_effects, end_effects
+from node.engine.commands.field_expiry cimport begin_effects
 from node.engine.commands.stream_ids cimport ID_BYTES_MAX, STRICT, id_at, id_text, read_id, stream_of
 from node.engine.data.keyspace cimport Edit, Key
 from node.engine.data.stream_trim cimport stream_trim
@@ -380,7 +380,6 @@ cdef int _delete_with_options(Session s, bint acknowledging) except -1:
     cdef StreamGroup *group = NULL
     cdef Deletion deletion
     cdef Edit edit
-    cdef bint begun
     cdef int _index
     if not check_type(s, entry, TYPE_STREAM) or not _read_deletion(s, 3 if acknowledging else 2, &deletion):
         return 0
@@ -395,12 +394,12 @@ cdef int _delete_with_options(Session s, bint acknowledging) except -1:
         return 0
     s.reply_array(deletion.end - deletion.first)
     s.keyspace.begin_edit(s.database, &key, entry, &edit)
-    begun = (acknowledging or deletion.references == DELREF or s.argc > IDS_PER_EFFECT) and begin_effects(s)
+    if acknowledging or deletion.references == DELREF or s.argc > IDS_PER_EFFECT:
+        begin_effects(s)
     try:
         return _delete_ids(s, stream_of(entry), group, &deletion)
     finally:
         s.keyspace.end_edit(&edit)
-        end_effects(s, begun)
 
 
 cdef int _xdelex(Session s) except -1:

@@ -9,7 +9,7 @@ Source: https://redis.io/docs/latest/develop/data-types/streams/idempotency/, an
 from libc.stdint cimport int64_t
 
 from node.engine.commands.common cimport check_type
-from node.engine.commands.field_expiry cimport begin_effects, end_effects
+from node.engine.commands.field_expiry cimport begin_effects
 from node.engine.commands.stream_ids cimport ID_BYTES_MAX, STRICT, id_at, id_text, reply_id, stream_of
 from node.engine.data.keyspace cimport Edit
 from node.engine.memory.buf cimport Buf, buf_append, buf_append_span, buf_free
@@ -160,7 +160,6 @@ cdef int _xidmprecord(Session s) except -1:
     cdef StreamEntry found
     cdef StreamId id
     cdef Edit edit
-    cdef bint begun
     if not id_at(s, 4, 0, STRICT, &id):
         return 0
     message.producer = s.argv[2]
@@ -183,12 +182,11 @@ cdef int _xidmprecord(Session s) except -1:
                 return s.reply_ok()
             return s.reply_error("ERR IID already exists for this producer with a different stream ID")
     s.keyspace.begin_edit(s.database, &key, entry, &edit)
-    begun = begin_effects(s)
+    begin_effects(s)
     try:
         record_message(s, &key, stream_of(entry), &message, id)
     finally:
         s.keyspace.end_edit(&edit)
-        end_effects(s, begun)
     s.changed_unwatched(1)
     return s.reply_ok()
 

@@ -33,7 +33,7 @@ from node.engine.requests.session cimport Session
 from node.engine.memory.span cimport Span, span_bytes, span_is, span_of, span_to_int64
 from node.engine.structures.released cimport shown_delivered_ms
 from node.engine.structures.stream cimport Stream, StreamEntry, StreamWalk, stream_edge, stream_find, stream_walk_from, stream_walk_next
-from node.engine.commands.field_expiry cimport begin_effects, end_effects
+from node.engine.commands.field_expiry cimport begin_effects
 from node.engine.commands.stream_claims cimport (
     advance_group,
     effect_claim,
@@ -500,11 +500,8 @@ cdef int _xread(Session s) except -1:
 
 
 cdef int _xreadgroup(Session s) except -1:
-    cdef bint begun = begin_effects(s)
-    try:
-        return _read(s, True)
-    finally:
-        end_effects(s, begun)
+    begin_effects(s)
+    return _read(s, True)
 
 
 def install(Registry registry not None):

@@ -8,7 +8,7 @@ Source: https://redis.io/docs/latest/commands/xnack/
 from libc.stdint cimport INT32_MAX, INT64_MAX, int64_t
 
 from node.engine.commands.common cimport check_type
-from node.engine.commands.field_expiry cimport begin_effects, end_effects
+from node.engine.commands.field_expiry cimport begin_effects
 from node.engine.commands.stream_claims cimport no_group
 from node.engine.commands.stream_ids cimport ID_BYTES_MAX, STRICT, id_at, id_text, read_id, stream_of
 from node.engine.data.keyspace cimport Edit, Key
@@ -126,7 +126,6 @@ cdef int _xnack(Session s) except -1:
     cdef Edit edit
     cdef int index
     cdef int64_t released = 0
-    cdef bint begun
     if not check_type(s, entry, TYPE_STREAM):
         return 0
     group = NULL if entry == NULL else stream_group(stream_of(entry), s.argv[2])
@@ -140,7 +139,8 @@ cdef int _xnack(Session s) except -1:
         if not id_at(s, index, 0, STRICT, &id):
             return 0
     s.keyspace.begin_edit(s.database, &key, entry, &edit)
-    begun = release.end - release.first > 1 and begin_effects(s)
+    if release.end - release.first > 1:
+        begin_effects(s)
     try:
         for index in range(release.first, release.end):
             checkpoint(4 * LOOKUP_WORK)
@@ -148,7 +148,6 @@ cdef int _xnack(Session s) except -1:
             released += _release(s, stream_of(entry), group, id, &release)
     finally:
         s.keyspace.end_edit(&edit)
-        end_effects(s, begun)
     return s.reply_int64(released)
 
 

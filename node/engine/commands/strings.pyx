@@ -29,7 +29,7 @@ from node.engine.memory.entry cimport (
 from node.engine.data.items cimport client_flags_of, has_notes, put_item
 from node.engine.data.keyspace cimport EXPIRY_KEEP, EXPIRY_NONE, Key
 from node.engine.data.tag_metadata cimport state_of
-from node.engine.commands.field_expiry cimport begin_effects, end_effects
+from node.engine.commands.field_expiry cimport begin_effects
 from node.engine.commands.string_conditions cimport check_condition, condition_of
 from node.engine.commands.tags cimport read_tags, write_tag_meta
 from node.engine.requests.expiry_options cimport ABSOLUTE, ANY_TIME, IN_MS, IN_SECONDS, SECONDS, expiry_time, expiry_unit
@@ -251,7 +251,7 @@ cdef int _set(Session s) except -1:
     cdef Entry *entry
     cdef Beside beside
     cdef TagMetadata tag_meta
-    cdef bint tagged = False, holds = True, begun
+    cdef bint tagged = False, holds = True
     if s.argc == 3:  # by far the most frequent form
         _put(s, &key, 2, EXPIRY_NONE)
         s.changed(1)
@@ -290,11 +290,11 @@ cdef int _set(Session s) except -1:
         tagged = _inherits_tags(s, &key, entry, &tag_meta)
     _put(s, &key, 2, expire_ms)
     s.changed(1)
-    begun = tagged and begin_effects(s)
+    if tagged:
+        begin_effects(s)
     _effect_set(s, &key, s.argv[2], expire_ms)
     if tagged:
         write_tag_meta(s, &key, &tag_meta)
-        end_effects(s, begun)
     return 0 if flags & WANT_OLD else s.reply_ok()
 
 
@@ -483,7 +483,7 @@ cdef int _msetex(Session s) except -1:
     cdef int64_t count = 0, expire_ms = EXPIRY_NONE
     cdef int flags = 0, time_index = 0, index, end
     cdef TagMetadata tag_meta
-    cdef bint begun, tagged
+    cdef bint tagged
     if not span_to_int64(s.argv[1], &count) or not 1 <= count <= INT32_MAX:
         return s.reply_error("ERR invalid numkeys value")
     if 2 * count > s.argc - 2:
@@ -501,21 +501,20 @@ cdef int _msetex(Session s) except -1:
             if (s.keyspace.find_key(s.database, &key) != NULL) == (flags & ONLY_NEW != 0):
                 return s.reply_int64(0)
     # Older replicas do not know MSETEX, so it is replicated as a transaction of SETs.
-    begun = count > 1 and begin_effects(s)
-    try:
-        for index in range(2, end, 2):
-            key = s.key_at(index)
-            tag_meta.version = s.keyspace.tags.version
-            # The lookup deletes an expired key, whose expiry the new value must not inherit.
-            tagged = flags & KEEP_EXPIRY and _inherits_tags(s, &key, s.keyspace.find_key(s.database, &key), &tag_meta)
-            _put(s, &key, index + 1, expire_ms)
-            s.changed(1)
-            begun = begun or (tagged and begin_effects(s))
-            _effect_set(s, &key, s.argv[index + 1], expire_ms)
-            if tagged:
-                write_tag_meta(s, &key, &tag_meta)
-    finally:
-        end_effects(s, begun)
+    if count > 1:
+        begin_effects(s)
+    for index in range(2, end, 2):
+        key = s.key_at(index)
+        tag_meta.version = s.keyspace.tags.version
+        # The lookup deletes an expired key, whose expiry the new value must not inherit.
+        tagged = flags & KEEP_EXPIRY and _inherits_tags(s, &key, s.keyspace.find_key(s.database, &key), &tag_meta)
+        _put(s, &key, index + 1, expire_ms)
+        s.changed(1)
+        if tagged:
+            begin_effects(s)
+        _effect_set(s, &key, s.argv[index + 1], expire_ms)
+        if tagged:
+            write_tag_meta(s, &key, &tag_meta)
     return s.reply_int64(1)
 
 

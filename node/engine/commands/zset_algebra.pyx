@@ -9,7 +9,7 @@ from libc.stdlib cimport calloc, free, qsort
 
 from node.engine.commands.temporary cimport free_temporary
 from node.engine.commands.common cimport effect_delete, read_key
-from node.engine.commands.field_expiry cimport begin_effects, end_effects
+from node.engine.commands.field_expiry cimport begin_effects
 from node.engine.data.contents cimport Contents, Element, contents_count, contents_next, contents_open
 from node.engine.memory.buf cimport Buf, buf_free, buf_reserve
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint, checkpoint_quietly
@@ -384,12 +384,12 @@ cdef int replicate_sorted(Session s, Key *target) except -1:
     cdef Walk walk
     cdef uint8_t text[DOUBLE_TEXT_BYTES]
     cdef int64_t left, _index
-    cdef bint begun
     if not s.dirty or s.apply_stream or not s.engine.effects.active:
         return 0
     sorted_open(&zset, s.keyspace.find(s.database, target))
     left = zset.count
-    begun = left > 0 and begin_effects(s)
+    if left > 0:
+        begin_effects(s)
     effect_delete(s, target.name)
     walk_begin(&walk, &zset, 0, False)
     while left > 0:
@@ -402,7 +402,7 @@ cdef int replicate_sorted(Session s, Key *target) except -1:
             s.effect_arg(walk.member)
             checkpoint_quietly(LOOKUP_WORK + walk.member.len_bytes)
         left -= MEMBERS_PER_EFFECT
-    return end_effects(s, begun)
+    return 0
 
 
 cdef int _answer(Session s, Zset *result, bint with_scores) except -1:

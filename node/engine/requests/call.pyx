@@ -201,6 +201,7 @@ cdef class Call(HeldReplies):
         cdef uint64_t begun_ticks
         cdef int64_t hits = self.keyspace.hits
         cdef bint indexed = False, outermost
+        cdef bint alone = self.transaction_effects == EFFECTS_SINGLE
         if not brief and engine.timed_count:
             self.timed(False)
         begun_ticks = engine.ticks_mark  # saved locally, because EXEC calls other commands
@@ -221,6 +222,8 @@ cdef class Call(HeldReplies):
                 (<command_fn> command.compiled)(self)
             else:
                 self._call_python(command)
+            if alone and self.transaction_effects != EFFECTS_SINGLE:  # the command has grouped its effects
+                self.close_transaction_effects()
             if self.dirty:
                 self._propagate()
                 if self.keyspace.indexer is not None:
@@ -232,6 +235,8 @@ cdef class Call(HeldReplies):
         finally:
             if outermost:
                 end_work()
+            if alone and self.transaction_effects != EFFECTS_SINGLE:  # it has raised
+                self.close_transaction_effects()
         self.changes_mark = NOTHING_RUNS
         if engine.tick_source != NULL:
             if brief:

@@ -292,6 +292,21 @@ assert audit(engine.keyspace) == []
 """
 )
 
+# There is a block for the value, and none for its tags.
+TAGGING: Final = (
+    SESSION
+    + """
+engine.effects.activate()
+asked(b"SET a x", b"SET b x")
+use_up()
+assert asked(b"SET a y TAGS 8 1 2 3 4 5 6 7 8")[0].startswith(b"-OOM")
+reached = engine.effects.offset
+assert asked(b"MSETEX 2 a z b z") == [b":1\\r\\n"]
+sent = engine.effects.read(reached, 1000)
+assert sent.count(b"MULTI") == sent.count(b"EXEC") == 1, sent
+"""
+)
+
 
 def _run(script: str) -> None:
     keyspace = Keyspace(clock_ms=1)
@@ -346,3 +361,8 @@ def test_a_member_keeps_its_score_when_a_new_one_finds_no_memory() -> None:
 @pytest.mark.slow
 def test_an_element_stays_in_its_source_when_the_target_finds_no_memory() -> None:
     _run(MOVING)
+
+
+@pytest.mark.slow
+def test_a_command_that_finds_no_memory_leaves_no_transaction_of_effects_open() -> None:
+    _run(TAGGING)
