@@ -243,38 +243,33 @@ cdef int _reply_ranked(Session s, const Sorted *zset, int64_t rank, bint with_sc
     return reply_with_score(s, walk.member, walk.score, with_scores)
 
 
-# Writes `count` distinct random members, in rank order.
+# Writes `count` distinct random members. The set must have that many.
 cdef int _reply_some(Session s, const Sorted *zset, int64_t count, bint with_scores) except -1:
     cdef Walk walk
-    cdef int64_t rank, behind = -1
-    cdef bint leave_out = count > zset.count // 2
-    cdef set picked = set()
-    # Draw the smaller group: either the members to return or the members to leave out.
-    while len(picked) < (zset.count - count if leave_out else count):
-        checkpoint(LOOKUP_WORK)
-        picked.add(<int64_t> (s.keyspace.random() % <uint64_t> zset.count))
-    if leave_out:
-        walk_begin(&walk, zset, 0, False)
-        for rank in range(zset.count):
-            walk_next(&walk)
-            if rank not in picked:
-                reply_with_score(s, walk.member, walk.score, with_scores)
-        return 0
-    for rank in sorted(picked):
-        if behind < 0 or rank - behind > NEAR_RANKS:
-            walk_begin(&walk, zset, rank, False)
-            behind = rank
-        while behind <= rank:
+    cdef int64_t rank, left = zset.count
+    cdef set picked
+    if count < zset.count // NEAR_RANKS:
+        picked = set()
+        while len(picked) < count:
             checkpoint(LOOKUP_WORK)
-            walk_next(&walk)
-            behind += 1
-        reply_with_score(s, walk.member, walk.score, with_scores)
+            rank = <int64_t> (s.keyspace.random() % <uint64_t> zset.count)
+            if rank not in picked:
+                picked.add(rank)
+                _reply_ranked(s, zset, rank, with_scores)
+        return 0
+    # Selection sampling: taking each member with the chance count / left makes all subsets equally likely.
+    walk_begin(&walk, zset, 0, False)
+    while count > 0 and walk_next(&walk):
+        checkpoint(LOOKUP_WORK)
+        if s.keyspace.random() % <uint64_t> left < <uint64_t> count:
+            reply_with_score(s, walk.member, walk.score, with_scores)
+            count -= 1
+        left -= 1
     return 0
 
 
 cdef int _zrandmember(Session s) except -1:
     cdef Sorted zset
-    cdef Walk walk
     cdef int64_t count = 0, _left
     cdef bint with_scores = s.argc == 4
     if s.argc > 2:
@@ -300,13 +295,9 @@ cdef int _zrandmember(Session s) except -1:
         for _left in range(count):
             _reply_ranked(s, &zset, <int64_t> (s.keyspace.random() % <uint64_t> zset.count), with_scores)
         return 0
-    reply_scored_count(s, min(count, zset.count), with_scores)
-    if count < zset.count:
-        return _reply_some(s, &zset, count, with_scores)
-    walk_begin(&walk, &zset, 0, False)
-    while walk_next(&walk):
-        reply_with_score(s, walk.member, walk.score, with_scores)
-    return 0
+    count = min(count, zset.count)
+    reply_scored_count(s, count, with_scores)
+    return _reply_some(s, &zset, count, with_scores)
 
 
 # --- scanning --------------------------------------------------------------------------------------------

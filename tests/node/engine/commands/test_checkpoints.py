@@ -1,5 +1,6 @@
 """A command counts all its work at checkpoints, so that it halts in time for the node's lease."""
 
+import tracemalloc
 from itertools import pairwise
 
 import pytest
@@ -102,3 +103,13 @@ def test_randomkey_halts_among_the_keys_of_other_prefixes():
     ours.call(b"MSET", *MEMBERS)
     ours.session.prefix = b"{p}"
     assert len(halts(ours, "RANDOMKEY", 1)) > 100
+
+
+def test_many_random_members_need_no_collection_of_their_ranks(filled):
+    """Python cannot halt while it sorts, grows or frees one."""
+    tracemalloc.start()
+    try:
+        reply = filled.call(b"ZRANDMEMBER", b"g", b"%d" % (COUNT // 2))
+        assert tracemalloc.get_traced_memory()[1] < 5 * len(reply)
+    finally:
+        tracemalloc.stop()
