@@ -53,6 +53,52 @@ cdef int reply_elements(Session s, Entry *entry, int64_t first, int64_t count) e
     return 0
 
 
+# A walk over a whole list, from either end.
+cdef struct EndWalk:
+    Entry *entry
+    bint front
+    ListWalk forwards
+    ListCursor cursor  # backwards through chunks
+    bint begun
+    int left  # backwards through a run, which can be parsed only forwards: the offsets of the elements still to come
+    uint16_t begins[LIST_RUN_BYTES_MAX]
+
+
+cdef inline int _walk_from_end(Entry *entry, bint front, EndWalk *walk) except -1:
+    cdef Span run
+    cdef const uint8_t *at
+    walk.entry, walk.front, walk.begun, walk.left = entry, front, False, 0
+    if front:
+        list_walk_from(entry, 0, &walk.forwards)
+    elif list_is_run(entry):
+        run = entry_run(entry)
+        at = run.at
+        while at != run.at + run.len_bytes:
+            walk.begins[walk.left] = <uint16_t> (at - run.at)
+            walk.left += 1
+            at = run_skip(at)
+    else:
+        list_end(entry_list(entry), False, &walk.cursor)
+    return 0
+
+
+# Reads the next element. The list must have one more.
+cdef inline int _next_item(EndWalk *walk, Item *item) except -1:
+    cdef Span run
+    if walk.front:
+        list_walk_next(&walk.forwards, item)
+    elif walk.left > 0:
+        run = entry_run(walk.entry)
+        walk.left -= 1
+        run_next(run.at + walk.begins[walk.left], run.at + run.len_bytes, item)
+    else:
+        if walk.begun:
+            list_previous(entry_list(walk.entry), &walk.cursor)
+        walk.begun = True
+        list_item(entry_list(walk.entry), &walk.cursor, item)
+    return 0
+
+
 # --- adding ----------------------------------------------------------------------------------------------
 
 cdef int _push(Session s, bint front, bint only_old) except -1:
@@ -124,46 +170,14 @@ cdef int _lset(Session s) except -1:
 
 cdef int pop_elements(Session s, Key *key, Entry *entry, int64_t count, bint front) except -1:
     cdef Item item
-    cdef ListCursor cursor
-    cdef ListWalk walk
+    cdef EndWalk walk
     cdef uint8_t scratch[24]
-    cdef int64_t left = count
-    if front:
-        list_walk_from(entry, 0, &walk)
-        while left > 0 and list_walk_next(&walk, &item):
-            s.reply_bulk(item_text(&item, scratch))
-            left -= 1
-    elif list_is_run(entry):
-        _reply_run_backwards(s, entry_run(entry), count)
-    else:
-        list_end(entry_list(entry), False, &cursor)
-        while True:
-            list_item(entry_list(entry), &cursor, &item)
-            s.reply_bulk(item_text(&item, scratch))
-            left -= 1
-            if left == 0 or not list_previous(entry_list(entry), &cursor):
-                break
-    return list_shorten(s.keyspace, s.database, key, entry, count, front)
-
-
-# Writes the last `count` elements of a run, in reverse order.
-cdef int _reply_run_backwards(Session s, Span run, int64_t count) except -1:
-    cdef uint16_t begins[LIST_RUN_BYTES_MAX]
-    cdef const uint8_t *at = run.at
-    cdef const uint8_t *end = run.at + run.len_bytes
-    cdef int found = 0
-    cdef Item item
-    cdef uint8_t scratch[24]
-    while at != end:
-        begins[found] = <uint16_t> (at - run.at)
-        found += 1
-        at = run_skip(at)
-    while count > 0:
-        found -= 1
-        count -= 1
-        run_next(run.at + begins[found], end, &item)
+    cdef int64_t _popped
+    _walk_from_end(entry, front, &walk)
+    for _popped in range(count):
+        _next_item(&walk, &item)
         s.reply_bulk(item_text(&item, scratch))
-    return 0
+    return list_shorten(s.keyspace, s.database, key, entry, count, front)
 
 
 cdef int _pop(Session s, bint front) except -1:
@@ -304,78 +318,31 @@ cdef int _lrange(Session s) except -1:
     return reply_elements(s, entry, first, last - first + 1)
 
 
-# The options and the progress of an LPOS.
-cdef struct Search:
-    int64_t skip  # matches still to skip
-    int64_t wanted  # matches to return; INT64_MAX: all
-    int64_t left  # elements still to examine
-    int64_t replied
-    int64_t last
-
-
-# Examines one element; 0: the search is over.
-cdef inline bint _visit(Search *search, Session s, const Item *item, const Item *wanted, int64_t index, bint many) except -1:
-    if search.left == 0:
-        return False
-    search.left -= 1
-    checkpoint(ITEM_WORK)
-    if item_equal(item, wanted):
-        if search.skip > 0:
-            search.skip -= 1
-        else:
-            if many:
-                s.reply_int64(index)
-            search.last = index
-            search.replied += 1
-            if search.replied == search.wanted:
-                return False
-    return True
-
-
-cdef int _search_forwards(Session s, Entry *entry, Search *search, const Item *wanted, bint many) except -1:
-    cdef ListWalk walk
-    cdef Item item
-    cdef int64_t index = 0
-    list_walk_from(entry, 0, &walk)
-    while list_walk_next(&walk, &item) and _visit(search, s, &item, wanted, index, many):
-        index += 1
-    return 0
-
-
-cdef int _search_backwards(Session s, Entry *entry, Search *search, const Item *wanted, bint many) except -1:
-    cdef uint16_t begins[LIST_RUN_BYTES_MAX]
-    cdef int64_t index = list_length(entry) - 1
-    cdef ListCursor cursor
-    cdef Item item
-    cdef Span run
-    cdef const uint8_t *at
-    cdef int count = 0
-    if list_is_run(entry):
-        run = entry_run(entry)
-        at = run.at
-        while at != run.at + run.len_bytes:
-            begins[count] = <uint16_t> (at - run.at)
-            count += 1
-            at = run_skip(at)
-        while index >= 0:
-            run_next(run.at + begins[index], run.at + run.len_bytes, &item)
-            if not _visit(search, s, &item, wanted, index, many):
-                break
-            index -= 1
-        return 0
-    list_end(entry_list(entry), False, &cursor)
-    while True:
-        list_item(entry_list(entry), &cursor, &item)
-        if not _visit(search, s, &item, wanted, index, many) or not list_previous(entry_list(entry), &cursor):
-            return 0
-        index -= 1
+# Writes the positions of up to `count` matches of argv[2] among `most` elements, and returns their number. 0 means no limit.
+cdef int64_t _reply_positions(Session s, Entry *entry, int64_t rank, int64_t count, int64_t most) except -1:
+    cdef EndWalk walk
+    cdef Item item, wanted = item_of(s.argv[2])
+    cdef int64_t length = list_length(entry), replied = 0, step
+    cdef int64_t skip = 0 if rank < -INT64_MAX else (rank if rank > 0 else -rank) - 1  # Redis 7.0 treats INT64_MIN as -1
+    _walk_from_end(entry, rank > 0, &walk)
+    for step in range(length if most == 0 else min(most, length)):
+        checkpoint(ITEM_WORK)
+        _next_item(&walk, &item)
+        if not item_equal(&item, &wanted):
+            continue
+        if skip > 0:
+            skip -= 1
+            continue
+        s.reply_int64(step if rank > 0 else length - 1 - step)
+        replied += 1
+        if replied == count:
+            break
+    return replied
 
 
 cdef int _lpos(Session s) except -1:
     cdef Key key = s.key_at(1)
     cdef Entry *entry
-    cdef Search search
-    cdef Item wanted = item_of(s.argv[2])
     cdef int64_t rank = 1, count = -1, most = 0
     cdef int index = 3
     cdef Py_ssize_t mark
@@ -404,20 +371,11 @@ cdef int _lpos(Session s) except -1:
         return s.reply_array(0) if count >= 0 else s.reply_null()
     if not check_type(s, entry, TYPE_LIST):
         return 0
-    search.skip = 0 if rank < -INT64_MAX else (rank if rank > 0 else -rank) - 1  # Redis 7.0 treats INT64_MIN as -1
-    search.wanted = 1 if count < 0 else INT64_MAX if count == 0 else count
-    search.left = INT64_MAX if most == 0 else most
-    search.replied = 0
-    search.last = -1
+    if count < 0:
+        return 0 if _reply_positions(s, entry, rank, 1, most) else s.reply_null()
     # The number of matches is known only afterwards, so the array header is inserted before their replies.
     mark = s.out.used_bytes
-    if rank > 0:
-        _search_forwards(s, entry, &search, &wanted, count >= 0)
-    else:
-        _search_backwards(s, entry, &search, &wanted, count >= 0)
-    if count < 0:
-        return s.reply_null() if search.replied == 0 else s.reply_int64(search.last)
-    return close_array(s, mark, search.replied, c'*')
+    return close_array(s, mark, _reply_positions(s, entry, rank, count, most), c'*')
 
 
 def install(Registry registry not None):

@@ -298,7 +298,6 @@ def _store(Session s, int index, list rows):
     cdef Key key = s.key_at(index)
     cdef Builder builder
     cdef bytes value
-    cdef int64_t changed = 1
     if rows:
         builder = Builder(s.keyspace)
         builder.begin(TYPE_LIST)
@@ -309,7 +308,7 @@ def _store(Session s, int index, list rows):
         s.changed(len(rows))
         _effect_list(s, key.name, rows)
     elif s.keyspace.remove(s.database, &key):
-        s.changed(changed)
+        s.changed(1)
         effect_delete(s, key.name)
     s.reply_int64(len(rows))
 

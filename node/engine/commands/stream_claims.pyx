@@ -136,6 +136,16 @@ cdef int effect_consumer(Session s, Span key, const StreamGroup *group, const St
     return s.effect_arg(consumer_name(consumer))
 
 
+# Returns the group named in argv[2]; NULL: the error is written.
+cdef StreamGroup *_group_at(Session s, Entry *entry) except? NULL:
+    if not check_type(s, entry, TYPE_STREAM):
+        return NULL
+    cdef StreamGroup *group = NULL if entry == NULL else stream_group(stream_of(entry), s.argv[2])
+    if group == NULL:
+        no_group(s, s.argv[1], s.argv[2], b"")
+    return group
+
+
 # --- XACK and XPENDING -----------------------------------------------------------------------------------
 
 cdef int _xack(Session s) except -1:
@@ -199,7 +209,6 @@ cdef int _summary(Session s, StreamGroup *group) except -1:
 
 cdef int _xpending(Session s) except -1:
     cdef Key key = s.key_at(1)
-    cdef Entry *entry
     cdef StreamGroup *group
     cdef StreamConsumer *consumer
     cdef StreamPending *pending
@@ -221,12 +230,9 @@ cdef int _xpending(Session s) except -1:
             at = 5
         if not s.int64_at(at + 2, &count) or not range_at(s, at, at + 1, &least, &most):
             return 0
-    entry = read_key(s, &key)
-    if not check_type(s, entry, TYPE_STREAM):
-        return 0
-    group = NULL if entry == NULL else stream_group(stream_of(entry), s.argv[2])
+    group = _group_at(s, read_key(s, &key))
     if group == NULL:
-        return no_group(s, key.name, s.argv[2], b"")
+        return 0
     if s.argc == 3:
         return _summary(s, group)
     index = &group.pending
@@ -315,11 +321,6 @@ cdef int _forget(Session s, Key *key, Stream *stream, StreamGroup *group, Stream
 cdef bint _claim_options(Session s, int index, Claim *claim) except -1:
     cdef bint more, timed = False
     cdef int64_t now_ms = s.keyspace.now_ms
-    claim.delivered_ms = now_ms
-    claim.count = -1
-    claim.force = False
-    claim.just_id = False
-    claim.last_id = id_of(0, 0)
     while index < s.argc:
         more = index + 1 < s.argc
         if span_is(s.argv[index], "FORCE"):
@@ -360,19 +361,14 @@ cdef bint _claim_options(Session s, int index, Claim *claim) except -1:
 cdef int _xclaim(Session s) except -1:
     cdef Key key = s.key_at(1)
     cdef Entry *entry = s.keyspace.find(s.database, &key)
-    cdef Stream *stream = NULL
-    cdef StreamGroup *group = NULL
-    cdef Claim claim
+    cdef StreamGroup *group
+    cdef Claim claim = Claim(idle_ms=0, delivered_ms=s.keyspace.now_ms, count=-1, force=False, just_id=False, last_id=id_of(0, 0))
     cdef StreamId id
     cdef int behind = 5
     cdef Edit edit
-    if not check_type(s, entry, TYPE_STREAM):
-        return 0
-    if entry != NULL:
-        stream = stream_of(entry)
-        group = stream_group(stream, s.argv[2])
+    group = _group_at(s, entry)
     if group == NULL:
-        return no_group(s, key.name, s.argv[2], b"")
+        return 0
     if not number_at(s, 4, "ERR Invalid min-idle-time argument for XCLAIM", &claim.idle_ms):
         return 0
     while behind < s.argc and read_id(s.argv[behind], 0, STRICT, &id, NULL):
@@ -382,7 +378,7 @@ cdef int _xclaim(Session s) except -1:
     s.keyspace.begin_edit(s.database, &key, entry, &edit)
     begin_effects(s)
     try:
-        _claim_ids(s, &key, stream, group, behind, &claim)
+        _claim_ids(s, &key, stream_of(entry), group, behind, &claim)
     finally:
         s.keyspace.end_edit(&edit)
     return 0
@@ -424,9 +420,8 @@ cdef int _claim_ids(Session s, Key *key, Stream *stream, StreamGroup *group, int
 cdef int _xautoclaim(Session s) except -1:
     cdef Key key = s.key_at(1)
     cdef Entry *entry
-    cdef Stream *stream = NULL
-    cdef StreamGroup *group = NULL
-    cdef Claim claim
+    cdef StreamGroup *group
+    cdef Claim claim = Claim(idle_ms=0, delivered_ms=s.keyspace.now_ms, count=-1, force=False, just_id=False, last_id=id_of(0, 0))
     cdef StreamId least
     cdef int64_t count = 100
     cdef int index = 6
@@ -435,11 +430,6 @@ cdef int _xautoclaim(Session s) except -1:
         return 0
     if not range_start_at(s, 5, &least):
         return 0
-    claim.delivered_ms = s.keyspace.now_ms
-    claim.count = -1
-    claim.force = False
-    claim.just_id = False
-    claim.last_id = id_of(0, 0)
     while index < s.argc:
         if span_is(s.argv[index], "COUNT") and index + 1 < s.argc:
             index += 1
@@ -453,17 +443,13 @@ cdef int _xautoclaim(Session s) except -1:
             return s.reply_syntax_error()
         index += 1
     entry = s.keyspace.find(s.database, &key)
-    if not check_type(s, entry, TYPE_STREAM):
-        return 0
-    if entry != NULL:
-        stream = stream_of(entry)
-        group = stream_group(stream, s.argv[2])
+    group = _group_at(s, entry)
     if group == NULL:
-        return no_group(s, key.name, s.argv[2], b"")
+        return 0
     s.keyspace.begin_edit(s.database, &key, entry, &edit)
     begin_effects(s)
     try:
-        _claim_some(s, &key, stream, group, least, count, &claim)
+        _claim_some(s, &key, stream_of(entry), group, least, count, &claim)
     finally:
         s.keyspace.end_edit(&edit)
     return 0
@@ -479,11 +465,8 @@ cdef int _claim_some(
     cdef int64_t attempts = count * ATTEMPTS_FACTOR, replied = 0, gone_count, index
     cdef Py_ssize_t mark
     cdef bint more
-    cdef Buf gone
+    cdef Buf gone = Buf(NULL, 0, 0)
     cdef StreamId id
-    gone.data = NULL
-    gone.used_bytes = 0
-    gone.cap_bytes = 0
     s.reply_array(3)
     mark = s.out.used_bytes
     try:

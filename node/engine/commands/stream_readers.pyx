@@ -315,7 +315,7 @@ cdef int64_t _claim(
 
 # --- delivering ------------------------------------------------------------------------------------------
 
-cdef int _begin_stream(Session s, const Reading *reading, Span name) except -1:
+cdef int _begin_stream(Session s, Span name) except -1:
     if s.resp == 2:
         s.reply_array(2)
     return s.reply_name(name)
@@ -408,7 +408,7 @@ cdef bint _read_for_group(Session s, const Reading *reading, int index, Entry *e
             effect_consumer(s, key.name, group, consumer)
         if not serves:
             return False
-        _begin_stream(s, reading, key.name)
+        _begin_stream(s, key.name)
         mark = s.out.used_bytes
         s.changed_unwatched(1)
         s.effect_written = True  # never replicate the command verbatim, even if it writes no effect
@@ -432,7 +432,7 @@ cdef bint _read_plainly(Session s, const Reading *reading, int index, Entry *ent
     _wanted(s, reading, index, entry, &above, &fresh)
     if stream.length == 0 or id_compare(stream_edge(stream, False), above) <= 0:
         return False
-    _begin_stream(s, reading, s.argv[index])
+    _begin_stream(s, s.argv[index])
     mark = s.out.used_bytes
     id_increment(&above)
     close_array(s, mark, reply_range(s, stream, above, id_of(UINT64_MAX, UINT64_MAX), reading.count, False), 42)

@@ -4,7 +4,7 @@ The result is built as a temporary sorted set.
 """
 
 from libc.math cimport isnan
-from libc.stdint cimport INT64_MAX, int64_t, uint8_t
+from libc.stdint cimport int64_t, uint8_t
 from libc.stdlib cimport calloc, free, qsort
 
 from node.engine.commands.temporary cimport free_temporary
@@ -56,7 +56,8 @@ from node.engine.structures.zset cimport (
     zset_index,
     zset_new,
 )
-from node.engine.commands.zset_edit cimport bounded_at, double_at, reply_scored_count, reply_with_score
+from node.engine.commands.list_commands cimport whole_number
+from node.engine.commands.zset_edit cimport double_at, reply_scored_count, reply_with_score
 
 cdef enum:
     UNION = 0
@@ -169,7 +170,7 @@ cdef bint _read_options(Session s, Merge *merge, int index, bint storing, bint c
             merge.with_scores = True
             index += 1
         elif counting and index + 1 < s.argc and span_is(s.argv[index], "LIMIT"):
-            if not bounded_at(s, index + 1, 0, INT64_MAX, "ERR LIMIT can't be negative", &merge.limit):
+            if not whole_number(s, index + 1, 0, "ERR LIMIT can't be negative", &merge.limit):
                 return False
             index += 2
         else:

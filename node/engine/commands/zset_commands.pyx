@@ -9,7 +9,7 @@ from libc.stdlib cimport free, malloc
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.entry cimport Entry, entry_key
 from node.engine.structures.members cimport members_walk
-from node.engine.commands.picks cimport picks_fit
+from node.engine.commands.picks cimport picks_fit, picks_wanted
 from node.engine.requests.registry cimport Registry
 from node.engine.commands.scan cimport SCANS_ZSET, Scan, scan_cursor, scan_done, scan_options, scan_reply, scan_wants
 from node.engine.memory.scores cimport DOUBLE_TEXT_BYTES, double_to_bytes, double_to_long_bytes
@@ -27,7 +27,6 @@ from node.engine.structures.zset cimport (
 )
 from node.engine.commands.zset_edit cimport (
     Editor,
-    bounded_at,
     double_at,
     edit_at,
     edit_close,
@@ -273,7 +272,7 @@ cdef int _zrandmember(Session s) except -1:
     cdef int64_t count = 0, _left
     cdef bint with_scores = s.argc == 4
     if s.argc > 2:
-        if not bounded_at(s, 2, -INT64_MAX, INT64_MAX, NULL, &count):
+        if not picks_wanted(s, &count):
             return 0
         if s.argc > 4 or (with_scores and not span_is(s.argv[3], "WITHSCORES")):
             return s.reply_syntax_error()

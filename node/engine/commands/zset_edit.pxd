@@ -32,8 +32,6 @@ cdef int edit_close(Keyspace keyspace, Editor *editor) except -1
 
 # --- parsing arguments. False: invalid; functions that take the session then write the error ----------------
 cdef bint double_at(Session s, int index, double *value, const char *error) except -1
-# Parses an integer from `low` to `high`. `error` is the message for anything else; NULL: Redis's default messages.
-cdef bint bounded_at(Session s, int index, int64_t low, int64_t high, const char *error, int64_t *value) except -1
 cdef bint lex_bound_of(Span text, LexBound *bound) noexcept
 
 # --- replies ----------------------------------------------------------------------------------------------

@@ -24,7 +24,7 @@ from node.engine.structures.object cimport Object
 from node.engine.memory.run cimport run_at, run_count
 from node.engine.memory.scores cimport span_to_double
 from node.engine.requests.session cimport Session
-from node.engine.memory.span cimport Span, span_of, span_to_int64
+from node.engine.memory.span cimport Span, span_of
 from node.engine.structures.zset cimport (
     LexBound,
     Sorted,
@@ -283,22 +283,6 @@ cdef bint double_at(Session s, int index, double *value, const char *error) exce
     if span_to_double(s.argv[index], value):
         return True
     s.reply_error(error)
-    return False
-
-
-cdef bint bounded_at(Session s, int index, int64_t low, int64_t high, const char *error, int64_t *value) except -1:
-    if not span_to_int64(s.argv[index], value):
-        if error != NULL:
-            s.reply_error(error)
-        else:
-            s.reply_not_integer()
-        return False
-    if low <= value[0] <= high:
-        return True
-    if error != NULL:
-        s.reply_error(error)
-    else:
-        s.reply_error_bytes(b"ERR value is out of range, value must between %d and %d" % (low, high))
     return False
 
 

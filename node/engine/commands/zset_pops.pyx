@@ -3,14 +3,15 @@
 ZMPOP, BZPOPMIN and their variants are replicated as a plain ZPOPMIN or ZPOPMAX of the key that they popped from.
 """
 
-from libc.stdint cimport INT64_MAX, int64_t
+from libc.stdint cimport int64_t
 
 from node.engine.memory.entry cimport TYPE_ZSET
 from node.engine.requests.registry cimport Registry
 from node.engine.requests.session cimport Session
 from node.engine.memory.span cimport span_is
 from node.engine.structures.zset cimport Sorted, Walk, sorted_open, walk_begin, walk_next
-from node.engine.commands.zset_edit cimport Editor, bounded_at, edit_at, edit_close, edit_count, edit_cut
+from node.engine.commands.list_commands cimport whole_number
+from node.engine.commands.zset_edit cimport Editor, edit_at, edit_close, edit_count, edit_cut
 
 
 # Writes the first or last members to the reply and removes them. `nested`: each pair gets its own array.
@@ -40,7 +41,7 @@ cdef int _pop(Session s, bint highest) except -1:
     cdef bint nested
     if s.argc > 3:
         return s.reply_syntax_error()
-    if s.argc == 3 and not bounded_at(s, 2, 0, INT64_MAX, "ERR value is out of range, must be positive", &count):
+    if s.argc == 3 and not whole_number(s, 2, 0, "ERR value is out of range, must be positive", &count):
         return 0
     nested = s.argc == 3 and s.resp >= 3
     if not edit_at(s, 1, &editor):
@@ -65,7 +66,7 @@ cdef bint _read_mpop(Session s, int count_index, int64_t *key_count, bint *highe
     cdef int64_t index
     cdef bint counted = False
     count[0] = 1
-    if not bounded_at(s, count_index, 1, INT64_MAX, "ERR numkeys should be greater than 0", key_count):
+    if not whole_number(s, count_index, 1, "ERR numkeys should be greater than 0", key_count):
         return False
     if key_count[0] >= s.argc - count_index - 1:
         s.reply_syntax_error()
@@ -81,7 +82,7 @@ cdef bint _read_mpop(Session s, int count_index, int64_t *key_count, bint *highe
             s.reply_syntax_error()
             return False
         counted = True
-        if not bounded_at(s, <int> index + 1, 1, INT64_MAX, "ERR count should be greater than 0", count):
+        if not whole_number(s, <int> index + 1, 1, "ERR count should be greater than 0", count):
             return False
         index += 2
     return True
