@@ -117,9 +117,10 @@ cdef StreamId _read_by_all(const Stream *stream) noexcept:
     return least
 
 
-cdef bint _is_pending(const Stream *stream, StreamId id) noexcept:
+cdef bint _is_pending(const Stream *stream, StreamId id) except -1:
     cdef uint32_t index
     for index in range(stream.groups.count):
+        checkpoint(LOOKUP_WORK)
         if group_pending(stream_group_at(stream, index), id) != NULL:
             return True
     return False

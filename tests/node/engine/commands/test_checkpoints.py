@@ -113,3 +113,10 @@ def test_many_random_members_need_no_collection_of_their_ranks(filled):
         assert tracemalloc.get_traced_memory()[1] < 5 * len(reply)
     finally:
         tracemalloc.stop()
+
+
+def test_trimming_acknowledged_entries_counts_every_group():
+    ours = Clocked()
+    ours.pipeline([[b"XADD", b"s", b"*", b"f", b"v"]] * 100)
+    ours.pipeline([[b"XGROUP", b"CREATE", b"s", name, b"$"] for name in MEMBERS[:1000]])
+    assert len(halts(ours, "XTRIM s MAXLEN 0 ACKED", 10_000)) >= 100
