@@ -33,7 +33,7 @@ class Target:
         epoch: the shard's epoch; -1 on a stand-alone node, which accepts any Redis primary.
         member_id: the primary's member id, checked in the handshake; empty if unknown.
         shard_id: the shard of both nodes; empty on a stand-alone node.
-        promote: the target is our replica and must take over (FAILOVER). Cleared once the link is up.
+        promote: the target is our replica and must take over (FAILOVER). Cleared once it accepts our PSYNC.
     """
 
     host: str

@@ -389,6 +389,8 @@ class Link:
             return []
         text = line.decode("utf-8", "backslashreplace")
         words = text.split(" ")
+        if words[0] in ("+FULLRESYNC", "+CONTINUE") and self.target is not None:
+            self.target = replace(self.target, promote=False)
         if words[0] == "+FULLRESYNC":
             return self._on_full_resync(words, text, facts)
         if words[0] == "+CONTINUE":
@@ -467,7 +469,6 @@ class Link:
 
     def _go_online(self, now_ms: int) -> None:
         assert self.target is not None
-        self.target = replace(self.target, promote=False)
         self._failures = 0
         self._unreadable = 0
         self.refused = None

@@ -504,6 +504,7 @@ class ReplicationManager:
 
     def abort_handover(self) -> bool:
         """FAILOVER ABORT. False when there is nothing to abort."""
+        self._note_acceptance()
         return self._hand(self.failover.happened(FailoverEvent.ABORT))
 
     def promoted_by(self, asked_id: str) -> bool:
@@ -522,6 +523,7 @@ class ReplicationManager:
             case FailoverStep.PAUSE_WRITES:
                 engine.pause(FOREVER_MS, False, "failover")
                 self.feeder.ask_offsets()
+                self._wake()  # the TIMEOUT may end before the next tick
             case FailoverStep.OFFER:
                 assert successor is not None
                 log.info("handing over to %s:%d", *successor)
@@ -538,6 +540,13 @@ class ReplicationManager:
             case FailoverStep.NOTHING:
                 pass
         return True
+
+    def _note_acceptance(self) -> None:
+        """Ends a FAILOVER whose successor has accepted our PSYNC. It leads, even if our full sync fails."""
+        target = self._link.target
+        if self.failover.phase is Phase.OFFERING and target is not None and not target.promote:
+            self._target = target
+            self._hand(self.failover.happened(FailoverEvent.ACCEPTED))
 
     def _end_handover(self) -> None:
         """Ends a FAILOVER that REPLICAOF has overruled."""
@@ -742,9 +751,8 @@ class ReplicationManager:
         target = self._target
         assert target is not None
         log.info("in sync with %s from offset %d on", target.address, position.offset)
-        self._target = self._link.target
         self.data_of = (target.shard_id, target.epoch)
-        self._hand(self.failover.happened(FailoverEvent.ACCEPTED))
+        self._note_acceptance()
         self._listener.link_up(target)
 
     def _note_loss(self) -> None:
@@ -771,6 +779,7 @@ class ReplicationManager:
         if self._failures_logged != report:  # do not log the same failure repeatedly
             self._failures_logged = report
             log.warning("%s", report.text)
+        self._note_acceptance()
         self._hand(self.failover.happened(FailoverEvent.REFUSED))
         if self._target is not None:
             self._listener.link_broken(self._target, report)

@@ -8,9 +8,10 @@ from itertools import product
 
 import pytest
 
+from node.replication.link import LinkState
 from node.replication.source import Replica, SyncStage
 from node.replication.standalone_failover import FailoverEvent, FailoverStep, Phase, StandaloneFailover
-from tests.node.replication.parts import caught_up, clients, running
+from tests.node.replication.parts import Heard, caught_up, clients, running
 from tests.support.waiting import until
 
 # What has to happen, in words and apart from the table of the product.
@@ -161,3 +162,32 @@ async def test_replicaof_ends_a_handover() -> None:
         assert manager.hand_over(None, timeout_ms=0, force=False)
         await node.replicate(other)
         assert str(await client(b"SET", b"k", b"v")).startswith("READONLY")
+
+
+@pytest.mark.parametrize("snapshot", [b"", b"$100\r\nREDIS"])
+@pytest.mark.parametrize("aborted", [False, True])
+async def test_a_handover_is_final_once_a_full_sync_is_offered(snapshot: bytes, aborted: bool) -> None:
+    async with running(1) as (node,):
+        manager, heard = node.replication, Heard(node.replication)
+        node.engine.effects.activate()
+        with socket.create_server(("127.0.0.1", 0)) as successor:
+            assert manager.hand_over(successor.getsockname(), timeout_ms=1, force=True)
+            manager.tick(manager.failover.deadline_ms)
+            await until(lambda: manager.link_state is LinkState.GREETING)
+            with successor.accept()[0] as link:
+                greeting = b"+OK\r\n" * 4 + b"+GRAPEVINE - - -1\r\n"
+                link.sendall(greeting + b"+FULLRESYNC %s 7\r\n" % (b"a" * 40) + snapshot)
+                await until(lambda: manager.link_state.label == "sync")
+                assert not (aborted and manager.abort_handover())
+            await until(lambda: bool(heard.reports) or not manager.is_replica)
+            assert manager.is_replica
+            assert manager.failover.phase is Phase.IDLE
+            assert not manager.replicator.link.target.promote
+
+
+async def test_a_handover_sets_its_timer_without_an_acknowledgement() -> None:
+    async with running(1) as (node,):
+        woken: list[bool] = []
+        node.replication.wake = lambda: woken.append(True)
+        assert node.replication.hand_over(None, timeout_ms=10, force=False)
+        assert woken
