@@ -364,7 +364,7 @@ class Link:
     def _check_grapevine(self, text: str) -> tuple[Cause, str] | None:
         assert self.target is not None
         words = text.split(" ")
-        if len(words) != 4 or words[0] != "+GRAPEVINE" or not words[3].lstrip("-").isdigit():
+        if len(words) != 4 or words[0] != "+GRAPEVINE" or _offset(words[3].removeprefix("-")) is None:
             return Cause.PROTOCOL, f"answered REPLCONF grapevine with {text[:80]!r}"
         member_id, shard_id, epoch = words[1], words[2], int(words[3])
         self._grapevine = True
