@@ -105,9 +105,12 @@ class Files:
         os.replace(source, target)
 
     def link(self, source: Path, target: Path) -> None:
-        """Creates a hard link, replacing `target` if it exists."""
+        """Creates a hard link, or else a copy, replacing `target` if it exists."""
         self.remove(target)
-        os.link(source, target)
+        try:
+            os.link(source.resolve(), target)
+        except OSError:  # another user's file, another file system, or one without hard links
+            Files().copy_end(source, 0, target)  # a subclass would decrypt it
 
     def copy_end(self, path: Path, begin: int, target: Path) -> None:
         """Copies the file from byte `begin` on into the new file `target`."""

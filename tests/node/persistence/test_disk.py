@@ -1,5 +1,6 @@
 """Files are flushed in the order that a power cut cannot harm."""
 
+import errno
 import os
 
 import pytest
@@ -77,3 +78,20 @@ def test_a_link_replaces_its_target(path):
     for _ in range(2):
         Files().link(path, path.with_name("other"))
     assert path.samefile(path.with_name("other"))
+
+
+def test_a_link_to_a_symbolic_link_has_the_content(path, tmp_path):
+    path.with_name("latest").symlink_to("dump")
+    Files().link(path.with_name("latest"), tmp_path / "base")
+    path.unlink()
+    assert (tmp_path / "base").read_bytes() == b"old"
+
+
+@pytest.mark.parametrize("number", [errno.EXDEV, errno.EPERM, errno.EOPNOTSUPP])
+def test_a_file_that_cannot_be_linked_is_copied(path, tmp_path, monkeypatch, number):
+    def refuse(*_paths):
+        raise OSError(number, os.strerror(number))
+
+    monkeypatch.setattr(os, "link", refuse)
+    Files().link(path, tmp_path / "base")
+    assert (tmp_path / "base").read_bytes() == b"old"
