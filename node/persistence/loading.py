@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
 from typing import Final
 
@@ -17,6 +17,7 @@ from node.engine.data.keyspace import Keyspace
 from node.engine.data.rdb import Decoder, SnapshotError
 from node.engine.requests.engine import Engine
 from node.persistence.disk import Blocking, Files
+from node.persistence.manifest import BadLogManifest
 from node.replication.history import StreamPosition
 
 log = logging.getLogger("grapevine.persistence")
@@ -28,6 +29,17 @@ _STEP_BYTES: Final = 256 << 10  # one or two ms of work
 
 class LoadError(StartError):
     """The data on disk cannot be loaded. One line: which file, where, why, and what to do."""
+
+
+@contextlib.contextmanager
+def loading_file(path: Path) -> Iterator[None]:
+    """Turns the errors of an unreadable or invalid file into a LoadError that names it."""
+    try:
+        yield
+    except OSError as error:
+        raise LoadError(f"cannot load {path}: {error.strerror}") from error
+    except (SnapshotError, BadLogManifest) as error:
+        raise LoadError(f"cannot load {path}: {error}") from error
 
 
 class Loader:
@@ -66,10 +78,8 @@ class Loader:
             decoder.feed(piece)
             return not decoder.done
 
-        try:
+        with loading_file(path):
             taken_bytes = await self.read(path, take)
-        except SnapshotError as error:
-            raise LoadError(f"cannot load {path}: {error}") from error
         if not decoder.done:
             raise LoadError(
                 f"cannot load {path}: it ends after {taken_bytes} bytes, in the middle of its data"
@@ -82,10 +92,8 @@ class Loader:
         Raises:
             LoadError: it cannot be read.
         """
-        try:
+        with loading_file(path):
             head = await self._blocking(self._files.content, path, HEAD_BYTES, True)
-        except OSError as error:
-            raise LoadError(f"cannot load {path}: {error.strerror}") from error
         decoder = Decoder(Keyspace(), keep_expired=True)
         with contextlib.suppress(SnapshotError):  # `load_snapshot` reports the error later
             decoder.feed(head)
@@ -134,9 +142,7 @@ def adopt_state(engine: Engine, decoder: Decoder, path: Path) -> None:
     Raises:
         LoadError: a function library does not load.
     """
-    try:
+    with loading_file(path):
         left_out = shard_state.load(engine, decoder, strict=True)
-    except SnapshotError as error:
-        raise LoadError(f"cannot load {path}: {error}") from None
     for what in left_out:
         log.warning("%s: left out %s", path, what)

@@ -27,8 +27,8 @@ from node.engine.files.log_scan import LogScan, find_mark
 from node.engine.requests.engine import Engine
 from node.engine.requests.session import Session
 from node.persistence.disk import NO_ROOM, Blocking, Files
-from node.persistence.loading import READ_BYTES, Loader, LoadError, adopt_state
-from node.persistence.manifest import BadLogManifest, LogFile, LogManifest
+from node.persistence.loading import READ_BYTES, Loader, LoadError, adopt_state, loading_file
+from node.persistence.manifest import LogFile, LogManifest
 from node.replication.history import StreamPosition, is_replication_id
 from node.slots.databases import LOG_HEAD_BYTES, databases_in_head, databases_of_unmarked_log
 
@@ -186,12 +186,8 @@ class LogLoader:
             LoadError: the manifest is unreadable or invalid.
         """
         path = self._directory / f"{self._name}.manifest"
-        try:
+        with loading_file(path):
             manifest: LogManifest | None = await self._blocking(LogManifest.read, self._files, path)
-        except OSError as error:
-            raise LoadError(f"cannot load {path}: {error.strerror}") from error
-        except BadLogManifest as error:
-            raise LoadError(f"cannot load {path}: {error}") from error
         return manifest
 
     async def scan(self, manifest: LogManifest) -> StreamPosition | None:
@@ -237,17 +233,16 @@ class LogLoader:
     async def load_single(self, path: Path) -> LoadedLog:
         """Loads a single-file AOF from before Redis 7, and makes it the base of a new log."""
         base = LogManifest().next_base(self._name, "rdb" if await self._is_snapshot(path) else "aof")
-        await self._blocking(self._files.make_directory, self._directory)
-        await self._blocking(self._files.link, path, self._directory / base.name)
+        with loading_file(self._directory):
+            await self._blocking(self._files.make_directory, self._directory)
+            await self._blocking(self._files.link, path, self._directory / base.name)
         return await self.load(LogManifest(base))
 
     # --- inside -------------------------------------------------------------------------------------------
     async def _scan_file(self, file: LogFile, begin: int = 0) -> ScannedFile:
         path = self._directory / file.name
-        try:
+        with loading_file(path):
             found: ScannedFile = await self._blocking(scan_log_file, self._files, path, begin)
-        except OSError as error:
-            raise LoadError(f"cannot load {path}: {error.strerror}") from error
         if found.why and not self._truncated:
             raise LoadError(f"cannot load {path}: {found.why}. aof-load-truncated yes loads the intact part")
         return found
@@ -305,10 +300,8 @@ class LogLoader:
         return (await self._head(path, 6)).startswith((b"REDIS", b"VALKEY"))
 
     async def _head(self, path: Path, count_bytes: int) -> bytes:
-        try:
+        with loading_file(path):
             head: bytes = await self._blocking(self._files.content, path, count_bytes, True)
-        except OSError as error:
-            raise LoadError(f"cannot load {path}: {error.strerror}") from error
         return head
 
     async def _apply(
@@ -335,7 +328,8 @@ class LogLoader:
         troubles: list[BaseException] = []
         previous, engine.on_python_error = engine.on_python_error, troubles.append
         session = Session(engine)
-        session.database = engine.keyspace.database_count - 1 if database is None else database
+        if scan.mark_count:  # a file without marks is replayed from its first byte, in database 0
+            session.database = engine.keyspace.database_count - 1 if database is None else database
         session.start_applying(engine.effects.offset, from_file=True)
 
         def take(piece: memoryview) -> bool:

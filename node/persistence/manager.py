@@ -32,7 +32,7 @@ from node.engine.sockets.pump import boottime_ms
 from node.persistence.append_log import AppendLog, EffectsWriter
 from node.persistence.data_files import DataFiles
 from node.persistence.disk import NO_ROOM, Blocking, Files
-from node.persistence.loading import Loader, LoadError, adopt_state
+from node.persistence.loading import Loader, LoadError, adopt_state, loading_file
 from node.persistence.log_loading import LogLoader, lacking
 from node.persistence.manifest import BadLogManifest, LogManifest
 from node.persistence.paced_snapshot import PacedSnapshot
@@ -527,10 +527,8 @@ class Persistence(DataFiles):
             raise LoadError(f"{error}. {way}") from error
 
     async def _size(self, path: Path) -> int | None:
-        try:
+        with loading_file(path):
             size_bytes: int | None = await self._blocking(self._files.size, path)
-        except OSError as error:
-            raise LoadError(f"cannot load {path}: {error.strerror}") from error
         return size_bytes
 
     @contextmanager

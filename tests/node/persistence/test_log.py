@@ -14,6 +14,7 @@ import pytest
 from node.engine.requests.reply import Status
 from node.persistence.manifest import LogManifest
 from tests.node.persistence.parts import Lasting, LastingRedis, installed, write_everything
+from tests.support.protocol import request
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -190,3 +191,19 @@ def test_a_log_with_an_unknown_command_is_refused_by_its_name(tmp_path: Path) ->
         assert node.spawn().wait(30) == 1
         assert "refuses the command 'newer'" in node.log
         assert "secret" not in node.log
+
+
+def test_a_log_without_marks_begins_in_database_0(tmp_path: Path) -> None:
+    commands = [[b"SET", b"first", b"1"], [b"SELECT", b"3"], [b"SET", b"second", b"2"]]
+    (tmp_path / "appendonly.aof").write_bytes(b"".join(map(request, commands)))
+    with Lasting(tmp_path, *LOG).start() as node:
+        assert node.call(b"KEYS", b"*") == [b"first"]
+
+
+def test_a_single_file_that_cannot_become_a_base_is_named(tmp_path: Path) -> None:
+    (tmp_path / "appendonly.aof").write_bytes(request([b"SET", b"k", b"v"]))
+    (tmp_path / "appendonlydir").touch()
+    with Lasting(tmp_path, *LOG) as node:
+        assert node.spawn().wait(30) != 0
+        assert "cannot load" in node.log
+        assert "Traceback" not in node.log
