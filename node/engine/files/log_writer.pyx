@@ -405,6 +405,7 @@ cdef int _run_order(WriterState *context, Piece *piece) noexcept nogil:
         frame_begin(&context.frame, _content(piece))
         set_flag(&context.broken, 0)
         set_flag(&context.trouble, 0)
+        set_number(&context.synced, min(context.synced, piece.end))  # a full sync may lower the offset
         set_number(&context.written, piece.end)
         piece.kind = HEAD
     if piece.kind == HEAD:
