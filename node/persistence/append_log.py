@@ -711,12 +711,10 @@ class AppendLog:
         if self._postponed is not None:
             self._postponed.position = None  # the writer has a file that the manifest does not name
         self._begin(writer, fd)
-        try:
+        with closing(snapshot):
             base_bytes = await self._write_file(
                 snapshot, base, lambda: rewrite.wanted and not writer.lost and not writer.broken
             )
-        finally:
-            snapshot.close()
         await self._save(self.manifest.rebased(base, increment))
         self._complete, self._needs_new_base, self._postponed = True, False, None
         self._unlogged_acked_offset = min(

@@ -46,8 +46,7 @@ class ScannedFile:
     Attributes:
         good_bytes: the length of the part that can be loaded.
         why: why that is not the whole file; '' if it is.
-        stream_position: (replication id, offset, previous id, offset of the fork) at `good_bytes`; None for a
-            file without marks.
+        stream_position: (replication id, offset) at `good_bytes`; None for a file without marks.
         damaged: data that had been written completely is corrupt, which is worse than a torn tail.
         hole: commands follow a run of zeros that may hide lost commands.
     """
@@ -56,7 +55,7 @@ class ScannedFile:
     size_bytes: int
     good_bytes: int
     why: str
-    stream_position: tuple[bytes, int, bytes, int] | None
+    stream_position: tuple[bytes, int] | None
     damaged: bool = False
     hole: bool = False
 
@@ -427,7 +426,7 @@ def _position_after(
         return lacking(before)
     if found.stream_position is None:  # another server's file, or cut before its first mark (only a SELECT)
         return None if found.scan.command_count > 1 else before
-    history, offset, _, _ = found.stream_position
+    history, offset = found.stream_position
     if not is_replication_id(history.decode("latin-1")):
         return None  # the checksum is valid, but Grapevine did not write this mark
     shard_id, epoch = ("", -1) if before is None else (before.shard_id, before.epoch)

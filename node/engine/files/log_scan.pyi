@@ -26,12 +26,11 @@ class LogScan:
         """(begin, end) of each run of zeros between commands. No data is missing before `marked_bytes`."""
 
     @property
-    def stream_position(self) -> tuple[bytes, int, bytes, int] | None:
-        """(history, offset, previous history or b"", offset at which the history changed) at `whole_bytes`;
-        None without marks."""
+    def stream_position(self) -> tuple[bytes, int] | None:
+        """(history, offset) at `whole_bytes`; None without marks."""
 
     @property
-    def marked_position(self) -> tuple[bytes, int, bytes, int] | None:
+    def marked_position(self) -> tuple[bytes, int] | None:
         """Like `stream_position`, at `marked_bytes`."""
 
     @property

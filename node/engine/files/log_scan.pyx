@@ -84,10 +84,7 @@ cdef class LogScan:
     cdef readonly int64_t command_count
     cdef uint64_t offset  # the stream offset at whole_bytes
     cdef uint64_t mark_offset
-    cdef uint64_t fork_offset
     cdef uint8_t id[ID_BYTES]
-    cdef uint8_t earlier_id[ID_BYTES]
-    cdef bint renamed
     cdef Trouble trouble_kind
     cdef readonly uint64_t trouble_at
     cdef Expecting expecting
@@ -281,10 +278,6 @@ cdef class LogScan:
             if self.mark_count == 0:
                 self.body_at = next_at
                 self.begins_at = mark.offset
-            elif memcmp(self.id, mark.id, ID_BYTES) != 0:
-                self.renamed = True
-                self.fork_offset = mark.offset
-                memcpy(self.earlier_id, self.id, ID_BYTES)
             self.mark_count += 1
             memcpy(self.id, mark.id, ID_BYTES)
             self.mark_offset = mark.offset
@@ -305,20 +298,15 @@ cdef class LogScan:
         """(begin, end) of each run of zeros between two commands."""
         return [(self.hole[index][0], self.hole[index][1]) for index in range(self.hole_count)]
 
-    cdef tuple _stream_position(self, uint64_t offset):
-        if self.mark_count == 0:
-            return None
-        return self.id[:ID_BYTES], offset, self.earlier_id[:ID_BYTES] if self.renamed else b"", self.fork_offset
-
     @property
     def stream_position(self):
-        """(history, offset, previous history or b"", offset at which the history changed) at `whole_bytes`."""
-        return self._stream_position(self.offset)
+        """(history, offset) at `whole_bytes`."""
+        return (self.id[:ID_BYTES], self.offset) if self.mark_count else None
 
     @property
     def marked_position(self):
         """Like `stream_position`, at `marked_bytes`."""
-        return self._stream_position(self.mark_offset)
+        return (self.id[:ID_BYTES], self.mark_offset) if self.mark_count else None
 
     @property
     def data_of(self):

@@ -78,9 +78,9 @@ def test_a_whole_log(cuts: int) -> None:
     assert (scan.trouble, scan.whole_bytes, scan.read_bytes) == ("", len(log), len(log))
     assert (scan.mark_count, scan.marked_bytes) == (5, marks[-1])
     assert (scan.database, scan.begins_at) == (3, 1000)
-    history, offset, before, fork = scan.stream_position
-    assert (history, before) == (NEXT, HISTORY)
-    assert 1000 < fork < scan.marked_position[1] < offset
+    history, offset = scan.stream_position
+    assert history == NEXT
+    assert 1000 < scan.marked_position[1] < offset
     assert scan.data_of == b"shard 7"
 
 
