@@ -101,17 +101,10 @@ class Load:
 
 @dataclass(frozen=True, slots=True)
 class Stream:
-    """Apply the stream from `position` on. `leftover` holds its first bytes.
-
-    Attributes:
-        renamed: the primary continues under a replication id that is new to us.
-        acknowledge: report our offset at once, because the primary waits for it.
-    """
+    """Apply the stream from `position` on. `leftover` holds its first bytes."""
 
     position: Position
     leftover: bytes
-    renamed: bool
-    acknowledge: bool
 
 
 @dataclass(frozen=True, slots=True)

@@ -178,7 +178,6 @@ class Feeder:
         self._round: _Round | None = None
         self._waiters: list[Waiter] = []
         self._ping_due_ms = 0
-        self._announced_versions: dict[int, str] = {}  # by session
         self._refusals_noted: set[str] = set()
         # The offset since which the stream has not used each feature. An entry is deleted when the feature is
         # used, and added again when a replica that lacks the feature is admitted.
@@ -198,8 +197,7 @@ class Feeder:
 
     def note_version(self, session: Session, version: str) -> None:
         """REPLCONF version."""
-        self.greet(session)
-        self._announced_versions[session.id] = version
+        self.greet(session).version = version
 
     def acknowledged(self, session: Session, offset: int, synced_offset: int = -1) -> None:
         """REPLCONF ACK. `synced_offset` is its FACK argument: the offset on the replica's disk."""
@@ -324,7 +322,6 @@ class Feeder:
     def on_close(self, session: Session) -> None:
         """Called when a session of the pump has ended."""
         self.databases.forget(session.id)
-        self._announced_versions.pop(session.id, None)
         if session.id in self.source.replicas:
             stage = self.source.replicas[session.id].stage
             self.source.happened(session.id, ReplicaEvent.CLOSED)
@@ -395,20 +392,18 @@ class Feeder:
             self._drop(session.id, ReplicaEvent.SILENT, "it is silent, and packets to it stay unconfirmed")
         return next_beat_ms(now_ms, IDLE_BEAT_MS)
 
-    def is_drained(self, offset: int, member_id: str = "", *, on_disk: bool = False) -> bool:
-        """Whether all replicas, or only `member_id` if given, have acknowledged up to `offset`.
+    def is_drained(self, offset: int, member_id: str, *, on_disk: bool = False) -> bool:
+        """Whether the replica `member_id` has acknowledged up to `offset`.
 
         Args:
             on_disk: `member_id` must also have flushed its AOF that far.
         """
-        if member_id:
-            return any(
-                replica.member_id == member_id
-                and replica.ack_offset >= offset
-                and (not on_disk or replica.synced_offset >= offset)
-                for replica in self.source.attached()
-            )
-        return all(replica.ack_offset >= offset or replica.plain_sync for replica in self.source.attached())
+        return any(
+            replica.member_id == member_id
+            and replica.ack_offset >= offset
+            and (not on_disk or replica.synced_offset >= offset)
+            for replica in self.source.attached()
+        )
 
     # --- inside -------------------------------------------------------------------------------------------
     def _append(self, args: list[bytes]) -> None:
@@ -418,8 +413,7 @@ class Feeder:
             self._pump.interrupt()
 
     def _capabilities(self, replica: Replica) -> Capabilities:
-        announced_version = self._announced_versions.get(replica.session_id, "")
-        return capabilities_of(replica, announced_version, self._settings().assumed_rdb_version)
+        return capabilities_of(replica, replica.version, self._settings().assumed_rdb_version)
 
     def _check_capabilities(self, replica: Replica) -> int:
         """Returns the offset from which the replica understands every command in our stream.

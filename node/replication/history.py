@@ -127,12 +127,8 @@ class History:
             raise ValueError(f"a replication id is {ID_LENGTH} letters and digits, not {self.id!r}")
 
     def forked(self, new_id: str, offset: int) -> History:
-        """The history of a replica that becomes primary at `offset`."""
+        """The history of a replica that becomes primary at `offset`, or whose primary did."""
         return History(new_id, self.id, offset)
-
-    def renamed(self, new_id: str, offset: int) -> History:
-        """The history of a replica whose primary continues under another id (`+CONTINUE new-id`)."""
-        return self if new_id == self.id else History(new_id, self.id, offset)
 
     def decide(self, asked_id: str, asked_offset: int, ring: Ring | None) -> Continue | Full:
         """Chooses the sync for a replica that has everything before byte `asked_offset` of `asked_id`.

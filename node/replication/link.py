@@ -268,8 +268,7 @@ class Link:
 
     # --- reactions: named in the table below --------------------------------------------------------------
     def _on_follow(self, facts: _Facts) -> list[Action]:
-        hang_up: list[Action] = [] if self.state in (LinkState.IDLE, LinkState.RESTING) else [HangUp()]
-        self._give_up_load()
+        hang_up = self._on_stop(facts)
         self.target = facts.target
         self.refused = None
         return hang_up + self._dial(facts.now_ms)
@@ -429,12 +428,11 @@ class Link:
         position = self.position
         if position is None or len(words) > 2 or (len(words) == 2 and not is_replication_id(words[1])):
             return self._failed(Cause.PROTOCOL, f"answered PSYNC with {text[:120]!r}", facts.now_ms)
-        renamed = len(words) == 2 and words[1] != position.id
-        if renamed:
+        if len(words) == 2:
             position = Position(words[1], position.offset)
             self.position = position
         self._go_online(facts.now_ms)
-        return [Stream(position, facts.rest, renamed, acknowledge=False)]
+        return [Stream(position, facts.rest)]
 
     def _on_preparing_line(self, facts: _Facts) -> list[Action]:
         assert self._offered is not None
@@ -465,7 +463,7 @@ class Link:
         self.position = position
         self.complete = True
         self._go_online(facts.now_ms)
-        return [Stream(position, facts.rest, renamed=True, acknowledge=True)]
+        return [Stream(position, facts.rest)]
 
     def _go_online(self, now_ms: int) -> None:
         assert self.target is not None

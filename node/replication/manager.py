@@ -732,18 +732,18 @@ class ReplicationManager:
         self._syncing = False
         self._update_loading()
         # Without usable data the node answers MASTERDOWN instead of "no such key".
-        engine.stale = self._hides_stale_data or not (self._link.complete and self._presentable)
+        self._apply_stale_data_rule()
         if self._link.complete:
             log.warning("the full sync did not end: back to our own data, up to offset %d", self.offset)
 
-    def continues(self, position: Position, renamed: bool) -> None:
+    def continues(self, position: Position) -> None:
         """Our primary's stream starts or resumes."""
         effects = self._engine.effects
         self._show_data()
         if position.offset != effects.offset:
             self._move_stream(position.offset)
-        if renamed and position.id != self.history.id:
-            self.history = self.history.renamed(position.id, position.offset)
+        if position.id != self.history.id:
+            self.history = self.history.forked(position.id, position.offset)
             self.on_history()
             self.feeder.drop_all("the primary goes on under a new history")
         self._failures_logged = None

@@ -80,7 +80,7 @@ class DataOwner(Protocol):
         """The full sync failed. Delete the partial data, and restore the old data if it was kept."""
         ...
 
-    def continues(self, position: Position, renamed: bool) -> None:
+    def continues(self, position: Position) -> None:
         """The stream starts or resumes at the position of our data."""
         ...
 
@@ -119,7 +119,6 @@ class Replicator:
         wake: Callable[[], None],
     ) -> None:
         self.link = link
-        link.keeps_from_others = True
         self.session: Session | None = None
         self.loaded_bytes = 0
         self._engine = engine
@@ -329,7 +328,7 @@ class Replicator:
 
     def _hand_over(self, stream: Stream) -> None:
         assert self.link.state is LinkState.ONLINE
-        self._owner.continues(stream.position, stream.renamed)
+        self._owner.continues(stream.position)
         if self.link.state is not LinkState.ONLINE:
             return  # the owner has stopped or redirected the link in that call
         target = self.link.target

@@ -135,6 +135,7 @@ class Replica:
     shard_id: str = ""
     epoch: int = -1
     capabilities: frozenset[str] = frozenset()
+    version: str = ""  # from REPLCONF version
     offset: int = 0
     ack_offset: int = 0
     synced_offset: int = -1

@@ -43,11 +43,6 @@ def test_without_a_fork_only_our_own_id_counts() -> None:
     assert isinstance(History(NEW).decide(OLD, 500, RING), Full)
 
 
-def test_a_primary_that_renames_its_history_forks_ours() -> None:
-    assert History(OLD).renamed(NEW, 1000) == FORKED
-    assert FORKED.renamed(NEW, 3000) is FORKED
-
-
 @pytest.mark.parametrize("text", ["", "?", "a" * 39, "a" * 41, "a" * 39 + "\n", "é" * 40])
 def test_ids_have_forty_letters_and_digits(text: str) -> None:
     assert not is_replication_id(text)

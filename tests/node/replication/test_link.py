@@ -231,7 +231,7 @@ def test_a_full_sync_then_the_stream() -> None:
     load = link.received(b"$EOF:" + MARK + b"\r\nREDIS", 50)
     assert load == [Load(Position(ID, 4711), -1, MARK, b"REDIS", keep=False)]
     assert not link.complete
-    assert link.loaded(60, b"rest") == [Stream(Position(ID, 4711), b"rest", renamed=True, acknowledge=True)]
+    assert link.loaded(60, b"rest") == [Stream(Position(ID, 4711), b"rest")]
     assert (link.complete, link.position, link.state) == (True, Position(ID, 4711), LinkState.ONLINE)
 
 
@@ -244,7 +244,7 @@ def test_a_snapshot_of_known_length() -> None:
 def test_a_partial_resync_under_a_new_name() -> None:
     link, _ = greeted(position=Position(ID, 100))
     actions = link.received(b"+CONTINUE %s\r\n*1\r\n" % ID2.encode(), 30)
-    assert actions == [Stream(Position(ID2, 100), b"*1\r\n", renamed=True, acknowledge=False)]
+    assert actions == [Stream(Position(ID2, 100), b"*1\r\n")]
     link.applied(250)
     link.applied(200)
     assert link.position == Position(ID2, 250)
