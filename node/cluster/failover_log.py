@@ -24,10 +24,6 @@ class FailoverLog:
         self._service = service
         self._unserved: FailoverRecord | None = None  # an election that we won, until our first lease
 
-    def tick(self, now_ms: int) -> None:
-        """Records the members that accuse our primary in gossip."""
-        self._election.note_accusers(self._service.accusers(self._election.shard.primary), now_ms)
-
     def update(self, now_ms: int, unix_ms: int, *, serves: bool) -> None:
         """Logs the elections that have ended. A won election is logged when we start to serve.
 

@@ -168,7 +168,7 @@ class _Link:
                     log.info(
                         "cannot relay messages to %s:%d: %s",
                         *self.address,
-                        group.exceptions[0] or "it is silent",
+                        str(group.exceptions[0]) or "it is silent",
                     )
                 self._take()
                 await trio.sleep(pause_s)
