@@ -32,6 +32,7 @@ from node.engine.requests.reply import OK, CommandError, Reply, Status
 from node.engine.requests.session import Session
 
 _WAIT_MS: Final = 200  # timeout of a blocking resend; shorter than a lease
+_RESEND_GAP_MS: Final = 2  # between blocking resends, the node renews its lease and serves clients
 _USUAL_MS: Final = 1000
 _RETRY_INTERVAL_MS: Final = 50
 _UNKNOWN_THERE: Final = b"-CLUSTERDOWN Hash slot not served"  # the slot was assigned a moment ago
@@ -233,6 +234,7 @@ class _Move:
                 self._delete_here([key])
             elif not self._was_deleted(key) or await self._delete_there(key):
                 self._move_at_once(key)  # a client may have written a deleted key again meanwhile
+                await self._jobs.pause(_RESEND_GAP_MS)
 
     def _has_changed(self, key: bytes, sent: _Sent) -> bool:
         """Any write counts, even of the same value: it is our own RESTORE if the target is this node.

@@ -142,3 +142,18 @@ async def test_it_takes_more_keys_than_one_watch(nursery, tmp_path, target):
     _, source = await start_node(nursery, tmp_path)
     await call(source, "SET k 1")
     assert await target.migrate(source, ["k"] * (ARGUMENTS_ALWAYS_ACCEPTED + 1)) == b"OK"
+
+
+async def test_other_tasks_run_between_the_resends_of_changed_keys(nursery, tmp_path, target):
+    node, source = await start_node(nursery, tmp_path)
+    await call(source, "MSET a 1 b 1 c 1")
+    sizes = set()
+
+    async def count_keys():
+        while 0 not in sizes:
+            sizes.add(node.engine.keyspace.size(0))
+            await trio.lowlevel.checkpoint()
+
+    nursery.start_soon(count_keys)
+    assert await target.migrate(source, "abc", RESTORE=lambda: call(source, "MSET a 2 b 2 c 2")) == b"OK"
+    assert sizes >= {1, 2, 3}
