@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
 import trio
 
-from client.call import call
+from client.call import Refused, call
 from client.connection import NoAnswer
 from client.node_view import POLL_TIMEOUT_MS
 from client.resp import ErrorReply, Reply
@@ -72,17 +73,25 @@ def _value(value: Reply) -> str | int:
 
 
 async def collect(addresses: Iterable[Address], timeout_ms: float = POLL_TIMEOUT_MS) -> list[ElectionReport]:
-    """Fetches the logs concurrently and skips members that do not answer. Oldest first."""
-    found: list[ElectionReport] = []
+    """Fetches the logs concurrently and skips members that do not answer. Oldest first.
+
+    Raises:
+        Refused: the user may not read them.
+    """
+    replies: dict[Address, Reply] = {}
 
     async def ask(address: Address) -> None:
-        try:
-            reply = await call(address, "CLUSTER", "FAILOVER-LOG", LOG_ENTRIES_MAX, timeout_ms=timeout_ms)
-        except NoAnswer:
-            return
-        found.extend(parse_accounts(address, reply))
+        with suppress(NoAnswer):
+            replies[address] = await call(
+                address, "CLUSTER", "FAILOVER-LOG", LOG_ENTRIES_MAX, timeout_ms=timeout_ms
+            )
 
     async with trio.open_nursery() as nursery:
         for address in addresses:
             nursery.start_soon(ask, address)
+    found: list[ElectionReport] = []
+    for address, reply in replies.items():
+        if isinstance(reply, ErrorReply) and reply.code == "NOPERM":
+            raise Refused(f"{address}: {reply.text}")
+        found += parse_accounts(address, reply)
     return sorted(found, key=lambda each: (each.unix_ms, str(each.node)))

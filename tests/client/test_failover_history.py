@@ -2,10 +2,12 @@
 
 import pytest
 
-from client.failover_history import parse_accounts
+from client.call import Refused
+from client.failover_history import collect, parse_accounts
 from client.resp import ErrorReply, Reply
 from client.topology import Address, BadView
 from deploy.screen import Screen
+from tests.support.in_process import call, start_node
 
 NODE = Address("127.0.0.1", 7000)
 
@@ -49,3 +51,11 @@ def test_elections_fit_on_a_screen(
 def test_a_malformed_failover_log_is_rejected(reply: Reply) -> None:
     with pytest.raises(BadView):
         parse_accounts(NODE, reply)
+
+
+async def test_a_log_that_the_user_may_not_read_is_not_an_empty_one(nursery, tmp_path) -> None:
+    _, address = await start_node(nursery, tmp_path)
+    assert await collect([address]) == []
+    await call(address, "ACL SETUSER default -@admin")
+    with pytest.raises(Refused, match=r"NOPERM.*failover-log"):
+        await collect([address])
