@@ -11,7 +11,7 @@ from node.acl.log import REASONS
 from node.acl.rules import CATEGORIES, Permissions, RuleError
 from node.acl.users import new_password
 from node.commands.arguments import integer, shown, wrong_subcommand
-from node.commands.help import answer_help
+from node.commands.help import help_row
 from node.commands.removed import redirect_if_removed
 from node.commands.secret_arguments import all_from
 from node.commands.table import command
@@ -244,7 +244,7 @@ COMMANDS = (
                 console="run",
                 summary="Returns the rules of a user.",
             ),
-            _acl("acl|help", 2, "loading stale", handler=answer_help, summary="Lists the subcommands."),
+            help_row(_acl, "acl"),
             _acl(
                 "acl|list", 2, _ADMIN,
                 handler=listing, complexity="O(N) in the number of users",

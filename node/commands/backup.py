@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from node.backups.manager import HOLD_MS_MAX
 from node.commands.arguments import SYNTAX_ERROR, integer, shown
-from node.commands.help import answer_help
+from node.commands.help import help_row
 from node.commands.table import command
 from node.context import node_of
 from node.engine.requests.reply import CommandError, Reply
@@ -116,7 +116,7 @@ COMMANDS = (
                 "backup|finish", 2, _IN, handler=finish,
                 summary="Ends the upload of snapshot files and reports this node's share of them.",
             ),
-            _backup("backup|help", 2, "loading stale", handler=answer_help, summary="Lists the subcommands."),
+            help_row(_backup, "backup"),
             _backup(
                 "backup|hold", 3, _OUT, handler=hold, arguments="milliseconds:integer",
                 summary="Pauses writes until the backup begins or the timeout ends.",

@@ -17,7 +17,7 @@ from node.commands.arguments import (
     wrong_subcommand,
 )
 from node.commands.client_filters import SYNTAX, Filter, flags_of, read_filters, split_options
-from node.commands.help import answer_help
+from node.commands.help import help_row
 from node.commands.table import command
 from node.commands.tracking import caching, getredir, tracking, trackinginfo
 from node.context import node_of, process_of
@@ -296,10 +296,7 @@ COMMANDS = (
                 handler=getredir, since="6.0.0",
                 summary="Returns which client gets this one's invalidation messages.",
             ),
-            _client(
-                "client|help", 2, "loading stale",
-                handler=answer_help, since="5.0.0", summary="Lists the subcommands.",
-            ),
+            help_row(_client, "client", since="5.0.0"),
             _client(
                 "client|id", 2, _MINE,
                 internal_flags="no_deadline while_halted",

@@ -44,7 +44,7 @@ from node.commands.arguments import integer, shown, timeout, wrong_subcommand
 from node.commands.cluster_migration import MIGRATION
 from node.commands.cluster_scan import CLUSTERSCAN
 from node.commands.cluster_settings import cluster_config
-from node.commands.help import answer_help
+from node.commands.help import help_row
 from node.commands.secret_arguments import all_from, secret_parameters
 from node.commands.slot_migration import NO_CLUSTER, SUBCOMMANDS, read_slot
 from node.commands.table import CommandSpec, KeySpec, command
@@ -782,10 +782,7 @@ _SUBCOMMANDS = (
         arguments="slot:integer count:integer", complexity="O(N) in the number of keys asked for",
         tips=_ANY_ORDER, summary="Returns names of keys in a slot.",
     ),
-    _cluster(
-        "cluster|help", 2, "loading stale", handler=answer_help, since="5.0.0",
-        summary="Lists the subcommands.",
-    ),
+    help_row(_cluster, "cluster", since="5.0.0"),
     _cluster(
         "cluster|info", 2, _READS, handler=_as_assigned(info), tips=_ANY_ORDER,
         internal_flags="while_halted",

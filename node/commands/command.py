@@ -6,7 +6,7 @@ from functools import lru_cache, partial
 from typing import TYPE_CHECKING
 
 from node.commands import syntax
-from node.commands.help import answer_help
+from node.commands.help import help_row
 from node.commands.secret_arguments import all_from
 from node.commands.table import CommandSpec, KeySpec, command
 from node.engine.memory.checkpoints import with_checkpoints
@@ -181,7 +181,7 @@ def _keys_of(session: Session, words: list[bytes]) -> list[tuple[int, str]]:
     if spec is None:
         raise CommandError("ERR Invalid command specified")
     only_channels = spec.key_specs and all(keys.access == "not_key" for keys in spec.key_specs)
-    if only_channels or (not spec.key_specs and spec.get_keys is None and spec.first_key == 0):
+    if only_channels or (not spec.key_specs and spec.get_keys is None):
         raise CommandError("ERR The command has no key arguments")
     if not spec.accepts(len(words)):
         raise CommandError("ERR Invalid number of arguments specified for command")
@@ -230,10 +230,7 @@ COMMANDS = (
                 handler=getkeysandflags, since="7.0.0", complexity="O(N) in the number of words",
                 summary="Returns the keys of a command and what it does to each.",
             ),
-            _command(
-                "command|help", 2, "loading stale",
-                handler=answer_help, since="5.0.0", summary="Lists the subcommands.",
-            ),
+            help_row(_command, "command", since="5.0.0"),
             _command(
                 "command|info", -2, "loading stale",
                 internal_flags="no_deadline",

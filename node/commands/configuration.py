@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from client.resp import as_bytes
 from node.commands.arguments import SYNTAX_ERROR, shown
-from node.commands.help import answer_help
+from node.commands.help import help_row
 from node.commands.secret_arguments import secret_parameters
 from node.commands.table import command
 from node.config.config import ConfigError, SetError
@@ -108,12 +108,7 @@ COMMANDS = (
                 fan_out="any_primary", console="run",
                 summary="Returns parameters whose names fit a pattern.",
             ),
-            _config(
-                "config|help", 2, "loading stale",
-                handler=answer_help, since="5.0.0",
-                fan_out="any_primary",
-                summary="Lists the subcommands.",
-            ),
+            help_row(_config, "config", since="5.0.0", fan_out="any_primary"),
             _config(
                 "config|resetstat", 2, _ADMIN,
                 handler=resetstat, since="2.0.0", tips=_EVERYWHERE,

@@ -9,7 +9,7 @@ from client.follow_status import to_json
 from client.topology import BadView, parse_address
 from gossip.follow_setting import FollowSetting
 from node.commands.arguments import SYNTAX_ERROR, integer, shown
-from node.commands.help import answer_help
+from node.commands.help import help_row
 from node.commands.removed import redirect_if_removed
 from node.commands.secret_arguments import all_from
 from node.commands.table import command
@@ -188,7 +188,7 @@ COMMANDS = (
                 arguments="address:string [TICKET ticket:integer...]",
                 summary="Makes all nodes refuse writes and name another address.",
             ),
-            _follow("follow|help", 2, "loading stale", handler=answer_help, summary="Lists the subcommands."),
+            help_row(_follow, "follow"),
             _follow(
                 "follow|start", -3, _ADMIN, handler=start, complexity=_BY_NODES, secrets=all_from(2),
                 arguments="source:string [USER username:string] [PASSWORD password:string] [TLS ca:string]"

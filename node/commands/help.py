@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from node.commands.syntax import Argument, parse
@@ -17,6 +18,18 @@ def answer_help(session: Session, args: list[bytes]) -> Reply:
     container = session.engine.registry.get(args[0].decode("ascii"))
     assert container is not None  # its subcommand is running right now
     return [Status(line.encode()) for line in help_lines(container.spec)]
+
+
+def help_row(family: Callable[..., CommandSpec], container: str, **facts: str) -> CommandSpec:
+    """The row of a container's HELP. `family` is `command` with the defaults of the container's module."""
+    return family(
+        f"{container}|help",
+        2,
+        "loading stale",
+        handler=answer_help,
+        summary="Lists the subcommands.",
+        **facts,
+    )
 
 
 def help_lines(spec: CommandSpec) -> list[str]:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from gossip.slots import SLOT_COUNT
 from node.commands.arguments import SYNTAX_ERROR, integer
-from node.commands.help import answer_help
+from node.commands.help import help_row
 from node.commands.table import command
 from node.config.parameter_kinds import INT32_MAX, INT64_MAX
 from node.engine.requests.key_profile import KeyProfile, TopKeys
@@ -195,10 +195,7 @@ COMMANDS = (
                 fan_out="concatenated", console="run",
                 summary="Returns the keys with the most processor time and network bytes.",
             ),
-            _hotkeys(
-                "hotkeys|help", 2, "loading stale",
-                handler=answer_help, since="8.6.1", summary="Lists the subcommands.",
-            ),
+            help_row(_hotkeys, "hotkeys", since="8.6.1"),
             _hotkeys(
                 "hotkeys|reset", 2, _ADMIN,
                 handler=reset, tips=_SPECIAL, fan_out="all_succeeded",

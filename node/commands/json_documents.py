@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 
 from node.commands.facts import KeyEvent, UnlessConditional
-from node.commands.help import answer_help
+from node.commands.help import help_row
 from node.commands.table import CommandSpec, KeySpec, command
 
 _row = partial(command, group="json", categories="json", since="8.0.0")
@@ -94,10 +94,7 @@ COMMANDS = (
             _read("debug|depth", 3, "key:key", "Returns the length of the longest path in a document."),
             _read("debug|fields", -3, _ANY_PATH, "Counts the values at a path, at all levels."),
             _read("debug|memory", -3, _ANY_PATH, "Returns the stored bytes of the values at a path."),
-            _row(
-                "json.debug|help", 2, "loading stale",
-                handler=answer_help, complexity="O(1)", summary="Lists the subcommands.",
-            ),
+            help_row(_row, "json.debug"),
         ),
     ),
 )  # fmt: skip

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 
 from node.commands.facts import BY_ARGUMENTS, KeyEvent, UnlessConditional
-from node.commands.help import answer_help
+from node.commands.help import help_row
 from node.commands.table import KeySpec, command
 
 _key = partial(command, group="generic", categories="keyspace")
@@ -18,6 +18,11 @@ _REMOVE_ALL = (KeySpec("RM delete", last=-1),)
 _UPDATE = (KeySpec("RW update"),)
 _REPLACE = (KeySpec("OW update"),)
 _IN_CONTAINER = (KeySpec("RO", begin=2),)
+_BY_OR_GET = KeySpec(
+    "RO access", unknown=True,
+    note="For the optional BY/GET keyword. It is marked 'unknown' because the key names derive"
+    " from the content of the key we sort",
+)  # fmt: skip
 
 _PER_KEY = "O(N) in the number of keys"
 _ADDED_UP = "request_policy:multi_shard response_policy:agg_sum"
@@ -56,12 +61,7 @@ COMMANDS = (
         "sort", -2, "write denyoom",
         internal_flags="stoppable",
         keys=(
-            KeySpec("RO access"),
-            KeySpec(
-                "RO access", unknown=True,
-                note="For the optional BY/GET keyword. It is marked 'unknown' because the key names derive"
-                " from the content of the key we sort",
-            ),
+            *_READ, _BY_OR_GET,
             KeySpec(
                 "OW update", begin=2, unknown=True, keyword="STORE",
                 note="For the optional STORE keyword. It is marked 'unknown' because the keyword can appear"
@@ -75,14 +75,7 @@ COMMANDS = (
     ),
     _key(
         "sort_ro", -2, "readonly",
-        keys=(
-            KeySpec("RO access"),
-            KeySpec(
-                "RO access", unknown=True,
-                note="For the optional BY/GET keyword. It is marked 'unknown' because the key names derive"
-                " from the content of the key we sort",
-            ),
-        ),
+        keys=(*_READ, _BY_OR_GET),
         since="7.0.0", categories="set sortedset list dangerous",
         arguments=_SORTED, complexity=_SORT_COST,
         proxy="same_slot",
@@ -137,29 +130,19 @@ COMMANDS = (
         keys=_READ, since="7.0.0", arguments="key:key",
         summary="Returns the Unix time in milliseconds at which a key expires.",
     ),
-    _key(
-        "expire", -3, "write fast",
-        keys=_UPDATE, since="1.0.0", arguments=f"key:key seconds:integer {_CONDITION}",
-        event=KeyEvent("g", "expire", del_only=True), retry=UnlessConditional(3),
-        summary="Lets a key expire after some seconds.",
-    ),
-    _key(
-        "pexpire", -3, "write fast",
-        keys=_UPDATE, since="2.6.0", arguments=f"key:key milliseconds:integer {_CONDITION}",
-        event=KeyEvent("g", "expire", del_only=True), retry=UnlessConditional(3),
-        summary="Lets a key expire after some milliseconds.",
-    ),
-    _key(
-        "expireat", -3, "write fast",
-        keys=_UPDATE, since="1.2.0", arguments=f"key:key unix-time-seconds:unix-time {_CONDITION}",
-        event=KeyEvent("g", "expire", del_only=True), retry=UnlessConditional(3),
-        summary="Lets a key expire at a Unix time in seconds.",
-    ),
-    _key(
-        "pexpireat", -3, "write fast",
-        keys=_UPDATE, since="2.6.0", arguments=f"key:key unix-time-milliseconds:unix-time {_CONDITION}",
-        event=KeyEvent("g", "expire", del_only=True), retry=UnlessConditional(3),
-        summary="Lets a key expire at a Unix time in milliseconds.",
+    *(
+        _key(
+            name, -3, "write fast",
+            keys=_UPDATE, since=since, arguments=f"key:key {time} {_CONDITION}",
+            event=KeyEvent("g", "expire", del_only=True), retry=UnlessConditional(3),
+            summary=f"Lets a key expire {when}.",
+        )
+        for name, since, time, when in (
+            ("expire", "1.0.0", "seconds:integer", "after some seconds"),
+            ("pexpire", "2.6.0", "milliseconds:integer", "after some milliseconds"),
+            ("expireat", "1.2.0", "unix-time-seconds:unix-time", "at a Unix time in seconds"),
+            ("pexpireat", "2.6.0", "unix-time-milliseconds:unix-time", "at a Unix time in milliseconds"),
+        )
     ),
     _key(
         "persist", 2, "write fast",
@@ -269,10 +252,7 @@ COMMANDS = (
                 keys=_IN_CONTAINER, since="4.0.0", arguments="key:key", tips="nondeterministic_output",
                 summary="Returns how often a key is used, on a logarithmic scale.",
             ),
-            _key(
-                "object|help", 2, "loading stale",
-                handler=answer_help, since="6.2.0", summary="Lists the subcommands.",
-            ),
+            help_row(_key, "object", since="6.2.0"),
             _key(
                 "object|idletime", 3, "readonly",
                 keys=_IN_CONTAINER, since="2.2.3", arguments="key:key", tips="nondeterministic_output",

@@ -8,7 +8,7 @@ from itertools import chain
 from typing import TYPE_CHECKING, Final, cast
 
 from node.commands.arguments import shown
-from node.commands.help import answer_help
+from node.commands.help import help_row
 from node.commands.table import command
 from node.context import process_of
 from node.engine.memory.checkpoints import with_checkpoints
@@ -156,10 +156,7 @@ COMMANDS = (
                 console="run",
                 summary="Draws the samples of an event.",
             ),
-            _latency(
-                "latency|help", 2, "loading stale",
-                handler=answer_help, summary="Lists the subcommands.",
-            ),
+            help_row(_latency, "latency"),
             _latency(
                 "latency|histogram", -2, _ADMIN,
                 handler=histogram, since="7.0.0", tips=_SPECIAL, arguments="[command:string...]",

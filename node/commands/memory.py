@@ -9,7 +9,7 @@ from operator import itemgetter
 from typing import TYPE_CHECKING, Final
 
 from node.commands.arguments import SYNTAX_ERROR, integer
-from node.commands.help import answer_help
+from node.commands.help import help_row
 from node.commands.table import KeySpec, command
 from node.context import ProcessContext, process_of
 from node.engine.memory.checkpoints import with_checkpoints
@@ -180,10 +180,7 @@ COMMANDS = (
                 console="run",
                 summary="Explains likely memory problems.",
             ),
-            _memory(
-                "memory|help", 2, "loading stale",
-                handler=answer_help, summary="Lists the subcommands.",
-            ),
+            help_row(_memory, "memory"),
             _memory(
                 "memory|malloc-stats", 2, "",
                 handler=malloc_stats, tips=_SPECIAL,

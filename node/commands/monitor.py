@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
-from node.commands.help import answer_help
+from node.commands.help import help_row
 from node.commands.table import command
 from node.engine.requests.reply import NO_REPLY, OK, CommandError, Constant, Reply
 from node.engine.structures.module_types import MODULES
@@ -50,10 +50,7 @@ COMMANDS = (
         internal_flags="on_router",
         summary="Container of commands about modules, which cannot be loaded.",
         subcommands=(
-            _server(
-                "module|help", 2, "loading stale",
-                handler=answer_help, since="5.0.0", summary="Lists the subcommands.",
-            ),
+            help_row(_server, "module", since="5.0.0"),
             _server(
                 "module|list", 2, "admin noscript",
                 handler=modules, since="4.0.0", tips="nondeterministic_output_order",

@@ -10,7 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from node.commands.arguments import wrong_subcommand
-from node.commands.help import answer_help
+from node.commands.help import help_row
 from node.commands.table import Handler, KeySpec, command
 from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.requests.pubsub import BY_WORD
@@ -139,12 +139,7 @@ COMMANDS = (
                 fan_out="concatenated",
                 summary="Lists the channels with subscribers on this node.",
             ),
-            _pubsub(
-                "pubsub|help", 2, "loading stale",
-                handler=answer_help, since="6.2.0",
-                fan_out="any_primary",
-                summary="Lists the subcommands.",
-            ),
+            help_row(_pubsub, "pubsub", since="6.2.0", fan_out="any_primary"),
             _pubsub(
                 "pubsub|numpat", 2, _INTROSPECTION_FLAGS,
                 handler=numpat, since="2.8.0",

@@ -6,7 +6,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from node.commands.arguments import shown, wrong_subcommand
-from node.commands.help import answer_help
+from node.commands.help import help_row
 from node.commands.table import KeySpec, command
 from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.memory.glob import matches
@@ -247,12 +247,7 @@ COMMANDS = (
                 fan_out="all_succeeded", console="script",
                 summary="Empties the script cache.",
             ),
-            _scripting(
-                "script|help", 2, "loading stale",
-                handler=answer_help, categories="scripting", since="5.0.0",
-                fan_out="any_primary",
-                summary="Lists the subcommands.",
-            ),
+            help_row(_scripting, "script", categories="scripting", since="5.0.0", fan_out="any_primary"),
             _scripting(
                 "script|kill", 2, "noscript allow_busy",
                 internal_flags="while_halted",
@@ -317,12 +312,7 @@ COMMANDS = (
                 retry=True, fan_out="all_succeeded",
                 summary="Drops all libraries.",
             ),
-            _scripting(
-                "function|help", 2, "loading stale",
-                handler=answer_help, categories="scripting", since="7.0.0",
-                fan_out="any_primary",
-                summary="Lists the subcommands.",
-            ),
+            help_row(_scripting, "function", categories="scripting", since="7.0.0", fan_out="any_primary"),
             _scripting(
                 "function|kill", 2, "noscript allow_busy",
                 internal_flags="while_halted",

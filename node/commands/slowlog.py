@@ -6,7 +6,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from node.commands.arguments import integer, wrong_subcommand
-from node.commands.help import answer_help
+from node.commands.help import help_row
 from node.commands.table import command
 from node.context import process_of
 from node.engine.requests.reply import OK, CommandError, Reply
@@ -90,10 +90,7 @@ COMMANDS = (
                 console="run",
                 summary="Returns the newest entries of the slow log.",
             ),
-            _slowlog(
-                "slowlog|help", 2, "loading stale",
-                handler=answer_help, since="6.2.0", summary="Lists the subcommands.",
-            ),
+            help_row(_slowlog, "slowlog", since="6.2.0"),
             _slowlog(
                 "slowlog|len", 2, _ADMIN,
                 internal_flags="while_halted",
@@ -122,10 +119,7 @@ COMMANDS = (
                 fan_out="concatenated", console="run",
                 summary="Returns the newest entries of a log.",
             ),
-            _commandlog(
-                "commandlog|help", 2, "loading stale",
-                handler=answer_help, summary="Lists the subcommands.",
-            ),
+            help_row(_commandlog, "commandlog"),
             _commandlog(
                 "commandlog|len", 3, _ADMIN,
                 handler=commandlog_length, arguments=_TYPE,

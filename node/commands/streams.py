@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 
 from node.commands.facts import BY_HANDLER, NO_EVENT, KeyEvent
-from node.commands.help import answer_help
+from node.commands.help import help_row
 from node.commands.table import KeySpec, command
 
 _stream = partial(command, group="stream", categories="stream")
@@ -175,10 +175,7 @@ COMMANDS = (
                 event=KeyEvent("t", "xgroup-destroy", metadata=True), retry=False,
                 summary="Removes a group with all its consumers.",
             ),
-            _stream(
-                "xgroup|help", 2, "loading stale",
-                since="5.0.0", handler=answer_help, summary="Shows what XGROUP can do.",
-            ),
+            help_row(_stream, "xgroup", since="5.0.0"),
         ),
     ),
     _stream(
@@ -251,10 +248,7 @@ COMMANDS = (
                 arguments="key:key groupname:string",
                 summary="Lists the consumers of a group.",
             ),
-            _stream(
-                "xinfo|help", 2, "loading stale",
-                since="5.0.0", handler=answer_help, summary="Shows what XINFO can do.",
-            ),
+            help_row(_stream, "xinfo", since="5.0.0"),
         ),
     ),
 )  # fmt: skip

@@ -280,12 +280,7 @@ class CommandSpec:
         """The positions of the keys in this call. Arity must have been checked."""
         if self.get_keys is not None:
             return self.get_keys(words)
-        if self.key_specs:
-            return [at for spec in self.key_specs for at in spec.among(words)]
-        if self.first_key == 0:
-            return []
-        last = len(words) + self.last_key if self.last_key < 0 else self.last_key
-        return list(range(self.first_key, min(last, len(words) - 1) + 1, self.key_step))
+        return _positions_of(self.key_specs, words)
 
 
 def _only_gets(words: Sequence[bytes]) -> bool:
