@@ -114,8 +114,6 @@ def _as_dict(reply: Sequence[Reply]) -> dict[str, str]:
 
 async def _ask(address: Address, *words: str) -> Reply:
     try:
-        return await call(
-            address, *(word.encode(errors="surrogateescape") for word in words), timeout_ms=DECIDE_MS
-        )
+        return await call(address, *words, timeout_ms=DECIDE_MS)
     except NoAnswer as error:
         raise Refused(str(error)) from None

@@ -7,6 +7,7 @@ from collections.abc import Callable, Generator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
+from client.resp import as_bytes
 from node.commands.arguments import (
     SYNTAX_ERROR,
     integer,
@@ -164,7 +165,7 @@ def _redirect(session: Session, may_wait: bool) -> bytes | None:
     if may_wait and replication.failover.phase is Phase.OFFERING:  # the successor would redirect it back
         return b""
     announced = session.engine.primary_endpoint(session.secure)
-    return b"REDIRECT " + (announced or replication.target.address.encode("utf-8", "surrogateescape"))
+    return b"REDIRECT " + (announced or as_bytes(replication.target.address))
 
 
 def import_source(session: Session, args: list[bytes]) -> Reply:
@@ -257,9 +258,7 @@ def kill(session: Session, args: list[bytes]) -> Reply:
 
 def _lines(sessions: Sequence[Session], asker: Session) -> bytes:
     now_ms = asker.engine.monotonic_now_ms
-    return "".join([f"{describe(session, now_ms, asker)}\n" for session in sessions]).encode(
-        "utf-8", "surrogateescape"
-    )
+    return as_bytes("".join([f"{describe(session, now_ms, asker)}\n" for session in sessions]))
 
 
 _client = partial(command, group="connection", categories="connection")

@@ -46,7 +46,7 @@ from node.commands.cluster_scan import CLUSTERSCAN
 from node.commands.cluster_settings import cluster_config
 from node.commands.help import help_row
 from node.commands.secret_arguments import all_from, secret_parameters
-from node.commands.slot_migration import NO_CLUSTER, SUBCOMMANDS, read_slot
+from node.commands.slot_migration import NO_CLUSTER, SUBCOMMANDS, read_range, read_slot
 from node.commands.table import CommandSpec, KeySpec, command
 from node.context import node_of, process_of
 from node.engine.requests.authorization import forbids_like
@@ -541,9 +541,7 @@ def _ranges(args: list[bytes]) -> list[int]:
         raise CommandError(f"ERR wrong number of arguments for 'cluster|{shown(args[1]).lower()}' command")
     wanted: list[int] = []
     for at in range(2, len(args), 2):
-        first, last = read_slot(args[at]), read_slot(args[at + 1])
-        if first > last:
-            raise CommandError(f"ERR start slot number {first} is greater than end slot number {last}")
+        first, last = read_range(args[at], args[at + 1])
         wanted += range(first, last + 1)
         if len(wanted) > SLOT_COUNT:
             raise CommandError(f"ERR Slot {first} specified multiple times")

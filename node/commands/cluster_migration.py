@@ -7,7 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from node.commands.arguments import shown
-from node.commands.slot_migration import read_slot, shard_role_of
+from node.commands.slot_migration import read_range, shard_role_of
 from node.commands.table import command
 from node.engine.requests.reply import CommandError, Reply
 from node.slots.member_requests import ask_member
@@ -60,11 +60,8 @@ def _read_ranges(words: list[bytes]) -> Ranges:
     """Parses slot ranges, sorts them and merges adjacent ones."""
     if len(words) % 2:
         raise CommandError(_ARITY)
-    bounds = [read_slot(word) for word in words]
     ranges: list[tuple[int, int]] = []
-    for first, last in sorted(zip(bounds[::2], bounds[1::2], strict=True)):
-        if first > last:
-            raise CommandError(f"ERR start slot number {first} is greater than end slot number {last}")
+    for first, last in sorted(map(read_range, words[::2], words[1::2])):
         if ranges and first <= ranges[-1][1]:
             raise CommandError(f"ERR Slot {first} specified multiple times")
         ranges.append((ranges.pop()[0] if ranges and first == ranges[-1][1] + 1 else first, last))

@@ -6,10 +6,10 @@ import resource
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import groupby, islice
+from itertools import islice
 from typing import TYPE_CHECKING, Final
 
-from gossip.slots import SLOT_COUNT
+from gossip.slots import SLOT_COUNT, slot_ranges
 from node.commands.arguments import SYNTAX_ERROR, integer
 from node.commands.help import help_row
 from node.commands.table import command
@@ -95,8 +95,7 @@ class _Profile(KeyProfile):
 
 def _ranges(slots: Iterable[int]) -> list[list[int]]:
     """[first, last] for each run of slots, and [slot] for a single one."""
-    runs = groupby(enumerate(sorted(slots)), lambda pair: pair[1] - pair[0])
-    return [sorted({run[0][1], run[-1][1]}) for run in (list(pairs) for _, pairs in runs)]
+    return [sorted({first, last}) for first, last in slot_ranges(sorted(slots))]
 
 
 def start(session: Session, args: list[bytes]) -> Reply:

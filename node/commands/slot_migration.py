@@ -19,7 +19,7 @@ from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.requests.reply import OK, CommandError, Reply
 from node.slots.databases import shift_slots, slot_size, used_databases
 from node.slots.move_rules import check_databases
-from node.slots.slot_export import Ranges, SlotExport, write_ranges
+from node.slots.slot_export import Ranges, SlotExport, slots_in, write_ranges
 from node.slots.slot_import import parse_ranges
 
 if TYPE_CHECKING:
@@ -75,10 +75,9 @@ def _export(role: ShardRole, wanted: list[tuple[str, Ranges, bytes]]) -> list[Sl
             raise CommandError("ERR Target node can not be this node itself")
         if not leads(topology, target):
             raise CommandError("ERR Target node is not a master")
-        for first, last in ranges:
-            for slot in range(first, last + 1):
-                if topology.slot_owner(slot) != ours:
-                    raise CommandError(f"ERR Slots are not served by this node: {slot} is not")
+        for slot in slots_in(ranges):
+            if topology.slot_owner(slot) != ours:
+                raise CommandError(f"ERR Slots are not served by this node: {slot} is not")
         moves.append((name, ranges, target.id))
     return role.migrations.begin(moves)
 
@@ -100,9 +99,7 @@ def _read_moves(words: list[bytes]) -> list[tuple[Ranges, bytes]]:
         at += 1
         ranges = []
         while at + 1 < len(words) and words[at].lower() != b"node":
-            first, last = read_slot(words[at]), read_slot(words[at + 1])
-            if first > last:
-                raise CommandError(f"ERR start slot number {first} is greater than end slot number {last}")
+            first, last = read_range(words[at], words[at + 1])
             if not seen.isdisjoint(range(first, last + 1)):
                 raise CommandError(f"ERR Slot ranges overlap: {first}-{last}")
             seen.update(range(first, last + 1))
@@ -117,6 +114,13 @@ def _read_moves(words: list[bytes]) -> list[tuple[Ranges, bytes]]:
 
 def read_slot(word: bytes) -> int:
     return integer(word, BAD_SLOT, low=0, high=SLOT_COUNT - 1)
+
+
+def read_range(start: bytes, end: bytes) -> tuple[int, int]:
+    first, last = read_slot(start), read_slot(end)
+    if first > last:
+        raise CommandError(f"ERR start slot number {first} is greater than end slot number {last}")
+    return first, last
 
 
 def cancel(session: Session, _args: list[bytes]) -> Reply:
@@ -232,8 +236,7 @@ ALWAYS: Final = 2  # this many METRICS are available without cluster-slot-stats-
 def slot_stats(session: Session, args: list[bytes]) -> Reply:
     """CLUSTER SLOT-STATS SLOTSRANGE start end, or ORDERBY metric [LIMIT n] [ASC | DESC], for our slots."""
     role = shard_role_of(session)
-    mine = role.topology.ranges_of(role.election.shard.id)
-    owned = [slot for first, last in mine for slot in range(first, last + 1)]
+    owned = slots_in(role.topology.ranges_of(role.election.shard.id))
     used = used_databases(session.engine.keyspace)
     match [word.lower() for word in args[2:]]:
         case [b"slotsrange", first, last]:
