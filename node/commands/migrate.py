@@ -33,6 +33,7 @@ from node.engine.requests.session import Session
 
 _WAIT_MS: Final = 200  # timeout of a blocking resend; shorter than a lease
 _RESEND_GAP_MS: Final = 2  # between blocking resends, the node renews its lease and serves clients
+_BATCH_KEYS: Final = 1000  # dumping and watching this many small keys takes about 30 ms
 _USUAL_MS: Final = 1000
 _RETRY_INTERVAL_MS: Final = 50
 _UNKNOWN_THERE: Final = b"-CLUSTERDOWN Hash slot not served"  # the slot was assigned a moment ago
@@ -166,7 +167,7 @@ class _Move:
         return self._keyspace.exists(self._database, key)
 
     async def run(self, keys: Sequence[bytes]) -> Reply:
-        """Moves the keys. Those that changed meanwhile are resent at the end, blocking all clients."""
+        """Moves the keys. Those that changed meanwhile are resent after their batch, blocking all clients."""
         if not self._order.copy:
             # Another MIGRATE's DEL would look like a client's, and we would delete the key at the target.
             while any((self._database, key) in self._jobs.keys_in_transit for key in keys):
@@ -175,10 +176,12 @@ class _Move:
             self._jobs.keys_in_transit.update((self._database, key) for key in self._in_transit)
         if not any(map(self._exists, keys)):
             return Status(b"NOKEY")
+        size = len(keys) if self._order.copy else _BATCH_KEYS  # a copy shows all keys at one instant
         try:
-            if unread := await self._send(keys, last_dialect=False):
-                self._valkey_dialect = not self._valkey_dialect
-                await self._send(unread, last_dialect=True)
+            for at in range(0, len(keys), size):
+                if unread := await self._send(keys[at : at + size], last_dialect=False):
+                    self._valkey_dialect = not self._valkey_dialect
+                    await self._send(unread, last_dialect=True)
         finally:
             self._end_transit(keys)
         if self._errors:

@@ -157,3 +157,13 @@ async def test_other_tasks_run_between_the_resends_of_changed_keys(nursery, tmp_
     nursery.start_soon(count_keys)
     assert await target.migrate(source, "abc", RESTORE=lambda: call(source, "MSET a 2 b 2 c 2")) == b"OK"
     assert sizes >= {1, 2, 3}
+
+
+async def test_many_keys_are_dumped_a_batch_at_a_time(nursery, tmp_path, target, monkeypatch):
+    monkeypatch.setattr("node.commands.migrate._BATCH_KEYS", 2)
+    _, source = await start_node(nursery, tmp_path)
+    await call(source, "MSET a old b old c old d old e old")
+    reply = await target.migrate(source, "abcde", RESTORE=lambda: pipeline(source, "DEL c", "SET e new"))
+    assert (reply, await call(source, "DBSIZE")) == (b"OK", 0)
+    assert [words[1] for words in target.received if words[0] == b"RESTORE"] == [b"a", b"b", b"d", b"e"]
+    assert b"new" in target.restored(b"e")[0][0]
