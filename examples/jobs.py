@@ -75,10 +75,11 @@ class Jobs:
         """Claims an abandoned job if there is one, otherwise a new one."""
         left = self._client.xautoclaim(self._stream, GROUP, worker, self._retry_after_ms, count=1)[1]
         for job_id, fields in left:
-            (pending,) = self._client.xpending_range(self._stream, GROUP, job_id, job_id, 1)
-            if pending["times_delivered"] <= self._attempts_max:
-                return job_id.decode(), _text(fields)
-            self._finish(job_id.decode(), failed=fields)
+            # It is not pending if its first worker has finished it meanwhile.
+            for pending in self._client.xpending_range(self._stream, GROUP, job_id, job_id, 1):
+                if pending["times_delivered"] <= self._attempts_max:
+                    return job_id.decode(), _text(fields)
+                self._finish(job_id.decode(), failed=fields)
         found = self._client.xreadgroup(GROUP, worker, {self._stream: ">"}, count=1, block=BLOCK_MS)
         if not found:
             return None

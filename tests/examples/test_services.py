@@ -80,6 +80,25 @@ def test_jobs_are_tried_again_and_in_the_end_put_aside(client: Client) -> None:
     assert jobs.failed() == [{"name": "bad"}]
 
 
+def test_a_slow_worker_may_finish_a_job_that_was_just_claimed(
+    client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    jobs = Jobs(client, "test", retry_after_s=0)
+    job_id, claim = jobs.put(name="slow"), client.xautoclaim
+    assert jobs._take("slow worker")
+
+    def claim_and_finish(*args: object, **named: object) -> object:
+        claimed = claim(*args, **named)
+        jobs._finish(job_id)
+        jobs.put(name="next")
+        return claimed
+
+    monkeypatch.setattr(client, "xautoclaim", claim_and_finish)
+    done = []
+    jobs.work("other worker", lambda _, job: done.append(job))
+    assert (done, jobs.failed()) == ([{"name": "next"}], [])
+
+
 def test_a_job_outlives_its_worker(client: Client, url: str) -> None:
     del url  # in the environment
     jobs = Jobs(client, "test", retry_after_s=0.05)
