@@ -47,12 +47,16 @@ def _is_here(address: Address) -> bool:
 
 
 def failovers(address: Address, screen: Screen, *, as_json: bool) -> int:
-    """Shows the elections that all members report. Returns 1 if no member answers at `address`."""
+    """Shows the elections that all members report. Returns 1 if they cannot be read."""
     view, seen = trio.run(discover, address)
     if isinstance(view, str):
         screen.failed(explain_no_answer(address, view))
         return 1
-    reports = trio.run(collect, seen)
+    try:
+        reports = trio.run(collect, seen)
+    except Failed as error:
+        screen.failed(str(error))
+        return 1
     names = {line.id: str(line.address) for line in view.lines}
     if as_json:
         screen.failovers_json(reports)

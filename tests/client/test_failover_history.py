@@ -1,11 +1,12 @@
 """client/failover_history.py: what nodes tell of their elections, read and put in order."""
 
 import pytest
+import trio
 
-from client.call import Refused
-from client.failover_history import collect, parse_accounts
+from client.failover_history import parse_accounts
 from client.resp import ErrorReply, Reply
 from client.topology import Address, BadView
+from deploy.commands.status import failovers
 from deploy.screen import Screen
 from tests.support.in_process import call, start_node
 
@@ -53,9 +54,9 @@ def test_a_malformed_failover_log_is_rejected(reply: Reply) -> None:
         parse_accounts(NODE, reply)
 
 
-async def test_a_log_that_the_user_may_not_read_is_not_an_empty_one(nursery, tmp_path) -> None:
+async def test_a_log_that_the_user_may_not_read_is_not_an_empty_one(nursery, tmp_path, capsys) -> None:
     _, address = await start_node(nursery, tmp_path)
-    assert await collect([address]) == []
-    await call(address, "ACL SETUSER default -@admin")
-    with pytest.raises(Refused, match=r"NOPERM.*failover-log"):
-        await collect([address])
+    for rule, status, shown in (("+@all", 0, "no failovers yet"), ("-@admin", 1, "NOPERM")):
+        await call(address, f"ACL SETUSER default {rule}")
+        assert await trio.to_thread.run_sync(lambda: failovers(address, Screen(), as_json=False)) == status
+        assert shown in "".join(capsys.readouterr())
