@@ -326,3 +326,17 @@ def test_the_first_command_of_a_tls_client_may_halt(tmp_path):
             client.ping()
         client.client_kill_filter(_id=slow_id)
         assert client.scard("long") == 1
+
+
+def test_each_script_of_a_transaction_has_its_own_time_until_busy(node_server):
+    endless = request([b"EVAL", b"while true do end", b"0"])
+    with node_server.connect() as wire, socket.create_connection(("127.0.0.1", node_server.port), 30) as slow:
+        wire.call(b"CONFIG", b"SET", b"busy-reply-threshold", b"200")
+        slow.sendall(b"MULTI\r\n" + endless * 2 + b"EXEC\r\n")
+        busy_at = []
+        for _ in range(2):
+            wait_until(lambda: wire.call(b"GET", b"k").startswith(b"-BUSY"), "the script")
+            busy_at.append(time.monotonic())
+            assert wire.call(b"SCRIPT", b"KILL") == b"+OK\r\n"
+        assert wire.call(b"CONFIG", b"SET", b"busy-reply-threshold", b"5000") == b"+OK\r\n"
+    assert busy_at[1] - busy_at[0] > 0.19  # a slow machine only makes it longer

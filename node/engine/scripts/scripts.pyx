@@ -10,7 +10,7 @@ from cpython.object cimport PyObject
 from libc.stdint cimport uint32_t, uint64_t
 
 from node.engine.memory.buf cimport buf_free
-from node.engine.memory.checkpoints cimport CHECK_WORK, checkpoint
+from node.engine.memory.checkpoints cimport CHECK_WORK, checkpoint, progress
 from node.engine.memory.span cimport span_bytes, span_of
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.frame cimport Frame
@@ -56,6 +56,7 @@ from node.engine.scripts.lua_sandbox cimport (
     machine_seed,
     machine_tidy,
 )
+from node.engine.sockets.ticks cimport CLOCK_BOOTTIME, clock_us
 
 from node.engine.requests.reply import NO_DATA, CommandError
 
@@ -101,7 +102,8 @@ cdef inline int _call_limited(Scripts scripts) except -1:
 cdef inline void _begin_slice(Scripts scripts) noexcept:
     cdef Engine engine = scripts.engine
     if scripts.halt is not None and engine.tick_source != NULL:
-        scripts.began_ms = engine.monotonic_ms
+        # The engine's clock stands still within a request, so it is behind once a transaction has halted.
+        scripts.began_ms = clock_us(CLOCK_BOOTTIME) // 1000 if progress.noted else engine.monotonic_ms
         scripts.machine.ticks = engine.tick_source
         scripts.machine.slice_end = engine.ticks_mark + <uint64_t> (scripts.slice_us * engine.ticks_per_us)
 
