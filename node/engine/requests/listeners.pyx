@@ -327,6 +327,8 @@ cdef class Listeners(HotKeys):
     cdef int _notify(self, str kind, bytes event, bytes key, int database, list fields=None) except -1:
         if kind not in self._classes or self.pubsub.subscription_count == 0:
             return 0
+        if database >= self.engine.keyspace.shown_count:  # a hidden database, with the keys of a moving slot
+            return 0
         if self.engine.cluster and database == 0 and key.startswith(b"{db"):
             own = ROUTERS_DATABASE.match(key)
             if own is not None:

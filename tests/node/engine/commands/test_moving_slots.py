@@ -253,3 +253,23 @@ def test_a_key_that_expired_at_time_zero_arrives_expired(write: bytes) -> None:
     arriving.feed(writer.take())
     assert arriving.applied_failure == ""
     assert not target.keyspace.exists(1, b"k")
+
+
+def test_arriving_keys_cause_no_notifications() -> None:
+    target, replica = engine(b"a" * 16), engine(b"b" * 16)
+    subscribers = [Session(target), Session(replica)]
+    for each in subscribers:
+        each.engine.observer.notify("KE$n")
+        assert b"psubscribe" in each.feed(encode_command(b"PSUBSCRIBE", b"*"))
+    arriving_session(target, 1).feed(encode_command(b"SET", b"k", b"1"))
+    link = Session(replica)
+    link.start_applying(0)
+    link.feed(target.effects.read(0, 1 << 20))
+    assert replica.keyspace.exists(1, b"k")
+    assert [each.take_output() for each in subscribers] == [b"", b""]
+
+
+@pytest.mark.parametrize("data", [b"SET a 1\r\n", b"*1\r\n$x\r\n"])
+def test_a_damaged_stream_of_changes_is_refused(data: bytes) -> None:
+    with pytest.raises(ValueError, match="no stream of commands"):
+        SlotChanges(engine(b"a" * 16).registry, SLOTS).take(data)
