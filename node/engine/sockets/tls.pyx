@@ -303,13 +303,11 @@ cdef class TlsStream:
             return WANTS_READ
         if why == ERROR_WANT_WRITE:
             return WANTS_WRITE
-        if why == ERROR_ZERO_RETURN:
-            return 0
         verdict = api.verify_result(self._tls)
         reason = _reason().decode("ascii", "replace")
         if verdict:
             reason += ": " + (<bytes> api.verify_words(verdict)).decode("ascii", "replace")
-        elif why == ERROR_SYSCALL:
+        elif why == ERROR_SYSCALL or why == ERROR_ZERO_RETURN:
             reason = "it closed the connection" if errno == 0 else os.strerror(errno)
         raise ConnectionError(f"TLS: {doing}: {reason}")
 
@@ -323,7 +321,7 @@ cdef class TlsStream:
         """
         set_errno(0)
         api.clear_errors()
-        return self._result(api.handshake(self._tls), "no connection came about") or WANTS_READ
+        return self._result(api.handshake(self._tls), "no connection came about")
 
     def send(self, bytes data not None):
         """Returns the number of bytes sent, or WANTS_READ or WANTS_WRITE. After those, retry with the same data.
@@ -347,7 +345,10 @@ cdef class TlsStream:
         cdef int got
         set_errno(0)
         api.clear_errors()
-        got = self._result(api.read(self._tls, gathered, TLS_RECORD_BYTES), "the connection broke")
+        got = api.read(self._tls, gathered, TLS_RECORD_BYTES)
+        if got <= 0 and api.get_error(self._tls, got) == ERROR_ZERO_RETURN:
+            return b""
+        got = self._result(got, "the connection broke")
         return got if got < 0 else PyBytes_FromStringAndSize(<const char *> gathered, got)
 
 
