@@ -58,7 +58,7 @@ from node.engine.requests.resp cimport (
     resp_bulk,
     resp_line,
 )
-from node.engine.requests.replies cimport REPLIES_OFF, REPLIES_ON, REPLIES_SKIP
+from node.engine.requests.replies cimport REPLIES_OFF, REPLIES_ON
 from node.engine.requests.routers cimport fence, fence_refusal
 from node.engine.requests.routing cimport ROUTE_SECURE, route_transaction
 from node.engine.memory.span cimport Span, int64_to_bytes, span_bytes, span_of
@@ -246,9 +246,7 @@ cdef class Session(Blocking):
             self.keep(<const uint8_t *> view.buf + taken, view.len - taken)
         finally:
             PyBuffer_Release(&view)
-        if buffered:
-            self.run_buffered(1 << 30)
-            replies += self.take_output()
+        self.more = buffered
         while self.more:
             self.run_buffered(1 << 30)
             replies += self.take_output()
@@ -623,6 +621,8 @@ cdef class Session(Blocking):
         if self.user.limited or not self.authenticated:
             database = self.database if self.transaction is None or self.transaction.database < 0 else self.transaction.database
             refusal = forbids(self, command, database, self.transaction is not None, self)
+            if progress.work_left < 0 and engine.tick_source != NULL and engine.tick_source() >= self.slice_end_ticks:
+                self.slice_end_ticks = 0  # patterns may be slow, and no clock is read for a refused, queued or brief command
             if refusal is not None:
                 return self._reject(command, refusal)
         if progress.halted:
@@ -709,19 +709,19 @@ cdef class Session(Blocking):
 
     cdef int _refuse(self, bytes text) except -1:
         """Replies with an error for a command that did not run. Inside MULTI, this also aborts the transaction."""
+        cdef Py_ssize_t mark = self.out.used_bytes
         self._end_asking()
         fence(self, text)
         if self.apply_stream:  # the primary expects no replies, and would read an error as a command
             return self.applied.refused(self, span_bytes(self.argv[0])[:64].decode("latin-1").lower(), text)
         if self.transaction is not None:
             self.transaction.broken = True
-        if self.reply_mode == REPLIES_OFF or self.reply_mode == REPLIES_SKIP:
-            if self.reply_mode == REPLIES_SKIP:
-                self.reply_mode = REPLIES_ON
-            return 0
+        elif self.tracking is not None and not self.running_script_or_multi:
+            self.tracking.set_caching(False)
         # Do not use reply_error_bytes, which would count the failure against the previous command.
         self.engine.count_error(text.split(b" ", 1)[0])
-        return resp_line(&self.out, 45, span_of(PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text)))
+        resp_line(&self.out, 45, span_of(PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text)))
+        return 0 if self.running_script_or_multi else self.mute(mark)
 
     cdef int _reject(self, Command command, bytes text) except -1:
         """Refuses a known command. A refused EXEC discards the transaction."""
@@ -979,7 +979,7 @@ cdef class Session(Blocking):
 
     @property
     def query_capacity_bytes(self):
-        return self.inbuf.cap_bytes + self.waiting_bytes() - (self.inbuf.used_bytes - self.in_at)
+        return self.inbuf.cap_bytes + _arrived_bytes(&self.parser)
 
     @property
     def argument_bytes(self):

@@ -44,9 +44,9 @@ cdef class Tracker:
         )
         return [name for name, is_set in named if is_set]
 
-    def set_caching(self):
+    def set_caching(self, bint on=True):
         """CLIENT CACHING: opts the next command in or out."""
-        self.caching = True
+        self.caching = on
 
 
 cdef class Tracking:

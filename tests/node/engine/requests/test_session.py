@@ -25,7 +25,7 @@ from node.engine.requests.reply import (
 )
 from node.engine.requests.session import Session
 from tests.node.engine.requests.parts import make
-from tests.support.oracle import Ours
+from tests.support.oracle import Ours, RedisServer
 
 
 @pytest.fixture
@@ -539,3 +539,20 @@ def test_a_monitor_of_a_replica_sees_the_primarys_writes() -> None:
         link.feed(encode_command(b"SET", b"k", b"1"))
         ours.pump.close_all()
     assert ours.session.take_output().endswith(b'[0 127.0.0.1:1] "SET" "k" "1"\r\n')
+
+
+@pytest.mark.parametrize("refused", [b"GET", b"NOTHING", b"MULTI\r\nGET\r\nEXEC"])
+def test_a_refused_command_uses_up_client_caching(redis_server: RedisServer, refused: bytes) -> None:
+    sent = b"HELLO 3\r\nCLIENT TRACKING ON OPTOUT\r\nCLIENT CACHING NO\r\n%b\r\n" % refused
+    sent += b"GET cached\r\nSET cached 1\r\nDEL cached\r\nQUIT\r\n"
+    with socket.create_connection(("127.0.0.1", redis_server.port), 30) as peer, peer.makefile("rb") as file:
+        peer.sendall(sent)
+        assert b"invalidate" in file.read()
+    assert b"invalidate" in Ours().converse(sent)
+
+
+@pytest.mark.parametrize("mode", [b"SKIP", b"OFF"])
+def test_errors_without_a_reply_are_counted(mode: bytes) -> None:
+    ours = Ours()
+    assert ours.converse(b"CLIENT REPLY %b\r\nGET\r\nCLIENT REPLY ON\r\n" % mode) == b"+OK\r\n"
+    assert ours.engine.errors_by_code == {b"ERR": 1}

@@ -17,14 +17,16 @@ import trio
 
 from client.resp import encode_command
 from node.engine.requests import basics
+from node.engine.requests.acl import Selector
 from node.engine.requests.engine import Engine
 from node.engine.requests.reply import BLOCKED, NO_REPLY, NOTED, OK, Reply
 from node.engine.requests.session import Session
 from node.engine.sockets.pump import Pump, boottime_ms
-from node.engine.sockets.tls import TlsContext
+from node.engine.sockets.tls import TlsContext, TlsStream
 from tests.support.certificates import Authority
+from tests.support.oracle import Ours
 from tests.support.pumps import make, receive_exactly
-from tests.support.waiting import until
+from tests.support.waiting import until, wait_until
 
 
 class Served:
@@ -808,3 +810,29 @@ async def test_close_all_ends_everything(served: Served) -> None:
     for stream in streams:
         assert await receive_all(stream) == b""
     assert served.pump.sessions == {}
+
+
+@pytest.mark.parametrize(("first", "end"), [(b"PING", b"n"), (b"PING", b"y"), (b"MULTI", b"y")])
+def test_a_slow_check_of_permissions_ends_a_pipelines_turn(first: bytes, end: bytes) -> None:
+    node = Ours()
+    wait_until(node.pump.measure_ticks, "the tick rate")
+    node.engine.default_user.allow([Selector(keys=[(b"*" + b"?" * 2000 + b"y*", 3)])])
+    ours, theirs = socket.socketpair()
+    ours.setblocking(False)
+    session = Session(node.engine)
+    session.feed(encode_command(first))
+    node.pump.adopt(ours.detach(), session)
+    with theirs:
+        theirs.sendall(encode_command(b"EXISTS", b"x" * 4000 + end) * 10)
+        node.pump.run(0, 0)
+        node.pump.close_all()
+        assert theirs.recv(10_000).count(b"\r\n") == 1
+
+
+def test_a_handshake_fails_when_the_other_side_hangs_up() -> None:
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        theirs.shutdown(socket.SHUT_WR)
+        stream = TlsStream(TlsContext(cert_file="", key_file="", auth_clients="no"), ours.fileno())
+        with pytest.raises(ConnectionError, match="no connection came about"):
+            stream.shake_hands()
