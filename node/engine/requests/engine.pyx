@@ -71,15 +71,11 @@ cdef class Engine:
         for slot in range(SLOT_COUNT):
             self.slot_owner[slot] = -1
             self.migrating_to[slot] = -1
-            self.importing[slot] = 0
-        self.slot_calls = NULL
         self.owners = []
         self.self_owner = -1
         self.is_primary = True
         self.serving = True
         self.not_serving_reason = b"The cluster is down"
-        self.lease_until_ms = 0
-        self.write_refusal = None
         self.errors_by_code = {}
         self.event_counts = Counter()
         self.waiters = Waiters()
@@ -95,8 +91,6 @@ cdef class Engine:
         self.limits.bulk_len_max = 512 * 1024 * 1024
         self.limits.argc_max = INT_MAX
         self.limits.inline_max_bytes = 64 * 1024
-        self.tick_source = NULL
-        self.ticks_per_us = 0.0
         self.slow_us = -1
         self.together_max = TIMED_TOGETHER_MAX
         self.slow_ticks = UINT64_MAX
@@ -602,13 +596,12 @@ cdef class Engine:
         self.moves_blocks = blocks > 0
         _update_keeping(self)
 
-    def set_limits(self, *, int64_t bulk_len_max=512 * 1024 * 1024, int64_t argc_max=INT_MAX):
-        """proto-max-bulk-len, and the largest announced number of arguments (Redis's limit by default).
+    def set_limits(self, *, int64_t bulk_len_max=512 * 1024 * 1024):
+        """proto-max-bulk-len.
 
         An announced size allocates nothing. Memory is allocated as the bytes arrive.
         """
         self.limits.bulk_len_max = <Py_ssize_t> bulk_len_max
-        self.limits.argc_max = <Py_ssize_t> argc_max
 
     def statistics(self):
         """The counters since start or the last reset, as a dict of ints."""

@@ -39,49 +39,34 @@ from collections.abc import Callable, Mapping, Sequence, Set
 from typing import Final, Literal, TypeAlias
 
 
-def _one_line(text: bytes) -> bytes:
-    if b"\r" in text or b"\n" in text:
-        return text.replace(b"\r", b" ").replace(b"\n", b" ")
-    return text
-
-
-class Status:
-    """A simple string, as `+OK`. Line breaks become blanks: they would end the reply early."""
+class _Line:
+    """A reply of one line. Line breaks become blanks: they would end the reply early."""
 
     __slots__ = ("text",)
 
     def __init__(self, text: bytes) -> None:
-        self.text = _one_line(text)
+        self.text = text.replace(b"\r", b" ").replace(b"\n", b" ")
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, Status) and self.text == other.text
+        return isinstance(other, type(self)) and self.text == other.text
 
     def __hash__(self) -> int:
-        return hash((Status, self.text))
+        return hash((type(self), self.text))
 
     def __repr__(self) -> str:
-        return f"Status({self.text!r})"
+        return f"{type(self).__name__}({self.text!r})"
 
 
-class Failure:
-    """An error reply. The first word is the code that clients look at: `ERR`, `WRONGTYPE`, `MOVED`...
+class Status(_Line):
+    """A simple string, as `+OK`."""
 
-    Line breaks become blanks, because error texts quote client input.
-    """
+    __slots__ = ()
 
-    __slots__ = ("text",)
 
-    def __init__(self, text: bytes) -> None:
-        self.text = _one_line(text)
+class Failure(_Line):
+    """An error reply. The first word is the code that clients look at: `ERR`, `WRONGTYPE`, `MOVED`..."""
 
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, Failure) and self.text == other.text
-
-    def __hash__(self) -> int:
-        return hash((Failure, self.text))
-
-    def __repr__(self) -> str:
-        return f"Failure({self.text!r})"
+    __slots__ = ()
 
 
 class Verbatim:

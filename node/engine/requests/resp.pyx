@@ -384,7 +384,7 @@ cdef int _inline(Parser *parser, Span input, const ParserLimits *limits) except 
     cdef Py_ssize_t end
     cdef Py_ssize_t index = 0
     cdef Py_ssize_t start
-    cdef uint8_t byte
+    cdef uint8_t byte, quote
     cdef int high
     cdef int low
     if feed == NULL:
@@ -404,18 +404,19 @@ cdef int _inline(Parser *parser, Span input, const ParserLimits *limits) except 
         start = parser.unquoted.used_bytes
         while index < end and not _ends_word(at[index]):
             byte = at[index]
-            if byte == 34:
+            if byte == 34 or byte == 39:
+                quote = byte
                 index += 1
                 while True:
                     if index >= end:
                         return _broken(parser, "Protocol error: unbalanced quotes in request")
                     byte = at[index]
-                    if byte == 34:
+                    if byte == quote:
                         index += 1
                         if index < end and not _blank(at[index]):
                             return _broken(parser, "Protocol error: unbalanced quotes in request")
                         break
-                    if byte == 92 and index + 1 < end:
+                    if byte == 92 and index + 1 < end and (quote == 34 or at[index + 1] == quote):
                         index += 1
                         byte = at[index]
                         if byte == 120 and index + 2 < end:
@@ -434,23 +435,6 @@ cdef int _inline(Parser *parser, Span input, const ParserLimits *limits) except 
                             byte = 8
                         elif byte == 97:
                             byte = 7
-                    buf_append(&parser.unquoted, &byte, 1)
-                    index += 1
-                break
-            if byte == 39:
-                index += 1
-                while True:
-                    if index >= end:
-                        return _broken(parser, "Protocol error: unbalanced quotes in request")
-                    byte = at[index]
-                    if byte == 92 and index + 1 < end and at[index + 1] == 39:
-                        byte = 39
-                        index += 1
-                    elif byte == 39:
-                        index += 1
-                        if index < end and not _blank(at[index]):
-                            return _broken(parser, "Protocol error: unbalanced quotes in request")
-                        break
                     buf_append(&parser.unquoted, &byte, 1)
                     index += 1
                 break

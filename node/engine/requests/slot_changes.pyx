@@ -7,7 +7,7 @@ MULTI and EXEC are left out, because no client sees the slots at the target befo
 are left out too. If clients have several databases, a SELECT precedes the first command and each change of database.
 """
 
-from libc.stdint cimport int64_t, uint8_t, uint32_t
+from libc.stdint cimport INT32_MAX, UINT32_MAX, int64_t, uint8_t, uint32_t
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from cpython.object cimport PyObject
@@ -18,26 +18,18 @@ from node.engine.memory.hashing cimport SLOT_COUNT, slot_of_span
 from node.engine.memory.span cimport Span, int64_to_bytes, span_bytes, span_is, span_of, span_to_int64
 from node.engine.requests.key_positions cimport KeyPositions, find_keys, listed_keys
 from node.engine.requests.registry cimport FLAG_PUBSUB, Command, Registry
-from node.engine.requests.resp cimport resp_bulk, resp_prefixed
+from node.engine.requests.resp cimport (
+    PARSE_BROKEN, PARSE_MORE, Parser, ParserLimits, parser_free, parser_restart, parser_step, resp_bulk, resp_prefixed,
+)
 
-
-# Parses a line of `mark` and a number. Returns the line's length, or 0 if the line is incomplete.
-cdef Py_ssize_t _header(const uint8_t *at, const uint8_t *end, uint8_t mark, int64_t *number) except -1:
-    cdef const uint8_t *last = at + 1
-    while last < end and last[0] != 13:
-        last += 1
-    if last + 1 >= end:
-        return 0
-    if at[0] != mark or last[1] != 10 or not span_to_int64(span_of(at + 1, last - at - 1), number) or number[0] < 0:
-        raise ValueError("the stream of effects is no stream of commands")
-    return last + 2 - at
+cdef ParserLimits STREAM_LIMITS = ParserLimits(UINT32_MAX, INT32_MAX, 65536)
 
 
 cdef class SlotChanges:
     cdef Registry _registry
     cdef uint8_t _chosen[2048]  # one bit a slot
     cdef Buf _rest  # owned; the beginning of a command whose end has not come yet
-    cdef Buf _words  # owned; Spans of the current command
+    cdef Parser _parser  # has the words of the current command
     cdef int64_t _database  # the database selected in the stream
     cdef int64_t _selected  # the database selected in the output; -1: unknown
     cdef int _databases
@@ -55,16 +47,14 @@ cdef class SlotChanges:
 
     def __dealloc__(self):
         buf_free(&self._rest)
-        buf_free(&self._words)
+        parser_free(&self._parser)
 
     def take(self, bytes data not None):
-        cdef Buf out
+        cdef Buf out = Buf(NULL, 0, 0)
         cdef const uint8_t *at
         cdef const uint8_t *end
         cdef Py_ssize_t len_bytes
         cdef Py_ssize_t note_bytes
-        out.data = NULL
-        out.used_bytes = out.cap_bytes = 0
         buf_append(&self._rest, PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data))
         at = self._rest.data
         end = at + self._rest.used_bytes
@@ -95,37 +85,23 @@ cdef class SlotChanges:
         resp_bulk(out, span_of(<const char *> b"SELECT", 6))
         return resp_bulk(out, span_of(digits, int64_to_bytes(self._database, digits)))
 
-    # Parses the first command into _words. Returns its length, or 0 if it is incomplete.
+    # Parses the first command. Returns its length, or 0 if it is incomplete.
     cdef Py_ssize_t _read(self, const uint8_t *start, const uint8_t *end) except -1:
-        cdef const uint8_t *at = start
-        cdef int64_t count = 0, word_bytes = 0, _word
-        cdef Py_ssize_t header_bytes = _header(at, end, 42, &count)
-        cdef Span word
-        if header_bytes == 0:
+        cdef int outcome
+        parser_restart(&self._parser)
+        outcome = parser_step(&self._parser, span_of(start, end - start), &STREAM_LIMITS)
+        if outcome == PARSE_MORE:
             return 0
-        at += header_bytes
-        self._words.used_bytes = 0
-        for _word in range(count):
-            if at >= end:
-                return 0
-            header_bytes = _header(at, end, 36, &word_bytes)
-            if header_bytes == 0 or end - at - header_bytes < word_bytes + 2:
-                return 0
-            at += header_bytes
-            word = span_of(at, <Py_ssize_t> word_bytes)
-            buf_append(&self._words, &word, sizeof(Span))
-            at += word_bytes + 2
-        return at - start
+        if outcome == PARSE_BROKEN or start[0] != c'*':
+            raise ValueError("the stream of effects is no stream of commands")
+        return self._parser.at_bytes
 
     cdef bint _is_note(self) noexcept:
-        cdef const Span *words = <const Span *> self._words.data
-        return (
-            self._words.used_bytes == 2 * <Py_ssize_t> sizeof(Span) and span_is(words[0], "PING") and is_note(words[1])
-        )
+        return self._parser.argc == 2 and span_is(self._parser.argv[0], "PING") and is_note(self._parser.argv[1])
 
     cdef bint _concerns(self) except -1:
-        cdef const Span *words = <const Span *> self._words.data
-        cdef int count = <int> (self._words.used_bytes // <Py_ssize_t> sizeof(Span))
+        cdef const Span *words = self._parser.argv
+        cdef int count = <int> self._parser.argc
         cdef void *found
         cdef Command command
         cdef KeyPositions keys

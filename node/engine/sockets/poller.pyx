@@ -13,6 +13,7 @@ import os
 
 from libc.errno cimport errno
 from libc.stdint cimport int64_t, uint32_t, uint64_t
+from posix.unistd cimport close, read, write
 
 from node.engine.sockets.channels cimport channel_at, channel_watch, is_channel
 from node.engine.sockets.ticks cimport CLOCK_BOOTTIME, processor_ticks, timespec
@@ -55,11 +56,6 @@ cdef extern from "poll.h" nogil:
     enum:
         POLLIN
 
-cdef extern from "unistd.h" nogil:
-    int close(int fd)
-    ssize_t read(int fd, void *into, size_t len_bytes)
-    ssize_t write(int fd, const void *data, size_t len_bytes)
-
 cdef extern from "sched.h" nogil:
     int sched_yield()
 
@@ -98,6 +94,19 @@ cpdef double busy_poll_us(int sessions, double took_us, int64_t commands, int64_
     return us
 
 
+cdef int _checked(int result, str system_call) except -1:
+    if result < 0:
+        raise OSError(errno, f"{system_call}: {os.strerror(errno)}")
+    return result
+
+
+cdef int _watch(int epoll_fd, int operation, int fd, uint32_t events, uint64_t tag) except -1:
+    cdef epoll_event event
+    event.events = events
+    event.data.u64 = tag
+    return _checked(epoll_ctl(epoll_fd, operation, fd, &event), "epoll_ctl")
+
+
 cdef class Poller:
     def __cinit__(self):
         self.fd = -1
@@ -106,18 +115,11 @@ cdef class Poller:
         self._newcomers_fd = -1
         self._spare_fd = -1
         self.busy_poll_us_max = SPIN_US_MAX
-        self.fd = epoll_create1(EPOLL_CLOEXEC)
-        if self.fd < 0:
-            raise OSError(errno, "epoll_create1: " + os.strerror(errno))
-        self.wake_fd = eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)
-        if self.wake_fd < 0:
-            raise OSError(errno, "eventfd: " + os.strerror(errno))
-        self.add(self.wake_fd, WAKE_TAG)
+        self.fd = _checked(epoll_create1(EPOLL_CLOEXEC), "epoll_create1")
+        self.wake_fd = _checked(eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC), "eventfd")
         # Edge-triggered, so that it needs no read: the AOF's writer wakes the pump for each write of a lone client.
-        self.change(self.wake_fd, EPOLLIN | <uint32_t> EPOLLET, WAKE_TAG)
-        self._timer_fd = timerfd_create(CLOCK_BOOTTIME, TFD_NONBLOCK | TFD_CLOEXEC)
-        if self._timer_fd < 0:
-            raise OSError(errno, "timerfd_create: " + os.strerror(errno))
+        _watch(self.fd, EPOLL_CTL_ADD, self.wake_fd, EPOLLIN | <uint32_t> EPOLLET, WAKE_TAG)
+        self._timer_fd = _checked(timerfd_create(CLOCK_BOOTTIME, TFD_NONBLOCK | TFD_CLOEXEC), "timerfd_create")
         self.add(self._timer_fd, TIMER_TAG)
         self.keep_spare()
 
@@ -136,48 +138,30 @@ cdef class Poller:
 
     cdef int add(self, int fd, uint64_t tag) except -1:
         """Watches a descriptor for input. Its events carry `tag`."""
-        cdef epoll_event event
         if is_channel(fd):
             return channel_watch(fd, EPOLLIN, tag, False)
-        event.events = EPOLLIN
-        event.data.u64 = tag
-        if epoll_ctl(self.fd, EPOLL_CTL_ADD, fd, &event) < 0:
-            raise OSError(errno, "epoll_ctl: " + os.strerror(errno))
-        return 0
+        return _watch(self.fd, EPOLL_CTL_ADD, fd, EPOLLIN, tag)
 
     cdef int change(self, int fd, uint32_t events, uint64_t tag) except -1:
         """Sets a descriptor's events: EPOLLIN, EPOLLOUT."""
-        cdef epoll_event event
         if is_channel(fd):
             return channel_watch(fd, events, tag, False)
-        event.events = events
-        event.data.u64 = tag
-        if epoll_ctl(self.fd, EPOLL_CTL_MOD, fd, &event) < 0:
-            raise OSError(errno, "epoll_ctl: " + os.strerror(errno))
-        return 0
+        return _watch(self.fd, EPOLL_CTL_MOD, fd, events, tag)
 
     cdef int remove(self, int fd) noexcept:
         """Stops watching a descriptor. Closing a descriptor does that too."""
-        cdef epoll_event event
         if channel_at(fd) != NULL:
             channel_at(fd).interest = 0
             return 0
-        return epoll_ctl(self.fd, EPOLL_CTL_DEL, fd, &event)
+        return epoll_ctl(self.fd, EPOLL_CTL_DEL, fd, NULL)
 
     cdef int add_newcomer(self, int fd, uint64_t tag) except -1:
-        cdef epoll_event event
         if is_channel(fd):
             return channel_watch(fd, EPOLLIN, tag, True)
         if self._newcomers_fd < 0:
-            self._newcomers_fd = epoll_create1(EPOLL_CLOEXEC)
-            if self._newcomers_fd < 0:
-                raise OSError(errno, "epoll_create1: " + os.strerror(errno))
+            self._newcomers_fd = _checked(epoll_create1(EPOLL_CLOEXEC), "epoll_create1")
             self.add(self._newcomers_fd, NEWCOMERS_TAG)
-        event.events = EPOLLIN
-        event.data.u64 = tag
-        if epoll_ctl(self._newcomers_fd, EPOLL_CTL_ADD, fd, &event) < 0:
-            raise OSError(errno, "epoll_ctl: " + os.strerror(errno))
-        return 0
+        return _watch(self._newcomers_fd, EPOLL_CTL_ADD, fd, EPOLLIN, tag)
 
     cdef bint next_newcomer(self, epoll_event *into) noexcept:
         return epoll_wait(self._newcomers_fd, into, 1, 0) > 0
@@ -189,9 +173,8 @@ cdef class Poller:
         return poll(&asked, 1, 0) > 0
 
     cdef int let_in(self, int fd, uint32_t events, uint64_t tag) except -1:
-        cdef epoll_event event
         if not is_channel(fd):
-            epoll_ctl(self._newcomers_fd, EPOLL_CTL_DEL, fd, &event)
+            epoll_ctl(self._newcomers_fd, EPOLL_CTL_DEL, fd, NULL)
         self.add(fd, tag)
         return 0 if events == EPOLLIN else self.change(fd, events, tag)
 
@@ -229,9 +212,7 @@ cdef class Poller:
         when.it_interval.tv_nsec = 0
         when.it_value.tv_sec = deadline_ms // 1000
         when.it_value.tv_nsec = deadline_ms % 1000 * 1000000
-        if timerfd_settime(self._timer_fd, TFD_TIMER_ABSTIME, &when, NULL) < 0:
-            raise OSError(errno, "timerfd_settime: " + os.strerror(errno))
-        return 0
+        return _checked(timerfd_settime(self._timer_fd, TFD_TIMER_ABSTIME, &when, NULL), "timerfd_settime")
 
     # ------------------------------------------------------------------------------------------ sleeping
 

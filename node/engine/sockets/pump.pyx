@@ -132,17 +132,14 @@ cdef class Pump(Inflow):
         self.tunnels = Tunnels()
         self._steady = SteadyClock()
         self._measure_ticks()
-        self._update_time()
+        self._read_clocks()
 
     # ------------------------------------------------------------------------------------------- running
-
-    def _update_time(self):
-        self._read_clocks()
 
     def follow_wall_clock(self):
         """Sets the expiry clock to the machine's clock at once, instead of working a jump off."""
         self._steady = SteadyClock()
-        self._update_time()
+        self._read_clocks()
 
     def measure_ticks(self):
         """Whether the tick rate is known. Scripts cannot be interrupted without it, so call this until it is true before serving."""
@@ -572,7 +569,7 @@ cdef class Pump(Inflow):
         """Runs a few times a second: updates the clock, closes idle clients, and resumes paused clients and listeners."""
         cdef Session session
         require_open()
-        self._update_time()
+        self._read_clocks()
         self._measure_ticks()
         self._resume_listening()
         self._lingering.expire(self.engine.monotonic_ms)
