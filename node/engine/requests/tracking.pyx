@@ -145,6 +145,10 @@ cdef class Tracking:
                 self.readers[key] = {known: None, tracker: None}
                 self.item_count += 1
         elif tracker not in known:
+            if len(known) > 2 * len(self.trackers):  # most have left, and the key may never change
+                self.item_count -= len(known)
+                self.readers[key] = known = {each: None for each in known if each in self.trackers}
+                self.item_count += len(known)
             known[tracker] = None
             self.item_count += 1
         return 0

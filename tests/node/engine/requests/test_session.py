@@ -556,3 +556,13 @@ def test_errors_without_a_reply_are_counted(mode: bytes) -> None:
     ours = Ours()
     assert ours.converse(b"CLIENT REPLY %b\r\nGET\r\nCLIENT REPLY ON\r\n" % mode) == b"+OK\r\n"
     assert ours.engine.errors_by_code == {b"ERR": 1}
+
+
+def test_a_key_that_never_changes_forgets_the_readers_that_have_left() -> None:
+    ours = Ours()
+    ours.feed(b"HELLO 3\r\nCLIENT TRACKING ON\r\nGET k\r\n")
+    for _ in range(100):
+        ours.converse(b"CLIENT TRACKING ON\r\nGET k\r\nRESET\r\n")
+    assert ours.engine.observer.tracking.item_count < 10
+    assert b"invalidate" in ours.feed(b"SET k 1\r\n")
+    assert ours.engine.observer.tracking.item_count == 0
