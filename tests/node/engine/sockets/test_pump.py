@@ -836,3 +836,24 @@ def test_a_handshake_fails_when_the_other_side_hangs_up() -> None:
         stream = TlsStream(TlsContext(cert_file="", key_file="", auth_clients="no"), ours.fileno())
         with pytest.raises(ConnectionError, match="no connection came about"):
             stream.shake_hands()
+
+
+def test_a_send_fails_when_the_other_side_has_ended_tls(engine: Engine, tmp_path: Path) -> None:
+    Authority(tmp_path, "ca").vouch("node")
+    context = TlsContext(cert_file=f"{tmp_path}/node.crt", key_file=f"{tmp_path}/node.key", auth_clients="no")
+    pump = Pump(engine)
+    with socket.socket(socket.AF_UNIX) as listener, socket.socket(socket.AF_UNIX) as ours:
+        listener.bind("")
+        listener.listen()
+        listener.setblocking(False)
+        pump.listen(listener.fileno(), context)
+        ours.connect(listener.getsockname())
+        ours.setblocking(False)
+        stream = TlsStream(context, ours.fileno())
+        while stream.shake_hands() < 0:
+            pump.run(0, 0)
+        pump.run(0, 0)
+        pump.close_all()
+        assert stream.receive() == b""
+        with pytest.raises(ConnectionError, match="the connection broke"):
+            stream.send(b"PING\r\n")
