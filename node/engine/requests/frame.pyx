@@ -12,7 +12,6 @@ Each reply is read in place before the next command runs. A large value is read 
 reply is copied at most once.
 """
 
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from cpython.object cimport PyObject
 from libc.stdint cimport int64_t, uint32_t
 
@@ -28,10 +27,9 @@ from node.engine.requests.registry cimport (
     FLAG_WRITE,
     Command,
 )
-from node.engine.requests.resp cimport resp_line
 from node.engine.requests.routers cimport partial_refusal
 from node.engine.requests.leases cimport with_lease
-from node.engine.memory.span cimport Span, span_bytes, span_of, span_to_int64
+from node.engine.memory.span cimport Span, span_bytes, span_to_int64
 
 cdef enum:
     NOBODY = -1  # the id of a session without a client
@@ -121,8 +119,7 @@ cdef class Frame:
             refusal = None if command is None else self._refusal(command)
             if refusal is not None:
                 command.rejected += 1
-                session.engine.count_error(refusal.split(b" ", 1)[0])
-                resp_line(&session.out, 45, span_of(PyBytes_AS_STRING(refusal), PyBytes_GET_SIZE(refusal)))
+                session._refuse(refusal)
             elif command is not None:
                 if session.keyspace.tier is not None:  # makes room; a script cannot be parked
                     session.keyspace.tier.parks(session, command)
@@ -158,19 +155,14 @@ cdef class Frame:
         if command is not None and command.children is not None and argc > 1:
             command = command.children.get(span_bytes(session.argv[1]).lower())
         if command is None:
-            session.engine.count_error(b"ERR")
-            resp_line(&session.out, 45, span_of(<const char *> b"ERR Unknown Redis command called from script", 44))
+            session._refuse(b"ERR Unknown Redis command called from script")
             return None
         if (command.arity > 0 and argc != command.arity) or argc < -command.arity:
             leasing = with_lease(session.engine, command, session.argv, argc)
             if leasing is not None:
                 return leasing
             command.rejected += 1
-            session.engine.count_error(b"ERR")
-            resp_line(
-                &session.out, 45,
-                span_of(<const char *> b"ERR Wrong number of args calling Redis command from script", 58),
-            )
+            session._refuse(b"ERR Wrong number of args calling Redis command from script")
             return None
         return command
 

@@ -40,6 +40,14 @@ cdef inline Span _span(bytes text) noexcept:
     return span_of(PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text))
 
 
+cdef bytes _take(Buf *buf):
+    taken = buf.data[:buf.used_bytes] if buf.used_bytes else b""
+    buf.used_bytes = 0
+    if buf.cap_bytes > KEPT_BYTES:
+        buf_free(buf)
+    return taken
+
+
 cdef class Subscriptions:
     def __cinit__(self):
         self.names = ({}, {}, {})
@@ -293,17 +301,7 @@ cdef class PubSub:
 
     def take_outgoing(self):
         """Returns and clears the encoded RELAY commands, as (for all other members, for our shard)."""
-        taken = (
-            bytes(self.for_members.data[:self.for_members.used_bytes]) if self.for_members.used_bytes else b"",
-            bytes(self.for_shard.data[:self.for_shard.used_bytes]) if self.for_shard.used_bytes else b"",
-        )
-        self.for_members.used_bytes = 0
-        self.for_shard.used_bytes = 0
-        if self.for_members.cap_bytes > KEPT_BYTES:
-            buf_free(&self.for_members)
-        if self.for_shard.cap_bytes > KEPT_BYTES:
-            buf_free(&self.for_shard)
-        return taken
+        return _take(&self.for_members), _take(&self.for_shard)
 
     # --------------------------------------------------------------------------------------- introspection
 

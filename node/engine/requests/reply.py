@@ -90,42 +90,35 @@ class Verbatim:
         return f"Verbatim({self.format!r}, {self.data!r})"
 
 
-class SetReply:
+class _Items:
+    __slots__ = ("items",)
+
+    def __init__(self, items: Sequence[Reply]) -> None:
+        self.items = items
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, type(self)) and list(self.items) == list(other.items)
+
+    __hash__ = None  # type: ignore[assignment]  # items may hold lists
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}({self.items!r})"
+
+
+class SetReply(_Items):
     """A set whose items are ordered or cannot be hashed. The caller ensures that they are unique.
 
     A Python set of byte strings has a different order in every process. Use this class for replies that
     people read or tests compare.
     """
 
-    __slots__ = ("items",)
-
-    def __init__(self, items: Sequence[Reply]) -> None:
-        self.items = items
-
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, SetReply) and list(self.items) == list(other.items)
-
-    __hash__ = None  # type: ignore[assignment]  # items may hold lists
-
-    def __repr__(self) -> str:
-        return f"SetReply({self.items!r})"
+    __slots__ = ()
 
 
-class Push:
+class Push(_Items):
     """A message the client did not ask for (invalidation, pub/sub). Not the reply to a command."""
 
-    __slots__ = ("items",)
-
-    def __init__(self, items: Sequence[Reply]) -> None:
-        self.items = items
-
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, Push) and list(self.items) == list(other.items)
-
-    __hash__ = None  # type: ignore[assignment]  # items may hold lists
-
-    def __repr__(self) -> str:
-        return f"Push({self.items!r})"
+    __slots__ = ()
 
 
 class Constant:

@@ -18,7 +18,7 @@ from libc.string cimport memset
 from node.engine.memory.buf cimport buf_append, buf_free
 from node.engine.memory.checkpoints cimport progress
 from node.engine.requests.engine cimport Engine
-from node.engine.sockets.channels cimport Channel, channel_at, is_channel, socket_close
+from node.engine.sockets.channels cimport Channel, channel_at, is_channel, socket_close, socket_send
 from node.engine.sockets.poller cimport EPOLLIN, LISTENER_TAG, Poller
 from node.engine.requests.registry cimport FLAG_ADMIN
 from node.engine.requests.session cimport Session
@@ -27,7 +27,6 @@ from node.engine.sockets.tls cimport TlsContext, TlsStream, tls_end, tls_read_ah
 
 
 cdef extern from "sys/socket.h" nogil:
-    ssize_t send(int fd, const void *data, size_t len_bytes, int flags)
     int accept4(int fd, void *address, void *address_len, int flags)
     int setsockopt(int fd, int level, int option, const void *value, unsigned int value_len)
     int getpeername(int fd, void *address, unsigned int *address_len)
@@ -39,8 +38,6 @@ cdef extern from "sys/socket.h" nogil:
         AF_UNIX
         SOCK_NONBLOCK
         SOCK_CLOEXEC
-        MSG_DONTWAIT
-        MSG_NOSIGNAL
         SOL_SOCKET
         SO_KEEPALIVE
 
@@ -68,9 +65,6 @@ cdef extern from "netinet/tcp.h" nogil:
         TCP_KEEPIDLE
         TCP_KEEPINTVL
         TCP_KEEPCNT
-
-cdef extern from "unistd.h" nogil:
-    int close(int fd)
 
 cdef enum:
     ACCEPTS_PER_TURN = 64
@@ -385,8 +379,8 @@ cdef class Connections:
         if self._protocol is not None:
             text = self._protocol.refusal(text)
         if not secure:  # a TLS client could not read plain text
-            send(fd, <const char *> text, len(text), MSG_DONTWAIT | MSG_NOSIGNAL)
-        close(fd)
+            socket_send(fd, <const char *> text, len(text))
+        socket_close(fd)
         return 0
 
     cdef int _begin(self, int fd, TlsContext context) except -1:
@@ -422,7 +416,7 @@ cdef class Connections:
         fd = accept4(listener, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC)
         if fd >= 0:
             self.engine.counters.rejected_connections += 1
-            close(fd)
+            socket_close(fd)
         elif errno != EAGAIN:
             self._rest(listener)
         self.poller.keep_spare()
