@@ -11,6 +11,7 @@ from __future__ import annotations
 import contextlib
 import logging
 from collections import deque
+from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -256,13 +257,18 @@ class SourceLink:
             follower.positions.forget(slots)
             follower.checkpoint()
 
+        def install() -> Iterator[bool]:
+            self._apply(session, staged.shard_state(sole_source=self._installing == follower.ours))
+            if contains(self._installing, CLUSTER_WIDE_SLOT):
+                self._apply(session, staged.search_indexes())
+            for commands in staged.commands(lambda: self._installing, on_torn):
+                self._apply(session, commands)
+                follower.checkpoint()
+                yield True
+
+        steps = install()
         await self._until_writable(connection)
-        self._apply(session, staged.shard_state(sole_source=self._installing == follower.ours))
-        if contains(self._installing, CLUSTER_WIDE_SLOT):
-            self._apply(session, staged.search_indexes())
-        for commands in staged.commands(lambda: self._installing, on_torn):
-            self._apply(session, commands)
-            follower.checkpoint()
+        while await run_as_request(lambda: next(steps, False)):  # one step may list millions of keys
             await self._manager.jobs.pause(POLL_INTERVAL_MS if follower.replicas_lag else 0)
             await self._until_writable(connection)
 

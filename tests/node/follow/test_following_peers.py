@@ -6,6 +6,7 @@ import trio
 from client.ports import free_port
 from gossip.slots import slot_of
 from node.engine.memory.checkpoints import set_debug_halts
+from node.follow import staged_copy
 from tests.node.follow.clusters import LIBRARY, Peer, ask, run, start_ours, until_reply
 from tests.support.certificates import Authority
 from tests.support.foreign_module import foreign_module
@@ -93,6 +94,28 @@ async def test_a_command_of_the_source_can_halt(nursery, tmp_path) -> None:
         finally:
             set_debug_halts(0)
         assert len(entries) == 2, "it has seen half a transaction"
+
+
+async def test_a_full_sync_can_halt_while_it_lists_a_large_slot(nursery, tmp_path, monkeypatch) -> None:
+    new = await start_ours(nursery, tmp_path, 1)
+    await ask(new.address, "MSET", *(f"{{a}}{number // 2}" for number in range(20_000)))
+    engine, names = new.nodes[0].engine, staged_copy._names
+    before_ms = engine.halt_ended_ms
+
+    def list_with_halts(*place) -> list[bytes]:
+        set_debug_halts(1)
+        try:
+            return names(*place)
+        finally:
+            set_debug_halts(0)
+
+    monkeypatch.setattr(staged_copy, "_names", list_with_halts)
+    with Peer("redis-7.0") as old:
+        await run(old.address, "SET a 1")
+        await run(new.address, f"FOLLOW START {old.address} REPLACE")
+        await new.caught_up()
+    assert engine.halt_ended_ms > before_ms
+    assert new.keys() == 1
 
 
 async def test_a_failover_in_a_cluster_needs_no_full_sync(nursery, tmp_path) -> None:
