@@ -8,6 +8,7 @@ in chaos/lifecycle/kinds.py, which takes it through the events on real processes
 from __future__ import annotations
 
 import logging
+import re
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
@@ -137,12 +138,21 @@ def _receive_functions(engine: Engine, codes: Sequence[bytes], new: bool) -> Non
 
 
 def _follow_functions(engine: Engine, source: SourceCopy) -> Commands:
-    """Only the shard's sole source may delete libraries."""
+    """One of several sources deletes only the libraries whose functions have moved to another one."""
+    ours = {library.code: library for library in scripts_in(engine).libraries.values()}
     codes = dict.fromkeys(source.decoder.functions)
-    ours = {library.code: library.name for library in scripts_in(engine).libraries.values()}
+    new = [code for code in codes if code not in ours]
+    # Only running a library shows what it registers, so any quoted word counts as a function's name.
+    names = {word.lower() for code in new for word in re.findall(rb"""["'](\w+)["']""", code)}
+    gone = [
+        library.name
+        for code, library in ours.items()
+        if code not in codes
+        and (source.sole or any(each.name.lower() in names for each in library.functions))
+    ]
     return [
-        *((b"FUNCTION", b"DELETE", name) for code, name in ours.items() if source.sole and code not in codes),
-        *((b"FUNCTION", b"LOAD", b"REPLACE", code) for code in codes if code not in ours),
+        *((b"FUNCTION", b"DELETE", name) for name in gone),
+        *((b"FUNCTION", b"LOAD", b"REPLACE", code) for code in new),
     ]
 
 

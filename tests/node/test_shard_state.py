@@ -12,7 +12,7 @@ from chaos.lifecycle import kinds as tested
 from node import shard_state
 from node.engine.data.rdb import Decoder
 from node.engine.requests.reply import CommandError
-from node.engine.scripts.functions import load_library
+from node.engine.scripts.functions import functions_snapshot, load_library
 from node.shard_state import KINDS, StateKind, receive_with_slots, sent_with_slots
 from tests.node.replication.parts import caught_up, clients, running
 from tests.support.oracle import Ours
@@ -156,3 +156,17 @@ def test_a_follower_deletes_a_library_that_its_sole_source_lacks(name: bytes) ->
     for sole in (False, True):
         source = shard_state.SourceCopy(empty, Decoder(empty, keep_expired=True), sole)
         assert shard_state.follow(node.engine, source) == [(b"FUNCTION", b"DELETE", b"a")] * sole
+
+
+def test_a_follower_with_several_sources_takes_a_renamed_library() -> None:
+    node, source = Ours(), Ours()
+    node.call(b"FUNCTION", b"LOAD", LIBRARY % (b"v1", b"f", b"old"))
+    node.call(b"FUNCTION", b"LOAD", LIBRARY % (b"other", b"g", b"kept"))
+    source.call(b"FUNCTION", b"LOAD", LIBRARY % (b"v2", b"f", b"new"))
+    decoder = Decoder(source.engine.keyspace, keep_expired=True)
+    decoder.feed(functions_snapshot(source.engine))
+    for words in shard_state.follow(
+        node.engine, shard_state.SourceCopy(source.engine.keyspace, decoder, False)
+    ):
+        assert not node.call(*words).startswith(b"-")
+    assert [node.value(b"FCALL", name, b"0") for name in (b"f", b"g")] == [b"new", b"kept"]
