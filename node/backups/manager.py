@@ -25,7 +25,7 @@ from node.engine.data.snapshot import SnapshotBusy
 from node.engine.requests.engine import Engine
 from node.engine.requests.reply import BLOCKED, OK, CommandError, Failure, Reply
 from node.engine.requests.session import Session
-from node.engine.scripts.functions import library_codes
+from node.engine.scripts.functions import flush_libraries, library_codes
 from node.engine.sockets.pump import boottime_ms
 from node.persistence.paced_snapshot import PacedSnapshot, take_functions
 from node.replication.feeder import Sessions
@@ -229,7 +229,9 @@ class Backups:
         incoming = self._fill(session, lambda incoming: incoming.end_file())
         restored = incoming.restored
         counts = {b"keys": restored.keys, b"expired": restored.expired, b"others": restored.others}
-        return {**counts, b"left-out": "\n".join(incoming.left_out).encode()} if incoming.left_out else counts
+        left_out = [*incoming.left_out, *take_functions(self._engine, [*incoming.functions])]
+        flush_libraries(self._engine)  # that was a trial: the restore may still be called off
+        return {**counts, b"left-out": "\n".join(left_out).encode()} if left_out else counts
 
     def commit(self, session: Session) -> Reply:
         """BACKUP COMMIT: clients are served from now on.

@@ -2,8 +2,11 @@
 
 import pytest
 
+from client.call import connect
 from node.backups.restore import BadBackup, ShardRestore
+from node.engine.scripts.functions import functions_snapshot, library_codes
 from tests.support.foreign_formats import snapshot, text
+from tests.support.in_process import start_node
 from tests.support.oracle import Ours
 
 BACKUP = snapshot(*[b"\0" + text(b"v" * 50)] * 5_000)
@@ -26,3 +29,19 @@ def test_a_backup_may_stand_a_little_above_maxmemory(policy: str) -> None:
     assert restored(policy, used_bytes - 1_000).engine.keyspace.size(0) == 5_000
     with pytest.raises(BadBackup, match="does not fit"):
         restored(policy, used_bytes * 9 // 10)
+
+
+async def test_a_library_that_does_not_load_is_reported(nursery, tmp_path) -> None:
+    node, address = await start_node(nursery, tmp_path)
+    codes = [b"#!lua name=%b\nredis.register_function('f', function() end)" % name for name in (b"a", b"b")]
+    async with connect(address) as client:
+        await client.request("BACKUP", "RESTORE")
+        for code in codes:
+            shard = Ours()
+            shard.call(b"FUNCTION", b"LOAD", code)
+            await client.request("BACKUP", "FILE", "dump.rdb")
+            await client.request("BACKUP", "WRITE", functions_snapshot(shard.engine))
+        assert "name=b': ERR Function f already exists" in str(await client.request("BACKUP", "FINISH"))
+        assert library_codes(node.engine) == []
+        assert await client.request("BACKUP", "COMMIT") == b"OK"
+    assert library_codes(node.engine) == codes[:1]
