@@ -47,6 +47,8 @@ class DirectoryTarget:
     def __init__(self, directory: Path, files: Files) -> None:
         if directory.exists() and (not directory.is_dir() or any(directory.iterdir())):
             raise Failed(f"{directory} already exists: choose a new directory, or move that one away")
+        if not directory.name or directory.is_symlink() or directory.is_mount():  # `commit` would fail
+            raise Failed(f"{directory} cannot be replaced by a backup: name a new directory inside it")
         self._directory, self._files = directory, files
         self.beside = directory.with_name(f"{directory.name}.partial")
         if self.beside.is_dir() and not all(_OWN_FILE.fullmatch(each.name) for each in self.beside.iterdir()):

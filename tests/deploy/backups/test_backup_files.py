@@ -12,6 +12,7 @@ from deploy.backups.backup_files import check_sum, find_source
 from deploy.commands.verify import verify
 from node.backups.manifest import MANIFEST
 from tests.deploy.backups.parts import Progress, partial
+from tests.node.persistence.bad_disks import small_disk
 
 
 def refusal(*paths: Path) -> str:
@@ -96,3 +97,19 @@ def test_a_backup_is_never_written_over(saved: Path, tmp_path: Path) -> None:
     (left / "shard-7.rdb").write_text("x")
     with partial(tmp_path / "left") as target:
         assert list(target.beside.iterdir()) == []
+
+
+@pytest.mark.parametrize("name", [".", "../link"])
+def test_a_directory_that_cannot_be_replaced_is_refused_at_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    (tmp_path / "empty").mkdir()
+    (tmp_path / "link").symlink_to("empty")
+    monkeypatch.chdir(tmp_path / "empty")
+    with pytest.raises(Failed, match="inside it"), partial(Path(name)):
+        pass
+
+
+def test_a_backup_is_not_written_beside_a_mount_point(tmp_path: Path) -> None:
+    with small_disk(tmp_path / "disk") as disk, pytest.raises(Failed, match="inside it"), partial(disk):
+        pass
