@@ -9,6 +9,7 @@ from client.call import connect
 from client.connection import REDIRECTS_MAX, ConnectionLost, NotConnected
 from client.resp import ErrorReply, Reply, encode_command
 from client.topology import Address, BadView, moved_target
+from console.text import size
 from node.commands import all_commands, find_command
 from node.commands.help import written
 from node.commands.syntax import parse
@@ -16,6 +17,7 @@ from node.commands.table import CommandSpec
 from node.config.config_file import split_bytes
 
 ANSWER_MS: Final = 5_000
+REPLY_BYTES_MAX: Final = 16_000_000  # a router holds the reply, at several times this size
 
 
 class CannotRun(Exception):
@@ -90,10 +92,20 @@ def hints() -> list[tuple[str, str, str]]:
 
 async def ask(words: Sequence[bytes], address: Address) -> Reply:
     """The reply, from wherever `address` sends us to. What could not be asked is an error reply too."""
-    asking = False
+    asking, received_bytes = False, 0
+
+    def count(count_bytes: int) -> None:
+        nonlocal received_bytes
+        received_bytes += count_bytes
+        if received_bytes > REPLY_BYTES_MAX:
+            raise ConnectionLost(
+                f"the command ran, but its reply exceeds {size(REPLY_BYTES_MAX)}: use redis-cli"
+            )
+
     for _ in range(REDIRECTS_MAX):
         try:
             async with connect(address, ANSWER_MS) as connection:
+                connection.on_received = count
                 commands = [encode_command("ASKING")] if asking else []
                 commands.append(encode_command(*words))
                 reply = (await connection.pipeline(commands, timeout_ms=ANSWER_MS))[-1]

@@ -15,6 +15,7 @@ from client.login import Login, acting_as
 from client.node_view import observe_all, parse_view
 from client.resp import ErrorReply
 from client.topology import Address
+from console import command_box
 from console.actions import ActionFailed, parameters, plan, primaries
 from console.cluster import ClusterPages
 from console.jobs import Jobs
@@ -210,3 +211,11 @@ async def test_the_manual_names_the_permissions_to_view_a_replication_group(nurs
     with acting_as(Login("viewer", "word")):
         assert primaries(await RunningCluster([ours.address]).observe()) == [ours.address]
     assert await call(ours.address, "ACL LOG") == []
+
+
+@pytest.mark.slow
+async def test_the_command_box_stops_reading_a_huge_reply(nursery, tmp_path):
+    _, address = await start_node(nursery, tmp_path)
+    await call(address, "SETRANGE a 999999 x")
+    assert len(await command_box.ask([b"MGET", *[b"a"] * 5], address)) == 5
+    assert "exceeds 16.0 MB" in (await command_box.ask([b"MGET", *[b"a"] * 20], address)).text
