@@ -124,9 +124,8 @@ class Authentication:
             except HttpRefusal as error:
                 return answer_json({"error": f"this user has no password; {error}"}, error.status)
         cookie = self._sessions.enter(login, trio.current_time(), proven=proven)
-        answer = answer_json({})
         kept = f"{self._cookie_name}={cookie}; Path=/; HttpOnly; SameSite=Strict"
-        return HttpResponse(answer.body, 200, answer.content_type, (*answer.headers, ("Set-Cookie", kept)))
+        return HttpResponse("{}", 200, "application/json", (*SAFE, ("Set-Cookie", kept)))
 
     async def _log_out(self, request: HttpRequest) -> HttpResponse:
         session = self._sessions.find(self._cookie(request), trio.current_time())

@@ -69,9 +69,10 @@ def many(count: int, noun: str) -> str:
     return f"{count:,} {noun}{'' if count == 1 else 's'}"
 
 
-def format_reply(reply: Reply, indent: str = "") -> str:
+def format_reply(reply: Reply) -> str:
     """A reply as redis-cli would write it, at most some hundred kilobytes."""
-    return _cut(_format_reply(reply, indent, [REPLY_CHARS_MAX]))
+    text = _format_reply(reply, "", [REPLY_CHARS_MAX])
+    return text if len(text) <= 2 * REPLY_CHARS_MAX else f"{text[: 2 * REPLY_CHARS_MAX]}..."
 
 
 def _format_reply(reply: Reply, indent: str, room: list[int]) -> str:
@@ -100,10 +101,6 @@ def _format_reply(reply: Reply, indent: str, room: list[int]) -> str:
         text = plain(reply, max(1, room[0]), lines=not indent)
     room[0] -= len(text) + len(indent)
     return text
-
-
-def _cut(text: str) -> str:
-    return text if len(text) <= 2 * REPLY_CHARS_MAX else f"{text[: 2 * REPLY_CHARS_MAX]}..."
 
 
 def size(count_bytes: float) -> str:

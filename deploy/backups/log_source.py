@@ -215,10 +215,7 @@ async def _save(
 ) -> Path:
     """Loads the log in a temporary node, and backs that up into `saved`. Returns the snapshot file."""
     port = free_port()
-    try:
-        hidden = _cluster_databases(scratch / "appendonlydir", name, files)
-    except OSError as error:
-        raise Failed(f"cannot read {source}: {error.strerror}") from None
+    hidden = _cluster_databases(scratch / "appendonlydir", name, files)
     # Any local user can reach the port and read the arguments, but not this directory.
     login, config = Login("", secrets.token_hex(16)), scratch / "temporary.conf"
     config.write_text(f'requirepass {login.password}\nbind {LOCAL_HOST}\nsave ""\nappendonly yes\n')

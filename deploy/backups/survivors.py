@@ -58,11 +58,7 @@ async def begin_salvage(address: Address, reporter: Reporter) -> list[Primary]:
     lost = set(range(SLOT_COUNT)).difference(*slots)
     slots[0] |= lost
     for copy, own in zip(copies, slots, strict=True):
-        copy.facts = {
-            **copy.facts,
-            "slots": write_slots(joined(own)),
-            "lost-slots": write_slots(joined(lost)),
-        }
+        copy.facts |= {"slots": write_slots(joined(own)), "lost-slots": write_slots(joined(lost))}
     reporter.note("The cluster has no majority of its voters. This backup has only what the survivors hold:")
     for plan in plans:
         source = f"from {address_of(plan.copies[0].record)}" if _has_data(plan) else "NOT SAVED"

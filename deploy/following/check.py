@@ -8,9 +8,10 @@ from typing import Final
 from client.node_view import NodeView
 from client.resp import ErrorReply
 from client.topology import parse_info
+from deploy.following.fence import REPLICAS
 from deploy.following.findings import Finding, accepting, named
 from deploy.following.follower import read_progress, require_follow
-from deploy.following.hazards import can_fence, hazards, obstacle
+from deploy.following.hazards import config_of, hazards, obstacle
 from deploy.following.side import Layout, databases, for_each, pairs
 from deploy.following.users import extra_users, user_findings
 from gossip.slots import SLOT_COUNT
@@ -215,7 +216,7 @@ async def _access(source: Layout) -> AsyncIterator[Finding]:
                     " the copy, unless --skip-types names it",
                     False,
                 )
-    if not await can_fence(source):
+    if not source.is_grapevine and await config_of(source, REPLICAS) is None:  # hosted services hide CONFIG
         yield Finding(
             "config", f"{side} refuses CONFIG: you must stop its writers before the switch", blocks=False
         )

@@ -51,11 +51,6 @@ def obstacle(old: Layout, new: Layout) -> str:
     return ""
 
 
-async def can_fence(old: Layout) -> bool:
-    """False if the side hides CONFIG, as hosted services do."""
-    return old.is_grapevine or await config_of(old, REPLICAS) is not None
-
-
 async def config_of(side: Layout, name: str, at: int = 0) -> str | None:
     """A parameter of the node `side.nodes[at]`; None if the node lacks or hides it. Raises Failed."""
     match await side.side.pipeline(side.nodes[at].address, [("CONFIG", "GET", name)]):

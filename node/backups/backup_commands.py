@@ -5,9 +5,8 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final
 
-from node.backups.backup_store import BackupStore
+from node.backups.backup_store import READ_BYTES, BackupStore
 from node.backups.manifest import BadManifest, parse_manifest
 from node.backups.schedule import PREFIX, expendable
 from node.cluster.background_jobs import BackgroundJobs
@@ -20,8 +19,6 @@ from node.persistence.paced_snapshot import PacedSnapshot
 from node.persistence.saving import SaveCancelled, write_snapshot
 
 log = logging.getLogger("grapevine.backups")
-
-READ_BYTES: Final = 1 << 20
 
 
 class BackupCommands:
@@ -98,15 +95,12 @@ class BackupCommands:
 
     def listing(self, session: Session) -> Reply:
         """BACKUP LIST: names and manifests."""
+        store = self._store()
 
-        async def job() -> Reply:
-            try:
-                found: dict[str, str] = await self._blocking(self._store().manifests)
-            except OSError as error:
-                raise CommandError(f"ERR cannot read {error.filename}: {error.strerror}") from None
-            return {name.encode(): text.encode() for name, text in found.items()}
+        def work() -> Reply:
+            return {name.encode(): text.encode() for name, text in store.manifests().items()}
 
-        return self._jobs.start(session, job)
+        return self._on_disk(session, work, "read")
 
     def open(self, session: Session, name: str) -> Reply:
         """BACKUP OPEN: opens this node's part of a backup for BACKUP READ."""
@@ -133,15 +127,7 @@ class BackupCommands:
     def read(self, session: Session) -> Reply:
         """The next piece of the file; empty at its end."""
         descriptor = self._opened[session.id]
-
-        async def job() -> Reply:
-            try:
-                piece: bytes = await self._blocking(self._files.read, descriptor, READ_BYTES)
-            except OSError as error:
-                raise CommandError(f"ERR cannot read the backup: {error.strerror}") from None
-            return piece
-
-        return self._jobs.start(session, job)
+        return self._on_disk(session, lambda: self._files.read(descriptor, READ_BYTES), "read")
 
     def on_close(self, session: Session) -> None:
         """Closes the file of a session that has ended."""
@@ -149,13 +135,15 @@ class BackupCommands:
         if descriptor is not None:
             self._files.close(descriptor)
 
-    def _on_disk(self, session: Session, work: Callable[[], None]) -> Reply:
+    def _on_disk(self, session: Session, work: Callable[[], Reply], verb: str = "write") -> Reply:
+        """Runs `work` in a thread, and replies with its result; with OK if it has none."""
+
         async def job() -> Reply:
             try:
-                await self._blocking(work)
+                reply: Reply = await self._blocking(work)
             except OSError as error:
                 place = error.filename or Path(self._config.text("dir")) / "backups"
-                raise CommandError(f"ERR cannot write {place}: {error.strerror}") from None
-            return OK
+                raise CommandError(f"ERR cannot {verb} {place}: {error.strerror}") from None
+            return OK if reply is None else reply
 
         return self._jobs.start(session, job)

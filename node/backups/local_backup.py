@@ -45,11 +45,8 @@ async def make_kept(addresses: Sequence[Address], name: str) -> Manifest:
             if isinstance(listed, list) and name.encode() in listed[::2]:
                 raise Failed(f"{primary.address} has a backup {name} already")
         await take_moment(primaries, HOLD_MS)
-        began = [dict(primary.facts) for primary in primaries]
         try:
             await all_learn(primaries, "BACKUP", "KEEP", name, timeout_ms=WRITE_MS)
-            for primary, facts in zip(primaries, began, strict=True):
-                primary.facts = {**facts, **primary.facts}
             manifest = manifest_of(primaries, [_part(primary) for primary in primaries])
             await all_ask(primaries, "BACKUP", "SEAL", name, manifest.to_text())
         except Failed:

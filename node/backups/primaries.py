@@ -5,7 +5,7 @@ Used by `grapevine backup`, `grapevine restore` and automatic backups.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
@@ -22,8 +22,6 @@ from node.backups.manifest import Manifest, Ranges, ShardFile, joined, parse_slo
 
 TRY_AGAIN: Final = frozenset({"TRYAGAIN", "LOADING", "BUSY", "CLUSTERDOWN", "MASTERDOWN"})
 
-Facts = Mapping[str, str | int]
-
 
 @dataclass(slots=True)
 class Primary:
@@ -31,7 +29,7 @@ class Primary:
 
     address: Address
     connection: Connection
-    facts: Facts = field(default_factory=dict)
+    facts: dict[str, str | int] = field(default_factory=dict)
 
     @property
     def ranges(self) -> Ranges:
@@ -67,12 +65,12 @@ class Primary:
         raise Failed(f"{self.address}: {reply.text.removeprefix('ERR ')}")
 
     async def learn(self, *words: str | int, timeout_ms: float = TIMEOUT_MS) -> None:
-        """Sends a command that replies with a map, and stores that map in `facts`."""
+        """Sends a command that replies with a map, and adds that map to `facts`."""
         reply = await self.ask(*words, timeout_ms=timeout_ms)
         if not isinstance(reply, list) or len(reply) % 2:
             raise Failed(f"{self.address} answers {' '.join(map(str, words))} with {reply!r:.80}")
         pairs = zip(reply[::2], reply[1::2], strict=True)
-        self.facts = {_text(name): value if isinstance(value, int) else _text(value) for name, value in pairs}
+        self.facts |= {_text(name): fact if isinstance(fact, int) else _text(fact) for name, fact in pairs}
 
     def part(self, file: str, *, place: str, size_bytes: int, sha256: str) -> ShardFile:
         """This shard's entry in the manifest. Call it after BACKUP BEGIN."""

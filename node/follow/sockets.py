@@ -7,7 +7,7 @@ from typing import Final
 
 import trio
 
-from client.tls import Stream, close_at_once, open_stream, speak_tls_in_task, trusting
+from client.tls import Stream, close_at_once, open_stream, trusting, using_tls
 from client.topology import Address
 from node.config.config import Config
 from node.follow.connection import REPLY_MS, Pipe
@@ -24,23 +24,13 @@ class SourceSockets:
         self._cached: tuple[str, float, ssl.SSLContext] | None = None
 
     async def dial(self, address: Address, tls: str) -> Pipe:
-        outcome: list[Stream | OSError] = []
-
-        async def connect() -> None:
-            try:
-                speak_tls_in_task(await self._context(tls) if tls else None)
-                outcome.append(await open_stream(*address))
-            except (OSError, ValueError) as error:
-                outcome.append(OSError(f"it cannot be reached: {error}"))
-
         with trio.move_on_after(REPLY_MS / 1000):
-            async with trio.open_nursery() as nursery:  # the TLS settings end with this task
-                nursery.start_soon(connect)
-        if not outcome:
-            raise OSError(f"it cannot be reached within {REPLY_MS} ms")
-        if isinstance(outcome[0], OSError):
-            raise outcome[0]
-        return _SocketPipe(outcome[0])
+            try:
+                with using_tls(await self._context(tls) if tls else None):
+                    return _SocketPipe(await open_stream(*address))
+            except (OSError, ValueError) as error:
+                raise OSError(f"it cannot be reached: {error}") from None
+        raise OSError(f"it cannot be reached within {REPLY_MS} ms")
 
     async def _context(self, tls: str) -> ssl.SSLContext:
         if self._cached is None or self._cached[0] != tls or trio.current_time() > self._cached[1]:
