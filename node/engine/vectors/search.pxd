@@ -7,7 +7,6 @@ from node.engine.vectors.graph cimport StoredVector, VectorIndex, VectorNode
 cdef enum:
     SEARCH_GRAPH = 0  # approximate; exact for a FLAT or small index
     SEARCH_EXACT = 1  # compares all vectors
-    SEARCH_OFFERED = 2  # compares only the vectors passed to vector_search_offer before the first step
 
     SEARCH_DONE = 0
     SEARCH_MORE = 1
@@ -74,8 +73,6 @@ cdef VectorQuery vector_query(uint32_t count, uint32_t ef) noexcept nogil
 # Both copy the query and the vector. NULL: no memory.
 cdef VectorSearch *vector_search_new(VectorIndex *index, const VectorQuery *query, const void *floats) noexcept nogil
 cdef VectorSearch *vector_search_near(VectorIndex *index, const VectorQuery *query, uint32_t id) noexcept nogil
-# Ignores free and repeated ids.
-cdef void vector_search_offer(VectorSearch *search, uint32_t id, int64_t *budget_ns) noexcept nogil
 # Returns SEARCH_DONE, SEARCH_MORE, SEARCH_NO_MEMORY or SEARCH_GONE. index.pxd explains the budget.
 cdef int vector_search_step(VectorSearch *search, int64_t *budget_ns) noexcept nogil
 # The owner of hits.at[rank]. NULL if the vector has been removed since: skip it.

@@ -345,7 +345,7 @@ cdef VectorSearch *_open(VectorIndex *index, const VectorQuery *query) noexcept 
         search.cursor = VECTOR_NONE
         search.query.ef = max(query.ef, query.count if query.distance_max == INFINITY else 0, 1)
     else:
-        search.phase = MERGE if query.mode == SEARCH_OFFERED else SCAN
+        search.phase = SCAN
         search.query.ef = min(query.count, index.count) + SPARE_HITS
     search.next = <VectorSearch *> index.searches
     if search.next != NULL:
@@ -383,12 +383,6 @@ cdef void search_for_links(VectorSearch *search, uint32_t layer) noexcept nogil:
     search.hits.count = search.frontier.count = 0
     search.phase = QUEUE
     search.cursor = 0  # skips the queued vectors
-
-
-cdef void vector_search_offer(VectorSearch *search, uint32_t id, int64_t *budget_ns) noexcept nogil:
-    budget_ns[0] -= HIT_NS
-    if search.index != NULL and search.phase == MERGE and vector_find(search.index, id) != NULL:
-        _compare(search, &id, 1, budget_ns)
 
 
 cdef void *vector_search_owner(const VectorSearch *search, uint32_t rank) noexcept nogil:
