@@ -43,6 +43,19 @@ class Run(Pace):
             )
         return value
 
+    def keep_items(self, value: Value) -> Steps[Value]:
+        """Counts what a list holds, at any depth. Rows share lists, but a reply has a copy for each use."""
+        for item in value if isinstance(value, tuple) else ():
+            yield from self.keep_items(self.keep(item))
+            if self.due():
+                yield
+        return value
+
+
+def _items(value: Value) -> tuple[Value, ...]:
+    """The items of a list, or the value itself. An empty list is a missing value."""
+    return (value or (None,)) if isinstance(value, tuple) else (value,)
+
 
 # A reducer computes one value from the rows of a group.
 Reducer: TypeAlias = Callable[[list[Row], Run], Steps[Value]]
@@ -80,10 +93,10 @@ def _welford(state: tuple[int, float, float], number: float) -> tuple[int, float
 def _distinct(expression: Expression, rows: list[Row], run: Run) -> Steps[tuple[Value, ...]]:
     seen: dict[Value, None] = {}
     for row in rows:
-        value = expression(row)
-        for item in value if isinstance(value, tuple) else (value,):
+        for item in _items(expression(row)):
             if item is not None and item not in seen:
                 seen[run.keep(item)] = None
+                yield from run.keep_items(item)
             if run.due():
                 yield
     return tuple(seen)
@@ -105,7 +118,7 @@ def first_value(
                 first, least = row, key
             if run.due():
                 yield
-    return expression(first)
+    return (yield from run.keep_items(expression(first)))
 
 
 def quantile(expression: Expression, share: float, rows: list[Row], run: Run) -> Steps[Value]:
@@ -126,6 +139,7 @@ def random_sample(expression: Expression, size: float, rows: list[Row], run: Run
     values = []
     for row in random.sample(rows, min(int(size), len(rows))):
         values.append(run.keep(expression(row)))
+        yield from run.keep_items(values[-1])
         if run.due():
             yield
     return tuple(values)
@@ -155,11 +169,7 @@ class Apply:
 
     def __call__(self, rows: list[Row], run: Run) -> Steps[list[Row]]:
         for row in rows:
-            value = row[self.name] = run.keep(self.expression(row))
-            for piece in value if isinstance(value, tuple) else ():  # split makes new strings
-                run.keep(piece)
-                if run.due():
-                    yield
+            row[self.name] = yield from run.keep_items(run.keep(self.expression(row)))
             if run.due():
                 yield
         return rows
@@ -240,7 +250,8 @@ class GroupBy:
                 if run.due():
                     yield
             members.reverse()
-            group = dict(zip(self.names, map(run.keep, values), strict=True))
+            yield from run.keep_items(values)
+            group = dict(zip(self.names, values, strict=True))
             for name, reducer in self.reducers:
                 group[name] = run.keep((yield from reducer(members, run)))
             groups.append(group)
@@ -251,8 +262,8 @@ class GroupBy:
 
 
 def _combinations(values: tuple[Value, ...], run: Run) -> Iterable[tuple[Value, ...]]:
-    """A row with a list is in the group of each item. An empty list is a missing value."""
-    for chosen in product(*((each or (None,)) if isinstance(each, tuple) else (each,) for each in values)):
+    """A row with a list is in the group of each item."""
+    for chosen in product(*map(_items, values)):
         run.keep(chosen)
         yield chosen
 

@@ -208,3 +208,37 @@ def test_a_row_is_in_the_group_of_each_item_of_a_list(monkeypatch: pytest.Monkey
     monkeypatch.setattr(aggregation, "COMPUTED_BYTES_MAX", 100_000)
     with pytest.raises(CommandError, match="computes more"):
         rows_of("APPLY split(@t) AS p APPLY @p AS q GROUPBY 2 @p @q", [("a," * 100, 1)])
+
+
+def test_a_reducer_over_empty_lists_lets_other_clients_run(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(merging, "STEP_S", 0)
+    plain, reduced = (
+        len(list(steps_of(f"GROUPBY 0 {reducer}", [(",", 1)] * 200)))
+        for reducer in ("", "REDUCE TOLIST 1 split(@t)")
+    )
+    assert reduced >= plain + 100
+
+
+_SAMPLE = "APPLY 'split(\"a,a,a,a\")' AS p GROUPBY 1 @p REDUCE RANDOM_SAMPLE 2 @t 4 AS t "
+_SPREAD = f"APPLY 'split(\"{','.join(map(str, range(40)))}\")' AS p "
+
+
+@pytest.mark.parametrize(
+    "pipeline",
+    [
+        _SAMPLE * 6,
+        _SAMPLE * 2 + "APPLY @t AS u " * 10,
+        _SAMPLE + _SPREAD + "GROUPBY 1 @p REDUCE FIRST_VALUE 1 @t",
+        _SAMPLE * 2 + _SPREAD + "GROUPBY 1 @p REDUCE TOLIST 1 @t",
+        _SAMPLE * 2 + _SPREAD + "GROUPBY 2 @p @t",
+    ],
+    ids=["sample", "apply", "first", "tolist", "group"],
+)
+def test_a_shared_list_counts_as_often_as_the_reply_would_have_it(
+    pipeline: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(aggregation, "COMPUTED_BYTES_MAX", 1_000_000)
+    table = [("x" * 10_000, 1)]
+    assert rows_of(_SAMPLE * 2 + _SPREAD, table)
+    with pytest.raises(CommandError, match="computes more"):
+        rows_of(pipeline, table)
