@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import heapq
-import re
 from array import array
 from bisect import bisect_left
 from collections.abc import Iterator
@@ -12,6 +11,7 @@ from typing import Final, NamedTuple
 from node.engine.requests.queries import QueryMemory
 from node.engine.requests.reply import CommandError
 from node.engine.search.documents import split_words
+from node.engine.search.filters import word_fits
 from node.search import query as clauses
 from node.search.languages import STEM_MARK, stemmer
 from node.search.merging import Pace, Steps
@@ -23,8 +23,7 @@ FRAGMENTS_MAX: Final = 100
 FRAGMENT_WORDS_MAX: Final = 1_000
 TEXT_BYTES_MAX: Final = 8 << 20  # of one text with its tags, which is copied in one step
 KNOWN_WORDS_MAX: Final = 4_096
-_MATCHED_BYTES_MAX: Final = 512  # patterns and fuzzy terms mark no longer word, because each is one step
-_PATTERN_PART: Final = re.compile(r"\\(.)|(.)", re.DOTALL)
+_KNOWN_BYTES_MAX: Final = 512  # of a word whose term is remembered
 
 
 class Highlight(NamedTuple):
@@ -161,13 +160,15 @@ class Marker:
         forms = {word} if field.no_stem else {word, STEM_MARK + stemmer(schema.language)(word)}
         for number, term in enumerate(() if word in schema.ignored_words else self._terms):
             if position in term.fields and (
-                not forms.isdisjoint(term.forms) if isinstance(term, Word) else _fits(word, term)
+                not forms.isdisjoint(term.forms)
+                if isinstance(term, Word)
+                else word_fits(word, term.pattern, term.edits)
             ):
                 matched = number
                 break
             if self._pace.due():
                 yield
-        if len(self._known) < KNOWN_WORDS_MAX and len(written) <= _MATCHED_BYTES_MAX:
+        if len(self._known) < KNOWN_WORDS_MAX and len(written) <= _KNOWN_BYTES_MAX:
             self._known[position, written] = matched
         return matched
 
@@ -186,38 +187,3 @@ def _terms(clause: Filter | None) -> Iterator[Word | Pattern]:
                 yield from _terms(operand)
         case clauses.Optionally(operand) | clauses.Weighted(operand):
             yield from _terms(operand)
-
-
-def _fits(word: bytes, term: Pattern) -> bool:
-    if len(word) > _MATCHED_BYTES_MAX:
-        return False
-    text, pattern = (each.decode("utf-8", "surrogateescape") for each in (word, term.pattern))
-    return _is_similar(text, pattern, term.edits) if term.edits else _fits_pattern(text, pattern)
-
-
-def _fits_pattern(text: str, pattern: str) -> bool:
-    """Bit n of `reached` says that the pattern so far can end after n characters."""
-    places: dict[str, int] = {}
-    for at, character in enumerate(text):
-        places[character] = places.get(character, 0) | 1 << at
-    reached, every = 1, (2 << len(text)) - 1
-    for escaped, plain in _PATTERN_PART.findall(pattern):
-        if plain == "*":
-            reached = (reached | -reached) & every
-        else:
-            reached = (reached if plain == "?" else reached & places.get(escaped or plain, 0)) << 1 & every
-    return bool(reached >> len(text))
-
-
-def _is_similar(text: str, wanted: str, edits: int) -> bool:
-    if abs(len(text) - len(wanted)) > edits:
-        return False
-    if text == wanted or not text or not wanted:
-        return True
-    if edits == 0:
-        return False
-    same = next((at for at, pair in enumerate(zip(text, wanted, strict=False)) if pair[0] != pair[1]), None)
-    return same is None or any(
-        _is_similar(text[same + left :], wanted[same + right :], edits - 1)
-        for left, right in ((1, 1), (1, 0), (0, 1))
-    )

@@ -4,6 +4,9 @@ NOT: int
 OPTIONAL: int
 SCORERS: tuple[str, ...]
 
+def word_fits(word: bytes, pattern: bytes, edits: int) -> bool:
+    """Whether `Filter.expand` would add this word. Raises CommandError if the pattern is too long."""
+
 class Filter:
     """Takes one clause, which may be a group. A field of the wrong kind raises CommandError."""
 

@@ -21,8 +21,8 @@ from node.engine.search.documents cimport (
     FIELD_VECTOR,
     PAGE_DOCUMENTS,
     UNPOSTED,
-    DocumentPage,
     Field,
+    document_at,
     document_id,
     next_term,
     number_key,
@@ -34,7 +34,7 @@ from node.engine.search.documents cimport (
 from node.engine.memory.entry cimport Entry, entry_key
 from node.engine.data.hashes cimport hash_get
 from node.engine.search.indexer cimport serves_slot
-from node.engine.search.patterns cimport PATTERN_BYTES_MAX, Pattern, fits_pattern, read_pattern
+from node.engine.search.patterns cimport PATTERN_BYTES_MAX, Pattern, fits_pattern, is_similar, read_pattern
 from node.engine.search.postings cimport NO_DOCUMENT, cursor_seek
 from node.engine.search.query_words cimport (
     NEAR_PARTS_MAX,
@@ -119,6 +119,14 @@ cdef int _check_pattern(bytes pattern) except -1:
     if len(pattern) > PATTERN_BYTES_MAX:
         raise CommandError(f"ERR a pattern or fuzzy term has at most {<int> PATTERN_BYTES_MAX} bytes")
     return 0
+
+
+def word_fits(bytes word not None, bytes pattern not None, int edits):
+    cdef Span given = span_of(<const char *> word, len(word)), wanted = span_of(<const char *> pattern, len(pattern))
+    cdef Pattern parts
+    _check_pattern(pattern)
+    read_pattern(&parts, wanted)
+    return is_similar(given, wanted, edits) if edits > 0 else fits_pattern(given, &parts)
 
 
 cdef double _metres(const Clause *circle, double latitude, double longitude) noexcept:
@@ -457,17 +465,14 @@ cdef class Filter:
         return 0
 
     def tags_of(self, int field, Py_ssize_t id):
-        cdef DocumentPage *page
         cdef Document *document
         self.check_field(field, FIELD_TAG, FIELD_TAG)
         if self.documents is not self.index.documents or id // PAGE_DOCUMENTS >= self.documents.page_count:
             return None
         self.begin_step(0)
-        page = &self.documents.pages[id // PAGE_DOCUMENTS]
-        if page.used >> id % PAGE_DOCUMENTS & 1:
-            document = &page.documents[id % PAGE_DOCUMENTS]
-            if self.is_visible(document) and self.has_field(document, field):
-                return span_bytes(record_section(document.record, field))
+        document = document_at(self.documents, <uint32_t> id)
+        if document != NULL and self.is_visible(document) and self.has_field(document, field):
+            return span_bytes(record_section(document.record, field))
         return b""
 
     cdef void begin_step(self, int64_t budget_ns) noexcept:
@@ -550,7 +555,7 @@ cdef class Filter:
         return 0
 
     cdef Document *next_match(self) noexcept:
-        cdef DocumentPage *page
+        cdef Document *document
         cdef uint64_t id
         while self.budget_ns > 0:
             if self.seen == NULL and self.next_id < self.id_limit:
@@ -562,8 +567,7 @@ cdef class Filter:
             else:
                 self.walked = True
                 break
-            if id < self.id_limit:
-                page = &self.documents.pages[id // PAGE_DOCUMENTS]
-                if page.used >> id % PAGE_DOCUMENTS & 1 and self.passes(&page.documents[id % PAGE_DOCUMENTS]):
-                    return &page.documents[id % PAGE_DOCUMENTS]
+            document = document_at(self.documents, <uint32_t> id) if id < self.id_limit else NULL
+            if document != NULL and self.passes(document):
+                return document
         return NULL
