@@ -13,7 +13,7 @@ from node.search.cursors import Cursor, Cursors
 from node.search.expressions import Row
 from node.search.merging import Pace, Steps, drain, sort
 from node.search.query import Hit, Knn, Query, ShardResult, VectorRange
-from node.search.query_parser import NEIGHBOURS_MAX, QueryParser
+from node.search.query_parser import NEIGHBOURS_MAX
 from node.search.replies import as_texts, flat, merged, row_of
 from node.search.request_parser import PAGE, RESULTS_MAX, SCORE, Pipeline, Plan
 from node.search.schema import Schema, VectorField
@@ -96,7 +96,7 @@ class HybridParser(Pipeline):
         text_name, vector_name, name = self._score_names
         self._computed |= {KEY, SCORE, *filter(None, self._score_names)}
         plan = self.parse()
-        filter_parser = QueryParser(self.schema, vector_filter, self.parameters)
+        filter_parser = self.parser.with_text(vector_filter)
         matching = filter_parser.parse()
         if self.parser.nearest or filter_parser.nearest or self.scores:
             raise CommandError("ERR FT.HYBRID does not support ADDSCORES, or vector clauses in a query")

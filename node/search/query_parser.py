@@ -108,6 +108,13 @@ class QueryParser(TextParser):
         self.distance_name: bytes | None = None
         self.further_distance_names: list[bytes | None] = []
 
+    def with_text(self, text: bytes) -> QueryParser:
+        """A parser with the same options, for another query of the command."""
+        other = QueryParser(self._schema, text, self.parameters)
+        other.dialect, other.slop, other.in_order = self.dialect, self.slop, self.in_order
+        other.language, other.synonyms, other.stop_words = self.language, self.synonyms, self.stop_words
+        return other
+
     def parse(self) -> Filter | None:
         """Returns the filter, or raises a CommandError that names the offset."""
         found = self._expression(0, None)
