@@ -208,8 +208,8 @@ def set_alias(session: Session, args: list[bytes]) -> Reply:
 
 def delete_alias(session: Session, args: list[bytes]) -> Reply:
     """FT.ALIASDEL alias."""
-    schema = service_of(session).schema(session, args[1])
-    if schema is None or args[1] not in schema.aliases:
+    schema = service_of(session).aliased(session, args[1])
+    if schema is None:
         raise CommandError("ERR Alias does not exist")
     require(session, args, schema)
     return service_of(session).alias(session, args[1], None, replaces=True)

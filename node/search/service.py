@@ -78,9 +78,10 @@ class SearchService:
     def schema(self, session: Session, name: bytes) -> Schema | None:
         """The index with this name or alias."""
         definition = self.indexes.catalog.get((session.database, name))
-        if definition is None:
-            return next((each for each in self.schemas(session) if name in each.aliases), None)
-        return self.indexes.index_of(definition).schema
+        return self.aliased(session, name) if definition is None else self.indexes.index_of(definition).schema
+
+    def aliased(self, session: Session, alias: bytes) -> Schema | None:
+        return next((each for each in self.schemas(session) if alias in each.aliases), None)
 
     def schemas(self, session: Session) -> list[Schema]:
         built = self.indexes.built
