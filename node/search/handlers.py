@@ -19,6 +19,7 @@ from node.search.replies import (
     info_reply,
     search_reply,
     synonyms_reply,
+    tags_reply,
 )
 from node.search.request_parser import RESULTS_MAX, TIMEOUT_MS, PlanCache, parse_aggregate, parse_search
 from node.search.schema import Schema, TagField
@@ -173,7 +174,8 @@ def tag_values(session: Session, args: list[bytes]) -> Reply:
     name = words.take("a field")
     for position, field in enumerate(schema.fields):
         if field.name == name and isinstance(field, TagField):
-            return service_of(session).tag_values(session, schema, position, TIMEOUT_MS)
+            queries = [Query(sort_by=position)]
+            return service_of(session).search(session, schema, queries, TIMEOUT_MS, False, tags_reply, "tags")
     raise words.error("not a TAG field of the index")
 
 

@@ -111,11 +111,11 @@ class LocalIndex:
         search = yield from self._prepared(query, partial)
         return WordStatistics(*search.word_statistics())
 
-    def tag_values(self, field: int) -> Generator[None, None, list[bytes]]:
-        """The different tags of a field. Runs in steps and fails like `search`, or if there are too many."""
-        search = yield from self._prepared(Query(load=()), False)
+    def tag_values(self, query: Query, partial: bool) -> Generator[None, None, ShardResult]:
+        """The tags of `query.sort_by`, as keys of hits. Runs and fails like `search`, or with too many."""
+        search = yield from self._prepared(Query(load=()), partial)
         tags, pace, memory, id = {b""}, Pace(), QueryMemory(), 0
-        while (section := search.tags_of(field, id)) is not None:
+        while (section := search.tags_of(query.sort_by or 0, id)) is not None:
             id += 1
             if new := set(section.split(b"\xff")) - tags:
                 memory.add(sum(map(len, new)) + _TAG_BYTES * len(new))
@@ -124,13 +124,14 @@ class LocalIndex:
                     raise CommandError(f"ERR the field has more than {TAG_VALUES_MAX} different tags")
             if pace.due():
                 yield
-                while not make_current(self._index, False, STEP_NS):
+                while not make_current(self._index, partial, STEP_NS):
                     yield
-        return [
+        plain = (
             tag.replace(documents.EMPTY_TERM, b"").replace(b"\xfe\x01", b"\xff").replace(b"\xfe\x00", b"\xfe")
             for tag in tags
             if tag
-        ]
+        )
+        return ShardResult(0, [(tag, 0.0, None, ()) for tag in plain])
 
     def _prepared(self, query: Query, partial: bool) -> Generator[None, None, Search]:
         while not make_current(self._index, partial, STEP_NS):

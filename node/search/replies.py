@@ -92,6 +92,12 @@ def documents_reply(keys: list[bytes], results: list[ShardResult]) -> Steps[Repl
     return [found.get(key) for key in keys]
 
 
+def tags_reply(results: list[ShardResult]) -> Steps[Reply]:
+    """The reply to FT.TAGVALS from the results of all shards."""
+    yield from ()
+    return [hit[0] for result in results for hit in result.hits]
+
+
 def synonyms_reply(schema: Schema, maps: bool) -> Steps[Reply]:
     """The reply to FT.SYNDUMP: the groups of each word."""
     groups, pace = dict[bytes, list[bytes]](), Pace()

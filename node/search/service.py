@@ -209,6 +209,7 @@ class SearchService:
         timeout_ms: int,
         partial: bool,
         finish: Callable[..., Steps[Reply]],
+        action: Literal["search", "tags"] = "search",
     ) -> Reply:
         """Replies with what `finish` makes of one list of ShardResults for each query.
 
@@ -219,11 +220,12 @@ class SearchService:
             finish = functools.partial(self._finish_as_primary, finish)
         if self.cluster is None:
             index = self.indexes.built[key]
+            run = index.search if action == "search" else index.tag_values
 
             def alone() -> Steps[Reply]:
                 results = []
                 for query in queries:
-                    results.append([(yield from index.search(query, partial))])
+                    results.append([(yield from run(query, partial))])
                 return (yield from finish(*results))
 
             return session.reply_in_steps(within(timeout_ms, alone(), index))
@@ -235,21 +237,8 @@ class SearchService:
             return (yield from within(timeout_ms, finish(*results)))
 
         index_id = self.indexes.catalog[key].id
-        requests = [ShardRequest("search", *key, index_id, query, timeout_ms, partial) for query in queries]
+        requests = [ShardRequest(action, *key, index_id, query, timeout_ms, partial) for query in queries]
         return self.cluster.fan_out.reply(session, requests, merge)
-
-    def tag_values(self, session: Session, schema: Schema, field: int, timeout_ms: int) -> Reply:
-        """The different tags of a field, in all shards."""
-        key = session.database, schema.name
-        if self.cluster is None:
-            index = self.indexes.built[key]
-            return session.reply_in_steps(within(timeout_ms, index.tag_values(field), index))
-
-        def merge(gatherings: list[Gathering]) -> Steps[Reply]:
-            return [hit[0] for result in (yield from gatherings[0].results()) for hit in result.hits]
-
-        request = ShardRequest("tags", *key, self.indexes.catalog[key].id, Query(sort_by=field), timeout_ms)
-        return self.cluster.fan_out.reply(session, [request], merge)
 
     def _finish_as_primary(
         self, finish: Callable[..., Steps[Reply]], *results: list[ShardResult]

@@ -74,17 +74,13 @@ class Shard:
         if definition is None or definition.id != request.id:
             raise CommandError("TRYAGAIN it does not have this index")
         index = self._indexes.index_of(definition)
-        if request.action == "search":
-            result = yield from within(
-                request.timeout_ms, index.search(request.query, request.partial), index
-            )
+        if request.action in ("search", "tags"):
+            run = index.search if request.action == "search" else index.tag_values
+            result = yield from within(request.timeout_ms, run(request.query, request.partial), index)
             answer.total, answer.hits = result.total, result.hits
         elif request.action == "words":
             steps = index.word_statistics(request.query, request.partial)
             answer.words = yield from within(request.timeout_ms, steps, index)
-        elif request.action == "tags":
-            tags = yield from within(request.timeout_ms, index.tag_values(request.query.sort_by or 0), index)
-            answer.hits = [(tag, 0.0, None, ()) for tag in tags]
         elif request.action == "stats":
             answer.stats = index.stats()
         else:
