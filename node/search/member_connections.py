@@ -26,7 +26,7 @@ IDLE_S: Final = 60.0
 class _Pool:
     turns: trio.Semaphore = field(default_factory=lambda: trio.Semaphore(CONNECTIONS_MAX))
     idle: list[Connection] = field(default_factory=list)
-    requests: set[trio.CancelScope] = field(default_factory=set)
+    requests: dict[trio.CancelScope, bool] = field(default_factory=dict)  # whether each has been sent
     used_s: float = 0.0
 
 
@@ -47,15 +47,17 @@ class MemberConnections:
         pool = self._pools.get(address) or self._pools.setdefault(address, _Pool())
         pool.used_s = trio.current_time()
         with trio.CancelScope() as scope:
-            pool.requests.add(scope)
+            pool.requests[scope] = False
             try:
                 async with pool.turns:
-                    return await self._request(pool, address, words)
+                    return await self._request(pool, address, words, scope)
             finally:
-                pool.requests.remove(scope)
-        raise ConnectionLost(f"{address} has failed")
+                sent = pool.requests.pop(scope)
+        raise (ConnectionLost if sent else NotConnected)(f"{address} has failed")
 
-    async def _request(self, pool: _Pool, address: Address, words: tuple[bytes, ...]) -> Reply:
+    async def _request(
+        self, pool: _Pool, address: Address, words: tuple[bytes, ...], scope: trio.CancelScope
+    ) -> Reply:
         while True:
             kept = bool(pool.idle)
             connection = pool.idle.pop() if kept else await self._open(address)
@@ -65,6 +67,7 @@ class MemberConnections:
                     continue
                 raise NotConnected(f"{address} closed the connection")
             connection.on_received = QueryMemory().add
+            pool.requests[scope] = True
             try:
                 reply = await connection.request(*words, timeout_ms=float("inf"))
             finally:
