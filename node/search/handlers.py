@@ -7,6 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from node.engine.requests.reply import OK, CommandError, Reply
+from node.search.catalog import adding_synonyms, aliasing
 from node.search.explaining import explain as explanation
 from node.search.hybrid import HybridParser, hybrid_cursors_reply, hybrid_reply
 from node.search.permissions import READ, READ_WRITE, permits, require
@@ -189,7 +190,8 @@ def add_synonyms(session: Session, args: list[bytes]) -> Reply:
     schema = _schema(session, args)
     if schema.version == 1:
         raise CommandError(f"ERR FT.SYNUPDATE {NEEDS_VERSION_2}")
-    return service_of(session).add_synonyms(session, schema.name, *parse_synonyms(schema, args))
+    change = adding_synonyms((session.database, schema.name), *parse_synonyms(schema, args))
+    return service_of(session).change(session, change, 3, "synonyms")
 
 
 def list_synonyms(session: Session, args: list[bytes]) -> Reply:
@@ -205,7 +207,8 @@ def set_alias(session: Session, args: list[bytes]) -> Reply:
         if current.name == alias:
             raise CommandError("ERR Alias conflicts with an existing index name")
         require(session, args, current)
-    return service.alias(session, alias, schema.name, replaces=args[0].upper() == b"FT.ALIASUPDATE")
+    change = aliasing(session.database, alias, schema.name, replaces=args[0].upper() == b"FT.ALIASUPDATE")
+    return service.change(session, change, 2, "aliases")
 
 
 def delete_alias(session: Session, args: list[bytes]) -> Reply:
@@ -214,4 +217,5 @@ def delete_alias(session: Session, args: list[bytes]) -> Reply:
     if schema is None:
         raise CommandError("ERR Alias does not exist")
     require(session, args, schema)
-    return service_of(session).alias(session, args[1], None, replaces=True)
+    change = aliasing(session.database, args[1], None, replaces=True)
+    return service_of(session).change(session, change, 2, "aliases")

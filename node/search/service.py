@@ -23,8 +23,6 @@ from node.search.catalog import (
     Catalog,
     CatalogChange,
     Definition,
-    adding_synonyms,
-    aliasing,
     altering,
     creating,
     decode,
@@ -105,31 +103,17 @@ class SearchService:
         check_schema(schema)
         old = self.indexes.catalog[session.database, schema.name]
         new = replace(old, schema=encode_schema(schema), id=secrets.token_bytes(8))
+        level = 4 if schema.version == 3 else schema.version
+        return self.change(session, altering(old, new), level, f"indexes of version {schema.version}")
 
-        def change(levels: dict[str, int]) -> CatalogChange:
-            if schema.version > 1:
-                _require(levels, 2 if schema.version == 2 else 4, f"indexes of version {schema.version}")
-            return altering(old, new)
+    def change(self, session: Session, change: CatalogChange, level: int, what: str) -> Reply:
+        """Changes the catalog if all members have this SEARCH_LEVEL. `what` names the feature in errors."""
 
-        return self._change(session, change)
+        def checked(levels: dict[str, int]) -> CatalogChange:
+            _require(levels, level, what)
+            return change
 
-    def alias(self, session: Session, alias: bytes, index: bytes | None, *, replaces: bool) -> Reply:
-        """See `aliasing`."""
-
-        def change(levels: dict[str, int]) -> CatalogChange:
-            _require(levels, 2, "aliases")
-            return aliasing(session.database, alias, index, replaces=replaces)
-
-        return self._change(session, change)
-
-    def add_synonyms(self, session: Session, index: bytes, group: bytes, words: list[bytes]) -> Reply:
-        """See `adding_synonyms`."""
-
-        def change(levels: dict[str, int]) -> CatalogChange:
-            _require(levels, 3, "synonyms")
-            return adding_synonyms((session.database, index), group, words)
-
-        return self._change(session, change)
+        return self._change(session, checked)
 
     def _change(self, session: Session, change: Callable[[dict[str, int]], CatalogChange]) -> Reply:
         """`change` gets the SEARCH_LEVEL of the other members, by address."""

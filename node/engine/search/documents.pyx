@@ -587,9 +587,7 @@ cdef class Documents:
 
     cdef Document *find(self, Span name) noexcept:
         cdef Entry *entry = members_find(&self.keyspace.store, self.names, name)
-        if entry == NULL:
-            return NULL
-        return &self.pages[entry_int64(entry) // PAGE_DOCUMENTS].documents[entry_int64(entry) % PAGE_DOCUMENTS]
+        return NULL if entry == NULL else document_at(self, <uint32_t> entry_int64(entry))
 
     cdef bint mark_changed(self, Span name, uint32_t slot) noexcept:
         cdef Document *document = self.find(name)

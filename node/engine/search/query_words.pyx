@@ -32,12 +32,16 @@ cdef enum:
 cdef double K1 = 1.2, B = 0.75
 
 
-cdef inline uint32_t _home(QueryWords self, uint32_t id) noexcept:
-    return (id * 2654435761U >> 12) & self.table_mask
+# Returns the table's entry for an id, or the free one where it belongs.
+cdef inline int *_entry(QueryWords self, uint32_t id) noexcept:
+    cdef uint32_t place = (id * 2654435761U >> 12) & self.table_mask
+    while self.table[place] >= 0 and (<Wanted *> self.wanted.data)[self.table[place]].id != id:
+        place = (place + 1) & self.table_mask
+    return &self.table[place]
 
 
 cdef int _grow_table(QueryWords self) except -1:
-    cdef uint32_t place, size = max(256U, 4 * (self.table_mask + 1))
+    cdef uint32_t size = max(256U, 4 * (self.table_mask + 1))
     cdef int *table = <int *> malloc(size * sizeof(int))
     cdef int at
     if table == NULL:
@@ -45,20 +49,13 @@ cdef int _grow_table(QueryWords self) except -1:
     free(self.table)
     self.table, self.table_mask = <int *> memset(table, 255, size * sizeof(int)), size - 1
     for at in range(self.wanted_count):
-        place = _home(self, (<Wanted *> self.wanted.data)[at].id)
-        while table[place] >= 0:
-            place = (place + 1) & self.table_mask
-        table[place] = at
+        _entry(self, (<Wanted *> self.wanted.data)[at].id)[0] = at
     return 0
 
 
 # A term may be freed between two steps, and another word may get its id.
-cdef inline bint _is_current(QueryWords self, const Wanted *wanted) noexcept:
-    cdef Term *term
-    if self.serial == self.vocabulary.serial:
-        return True
-    term = term_at(self.vocabulary, wanted.id)
-    return term != NULL and term.serial == wanted.serial
+cdef inline bint _is_current(QueryWords self, int wanted) noexcept:
+    return self.serial == self.vocabulary.serial or self.postings_of(wanted) != NULL
 
 
 cdef Span _fixed_prefix(Span pattern) noexcept:
@@ -105,10 +102,7 @@ cdef class QueryWords:
         return 2 * (self.wanted.used_bytes + self.leaves.used_bytes + self.links.used_bytes) + <int64_t> (self.table_mask * sizeof(int))
 
     cdef int find(self, uint32_t id) noexcept:
-        cdef uint32_t place = _home(self, id)
-        while self.table[place] >= 0 and (<Wanted *> self.wanted.data)[self.table[place]].id != id:
-            place = (place + 1) & self.table_mask
-        return self.table[place]
+        return _entry(self, id)[0]
 
     cdef int add_leaf(self, uint64_t fields) except -1:
         cdef Leaf leaf = Leaf(fields, True, 0, self.link_count, self.link_count, 0, 0)
@@ -129,7 +123,6 @@ cdef class QueryWords:
         cdef Link link = Link(self.leaf_count - 1, self.find(id), -1)
         cdef Wanted fresh
         cdef Wanted *wanted
-        cdef uint32_t place
         if term == NULL or (link.wanted >= 0 and (<Wanted *> self.wanted.data)[link.wanted].serial != term.serial):
             return 0
         if self.link_count == LINKS_MAX:
@@ -139,10 +132,7 @@ cdef class QueryWords:
                 _grow_table(self)
             fresh = Wanted(id, term.serial, term.postings.count, -1, 0, 0, 0, 0, -1, 0, 0)
             buf_append(&self.wanted, &fresh, sizeof(Wanted))
-            place = _home(self, id)
-            while self.table[place] >= 0:
-                place = (place + 1) & self.table_mask
-            link.wanted = self.table[place] = self.wanted_count
+            link.wanted = _entry(self, id)[0] = self.wanted_count
             self.wanted_count += 1
         wanted = <Wanted *> self.wanted.data + link.wanted
         link.next = wanted.first_link
@@ -255,7 +245,7 @@ cdef class QueryWords:
                     continue
                 wanted = <Wanted *> self.wanted.data + place
                 if wanted.stamp != self.stamp:
-                    if not _is_current(self, wanted):
+                    if not _is_current(self, place):
                         continue
                     wanted.stamp, wanted.fields, wanted.frequency, wanted.next_found = self.stamp, 0, 0, found
                     found = place
