@@ -9,13 +9,15 @@ import msgspec
 import pytest
 import trio
 
-from client.connection import Connection
+from client.connection import Connection, ConnectionLost, NotConnected
 from client.resp import ErrorReply, encode_command
 from client.topology import Address
 from node.replication.link import SEARCH_CAPABILITIES
+from node.search import member_connections
 from node.search.catalog import Definition
 from node.search.cursors import CURSORS_MAX
 from node.search.fan_out import UNREADABLE
+from node.search.local_index import LocalIndex
 from node.search.schema import decode_schema, encode_schema
 from node.search.schema_parser import parse_schema
 from node.search_hooks import search_service
@@ -237,6 +239,8 @@ async def test_highlights_are_bounded_and_mark_what_matched(nursery, tmp_path) -
     for term in ("x*", "*é", "*xy*", "w'?*y'", "w'é?'", "w'x*x*'", "%x%", "%xé%", "%%xyxy%%", "%%%xxxxx%%%"):
         found = pairs((await send(address, "FT.SEARCH i", term, "HIGHLIGHT", "LIMIT", 0, 99))[1:])
         assert set(re.findall(b"<b>(.*?)</b>", found.pop(b"all")[1])) == set(found), term
+    await send(address, "HSET wide t", "q" * 600)
+    assert (await send(address, "FT.SEARCH i qq* HIGHLIGHT"))[2][1] == b"<b>%b</b>" % (b"q" * 600)
     await send(address, "HSET long t", "z " * 5_000)
     assert "exceeds" in (await send(address, "FT.SEARCH i z HIGHLIGHT TAGS", "<" * 1024, ">" * 1024)).text
 
@@ -341,3 +345,55 @@ async def test_beside_0_6_new_indexes_have_version_2(nursery, tmp_path, monkeypa
     address = (await start_ours(nursery, tmp_path, 1, group=group, replica=True)).address
     assert await call(address, "FT.CREATE i SCHEMA title TEXT") == b"OK"
     await check_version_2(address)
+
+
+async def test_the_filter_of_vsim_follows_the_options_of_the_request(nursery, tmp_path) -> None:
+    address = (await start_node(nursery, tmp_path))[1]
+    await send(address, CREATE)
+    await send(address, "HSET a title 'red shoes' v 00")
+    for query in ("\"'shoes red'\" DIALECT 2", "shoe VERBATIM", "'shoes red' INORDER"):
+        text, *options = shlex.split(query)
+        for given, total in (([], 1), (options, 0)):
+            reply = await send(address, "FT.HYBRID i SEARCH nothing VSIM @v 00 FILTER", text, *given)
+            assert pairs(reply)[b"total_results"] == total, query
+
+
+async def test_an_alias_can_be_deleted_after_an_index_took_its_name(nursery, tmp_path) -> None:
+    address = (await start_node(nursery, tmp_path))[1]
+    for command in (CREATE, "FT.ALIASADD j i", "FT.CREATE j SCHEMA t TAG", "FT.ALIASDEL j"):
+        assert await send(address, command) == b"OK"
+    assert pairs(await send(address, "FT.INFO i"))[b"aliases"] == []
+
+
+async def test_no_query_answers_after_its_primary_has_stepped_down(nursery, tmp_path, monkeypatch) -> None:
+    node, address = await start_node(nursery, tmp_path)
+    await send(address, CREATE)
+    prepare = LocalIndex._prepared
+
+    def step_down(*args):
+        node.engine.gate.open()
+        return prepare(*args)
+
+    monkeypatch.setattr(LocalIndex, "_prepared", step_down)
+    for command in ("FT.SEARCH i *", "FT.AGGREGATE i *", "FT.MGET i a", "FT.TAGVALS i t"):
+        node.engine.gate.close(0)
+        assert "not confirmed" in str(await send(address, command)), command
+
+
+async def test_a_request_that_a_failed_member_never_got_may_be_repeated(nursery, tmp_path, monkeypatch):
+    node, address = await start_node(nursery, tmp_path)
+    monkeypatch.setattr(member_connections, "CONNECTIONS_MAX", 1)
+    connections, failures = member_connections.MemberConnections(node.config), set()
+
+    async def ask() -> None:
+        with pytest.raises((ConnectionLost, NotConnected)) as failure:
+            await connections.ask(address, b"BLPOP", b"never", b"0")
+        failures.add(failure.type)
+
+    async with trio.open_nursery() as requests:
+        requests.start_soon(ask)
+        requests.start_soon(ask)
+        while b"blocked_clients:1" not in await send(address, "INFO clients"):
+            pass
+        connections.keep(())
+    assert failures == {ConnectionLost, NotConnected}
