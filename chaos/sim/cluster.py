@@ -492,7 +492,7 @@ class Cluster:
     def start_clients(self, options: Options) -> None:
         """Starts the scenario's number of clients."""
         self._foreign_keys = self._moving or bool(options.lasts_ms[1]) or options.tagged
-        self.write_gaps.allowed_ms = options.write_gap_ms_max
+        self.write_gaps.begin(self.shards, options.write_gap_ms_max, self.events.now_ms)
         for number in range(options.clients):
             client = (TagClient if options.tagged else Client)(self, number, self.keys, options)
             self._clients.append(client)

@@ -17,6 +17,10 @@ class WriteGaps:
         self.longest_ms = 0
         self._last_ms: dict[str, int] = {}
 
+    def begin(self, shards: tuple[str, ...], allowed_ms: int, now_ms: int) -> None:
+        """The clients start. The wait for a shard's first write is a gap too."""
+        self.allowed_ms, self._last_ms = allowed_ms, dict.fromkeys(shards, now_ms)
+
     def acknowledges(self, shard: str, now_ms: int) -> None:
         """Records a write. Raises Violation if the previous one was too long ago."""
         gap_ms = now_ms - self._last_ms.get(shard, now_ms)

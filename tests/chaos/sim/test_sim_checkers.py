@@ -1,5 +1,7 @@
 """chaos/sim/checkers: histories that are fine, and histories that are not."""
 
+from dataclasses import replace
+
 import pytest
 
 from chaos.sim.checkers import Violation
@@ -8,6 +10,7 @@ from chaos.sim.checkers.lapses import Lapses
 from chaos.sim.checkers.owners import one_owner
 from chaos.sim.checkers.serving import OneServing
 from chaos.sim.checkers.terms import State, Term, Terms, Written
+from chaos.sim.run import options_of, run
 
 
 def test_one_primary_after_the_other_may_serve() -> None:
@@ -230,3 +233,8 @@ def test_a_successor_with_a_longer_but_older_history_loses_writes() -> None:
     leaderships.terms.acknowledges("s", write, "b/1", ("b/1", "c/1"))
     with pytest.raises(Violation, match="are forgotten, one of them to key k at offset 10"):
         leaderships.begins(3, "a/1", "h3", "h1", 30, {b"k": b"tail"})
+
+
+def test_a_shard_that_never_acknowledges_a_write_has_a_gap() -> None:
+    options = replace(options_of("short-reset", 1), clients=0, faults=(), safety_ms=1500)
+    assert run(options, 1).violation.startswith("write-gap")
