@@ -2,7 +2,7 @@
 
 Exit status:
     0  nothing grows
-    1  something grows, a process died, or more than 1 % of the clients' rounds had errors
+    1  something grows, a process died, or more than 1 % of the rounds of one kind of client had errors
     2  the test could not start
     3  it was interrupted
 """
@@ -25,6 +25,7 @@ from chaos.soak.load import SoakLoad
 from chaos.soak.plot import plot
 from chaos.soak.sampler import Sampler
 from chaos.soak.verdict import SAMPLES_MIN, find_trends
+from chaos.workloads.history import Outcomes
 from client.connection import NoAnswer
 from client.errors import Failed
 from client.ports import LOCAL_HOST, free_ports
@@ -128,15 +129,23 @@ async def _soak(directory: Path, addresses: list[Address], options: argparse.Nam
     trends = find_trends(sampler.series)
     for trend in trends:
         _say(str(trend))
-    _say("rounds: " + ", ".join(f"{count} {kind}" for kind, count in load.done.items()))
-    for text, count in load.errors.most_common():
-        _say(f"error: {text} ({count} times)")
-    if load.errors.total() + sampler.unanswered > ERROR_SHARE_MAX * load.done.total():
-        failures.append(f"{load.errors.total()} errors and {sampler.unanswered} unanswered samples")
+    _say("rounds: " + ", ".join(f"{each.acknowledged} {kind}" for kind, each in load.outcomes.items()))
+    failures += report_errors(load.outcomes | {"samples": sampler.outcomes})
     if finished:
         failures += [f"{each.measure.name} of {each.process} grows" for each in trends if each.grows]
     _say(f"verdict: {'; '.join(failures) or ('nothing grows' if finished else 'none, it was interrupted')}")
     return 1 if failures else 0 if finished else 3
+
+
+def report_errors(outcomes: dict[str, Outcomes]) -> list[str]:
+    """Prints the errors. Returns a failure per kind with too many: in a sum, a busy kind hides the others."""
+    failures = []
+    for kind, each in outcomes.items():
+        for reason, count in each.reasons.most_common():
+            _say(f"error: {kind}: {reason} ({count} times)")
+        if each.reasons.total() > ERROR_SHARE_MAX * each.acknowledged:
+            failures.append(f"{each.reasons.total()} errors in {kind}")
+    return failures
 
 
 async def _measure(sampler: Sampler, duration_s: float, results: Path) -> None:

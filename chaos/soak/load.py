@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from random import Random
@@ -60,22 +59,6 @@ class SoakLoad:
         self._random = Random(seed)
         self._began_s = trio.current_time()
         self._kept: dict[str, Connection] = {}
-
-    @property
-    def done(self) -> Counter[str]:
-        """The number of rounds by kind of client."""
-        return Counter({kind: each.acknowledged for kind, each in self.outcomes.items()})
-
-    @property
-    def errors(self) -> Counter[str]:
-        """The number of errors by text."""
-        return Counter(
-            {
-                f"{kind}: {reason}": count
-                for kind, each in self.outcomes.items()
-                for reason, count in each.reasons.items()
-            }
-        )
 
     async def run(self) -> None:
         clients = {

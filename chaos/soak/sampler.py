@@ -12,8 +12,9 @@ import trio
 
 from chaos.soak.load import TIMEOUT_MS
 from chaos.soak.verdict import DESCRIPTORS, DISK, HEAP, LATENCY, MEASURES, RESIDENT, Measure
+from chaos.workloads.history import Outcomes
 from client.call import connect
-from client.connection import NoAnswer
+from client.connection import NoAnswer, WriteOutcome
 from client.errors import Failed
 from client.topology import Address, parse_info
 from deploy.local.processes import is_alive
@@ -28,12 +29,12 @@ _OWN_MEMORY: Final = re.compile(r"^(?:RssAnon|VmSwap):\s+(\d+) kB", re.MULTILINE
 class Sampler:
     """Attributes:
     series: values by measure and process.
-    unanswered: samples for which a process did not answer.
+    outcomes: how often a process answered, and how often not.
     """
 
     def __init__(self, directory: Path, record: ClusterRecord) -> None:
         self.series: dict[str, dict[str, list[float]]] = {measure.name: {} for measure in MEASURES}
-        self.unanswered = 0
+        self.outcomes = Outcomes()
         self._directory = directory
         self._started = record.started
         self._plan = record.plan(directory)
@@ -55,8 +56,9 @@ class Sampler:
             self._add(DISK, each.name, _size_bytes(self._directory / each.name) / MB)
             try:
                 await self._ask(each.name, self._plan.address_of(each.port))
+                self.outcomes.add(WriteOutcome.ACKNOWLEDGED)
             except NoAnswer:
-                self.unanswered += 1
+                self.outcomes.add(WriteOutcome.UNKNOWN, f"{each.name} does not answer")
 
     async def _ask(self, name: str, address: Address) -> None:
         async with connect(address, TIMEOUT_MS) as connection:

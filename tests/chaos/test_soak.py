@@ -6,7 +6,10 @@ from xml.etree import ElementTree
 
 import pytest
 
+from chaos.soak.cli import report_errors
 from chaos.soak.verdict import DISK, MEASURES, find_trends
+from chaos.workloads.history import Outcomes
+from client.connection import WriteOutcome
 from tests.cluster.local import grapevine
 
 
@@ -25,6 +28,14 @@ def test_a_leak_grows_and_a_filling_cache_does_not(measure):
 def test_a_log_may_grow_between_rewrites():
     assert not grows(DISK, [20 + at % 7 * 10 for at in range(30)])
     assert grows(DISK, [20 + at % 7 * 10 + at * 5 for at in range(30)])
+
+
+def test_a_busy_kind_of_client_does_not_hide_a_failing_one():
+    outcomes = {"writes": Outcomes(), "scrapes": Outcomes()}
+    outcomes["writes"].acknowledged, outcomes["scrapes"].acknowledged = 1000, 4
+    for each in outcomes.values():
+        each.add(WriteOutcome.UNKNOWN, "ConnectionLost")
+    assert report_errors(outcomes) == ["1 errors in scrapes"]
 
 
 @pytest.mark.slow
