@@ -8,12 +8,11 @@ from typing import Any, Final
 from chaos.lifecycle.clients import memcached
 from chaos.lifecycle.kinds import DATABASES, KINDS, items_of, now_ms
 from chaos.lifecycle.model import Failure, Item, Model, Value
-from chaos.lifecycle.region import APP, Region, until
+from chaos.lifecycle.region import APP, Region, owns, until
 from client.connection import REFUSALS, Connection, NoAnswer
 from client.node_view import NodeView
 from client.resp import ErrorReply, encode_command
 from client.topology import parse_info
-from gossip.slots import slot_of
 
 BALLAST: Final = b"ballast:"  # keys that only use up memory
 SPREAD_S: Final = 30  # time for gossip to spread users and indexes
@@ -70,16 +69,15 @@ async def _open(region: Region, node: NodeView) -> Connection:
 
 
 async def _check_copy(region: Region, model: Model, node: NodeView, primary: NodeView) -> dict[str, str]:
-    def is_owned(name: bytes) -> bool:
-        return any(first <= slot_of(name) <= last for first, last in primary.owned)
-
     where = f"{node.role} {node.address}"
     connection = await _open(region, node)
     try:
         differences = await _compare(connection, model, items_of("shard"), where)
         for database in range(DATABASES):
             items = [
-                each for each in items_of("key") if each.database == database and is_owned(each.name.encode())
+                each
+                for each in items_of("key")
+                if each.database == database and owns(primary, each.name.encode())
             ]
             await connection.request("SELECT", database)
             differences = await _compare(connection, model, items, where) | differences

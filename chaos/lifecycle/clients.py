@@ -17,6 +17,7 @@ from client.connection import REFUSALS, Connection, ConnectionLost, NotConnected
 from client.resp import ErrorReply, Reply, encode_command
 from client.tls import Stream, close_at_once, open_stream
 from client.topology import Address, moved_target
+from deploy.local.spawn import grapevine_argv
 from gossip.slots import slot_of
 
 WRITERS: Final = 4
@@ -78,7 +79,8 @@ class Client:
         if outcome is WriteOutcome.ACKNOWLEDGED:
             self._model.acknowledged(write, reply, sent_ms, now_ms())
             return ""
-        if write.recent and any(text in repr(reply) for text in TOO_RECENT):
+        may_be_refused = write.recent and region.running != grapevine_argv([])
+        if may_be_refused and any(text in repr(reply) for text in TOO_RECENT):
             return ""
         self._moved.pop((region.port, slot_of(item.name.encode())), None)
         if outcome is WriteOutcome.UNKNOWN:

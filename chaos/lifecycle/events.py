@@ -35,7 +35,7 @@ from chaos.lifecycle.kinds import (
     now_ms,
 )
 from chaos.lifecycle.model import Failure
-from chaos.lifecycle.region import Region, until
+from chaos.lifecycle.region import Region, owns, until
 from chaos.lifecycle.world import MAXMEMORY, World
 from client.node_view import NodeView
 from client.ports import BUS_OFFSET
@@ -46,7 +46,6 @@ from deploy.local.adoption import Adopted
 from deploy.local.processes import ProcessKey, command_line, is_alive, send_signal
 from deploy.local.tls_files import ca_file
 from gossip.recovery_plan import find_survivors
-from gossip.slots import slot_of
 
 PORTS: Final = 20  # the size of the port range of a region's nodes
 OPERATIONS: Final = ("scale-out", "scale-in", "restart", "down", "backup", "restore", "recover")
@@ -99,10 +98,6 @@ async def _supervise(region: Region, node: NodeView) -> None:
 
 def _replica(region: Region, rng: Random) -> NodeView:
     return rng.choice(region.replicas_of(rng.choice(region.primaries)))
-
-
-def _owns(primary: NodeView, key: bytes) -> bool:
-    return any(first <= slot_of(key) <= last for first, last in primary.owned)
 
 
 async def _sleep_past(when_ms: int) -> None:
@@ -236,7 +231,7 @@ class LongRequest(Event):
 
     async def happen(self, world: World, rng: Random) -> None:
         region, item = world.region, rng.choice(Accounts().items())
-        primary = next(each for each in region.primaries if _owns(each, item.name.encode()))
+        primary = next(each for each in region.primaries if owns(each, item.name.encode()))
         write = Accounts().transfer(rng, item, self.PAUSE_MS, through_proxy=rng.random() < 0.5)
         await region.send_to(region.nodes, "CONFIG", "SET", "repl-timeout", 3)
         await region.send_to([primary], "BGREWRITEAOF")
@@ -420,7 +415,7 @@ class Refused(Event):
             if len(region.primaries) > 1:  # the restore begins on this shard, and another refuses it
                 await region.send_to([emptied], "FLUSHALL")
                 await region.send_to(region.primaries, "FUNCTION", "FLUSH")
-                world.model.remove(item for item in items_of("key") if _owns(emptied, item.name.encode()))
+                world.model.remove(item for item in items_of("key") if owns(emptied, item.name.encode()))
                 world.model.remove(item for item in items_of("shard") if item.kind == "function")
             rewrites = await _field(region, emptied, "aof_rewrites")
             for words in (
@@ -547,6 +542,7 @@ class Eviction(Event):
                 await region.send_to(
                     [node], "CONFIG", "SET", "maxmemory-policy", policy, "maxmemory", limit_bytes
                 )
+            await region.send_to(region.nodes, "CONFIG", "RESETSTAT")  # earlier evictions prove nothing
             for total_bytes in (2 << 20, 8 << 20, 24 << 20):
                 await world.add_ballast(rng, total_bytes, stays_in_ram=world.has_tiering)
                 if any([await _field(region, each, "evicted_keys") != "0" for each in region.primaries]):
@@ -675,6 +671,7 @@ class Upgrade(Event):
         await _kill(region.record.launcher)
         await region.up()
         await region.command("restart", "--dir", region.directory, *region.options())
+        region.running = world.spare.running = world.program
 
 
 EVENTS: Final[dict[str, Event]] = {

@@ -27,6 +27,7 @@ from deploy.local.adoption import find_running
 from deploy.local.password import read_password
 from deploy.local.record import ClusterRecord, read_record
 from deploy.local.tls_files import ca_file
+from gossip.slots import slot_of
 
 PATIENCE_S: Final = 120  # for anything that must happen; only a failing run waits that long
 POLL_S: Final = 0.1
@@ -52,9 +53,15 @@ async def until(trouble: Callable[[], Awaitable[object]], patience_s: float = PA
         await trio.sleep(POLL_S)
 
 
+def owns(primary: NodeView, key: bytes) -> bool:
+    """Whether the key is in one of the primary's slots."""
+    return any(first <= slot_of(key) <= last for first, last in primary.owned)
+
+
 class Region:
     """Attributes:
     program: the command line that operates it.
+    running: the program of its oldest process. It differs from `program` during an upgrade.
     nodes: the views of the last `healthy`.
     interruptions: by command, the fault that its next run meets.
     hits: how many of those faults have happened.
@@ -62,6 +69,7 @@ class Region:
 
     def __init__(self, directory: Path, port: int, program: Sequence[str], settings: Sequence[str]) -> None:
         self.directory, self.port, self.program, self.settings = directory, port, program, settings
+        self.running = program
         self.router = Address("127.0.0.1", port - 1)
         self.memcached = Address("127.0.0.1", port - 2)
         self.nodes: list[NodeView] = []

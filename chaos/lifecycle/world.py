@@ -11,10 +11,9 @@ from chaos.lifecycle.check import BALLAST, check
 from chaos.lifecycle.clients import Writers
 from chaos.lifecycle.kinds import HOURS_MS, KINDS, TAGS, Index, Tagged, items_of
 from chaos.lifecycle.model import Failure, Model, States
-from chaos.lifecycle.region import Region
+from chaos.lifecycle.region import Region, owns
 from client.resp import encode_command
 from client.topology import parse_info
-from gossip.slots import slot_of
 
 MAXMEMORY: Final = "1gb"  # only the events that lower it reach it
 TIERING: Final = ("tiering-dir=tier", "tiering-max-bytes=64mb", f"maxmemory={MAXMEMORY}")
@@ -106,11 +105,8 @@ class World:
 
         names = [b"%b%b%d" % (BALLAST, b"ram:" * stays_in_ram, at) for at in range(total_bytes // 8_192)]
         for primary in self.region.primaries:
-            own = [
-                name for name in names if any(first <= slot_of(name) <= last for first, last in primary.owned)
-            ]
             connection = await self.region.connect(primary.address)
-            await connection.pipeline([write(name) for name in own])
+            await connection.pipeline([write(name) for name in names if owns(primary, name)])
             connection.abandon()
 
     async def empty(self) -> None:

@@ -1,19 +1,24 @@
 """The lifecycle test's model and shrinking, and one short run. `make lifecycle` runs all events."""
 
 import subprocess
+from contextlib import nullcontext
 from random import Random
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
 from chaos.lifecycle import machine
 from chaos.lifecycle.cli import main, shrink, shuffled
+from chaos.lifecycle.clients import Client
 from chaos.lifecycle.events import EVENTS
 from chaos.lifecycle.kinds import Counter, Document, ExpiringFields, Index, Point, expire
-from chaos.lifecycle.model import STALE_CLOCK_MS, Failure, Model, Value
+from chaos.lifecycle.model import STALE_CLOCK_MS, Failure, Model, Value, Write
+from chaos.lifecycle.region import Region
 from client.connection import Connection
 from client.resp import encode_command
 from deploy.local.spawn import grapevine_argv
-from tests.support.in_process import TIMEOUT_MS, start_node
+from tests.support.in_process import TIMEOUT_MS, pipeline, start_node
 
 ITEM = Counter().items()[0]
 INCR = Counter().changing(Random(0), ITEM)
@@ -74,6 +79,32 @@ async def test_an_index_is_judged_by_its_ranking_its_neighbours_and_its_alias(nu
     assert await state_after(last_red) == index.RIGHT
     assert ", not " in (await state_after(("DEL", Point().in_order(model)[-1]))).data
     connection.abandon()
+
+
+async def region_of_one_node(nursery, directory, program):
+    _, address = await start_node(nursery, directory, "maxmemory-policy=allkeys-random")
+    region = Region(directory, address.port, program, [])
+    region.entered = nullcontext  # no TLS and no password
+    region.nodes = [SimpleNamespace(address=address, owned=[(0, 16383)])]
+    return region
+
+
+@pytest.mark.parametrize("is_current", [True, False])
+async def test_only_another_program_may_lack_a_command(nursery, tmp_path, is_current):
+    region = await region_of_one_node(nursery, tmp_path, grapevine_argv([]) if is_current else ["released"])
+    client = Client(Model([ITEM]), Random(0))
+    trouble = await client.send(region, Write((ITEM,), ("NOVEL",), INCR.apply, idempotent=True, recent=True))
+    client.close()
+    assert ("unknown command" in trouble) == is_current
+
+
+async def test_an_earlier_eviction_does_not_count_for_the_event(nursery, tmp_path):
+    region = await region_of_one_node(nursery, tmp_path, [])
+    commands = ("SET a 1", "CONFIG SET maxmemory 1", "SET b 1", "CONFIG SET maxmemory 0", "INFO stats")
+    assert b"evicted_keys:0" not in (await pipeline(region.nodes[0].address, *commands))[-1]
+    without_ballast = AsyncMock(region=region, model=Model([]))
+    with pytest.raises(Failure, match="no primary evicts"):
+        await EVENTS["eviction"].happen(without_ballast, Random(0))
 
 
 def test_a_revived_field_is_noticed():
