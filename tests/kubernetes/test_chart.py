@@ -243,9 +243,12 @@ def test_a_new_release_gives_its_members_a_password_of_their_own() -> None:
     keys = objects["Secret/a-grapevine-gossip"]["data"]
     assert len(base64.b64decode(keys["member-password"])) == 64
     assert keys["member-password"] != keys["gossip.keys"]
-    assert objects["Secret/a-grapevine-gossip"]["metadata"]["annotations"] == {
-        "helm.sh/resource-policy": "keep"
-    }
+
+
+@pytest.mark.parametrize("name", ["gossip", "auth"])
+def test_the_passwords_that_volumes_remember_outlive_an_uninstallation(name: str) -> None:
+    secret = rendered("--set=auth.enabled=true")[f"Secret/a-grapevine-{name}"]
+    assert secret["metadata"]["annotations"] == {"helm.sh/resource-policy": "keep"}
 
 
 def test_strict_clients_and_helm_test_accept_the_generated_secrets(tmp_path: Path) -> None:

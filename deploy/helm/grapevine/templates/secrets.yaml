@@ -20,7 +20,8 @@ data:
 ---
 apiVersion: v1
 kind: Secret
-{{ include "grapevine.metadata" (dict "root" . "suffix" "-auth") }}
+{{- /* After an ACL SETUSER default, the volumes accept no newly generated password. */}}
+{{ include "grapevine.metadata" (dict "root" . "suffix" "-auth" "annotations" (dict "helm.sh/resource-policy" "keep")) }}
 data:
   {{ quote $key }}: {{ b64enc .Values.auth.password | default (dig "data" $key (randAlphaNum 32 | b64enc) $installed) | quote }}
 {{- end }}
