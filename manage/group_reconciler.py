@@ -81,6 +81,9 @@ class GroupReconciler:
         self.failed: dict[str, Step] = {}  # by group: its last step, if that has failed
         self._primaries: dict[tuple[str, int], str] = {}  # the last that a node group had
         self._apply_failed: set[str] = set()  # groups whose last change of users has failed
+        # By group: the parameters of a failed ApplyConfig, which its file and some processes may have.
+        # Only the last attempt counts, so that a parameter that a node always refuses can be reset.
+        self._tried: dict[str, dict[str, str]] = {}
 
     # --- what to do ----------------------------------------------------------------------------------
 
@@ -120,7 +123,7 @@ class GroupReconciler:
             )  # a failover came in between
         if group.target is not None:  # a group is not healthy while it scales
             if group.told != wanted and self.cannot_scale_in(group):  # more memory may let it go on
-                return _apply_config(group, plan, wanted)
+                return _apply_config(group, plan, wanted, self._tried.get(group.id))
             return Scale(plan, *group.target, group.told or wanted, tuple(group.leaving))
         if group.tls_target is not None and group.formed:
             return Encrypt(plan, group.told or wanted, group.tls_target)
@@ -138,10 +141,14 @@ class GroupReconciler:
         for host in group.promotions:
             if host in observed.nodes and observed.nodes[host].role == "replica":
                 return Promote(Address(host, group.port))
-        if group.told != wanted or group.unsure_users:
-            return _apply_config(group, plan, wanted)
+        if not self._has_config(group, wanted):
+            return _apply_config(group, plan, wanted, self._tried.get(group.id))
         snapshot = self.unsaved(group)
         return Save(plan, snapshot.name, snapshot.folder, group.encrypts) if snapshot is not None else None
+
+    def _has_config(self, group: Group, wanted: AppliedConfig) -> bool:
+        is_clean = self._tried.get(group.id) in (None, wanted.parameters) and not group.unsure_users
+        return is_clean and group.told == wanted
 
     def _ending(self, group: Group, plan: ClusterPlan, observed: ObservedGroup) -> Step | None:
         snapshot = self.unsaved(group)
@@ -199,10 +206,14 @@ class GroupReconciler:
                     text = f"Updated parameters {', '.join(step.parameters)}"
                     self.note(group, now_s, text, "CacheClusterParametersChanged")
                 group.told, group.unsure_users = step.config, []
+                if not step.only_users:
+                    self._tried.pop(group.id, None)
             case ApplyConfig():
                 group.unsure_users = sorted({*group.unsure_users, *step.users})
                 if step.only_users:
                     self._apply_failed.add(group.id)
+                else:
+                    self._tried[group.id] = step.config.parameters
             case Encrypt() if not outcome.error:
                 group.tls, group.offers_tls = step.mode == "required", step.mode == "preferred"
                 group.tls_target = None
@@ -313,6 +324,7 @@ class GroupReconciler:
         text = f"{self._kind(group)} {group.id} deleted"
         self.note(group, now_s, text, "DeleteCacheClusterComplete")
         del self.state.groups[group.id]
+        self._tried.pop(group.id, None)
         for key in [key for key in self.state.scalable_targets if key.endswith(f"/{group.id}")]:
             del self.state.scalable_targets[key]
         self._forget_primaries(group)
@@ -413,8 +425,7 @@ class GroupReconciler:
             and group.tls_target is None
             and not group.restarts
             and not group.promotions
-            and group.told == wanted_of(self.state, group)
-            and not group.unsure_users
+            and self._has_config(group, wanted_of(self.state, group))
         )
         return "available" if settled else "modifying"
 
@@ -435,11 +446,14 @@ class GroupReconciler:
         return "Cache cluster" if group.alone else "Replication group"
 
 
-def _apply_config(group: Group, plan: ClusterPlan, wanted: AppliedConfig) -> ApplyConfig:
-    before = group.told or AppliedConfig()
+def _apply_config(
+    group: Group, plan: ClusterPlan, wanted: AppliedConfig, tried: dict[str, str] | None
+) -> ApplyConfig:
+    told = (group.told or AppliedConfig()).parameters
     parameters = {
         name: _default(name) if value is None else value
-        for name, value in changes(before.parameters, wanted.parameters).items()
+        for before in (told, tried or told)
+        for name, value in changes(before, wanted.parameters).items()
         if BY_ANY_NAME[name].runtime
     }
     return ApplyConfig(plan, wanted, parameters, _user_changes(group, wanted))
