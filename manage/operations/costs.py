@@ -25,6 +25,7 @@ from manage.wire.model import Values
 SERVICE: Final = "Amazon ElastiCache"
 COSTS: Final = ("BlendedCost", "UnblendedCost", "AmortizedCost", "NetAmortizedCost", "NetUnblendedCost")
 QUANTITIES: Final = ("UsageQuantity", "NormalizedUsageAmount")
+DAYS_MAX: Final = 120_000  # of a daily report, which holds up the manager; the calendar has as many months
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +58,6 @@ def read_prices(directory: Path) -> Prices:
 class Used:
     """A line of the bill, with its dimensions for grouping."""
 
-    day: date
     dimensions: Mapping[str, str]
     cost: float
     amount: float
@@ -77,6 +77,9 @@ def get_cost_and_usage(request: Request) -> Values:
     granularity = request.text("Granularity", "MONTHLY")
     if granularity == "HOURLY":
         raise _invalid("Granularity: choose DAILY or MONTHLY")
+    monthly = granularity == "MONTHLY"
+    if not monthly and (end - start).days > DAYS_MAX:
+        raise _invalid(f"TimePeriod has over {DAYS_MAX} days: shorten it, or choose Granularity MONTHLY")
     groups = request.list("GroupBy")
     for each in groups:
         if each.get("Type", "DIMENSION") != "DIMENSION" or each.get("Key") not in _dimensions(
@@ -84,17 +87,15 @@ def get_cost_and_usage(request: Request) -> Values:
         ):
             raise _invalid(f"GroupBy: choose from {', '.join(_dimensions('node', '', request))}")
     prices = read_prices(request.reconciler.settings.directory)
-    lines = [
-        each for each in _lines(request, prices, start, end) if _passes(request.arguments.get("Filter"), each)
-    ]
+    wanted, today = request.arguments.get("Filter"), datetime.fromtimestamp(request.now_s, UTC).date()
     results = []
-    for first, last in _periods(start, end, monthly=granularity == "MONTHLY"):
-        within = [each for each in lines if first <= each.day < last]
+    for first, last in _periods(start, end, monthly=monthly):
+        within = [each for each in _lines(request, prices, first, last) if _passes(wanted, each)]
         response: Values = {
             "TimePeriod": {"Start": first.isoformat(), "End": last.isoformat()},
             "Total": {} if groups else _sums(within, metrics, prices),
             "Groups": [],
-            "Estimated": last.isoformat() > _today(request),
+            "Estimated": last > today,
         }
         keys = sorted({tuple(each.dimensions[group["Key"]] for group in groups) for each in within})
         for key in keys if groups else ():
@@ -124,18 +125,9 @@ def costs_by_group(request: Request) -> Values:
     return {"currency": prices.currency, "groups": [{"id": name, **rows[name]} for name in dearest]}
 
 
-def _today(request: Request) -> str:
-    return date.fromtimestamp(request.now_s).isoformat()
-
-
 def _lines(request: Request, prices: Prices, start: date, end: date) -> Iterator[Used]:
-    for day, kind, what, owner, amount in request.reconciler.samples.used(start.isoformat(), end.isoformat()):
-        yield Used(
-            date.fromisoformat(day),
-            _dimensions(kind, what, request, owner),
-            amount * prices.of(kind, what),
-            amount,
-        )
+    for _, kind, what, owner, amount in request.reconciler.samples.used(start.isoformat(), end.isoformat()):
+        yield Used(_dimensions(kind, what, request, owner), amount * prices.of(kind, what), amount)
 
 
 def _dimensions(kind: str, what: str, request: Request, owner: str = "") -> dict[str, str]:
@@ -165,7 +157,7 @@ def _sums(lines: list[Used], metrics: Any, prices: Prices) -> Values:
 def _periods(start: date, end: date, *, monthly: bool) -> Iterator[tuple[date, date]]:
     while start < end:
         days = calendar.monthrange(start.year, start.month)[1] - start.day + 1 if monthly else 1
-        after = min(end, start + timedelta(days=days))
+        after = start + min(end - start, timedelta(days=days))
         yield start, after
         start = after
 

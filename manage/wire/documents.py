@@ -50,7 +50,10 @@ def _read(shape: Shape, value: Any) -> Any:
         case "map", dict():
             return {key: _read(shape.value, each) for key, each in value.items()}
         case "timestamp", int() | float():
-            return datetime.fromtimestamp(value, UTC)
+            try:
+                return datetime.fromtimestamp(value, UTC)
+            except (ValueError, OverflowError, OSError):
+                raise Fault("SerializationException", f"{value} is not a time in Unix seconds") from None
         case "timestamp", str():
             try:
                 return datetime.fromisoformat(value)
