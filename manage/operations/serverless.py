@@ -11,13 +11,7 @@ from typing import Any, Final
 
 from manage.catalogue import CATALOGUE
 from manage.groups import READER_OFFSET, plan_of
-from manage.operations.creation import (
-    checked_window,
-    remember_fields,
-    replication_group,
-    set_options,
-    user_group,
-)
+from manage.operations.creation import checked_window, replication_group, set_options, user_group
 from manage.operations.replication_groups import change_engine, end, want_snapshot
 from manage.operations.request import Handlers, Request, check_available, moment, new_id
 from manage.operations.responses import encryption, endpoint
@@ -110,8 +104,6 @@ def create(request: Request) -> Values:
         "CacheParameterGroupName": f"default.{version.family}.cluster.on",
         "ReplicasPerNodeGroup": 1,
         "TransitEncryptionEnabled": True,
-        "SecurityGroupIds": request.list("SecurityGroupIds"),
-        "SnapshotRetentionLimit": request.number("SnapshotRetentionLimit", 0),
     }
     if not version.cluster_mode:
         raise bad_value(f"Engine {engine}: serverless caches support only redis or valkey")
@@ -126,7 +118,7 @@ def create(request: Request) -> Values:
         wanted["SnapshotName"] = arns[0].rpartition(":")[2]
     group = replication_group(replace(request, arguments=wanted), name)
     group.serverless = True
-    remember_fields(request, group)
+    set_options(request, group)
     request.state.groups[name] = group
     request.tag("serverlesscache", name)
     _limit(request, group)
@@ -137,7 +129,8 @@ def _limit(request: Request, group: Group) -> None:
     """Derives the scaling bounds from the storage limits."""
     limits = request.arguments.get("CacheUsageLimits") or group.usage_limits
     data = limits.get("DataStorage") or {}
-    least_gb, most_gb = data.get("Minimum", 0), data.get("Maximum", DATA_GB)
+    least_gb = data.get("Minimum", 0)
+    most_gb = data.get("Maximum", max(least_gb, DATA_GB))
     if not 0 <= least_gb <= most_gb or not most_gb:
         raise bad_value(
             f"CacheUsageLimits: Minimum {least_gb} and Maximum {most_gb}: choose sizes in GB with"
