@@ -7,6 +7,7 @@ from typing import Final
 from deploy.local.plan import MEMCACHED, REPLICAS_MAX, SHARDS_MAX
 from manage.catalogue import CATALOGUE
 from manage.groups import (
+    cluster_ids,
     is_open,
     members_of,
     node_group_id,
@@ -109,7 +110,7 @@ def modify(request: Request) -> Values:
     change_token(request, group)
     _change_encryption(request, group)
     if request.text("PrimaryClusterId"):
-        _promote(request, group, request.text("PrimaryClusterId"))
+        _promote(request, group, request.name("PrimaryClusterId"))
     return changed(request, group)
 
 
@@ -147,8 +148,10 @@ def _change_encryption(request: Request, group: Group) -> None:
 def change(request: Request, group: Group) -> None:
     """Applies the changes that replication groups and cache clusters share."""
     set_options(request, group)
-    if request.text("NotificationTopicStatus") == "inactive":
-        group.topic = ""
+    status = request.name("NotificationTopicStatus")
+    if status or "NotificationTopicArn" in request.arguments:
+        topic = request.text("NotificationTopicArn", group.topic or group.echoed.get("InactiveTopic", ""))
+        group.topic, group.echoed["InactiveTopic"] = ("", topic) if status == "inactive" else (topic, "")
     set_multi_az(request, group)
     if request.text("CacheNodeType"):
         CATALOGUE.check_change(group.node_type, request.text("CacheNodeType"))
@@ -297,12 +300,12 @@ def test_failover(request: Request) -> Values:
 
 def allowed_types(request: Request) -> Values:
     """ListAllowedNodeTypeModifications: any other type, unless it turns data tiering on or off."""
-    if request.text("CacheClusterId"):
-        group = request.state.groups.get(request.text("CacheClusterId").lower())
+    if name := request.name("CacheClusterId"):
+        groups = request.state.groups
+        owners = (each for each in groups.values() if name in cluster_ids(each, request.reconciler.settings))
+        group = groups.get(name) or next(owners, None)
         if group is None:
-            raise Fault(
-                "CacheClusterNotFoundFault", f"{request.text('CacheClusterId')} is not a cache cluster."
-            )
+            raise Fault("CacheClusterNotFoundFault", f"{name} is not a cache cluster.")
     else:
         group = find_group(request)
     larger, smaller = CATALOGUE.larger_and_smaller(group.node_type)

@@ -187,8 +187,9 @@ def cache_cluster(
         "LogDeliveryConfigurations": _log_delivery(group) if group.alone else [],
         **_common(group),
     }
-    if group.topic:
-        response["NotificationConfiguration"] = {"TopicArn": group.topic, "TopicStatus": "active"}
+    if topic := group.topic or group.echoed.get("InactiveTopic"):
+        status = "active" if group.topic else "inactive"
+        response["NotificationConfiguration"] = {"TopicArn": topic, "TopicStatus": status}
     if group.engine == MEMCACHED:
         response["ConfigurationEndpoint"] = endpoint(first.address)
     if with_nodes:

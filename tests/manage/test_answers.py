@@ -11,10 +11,12 @@ from manage.parameters import families, offered
 from manage.settings import ManagerSettings
 from manage.state import ManagerState, decode, encode
 from manage.topics import WAITING_MAX, publish
+from manage.wire.documents import read_document
 from manage.wire.faults import Fault
+from manage.wire.model import AwsService
 from node.config.config import Config
 from tests.manage.served import served
-from tests.manage.world import Driver, World
+from tests.manage.world import CLOUDWATCH, Driver, World
 
 TYPE = {"CacheNodeType": "cache.t4g.micro"}
 PROD = {"ReplicationGroupId": "prod"}
@@ -261,3 +263,61 @@ def test_the_longest_name_of_a_snapshot_gets_a_folder(driver, tmp_path):
     do(driver, "CreateSnapshot", **PROD, SnapshotName="s" * 255)
     (snapshot,) = driver.reconciler.state.snapshots.values()
     (tmp_path / f"{snapshot.folder}.partial").mkdir()
+
+
+def test_an_inactive_topic_gets_no_events_until_it_is_active_again(driver):
+    arn = "arn:aws:sns:local:000000000000:caches"
+    do(driver, "CreateReplicationGroup", **GROUP, NotificationTopicArn=arn)
+
+    def shown():
+        return driver.call("DescribeCacheClusters")["CacheClusters"][0].get("NotificationConfiguration")
+
+    for number, status in enumerate(("inactive", "inactive", "active", "inactive")):
+        do(driver, "ModifyReplicationGroup", **PROD, NotificationTopicStatus=status)
+        do(driver, "ModifyReplicationGroup", **PROD, ReplicationGroupDescription="other")
+        driver.reconciler.state.messages.clear()
+        do(driver, "CreateSnapshot", **PROD, SnapshotName=f"s{number}")
+        assert bool(driver.reconciler.state.messages) == (status == "active")
+        assert shown() == {"TopicArn": arn, "TopicStatus": status}
+    do(driver, "ModifyReplicationGroup", **PROD, NotificationTopicArn="", NotificationTopicStatus="inactive")
+    assert shown() is None
+
+
+def test_a_member_is_found_by_its_cluster_id(driver):
+    do(driver, "CreateReplicationGroup", **GROUP)
+    operation = "ListAllowedNodeTypeModifications"
+    assert driver.call(operation, CacheClusterId="prod-002") == driver.call(operation, **PROD)
+
+
+def test_the_id_of_a_new_primary_may_have_capitals(driver):
+    do(driver, "CreateReplicationGroup", **GROUP)
+    do(driver, "ModifyReplicationGroup", **PROD, PrimaryClusterId="Prod-002")
+    assert group(driver)["NodeGroups"][0]["NodeGroupMembers"][1]["CurrentRole"] == "primary"
+
+
+def test_a_minimum_of_storage_raises_the_default_maximum(driver):
+    limits = {"DataStorage": {"Minimum": 60, "Unit": "GB"}}
+    driver.call("CreateServerlessCache", ServerlessCacheName="easy", Engine="valkey", CacheUsageLimits=limits)
+    (target,) = driver.reconciler.state.scalable_targets.values()
+    assert (target.least, target.most) == (10, 10)
+
+
+def test_costs_reach_to_the_end_of_the_calendar_but_not_day_by_day(driver):
+    def hours(start, granularity):
+        period = {"Start": start, "End": "9999-12-31"}
+        asked = {"TimePeriod": period, "Granularity": granularity, "Metrics": ["UsageQuantity"]}
+        found = driver.call("GetCostAndUsage", AwsService("ce"), **asked)["ResultsByTime"]
+        return [float(each["Total"]["UsageQuantity"]["Amount"]) for each in found]
+
+    for day in ("11-14", "11-30", "12-01", "12-30", "12-31"):
+        driver.samples.use(f"9999-{day}", [("node", "cache.t4g.micro", "prod", 1.0)])
+    assert hours("9999-11-15", "MONTHLY") == [1, 2]
+    assert hours("9999-12-29", "DAILY") == [0, 1]
+    with pytest.raises(Fault, match="MONTHLY"):
+        hours("9000-01-01", "DAILY")
+
+
+@pytest.mark.parametrize("time", [b"1798000000000", b"1e300"])
+def test_a_time_beyond_the_calendar_is_refused(time):
+    with pytest.raises(Fault, match="seconds"):
+        read_document("json", CLOUDWATCH.operation("GetMetricData").input_shape, b'{"StartTime": %b}' % time)
