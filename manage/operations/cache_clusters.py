@@ -65,13 +65,8 @@ def create(request: Request) -> Values:
     group = cache_cluster(request, cluster_id)
     request.state.groups[cluster_id] = group
     request.tag("cluster", cluster_id)
-    return {"CacheCluster": _show(request, group)}
-
-
-def _show(request: Request, group: Group) -> Values:
-    return response(
-        request, group, members_of(group, plan_of(group, request.reconciler.settings)), with_nodes=False
-    )
+    members = members_of(group, plan_of(group, request.reconciler.settings))
+    return {"CacheCluster": response(request, group, members, with_nodes=False)}
 
 
 def describe(request: Request) -> Values:
@@ -97,13 +92,13 @@ def modify(request: Request) -> Values:
         )
     check_available(group, "InvalidCacheClusterStateFault", or_failed=True)
     change_token(request, group)
-    _resize(request, group)
+    _resize(request, group, members)
     change(request, group)
     request.reconciler.settle(group)
-    return {"CacheCluster": _show(request, group)}
+    return {"CacheCluster": response(request, group, members, with_nodes=False)}
 
 
-def _resize(request: Request, group: Group) -> None:
+def _resize(request: Request, group: Group, members: list[CacheNode]) -> None:
     """Another number of memcached nodes. Each takes its part of the cache with it when it goes."""
     count, leaving = request.number("NumCacheNodes", group.shards), request.list("CacheNodeIdsToRemove")
     if count == group.shards and not leaving:
@@ -112,9 +107,7 @@ def _resize(request: Request, group: Group) -> None:
         raise bad_value(f"NumCacheNodes: a cache cluster of {group.engine} has one node")
     if not 1 <= count <= MEMCACHED_NODES_MAX:
         raise bad_value(f"NumCacheNodes is {count}: choose 1 to {MEMCACHED_NODES_MAX}")
-    there = {
-        f"{each.number:04d}": each for each in members_of(group, plan_of(group, request.reconciler.settings))
-    }
+    there = {f"{each.number:04d}": each for each in members}
     if unknown := sorted(set(leaving) - there.keys()):
         raise bad_value(f"CacheNodeIdsToRemove: {unknown[0]} is not one of {', '.join(there)}")
     going = max(0, group.shards - count)
@@ -135,9 +128,9 @@ def delete(request: Request) -> Values:
         remove_replica(request, group, members[0].id)
         if name := request.text("FinalSnapshotIdentifier"):
             want_snapshot(request, group, name).member = members[0].id
-        return {"CacheCluster": response(request, group, members, with_nodes=False)}
-    end(request, group, request.text("FinalSnapshotIdentifier"), "InvalidCacheClusterStateFault")
-    return {"CacheCluster": _show(request, group)}
+    else:
+        end(request, group, request.text("FinalSnapshotIdentifier"), "InvalidCacheClusterStateFault")
+    return {"CacheCluster": response(request, group, members, with_nodes=False)}
 
 
 def reboot(request: Request) -> Values:

@@ -81,11 +81,10 @@ def get_cost_and_usage(request: Request) -> Values:
     if not monthly and (end - start).days > DAYS_MAX:
         raise _invalid(f"TimePeriod has over {DAYS_MAX} days: shorten it, or choose Granularity MONTHLY")
     groups = request.list("GroupBy")
+    known = _dimensions("node", "", request)
     for each in groups:
-        if each.get("Type", "DIMENSION") != "DIMENSION" or each.get("Key") not in _dimensions(
-            "node", "", request
-        ):
-            raise _invalid(f"GroupBy: choose from {', '.join(_dimensions('node', '', request))}")
+        if each.get("Type", "DIMENSION") != "DIMENSION" or each.get("Key") not in known:
+            raise _invalid(f"GroupBy: choose from {', '.join(known)}")
     prices = read_prices(request.reconciler.settings.directory)
     wanted, today = request.arguments.get("Filter"), datetime.fromtimestamp(request.now_s, UTC).date()
     results = []
@@ -97,11 +96,10 @@ def get_cost_and_usage(request: Request) -> Values:
             "Groups": [],
             "Estimated": last > today,
         }
-        keys = sorted({tuple(each.dimensions[group["Key"]] for group in groups) for each in within})
-        for key in keys if groups else ():
-            members = [
-                each for each in within if tuple(each.dimensions[group["Key"]] for group in groups) == key
-            ]
+        by_key = defaultdict(list)
+        for line in within if groups else ():
+            by_key[tuple(line.dimensions[group["Key"]] for group in groups)].append(line)
+        for key, members in sorted(by_key.items()):
             response["Groups"].append({"Keys": list(key), "Metrics": _sums(members, metrics, prices)})
         results.append(response)
     return {"ResultsByTime": results, "GroupDefinitions": list(groups), "DimensionValueAttributes": []}

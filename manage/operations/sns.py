@@ -161,7 +161,7 @@ def _describe(request: Request, topic: Topic) -> list[Values]:
     return [
         {
             "SubscriptionArn": f"{_topic_arn(request, topic.name)}:{each.id}",
-            "Owner": _topic_arn(request, topic.name).split(":")[4],
+            "Owner": ACCOUNT,
             "Protocol": each.protocol,
             "Endpoint": each.endpoint,
             "TopicArn": _topic_arn(request, topic.name),

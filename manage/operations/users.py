@@ -25,12 +25,8 @@ def find_user(request: Request, user_id: str) -> User:
     Raises:
         Fault: there is none.
     """
-    found = request.state.users.get(user_id.lower())
-    if found is None and user_id == DEFAULT:
-        return DEFAULT_USER
-    if found is None:
-        raise Fault("UserNotFoundFault", f"User {user_id} not found.")
-    return found
+    users = {DEFAULT: DEFAULT_USER} | request.state.users
+    return find_in(users, user_id.lower(), "UserNotFoundFault", "User")
 
 
 def _describe(request: Request, user: User) -> Values:

@@ -321,3 +321,14 @@ def test_costs_reach_to_the_end_of_the_calendar_but_not_day_by_day(driver):
 def test_a_time_beyond_the_calendar_is_refused(time):
     with pytest.raises(Fault, match="seconds"):
         read_document("json", CLOUDWATCH.operation("GetMetricData").input_shape, b'{"StartTime": %b}' % time)
+
+
+def test_costs_are_summed_by_dimension(driver):
+    driver.samples.use(
+        "2026-12-01", [("node", "", "b", 1.0), ("node", "", "a", 2.0), ("backup", "", "b", 4.0)]
+    )
+    period, by = {"Start": "2026-12-01", "End": "2026-12-02"}, [{"Key": "RESOURCE_ID"}]
+    asked = {"TimePeriod": period, "Granularity": "DAILY", "Metrics": ["UsageQuantity"], "GroupBy": by}
+    (day,) = driver.call("GetCostAndUsage", AwsService("ce"), **asked)["ResultsByTime"]
+    found = [(each["Keys"], float(each["Metrics"]["UsageQuantity"]["Amount"])) for each in day["Groups"]]
+    assert found == [(["a"], 2), (["b"], 5)]
