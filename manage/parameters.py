@@ -62,6 +62,7 @@ _OWN_KINDS: Final = (
         "snapshot-",
         "enable-",
         "tiering-",
+        "debug-halts",
         "debug-tiering",
     ),
     *(

@@ -332,3 +332,7 @@ def test_costs_are_summed_by_dimension(driver):
     (day,) = driver.call("GetCostAndUsage", AwsService("ce"), **asked)["ResultsByTime"]
     found = [(each["Keys"], float(each["Metrics"]["UsageQuantity"]["Amount"])) for each in day["Groups"]]
     assert found == [(["a"], 2), (["b"], 5)]
+
+
+def test_parameter_groups_do_not_offer_what_only_tests_use():
+    assert not [name for name in offered("redis7") if name.startswith(("debug-halts", "debug-tiering"))]
