@@ -128,6 +128,8 @@ cdef class ScriptCache:
 
     cdef int release(self, Script script) except -1:
         lua.unref(self.machine.L, LUA_REGISTRYINDEX, script.reference)
+        if self.machine.used_bytes > self.machine.limit_bytes // 4:  # the next script may need what this one held
+            machine_note_garbage(self.machine)
         return 0
 
     cdef int forget(self, Script script) except -1:

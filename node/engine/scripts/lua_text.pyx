@@ -20,7 +20,7 @@ cdef Text *text_begin(lua_State *L) noexcept:
 
 cdef int text_grow(lua_State *L, Text *text, size_t more_bytes) noexcept:
     cdef Machine *machine = machine_of(L)
-    cdef size_t room = max(text.room_bytes * 2, text.used_bytes + more_bytes, <size_t> ROOM_MIN)
+    cdef size_t room = max(min(text.room_bytes * 2, machine.limit_bytes), text.used_bytes + more_bytes, <size_t> ROOM_MIN)
     cdef uint8_t *moved = NULL
     if room <= machine.limit_bytes:
         moved = <uint8_t *> realloc(text.at, room)

@@ -67,6 +67,25 @@ def test_large_scripts_of_eval_do_not_fill_the_memory(ours: Ours) -> None:
     assert scripts.cache.text_bytes == 0
 
 
+def test_a_deleted_library_leaves_its_memory_to_the_next_script(ours: Ours) -> None:
+    scripts = scripts_in(ours.engine)
+    scripts.memory_limit_bytes = LIMIT_BYTES
+    code = b"""#!lua name=big
+        local t = {} for i = 1, 3000 do t[i] = i .. ('x'):rep(1000) end
+        redis.register_function('f', function() return #t end)"""
+    assert ours.value(b"FUNCTION", b"LOAD", code) == b"big"
+    while scripts.tidy():
+        pass
+    ours.call(b"FUNCTION", b"DELETE", b"big")
+    assert ours.value(b"EVAL", b"return #string.rep('x', 1500000)", b"0") == 1_500_000
+
+
+def test_an_encoded_text_may_take_more_than_half_of_the_limit(ours: Ours) -> None:
+    scripts_in(ours.engine).memory_limit_bytes = LIMIT_BYTES
+    body = b"local s = ARGV[1] return #cjson.encode({s, s, s, s, s})"
+    assert ours.value(b"EVAL", body, b"0", b"x" * 600_000) == 3_000_016
+
+
 def test_a_script_in_use_is_not_evicted(ours: Ours) -> None:
     ours.call(b"EVAL", b"return -1", b"0")
     for number in range(600):
