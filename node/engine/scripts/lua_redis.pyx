@@ -7,11 +7,10 @@ which reports an exception by its return value and never calls Lua.
 import hashlib
 import logging
 
-from cpython.bytes cimport PyBytes_AS_STRING
 from cpython.object cimport PyObject
 from libc.math cimport isnan, signbit
 from libc.stdint cimport uint8_t
-from libc.string cimport strlen
+from libc.string cimport memcpy, strlen
 
 from node.engine.memory.buf cimport buf_reserve
 from node.engine.memory.scores cimport DOUBLE_TEXT_BYTES, double_to_bytes
@@ -22,7 +21,7 @@ from node.engine.requests.frame cimport Frame
 from node.engine.requests.registry cimport Command
 from node.engine.requests.session cimport Session
 from node.engine.scripts.cache cimport DIGEST_CHARS, Script
-from node.engine.scripts.shebang cimport UNKNOWN_FLAG, is_name, read_flags
+from node.engine.scripts.shebang cimport UNKNOWN_FLAG, is_name, names_of_flags, read_flags
 from node.engine.scripts.job cimport Job, job_of
 from node.engine.scripts.lua cimport (
     LUA_GLOBALSINDEX,
@@ -64,7 +63,7 @@ lua_load(&lua)
 # it after the pcall has returned, and no Python object may be touched until then.
 ctypedef int (*perform_fn)(Job *, int) noexcept
 ctypedef int (*digest_fn)(Span, char *) noexcept
-ctypedef int (*register_fn)(Job *, const Span *) noexcept
+ctypedef int (*register_fn)(Job *, const Span *, const char **) noexcept
 ctypedef Py_ssize_t (*format_fn)(double, uint8_t *) noexcept
 ctypedef int (*log_fn)(int, Span) noexcept
 
@@ -263,7 +262,7 @@ cdef int _register(lua_State *L) noexcept:
     cdef Span words[3]
     cdef size_t len_bytes
     cdef int index
-    cdef int outcome
+    cdef const char *wrong = NULL
     for index in range(3):
         len_bytes = 0
         words[index].at = <const uint8_t *> lua.tolstring(L, index + 2, &len_bytes)
@@ -272,21 +271,11 @@ cdef int _register(lua_State *L) noexcept:
         return _raise(L, b"-ERR redis.register_function can only be called on FUNCTION LOAD command")
     lua.pushvalue(L, 1)
     job.reference = keep_function(L)
-    outcome = (<register_fn> _note_function)(job, words)
-    if outcome == -1:
+    if (<register_fn> _note_function)(job, words, &wrong) == -1:
         return machine_break(machine, L)
-    if outcome != 0:
+    if wrong != NULL:
         lua.unref(L, LUA_REGISTRYINDEX, job.reference)
-    if outcome == 2:
-        return _raise(
-            L,
-            b"-ERR Function names can only contain letters, numbers, or underscores(_) and must be at least one "
-            b"character long",
-        )
-    if outcome == 3:
-        return _raise(L, b"-ERR unknown flag given")
-    if outcome == 4:
-        return _raise(L, b"-ERR Function already exists in the library")
+        return _raise(L, wrong)
     return 0
 
 
@@ -333,7 +322,7 @@ cdef int make_redis(lua_State *L) noexcept:
     _set_number(L, b"REPL_SLAVE", 2)
     _set_number(L, b"REPL_REPLICA", 2)
     _set_number(L, b"REPL_ALL", 3)
-    lua.pushlstring(L, VERSION_AT, VERSION_BYTES)
+    lua.pushstring(L, VERSION_AT)
     lua.setfield(L, -2, b"REDIS_VERSION")
     _set_number(L, b"REDIS_VERSION_NUM", VERSION_NUMBER)
     return 1
@@ -341,7 +330,6 @@ cdef int make_redis(lua_State *L) noexcept:
 
 cdef bytes _VERSION = REDIS_VERSION.encode()
 cdef const char *VERSION_AT = _VERSION
-cdef size_t VERSION_BYTES = len(_VERSION)
 cdef int VERSION_NUMBER = int.from_bytes(bytes(int(part) for part in REDIS_VERSION.split(".")), "big")
 
 
@@ -375,22 +363,21 @@ cdef int _permission(Job *job, int argc) except -1:
     return session.user.denies(command, words, argc, acl_database(session, command, session.database), &where) == PERMITTED
 
 
-cdef int _note_function(Job *job, const Span *words) except -1:
-    """Adds a function to the library. Returns 0, or 2 (invalid name), 3 (unknown flag) or 4 (duplicate name)."""
-    cdef dict registered
-    cdef Script function
-    registered = <dict> <PyObject *> job.registered
-    function = Script()
+cdef int _note_function(Job *job, const Span *words, const char **wrong) except -1:
+    """Adds a function to the library, or sets `wrong` to the error message."""
+    cdef Script function = Script()
     function.name = span_bytes(words[0])
     function.reference = job.reference
-    function.flag_names = tuple(filter(None, span_bytes(words[1]).split(b",")))
-    function.flags = read_flags(function.flag_names)
+    function.flags = read_flags(filter(None, span_bytes(words[1]).lower().split(b",")))
+    function.flag_names = names_of_flags(function.flags)
     function.description = None if words[2].at == NULL else span_bytes(words[2])
     if not is_name(function.name):
-        return 2
-    if function.flags == UNKNOWN_FLAG:
-        return 3
-    return 0 if registered.setdefault(function.name.lower(), function) is function else 4
+        wrong[0] = b"-ERR Function names can only contain letters, numbers, or underscores(_) and must be at least one character long"
+    elif function.flags == UNKNOWN_FLAG:
+        wrong[0] = b"-ERR unknown flag given"
+    elif (<dict> <PyObject *> job.registered).setdefault(function.name.lower(), function) is not function:
+        wrong[0] = b"-ERR Function already exists in the library"
+    return 0
 
 
 cdef int _speak(Job *job, int resp) noexcept:
@@ -401,9 +388,7 @@ cdef int _speak(Job *job, int resp) noexcept:
 
 cdef int _write_digest(Span text, char *into) except -1:
     cdef bytes digest = hashlib.sha1(span_bytes(text), usedforsecurity=False).hexdigest().encode()
-    cdef int index
-    for index in range(DIGEST_CHARS):
-        into[index] = PyBytes_AS_STRING(digest)[index]
+    memcpy(into, <const char *> digest, DIGEST_CHARS)
     return 0
 
 

@@ -114,7 +114,10 @@ function redis.register_function(...)
     end
     wanted = {}
     for name, value in pairs(first) do
-      if type(name) ~= "string" or not named[name] then
+      name = type(name) == "string" and name:lower()
+      if name == "description" and type(value) == "number" then
+        value = tostring(value)
+      elseif not named[name] then
         fail("unknown argument given to redis.register_function")
       elseif name == "flags" and type(value) ~= "table" then
         fail("flags argument to redis.register_function must be a table representing function flags")
@@ -594,8 +597,9 @@ cdef int machine_open(Machine *machine, lua_CFunction natives) except -1:
         raise MemoryError("no memory for an interpreter of scripts")
     if lua.cpcall(machine.L, _open, &natives) != 0:
         text = lua.tolstring(machine.L, -1, NULL)
+        reason = <bytes> text if text != NULL else b"?"  # a copy, because closing frees the text
         machine_close(machine)
-        raise RuntimeError(f"cannot open the interpreter of scripts: {text[:200] if text != NULL else b'?'}")
+        raise RuntimeError(f"cannot open the interpreter of scripts: {reason}")
     lua.settop(machine.L, 0)
     return 0
 

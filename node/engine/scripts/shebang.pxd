@@ -10,6 +10,7 @@ cdef enum:
 
 cdef bint is_name(bytes name) except -1  # whether this is a valid name for a library or a function
 cdef int read_flags(names) except -1  # SCRIPT_*, or UNKNOWN_FLAG
+cdef tuple names_of_flags(int flags)  # in the order of FUNCTION LIST
 # Both raise CommandError with Redis's messages.
 cdef int read_script_head(bytes line) except -1  # SCRIPT_*
 cdef tuple read_library_head(bytes code)  # (name, code with the first line blanked, so that line numbers stay the same)

@@ -28,6 +28,10 @@ cdef int read_flags(names) except -1:
     return flags
 
 
+cdef tuple names_of_flags(int flags):
+    return tuple([name for name, flag in _FLAGS.items() if flags & flag])
+
+
 # Returns the words after `#!`. The last part of a word may be quoted: name="sums".
 cdef list _words(bytes line):
     return _QUOTED.sub(rb"\2", line[2:]).split()

@@ -157,6 +157,15 @@ def test_functions_answer_as_a_real_servers(ours: Ours, theirs: Wire) -> None:
         assert left == right, command
 
 
+@pytest.mark.parametrize(
+    "argument", [b"Flags={'NO-WRITES'}", b"description=5", b"flags={'allow-stale','no-writes','no-writes'}"]
+)
+def test_named_arguments_are_read_as_by_a_real_server(ours: Ours, theirs: Wire, argument: bytes) -> None:
+    code = b"#!lua name=l\nredis.register_function{function_name='f',callback=function() end,%b}" % argument
+    for words in ([b"FLUSH"], [b"LOAD", code], [b"LIST"], [b"FLUSH"]):
+        assert ours.call(b"FUNCTION", *words) == theirs.call(b"FUNCTION", *words)
+
+
 def test_each_reads_the_others_dump(ours: Ours, theirs: Wire) -> None:
     theirs.call(b"FUNCTION", b"FLUSH")
     for code in LIBRARIES:
