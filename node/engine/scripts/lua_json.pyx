@@ -10,7 +10,7 @@ from libc.math cimport isfinite, isnan
 from libc.stdint cimport uint8_t
 from libc.stdio cimport snprintf
 from libc.stdlib cimport strtod
-from libc.string cimport memchr, memcmp, strlen
+from libc.string cimport memchr, memcmp, strlen, strncmp
 
 from node.engine.memory.characters cimport UTF8_BYTES_MAX, hex_value, is_high_surrogate, is_low_surrogate, join_surrogates, write_utf8
 from node.engine.scripts.lua cimport (
@@ -59,9 +59,7 @@ cdef int json_rules_begin(JsonRules *rules) noexcept:
 # ------------------------------------------------------------------------------------------------ writing
 
 cdef int _refuse(lua_State *L, int type, const char *why) noexcept:
-    cdef char message[100]
-    snprintf(message, 100, b"Cannot serialise %s: %s", lua.type_name(L, type), why)
-    return raise_here(L, message)
+    return raise_here(L, lua.pushfstring(L, b"Cannot serialise %s: %s", lua.type_name(L, type), why))
 
 
 cdef int _put_string(lua_State *L, Text *text) noexcept:
@@ -141,10 +139,8 @@ cdef int _put_table(lua_State *L, Text *text, const JsonRules *rules, int depth)
     cdef bint marked
     cdef long long index  # the length may be INT_MAX
     cdef int type
-    cdef char message[64]
     if depth > rules.encode_depth_max or not lua.checkstack(L, 6):
-        snprintf(message, 64, b"Cannot serialise, excessive nesting (%d)", depth)
-        return raise_here(L, message)
+        return raise_here(L, lua.pushfstring(L, b"Cannot serialise, excessive nesting (%d)", depth))
     marked = _is_marked_array(L)
     length = <int> lua.objlen(L, -1) if marked else _array_length(L, rules)
     if marked or length > 0:
@@ -326,13 +322,9 @@ cdef int _read_number(Reader *reader) noexcept:
 
 
 cdef bint _is_word(Reader *reader, const char *word, int token) noexcept:
-    cdef const char *at = reader.at
-    while word[0]:
-        if at[0] != word[0]:
-            return False
-        at += 1
-        word += 1
-    reader.at = at
+    if strncmp(reader.at, word, strlen(word)) != 0:
+        return False
+    reader.at += strlen(word)
     reader.token = token
     return True
 
@@ -369,25 +361,17 @@ cdef int _next(lua_State *L, Reader *reader) noexcept:
 
 
 cdef int _expected(lua_State *L, Reader *reader, const char *wanted) noexcept:
-    cdef char message[128]
-    snprintf(
-        message, 128, b"Expected %s but found %s at character %d",
-        wanted, reader.error if reader.token == T_ERROR else token_names[reader.token],
-        <int> (reader.token_at - reader.data) + 1,
-    )
-    return raise_here(L, message)
+    cdef const char *found = reader.error if reader.token == T_ERROR else token_names[reader.token]
+    cdef int position = <int> (reader.token_at - reader.data) + 1
+    return raise_here(L, lua.pushfstring(L, b"Expected %s but found %s at character %d", wanted, found, position))
 
 
 cdef int _descend(lua_State *L, Reader *reader) noexcept:
-    cdef char message[80]
+    cdef int position = <int> (reader.at - reader.data)
     reader.depth += 1
     if reader.depth <= reader.rules.decode_depth_max and lua.checkstack(L, 6):
         return 0
-    snprintf(
-        message, 80, b"Found too many nested data structures (%d) at character %d",
-        reader.depth, <int> (reader.at - reader.data),
-    )
-    return raise_here(L, message)
+    return raise_here(L, lua.pushfstring(L, b"Found too many nested data structures (%d) at character %d", reader.depth, position))
 
 
 cdef int _push_object(lua_State *L, Reader *reader) noexcept:
@@ -471,7 +455,6 @@ cdef int _decode(lua_State *L) noexcept:
     reader.at = reader.data
     reader.rules = &machine_of(L).json
     reader.text = text_begin(L)
-    text_put_byte(L, reader.text, 0)  # makes sure that the buffer is allocated
     reader.depth = 0
     _next(L, &reader)
     _push(L, &reader)
@@ -486,12 +469,10 @@ cdef int _decode(lua_State *L) noexcept:
 cdef int _integer_rule(lua_State *L, int index, int *rule, int low, int high) noexcept:
     """Updates an integer setting if the argument is given, and pushes its current value."""
     cdef double wanted
-    cdef char message[64]
     if lua.type(L, index) > LUA_TNIL:
         wanted = lua.checknumber(L, index)
         if not low <= wanted <= high:
-            snprintf(message, 64, b"expected integer between %d and %d", low, high)
-            return lua.argerror(L, 1, message)
+            return lua.argerror(L, 1, lua.pushfstring(L, b"expected integer between %d and %d", low, high))
         rule[0] = <int> wanted
     lua.pushnumber(L, rule[0])
     return 1
@@ -501,7 +482,6 @@ cdef int _choice(lua_State *L, int index, int rule, bint with_null) noexcept:
     """Parses a setting: 0 for off, 1 for on, 2 for "null" (if `with_null`). Returns `rule` if the argument is missing."""
     cdef size_t len_bytes = 0
     cdef const char *word
-    cdef char message[64]
     if lua.type(L, index) <= LUA_TNIL:
         return rule
     if lua.type(L, index) == LUA_TBOOLEAN:
@@ -513,8 +493,7 @@ cdef int _choice(lua_State *L, int index, int rule, bint with_null) noexcept:
         return 1
     if with_null and len_bytes == 4 and memcmp(word, b"null", 4) == 0:
         return 2
-    snprintf(message, 64, b"invalid option '%.30s'", word)
-    return lua.argerror(L, index, message)
+    return lua.argerror(L, index, lua.pushfstring(L, b"invalid option '%s'", word))
 
 
 cdef int _push_choice(lua_State *L, int rule) noexcept:

@@ -5,7 +5,6 @@ https://github.com/msgpack/msgpack/blob/master/spec.md
 """
 
 from libc.stdint cimport int16_t, int32_t, int64_t, int8_t, uint8_t, uint32_t, uint64_t
-from libc.stdio cimport snprintf
 from libc.string cimport memcpy
 
 from node.engine.scripts.lua cimport (
@@ -196,10 +195,7 @@ cdef int _push_items(lua_State *L, Source *source, uint64_t count, bint is_map) 
         _push(L, source)
         if is_map:
             _push(L, source)
-            if lua.type(L, -2) == 0:
-                lua.pushlstring(L, b"table index is nil", 18)
-                return lua.error(L)
-            lua.rawset(L, -3)
+            lua.rawset(L, -3)  # raises if the key is nil
         else:
             lua.rawseti(L, -2, <int> index)
     return 0
@@ -262,14 +258,12 @@ cdef int _read(lua_State *L, int64_t limit, int64_t offset) noexcept:
     cdef Source source
     cdef bint whole = limit == 0 and offset == 0
     cdef int found = 0
-    cdef char message[80]
+    cdef const char *message
     if offset < 0 or limit < 0:
-        snprintf(
-            message, 80, b"Invalid request to unpack with offset of %d and limit of %d.", <int> offset, <int> len_bytes
-        )
+        message = lua.pushfstring(L, b"Invalid request to unpack with offset of %d and limit of %d.", <int> offset, <int> len_bytes)
         return raise_here(L, message)
     if offset > <int64_t> len_bytes:
-        snprintf(message, 80, b"Start offset %d greater than input length %d.", <int> offset, <int> len_bytes)
+        message = lua.pushfstring(L, b"Start offset %d greater than input length %d.", <int> offset, <int> len_bytes)
         return raise_here(L, message)
     source.at = data + offset
     source.end = data + len_bytes
@@ -285,20 +279,16 @@ cdef int _read(lua_State *L, int64_t limit, int64_t offset) noexcept:
     return found + 1
 
 
-cdef int64_t _integer(lua_State *L, int index, int64_t otherwise) noexcept:
-    return otherwise if lua.type(L, index) <= 0 else <int64_t> lua.checknumber(L, index)
-
-
 cdef int _unpack(lua_State *L) noexcept:
     return _read(L, 0, 0)
 
 
 cdef int _unpack_one(lua_State *L) noexcept:
-    return _read(L, 1, _integer(L, 2, 0))
+    return _read(L, 1, lua.optinteger(L, 2, 0))
 
 
 cdef int _unpack_limit(lua_State *L) noexcept:
-    return _read(L, <int64_t> lua.checknumber(L, 2), _integer(L, 3, 0))
+    return _read(L, <int64_t> lua.checknumber(L, 2), lua.optinteger(L, 3, 0))
 
 
 cdef int open_cmsgpack(lua_State *L) noexcept:

@@ -71,6 +71,8 @@ cdef int lua_push_error(lua_State *L, const char *text, Py_ssize_t len_bytes) no
     if len_bytes > 0 and text[0] == 45:  # '-'
         text += 1
         len_bytes -= 1
+    while len_bytes > 0 and text[len_bytes - 1] in b"\r\n":
+        len_bytes -= 1
     if len_bytes == 0 or memchr(text, 32, <size_t> len_bytes) == NULL:
         lua.pushlstring(L, b"ERR ", 4)
         lua.pushlstring(L, text, <size_t> len_bytes)
@@ -115,26 +117,19 @@ cdef int lua_push_reply(Machine *machine, lua_State *L, ReplyReader *reader) noe
         for index in range(1, count + 1):
             lua_push_reply(machine, L, reader)
             lua.rawseti(L, -2, <int> index)
-    elif kind == 37:  # '%'
+    elif kind == 37 or kind == 126:  # '%', '~'
         count = reader_int64(line)
         _descend(L)
         lua.createtable(L, 0, 1)
         lua.createtable(L, 0, <int> count)
         for _index in range(count):
             lua_push_reply(machine, L, reader)
-            lua_push_reply(machine, L, reader)
+            if kind == 37:
+                lua_push_reply(machine, L, reader)
+            else:
+                lua.pushboolean(L, 1)
             lua.rawset(L, -3)
-        lua.setfield(L, -2, b"map")
-    elif kind == 126:  # '~'
-        count = reader_int64(line)
-        _descend(L)
-        lua.createtable(L, 0, 1)
-        lua.createtable(L, 0, <int> count)
-        for _index in range(count):
-            lua_push_reply(machine, L, reader)
-            lua.pushboolean(L, 1)
-            lua.rawset(L, -3)
-        lua.setfield(L, -2, b"set")
+        lua.setfield(L, -2, names[<int> (FIELD_MAP if kind == 37 else FIELD_SET)])
     elif kind == 44:  # ','
         lua.createtable(L, 0, 1)
         lua.pushnumber(L, strtod(<const char *> line.at, NULL))
@@ -174,6 +169,15 @@ cdef inline Span _text(lua_State *L) noexcept:
     return span_of(at, <Py_ssize_t> len_bytes)
 
 
+# Reads t[name] of the table on top, if it is a string. The text stays valid, because the table refers to it.
+cdef inline bint _text_field(lua_State *L, ReplyWriter *writer, int field, Span *text) noexcept:
+    cdef bint found = _field(L, writer, field) == LUA_TSTRING
+    if found:
+        text[0] = _text(L)
+    lua.settop(L, -2)
+    return found
+
+
 cdef int _write_null(ReplyWriter *writer) except -1:
     if writer.resp >= 3:
         return buf_append(writer.out, b"_\r\n", 3)
@@ -194,7 +198,7 @@ cdef bint _passes_output_limit(Py_ssize_t more_bytes) except -1:
 
 
 cdef int lua_write_reply(lua_State *L, ReplyWriter *writer) except -1:
-    cdef int type = lua.type(L, -1)
+    cdef int top, outcome, type = lua.type(L, -1)
     machine_poll(writer.machine, L)
     if writer.out.used_bytes > writer.end_bytes:
         return TOO_LARGE
@@ -215,7 +219,10 @@ cdef int lua_write_reply(lua_State *L, ReplyWriter *writer) except -1:
     if type == LUA_TTABLE:
         if not lua.checkstack(L, 6):
             return TOO_DEEP
-        return _write_table(L, writer)
+        top = lua.gettop(L)
+        outcome = _write_table(L, writer)
+        lua.settop(L, top)
+        return outcome
     return _write_null(writer)
 
 
@@ -228,48 +235,28 @@ cdef int count_script_error(Machine *machine, Span text, bint counted) except -1
     return caller.engine.count_error(b"ERR" if code is None else code[1])
 
 
+# May leave values above the table, which the caller pops.
 cdef int _write_table(lua_State *L, ReplyWriter *writer) except -1:
-    cdef int type
-    cdef bint counted
     cdef Span text
-    if _field(L, writer, FIELD_ERR) == LUA_TSTRING:
-        text = _text(L)  # stays valid, because the table references the string
-        lua.settop(L, -2)
+    if _text_field(L, writer, FIELD_ERR, &text):
         _field(L, writer, FIELD_COUNTED)
-        counted = lua.toboolean(L, -1)
-        lua.settop(L, -2)
-        count_script_error(writer.machine, text, counted)
+        count_script_error(writer.machine, text, lua.toboolean(L, -1))
         return resp_line(writer.out, 45, text)
-    lua.settop(L, -2)
-    if _field(L, writer, FIELD_OK) == LUA_TSTRING:
-        resp_line(writer.out, 43, _text(L))
-        lua.settop(L, -2)
-        return 0
-    lua.settop(L, -2)
+    if _text_field(L, writer, FIELD_OK, &text):
+        return resp_line(writer.out, 43, text)
     if _field(L, writer, FIELD_DOUBLE) == LUA_TNUMBER:
-        resp_double(writer.out, writer.resp, lua.tonumber(L, -1))
-        lua.settop(L, -2)
-        return 0
+        return resp_double(writer.out, writer.resp, lua.tonumber(L, -1))
     lua.settop(L, -2)
-    if _field(L, writer, FIELD_BIG_NUMBER) == LUA_TSTRING:
-        _write_number(writer, _text(L))
-        lua.settop(L, -2)
-        return 0
-    lua.settop(L, -2)
-    if _field(L, writer, FIELD_VERBATIM) == LUA_TTABLE:
-        if _write_verbatim(L, writer):
-            lua.settop(L, -2)
-            return 0
+    if _text_field(L, writer, FIELD_BIG_NUMBER, &text):
+        return _write_number(writer, text)
+    if _field(L, writer, FIELD_VERBATIM) == LUA_TTABLE and _write_verbatim(L, writer):
+        return WRITTEN
     lua.settop(L, -2)
     if _field(L, writer, FIELD_MAP) == LUA_TTABLE:
-        type = _write_pairs(L, writer, True)
-        lua.settop(L, -2)
-        return type
+        return _write_pairs(L, writer, True)
     lua.settop(L, -2)
     if _field(L, writer, FIELD_SET) == LUA_TTABLE:
-        type = _write_pairs(L, writer, False)
-        lua.settop(L, -2)
-        return type
+        return _write_pairs(L, writer, False)
     lua.settop(L, -2)
     return _write_items(L, writer)
 
@@ -293,16 +280,8 @@ cdef bint _write_verbatim(lua_State *L, ReplyWriter *writer) except -1:
     cdef Span format
     cdef uint8_t kind[4]
     cdef int index
-    if _field(L, writer, FIELD_STRING) != LUA_TSTRING:
-        lua.settop(L, -2)
+    if not _text_field(L, writer, FIELD_STRING, &text) or not _text_field(L, writer, FIELD_FORMAT, &format):
         return False
-    text = _text(L)  # stays valid after the pop, because the table refers to it
-    lua.settop(L, -2)
-    if _field(L, writer, FIELD_FORMAT) != LUA_TSTRING:
-        lua.settop(L, -2)
-        return False
-    format = _text(L)
-    lua.settop(L, -2)
     if writer.resp < 3:
         resp_bulk(writer.out, text)
         return True
@@ -336,7 +315,6 @@ cdef int _write_pairs(lua_State *L, ReplyWriter *writer, bint with_values) excep
             outcome = lua_write_reply(L, writer)
         lua.settop(L, -2)
         if outcome != WRITTEN:
-            lua.settop(L, -2)
             return outcome
     return 0
 

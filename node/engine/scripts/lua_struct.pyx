@@ -9,7 +9,6 @@ Source: https://www.inf.puc-rio.br/~roberto/struct/
 """
 
 from libc.stdint cimport int64_t, uint8_t, uint64_t
-from libc.stdio cimport snprintf
 from libc.string cimport memchr, memcpy
 
 from node.engine.memory.characters cimport is_digit
@@ -46,7 +45,6 @@ cdef size_t _number(lua_State *L, Layout *layout, size_t otherwise) noexcept:
 
 cdef bint _next(lua_State *L, Layout *layout) noexcept:
     """Reads the next option that describes data, and applies any control options before it. False: the format has ended."""
-    cdef char message[64]
     cdef char option
     while layout.at[0]:
         machine_poll(machine_of(L), L)
@@ -59,8 +57,7 @@ cdef bint _next(lua_State *L, Layout *layout) noexcept:
         elif option == 33:  # '!'
             layout.alignment = _number(L, layout, ALIGNMENT)
             if layout.alignment == 0 or layout.alignment & (layout.alignment - 1):
-                snprintf(message, 64, b"alignment %d is not a power of 2", <int> layout.alignment)
-                raise_here(L, message)
+                raise_here(L, lua.pushfstring(L, b"alignment %d is not a power of 2", <int> layout.alignment))
         elif option != 32:
             if option in (98, 66, 120):  # b B x
                 layout.size = 1
@@ -75,13 +72,9 @@ cdef bint _next(lua_State *L, Layout *layout) noexcept:
             elif option in (105, 73):  # i I
                 layout.size = _number(L, layout, 4)
                 if layout.size > INTEGER_BYTES_MAX:
-                    snprintf(
-                        message, 64, b"integral size %d is larger than limit of %d", <int> layout.size, INTEGER_BYTES_MAX
-                    )
-                    raise_here(L, message)
+                    raise_here(L, lua.pushfstring(L, b"integral size %d is larger than limit of %d", <int> layout.size, INTEGER_BYTES_MAX))
             elif option != 115:  # s
-                snprintf(message, 64, b"invalid format option '%c'", option)
-                lua.argerror(L, 1, message)
+                lua.argerror(L, 1, lua.pushfstring(L, b"invalid format option '%c'", option))
             return True
     return False
 

@@ -37,6 +37,10 @@ return {string.find(12345, 34), string.gsub(123, 9, 1), string.gfind('ab', '.')(
 return string.gsub('a')
 return string.find()
 local t = {} for i = 1, 20 do t[('k'):rep(50) .. i] = i end return cjson.encode(t)
+return {redis.error_reply('E x\r\n').err, redis.error_reply('x\n').err, redis.error_reply('\n').err}
+return {{ok = 'a'}, {double = 1.5}, {big_number = '1'}, {verbatim_string = {string = 'a'}, 7}, {map = {a = {set = {b = 1}}}}, {err = 'E e'}, 8}
+return cmsgpack.unpack('\129\192\2')
+return cjson.decode('""')
 return cmsgpack.unpack('')
 return {cmsgpack.unpack(cmsgpack.pack(1,2,'a',{1,2},{a=1},true,nil,5))}
 return cmsgpack.pack()
