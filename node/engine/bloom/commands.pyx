@@ -68,6 +68,11 @@ cdef int64_t _limit_bytes(Session s) noexcept:
     return <int64_t> BLOOM_BYTES_MAX if s.apply_stream else s.keyspace.limits.bloom_bytes_max
 
 
+# An item is hashed twice, and looked up in every sub-filter.
+cdef inline int _count_work(const Bloom *bloom, Span item) except -1:
+    return checkpoint(2 * item.len_bytes + LOOKUP_WORK * bloom.extent.filter_count) if bloom != NULL else 0
+
+
 cdef bint _refuse(Session s, const char *text) except -1:
     s.reply_error(text)
     return False
@@ -253,7 +258,7 @@ cdef int _add_items(Session s, Creation creation, int first, bint as_array) exce
     elif entry_type(entry) != TYPE_BLOOM:
         return s.reply_wrong_type()
     while end < s.argc and _add_item(s, &key, entry, s.argv[end]):
-        checkpoint(LOOKUP_WORK)
+        _count_work(<Bloom *> entry_object(entry), s.argv[end])
         end += 1
     if as_array:
         close_array(s, mark, end - first + (end < s.argc), c'*')
@@ -405,6 +410,7 @@ cdef int _check_items(Session s, bint as_array) except -1:
     if as_array:
         s.reply_array(s.argc - 2)
     for index in range(2, s.argc):
+        _count_work(bloom, s.argv[index])
         s.reply_int64(bloom != NULL and bloom_contains(bloom, bloom_hash(bloom, s.argv[index])))
     return 0
 

@@ -9,9 +9,12 @@ import redis
 
 from node.engine.commands.slot_writer import SlotWriter
 from node.engine.data.rdb import Decoder, SnapshotError, SnapshotWriter
+from node.engine.memory.checkpoints import Job, set_debug_halts
 from node.engine.requests.reply import OK
+from node.engine.scripts.long_work import LongWork
 from tests.support.module_values import Node, words_of
-from tests.support.oracle import NodeServer
+from tests.support.oracle import NodeServer, Ours
+from tests.support.waiting import wait_until
 
 FIXED_SEED = "bf.bloom-use-random-seed=no"
 # The crate bloomfilter 3.0.1, which valkey-bloom uses, made this from ITEMS: capacity 10, error rate 0.01.
@@ -172,3 +175,22 @@ def test_redis_py_works_unmodified(node_server: NodeServer, protocol: int) -> No
         field = "expansionRate" if protocol == 2 else "Expansion rate"
         assert [bloom.info("bloom")[field], bloom.info("fixed")[field]] == [4, None]
         assert client.delete("bloom", "fixed") == 2
+
+
+@pytest.mark.parametrize("command", [b"BF.MADD", b"BF.MEXISTS"])
+def test_hashing_long_items_counts_as_work(ours: Ours, command: bytes) -> None:
+    item = b"x" * 10_000
+    ours.call(b"BF.ADD", b"k", item)
+    wait_until(ours.pump.measure_ticks)
+    turns, halt_count = LongWork(ours.pump), 0
+    set_debug_halts(len(item))
+    try:
+        job = Job(lambda: ours.call(command, b"k", *[item] * 50))
+        while turns.halted:
+            halt_count += 1
+            turns.run(0, 0)
+    finally:
+        set_debug_halts(0)
+        turns.close()
+    assert job.result().startswith(b"*50")
+    assert halt_count >= 25
