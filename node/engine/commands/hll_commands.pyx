@@ -59,7 +59,7 @@ cdef int _store(Session s, Key *key, Entry *entry, const Sketch *sketch) except 
     return 0
 
 
-# Loads the key's sketch, or starts a new one. 0: the value is too long to be a sketch.
+# Loads the key's sketch, or starts a new one. 0: the sketch is damaged.
 cdef bint _begin(Sketch *sketch, Entry *entry) noexcept:
     cdef uint8_t scratch[24]
     if entry == NULL:

@@ -25,7 +25,7 @@ cdef struct Sketch:
 cdef bint hll_looks_right(Span value) noexcept nogil  # checks the magic, the encoding and the length
 cdef bint hll_is_dense(Span value) noexcept nogil
 cdef void hll_new(Sketch *sketch) noexcept nogil
-cdef bint hll_load(Sketch *sketch, Span value) noexcept nogil  # 0: longer than any sketch
+cdef bint hll_load(Sketch *sketch, Span value) noexcept nogil  # 0: damaged
 # Hashes an element. Sets the index of its register, and returns the value to raise that register to.
 cdef int hll_pattern(Span element, int *register_index) noexcept nogil
 cdef int hll_raise(Sketch *sketch, int register_index, int value, int64_t sparse_bytes_max) noexcept nogil

@@ -24,6 +24,7 @@ from libc.math cimport llround, sqrt
 from libc.string cimport memcmp, memcpy, memmove, memset
 
 from node.engine.memory.checkpoints cimport checkpoint_quietly
+from node.engine.memory.span cimport span_of
 
 cdef enum:
     INDEX_BITS = 14
@@ -113,8 +114,9 @@ cdef void hll_new(Sketch *sketch) noexcept nogil:
 
 
 cdef bint hll_load(Sketch *sketch, Span value) noexcept nogil:
-    if value.len_bytes > HLL_DENSE_BYTES:
-        return False
+    if value.len_bytes > HLL_DENSE_BYTES:  # sparse, from a Redis with a high hll-sparse-max-bytes
+        memcpy(sketch.bytes, value.at, HLL_HEADER_BYTES)
+        return _load_as_dense(sketch, value)
     memcpy(sketch.bytes, value.at, <size_t> value.len_bytes)
     sketch.len_bytes = value.len_bytes
     return True
@@ -261,12 +263,11 @@ cdef int hll_raise(Sketch *sketch, int register_index, int value, int64_t sparse
 
 
 cdef bint hll_make_dense(Sketch *sketch) noexcept nogil:
+    return sketch.bytes[4] == ENCODING_DENSE or _load_as_dense(sketch, span_of(sketch.bytes, sketch.len_bytes))
+
+
+cdef bint _load_as_dense(Sketch *sketch, Span value) noexcept nogil:
     cdef uint8_t registers[HLL_REGISTERS]
-    cdef Span value
-    if sketch.bytes[4] == ENCODING_DENSE:
-        return True
-    value.at = sketch.bytes
-    value.len_bytes = sketch.len_bytes
     memset(registers, 0, HLL_REGISTERS)
     if not hll_merge(registers, value):
         return False

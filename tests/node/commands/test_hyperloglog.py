@@ -34,3 +34,14 @@ def test_damage_is_told_and_changes_nothing(ours: Ours) -> None:
         assert reply.text == b"INVALIDOBJ Corrupted HLL object detected"
     assert ask(ours, b"GET", b"p") == before
     assert ask(ours, b"EXISTS", b"q") == 0
+
+
+@pytest.mark.parametrize("line", [b"PFMERGE p p", b"PFDEBUG TODENSE p", b"PFADD p a b c d e f g h"])
+@pytest.mark.parametrize("runs", [b"\x00\x80" * 8192, b"\x00\x80" * 7000 + b"\x49\x4f"], ids=len)
+def test_a_sparse_sketch_longer_than_a_dense_one_can_be_changed(ours: Ours, runs: bytes, line: bytes) -> None:
+    """Redis writes such sketches under a high hll-sparse-max-bytes."""
+    ask(ours, b"SET", b"p", b"HYLL\x01" + bytes(10) + b"\x80" + runs)
+    assert ask(ours, b"PFMERGE", b"q", b"p") == Status(b"OK")
+    assert ask(ours, *line.split()) in (1, Status(b"OK"))
+    ask(ours, *line.replace(b"p", b"q").split())
+    assert ask(ours, b"PFDEBUG", b"GETREG", b"p") == ask(ours, b"PFDEBUG", b"GETREG", b"q")
