@@ -12,7 +12,6 @@ removed, or compaction moves it.
 """
 
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
-from libc.stdint cimport uint8_t
 from libc.string cimport memcpy, memset
 
 from node.engine.memory.alloc cimport SMALL_BYTES_MAX, block_arena, heap_block_bytes, heap_give, heap_take
@@ -292,6 +291,7 @@ cdef bint members_add_copies(Store *store, Members *members, Entry **entries, ui
         table_prefetch(table, hashes[index])
     for index in range(count):
         need = entry_bytes(entries[index])
+        checkpoint_quietly(<int64_t> need)
         fresh = <Entry *> heap_take(store.heap, need)
         if fresh == NULL:
             break

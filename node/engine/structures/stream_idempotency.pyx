@@ -280,6 +280,7 @@ cdef int idempotency_add(Idempotency *state, Span name, Span iid, uint32_t hash,
 cdef void idempotency_clear(Idempotency *state) noexcept nogil:
     while state.producers.count > 0:
         _retire(state, _take_out(state, state.producers.count - 1))
+        checkpoint_quietly(LOOKUP_WORK)
     state.sweep_rank = 0
 
 
