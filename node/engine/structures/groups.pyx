@@ -122,12 +122,19 @@ cdef uint64_t _group_bytes(const StreamGroup *group) noexcept nogil:
     return total
 
 
+cdef bint _free_index(Heap *heap, Stream *s, Ordered *index, int64_t *budget) noexcept nogil:
+    cdef uint64_t before_bytes = index.used_bytes
+    cdef bint more = ordered_free_some(heap, index, budget)
+    s.head.used_bytes -= before_bytes - index.used_bytes
+    return more
+
+
 cdef bint group_free_some(Heap *heap, Stream *s, StreamGroup *group, int64_t *budget) noexcept nogil:
     cdef uint64_t words[CUT_WORDS]
     cdef uint32_t count, index
     cdef StreamConsumer *consumer
     cdef size_t len_bytes
-    if _free_by_time(heap, s, group, budget):
+    if budget[0] <= 0 or _free_index(heap, s, &group.by_time, budget):
         return True
     while group.pending.count > 0:
         if budget[0] <= 0:
@@ -141,18 +148,16 @@ cdef bint group_free_some(Heap *heap, Stream *s, StreamGroup *group, int64_t *bu
         budget[0] -= count
     while group.consumers.count > 0:
         consumer = group_consumer_at(group, group.consumers.count - 1)
-        while consumer.pending.used_bytes > 0:
-            if budget[0] <= 0:
-                return True
-            s.head.used_bytes -= consumer.pending.used_bytes
-            ordered_free_some(heap, &consumer.pending, budget)
-            s.head.used_bytes += consumer.pending.used_bytes
+        if budget[0] <= 0 or _free_index(heap, s, &consumer.pending, budget):
+            return True
+        budget[0] -= 1
         _consumer_free(heap, s, consumer)
         group.consumers.count -= 1
     directory_free(heap, &group.consumers, &s.head.used_bytes)
     len_bytes = sizeof(StreamGroup) + group.name_bytes
     s.head.used_bytes -= heap_block_bytes(group, len_bytes)
     heap_give(heap, group, len_bytes)
+    budget[0] -= 1
     return False
 
 
@@ -371,12 +376,9 @@ cdef StreamPending *pending_add(
     s.head.used_bytes += heap_block_bytes(pending, sizeof(StreamPending))
     try:
         _insert(heap, s, &group.pending, pending)
-        try:
-            _insert(heap, s, &consumer.pending, pending)
-        except MemoryError:
-            _take_out(heap, s, &group.pending, pending)
-            raise
+        _insert(heap, s, &consumer.pending, pending)
     except MemoryError:
+        _take_out(heap, s, &group.pending, pending)  # if it got that far
         s.head.used_bytes -= heap_block_bytes(pending, sizeof(StreamPending))
         heap_give(heap, pending, sizeof(StreamPending))
         raise
@@ -426,13 +428,6 @@ cdef int _by_time(const void *probe, uint64_t word) noexcept nogil:
     if left.delivered_ms != right.delivered_ms:
         return 1 if left.delivered_ms > right.delivered_ms else -1
     return id_compare(left.id, right.id)
-
-
-cdef bint _free_by_time(Heap *heap, Stream *s, StreamGroup *group, int64_t *budget) noexcept nogil:
-    cdef uint64_t before_bytes = group.by_time.used_bytes
-    cdef bint more = before_bytes > 0 and ordered_free_some(heap, &group.by_time, budget)
-    s.head.used_bytes -= before_bytes - group.by_time.used_bytes
-    return more
 
 
 # 0: no memory. The index is dropped then, and the next CLAIM builds it again.
