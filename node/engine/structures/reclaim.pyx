@@ -62,6 +62,7 @@ cdef void _keep_pace(Reclaim *reclaim) noexcept nogil:
 
 cdef void reclaim_entry(Reclaim *reclaim, Entry *entry) noexcept nogil:
     if entry_encoding(entry) == ENCODING_OBJECT:
+        _keep_pace(reclaim)
         reclaim_object(reclaim, <Object *> entry_object(entry))
     elif entry_encoding(entry) == ENCODING_LARGE:
         if entry_value(entry).mapped:
@@ -72,11 +73,11 @@ cdef void reclaim_entry(Reclaim *reclaim, Entry *entry) noexcept nogil:
     heap_give(reclaim.store.heap, entry, entry_bytes(entry))
 
 
+# The garbage collector may call this anywhere, so it must not halt or free other values.
 cdef void reclaim_object(Reclaim *reclaim, Object *value) noexcept nogil:
     cdef int64_t budget = FREED_AT_ONCE * 2
     if value.reading == 0 and object_count(value) <= FREED_AT_ONCE and not object_free_some(reclaim.store, value, &budget):
         return
-    _keep_pace(reclaim)
     value.next_condemned = reclaim.condemned
     reclaim.condemned = value
     reclaim.condemned_bytes += value.used_bytes
