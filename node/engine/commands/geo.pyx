@@ -31,7 +31,7 @@ from node.engine.structures.geohash cimport (
 from node.engine.data.keyspace cimport EXPIRY_NONE, Key
 from node.engine.requests.registry cimport Registry
 from node.engine.requests.resp cimport resp_line
-from node.engine.memory.scores cimport HUMAN_TEXT_BYTES, double_to_human_bytes
+from node.engine.memory.decimals cimport DECIMAL_BYTES_MAX, write_decimal
 from node.engine.requests.session cimport Session
 from node.engine.memory.span cimport Span, span_bytes, span_is, span_of, span_to_int64
 from node.engine.structures.zset cimport Sorted, Walk, sorted_between_scores, sorted_score, walk_begin, walk_next
@@ -197,8 +197,8 @@ cdef int _reply_distance(Session s, double distance) except -1:
 
 
 cdef int _reply_degrees(Session s, double degrees) except -1:
-    cdef uint8_t text[HUMAN_TEXT_BYTES]
-    cdef Span words = span_of(text, double_to_human_bytes(degrees, text))
+    cdef char text[DECIMAL_BYTES_MAX]
+    cdef Span words = span_of(text, write_decimal(degrees, text))
     return resp_line(&s.out, 44, words) if s.resp >= 3 else s.reply_bulk(words)
 
 

@@ -10,10 +10,6 @@ cdef enum:
 cdef Py_ssize_t double_to_bytes(double value, uint8_t *out) except -1
 # Always formats with 17 significant digits.
 cdef Py_ssize_t double_to_long_bytes(double value, uint8_t *out) noexcept nogil
-# In plain decimals with up to 17 places and no trailing zeros. `out` has HUMAN_TEXT_BYTES.
-cdef enum:
-    HUMAN_TEXT_BYTES = 512
-cdef Py_ssize_t double_to_human_bytes(double value, uint8_t *out) noexcept nogil
 # Parses the whole text. Returns False if it is not a number, or is NaN or out of range.
 cdef bint span_to_double(Span text, double *value) except -1
 # Parses one end of a score range. A leading `(` sets `open`. More lenient than span_to_double, as in Redis.

@@ -13,6 +13,7 @@ from libc.stdint cimport int64_t, uint8_t
 from libc.stdlib cimport free, malloc, strtod
 from libc.string cimport memcpy, memset
 
+from node.engine.memory.characters cimport is_space
 from node.engine.memory.span cimport Span, int64_to_bytes
 
 cdef extern from "Python.h":
@@ -121,22 +122,6 @@ cdef Py_ssize_t double_to_long_bytes(double value, uint8_t *out) noexcept nogil:
     return snprintf(<char *> out, DOUBLE_TEXT_BYTES, "%.17g", value)
 
 
-cdef Py_ssize_t double_to_human_bytes(double value, uint8_t *out) noexcept nogil:
-    cdef Py_ssize_t len_bytes
-    if isnan(value) or isinf(value):
-        return _write_special(value, out)
-    len_bytes = snprintf(<char *> out, HUMAN_TEXT_BYTES, "%.17Lf", <long double> value)
-    # The text always has a decimal point, which stops this loop.
-    while out[len_bytes - 1] == 48:
-        len_bytes -= 1
-    if out[len_bytes - 1] == 46:
-        len_bytes -= 1
-    if len_bytes == 2 and out[0] == 45 and out[1] == 48:
-        out[0] = 48
-        len_bytes = 1
-    return len_bytes
-
-
 # --- in --------------------------------------------------------------------------------------------------
 
 # Calls strtod. `end_bytes` is where it stopped, and `over` is set on overflow or underflow.
@@ -183,16 +168,12 @@ cdef inline bint _read_short(Span text, double *value) noexcept nogil:
     return True
 
 
-cdef inline bint _is_blank(uint8_t byte) noexcept nogil:
-    return byte == 32 or (byte >= 9 and byte <= 13)
-
-
 cdef bint span_to_double(Span text, double *value) except -1:
     cdef Py_ssize_t end_bytes = 0
     cdef bint over = False
     if _read_short(text, value):
         return True
-    if text.len_bytes == 0 or _is_blank(text.at[0]):
+    if text.len_bytes == 0 or is_space(text.at[0]):
         return False
     _read(text, value, &end_bytes, &over)
     return end_bytes == text.len_bytes and not over and not isnan(value[0])
