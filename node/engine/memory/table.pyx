@@ -264,9 +264,7 @@ cdef void _collapse(Store *store, Table *table) noexcept nogil:
                     entry_hash = _hash_of_word(store, word)
                     word = (word & 0x0000FFFFFFFFFFFFULL) | (entry_hash >> 48) << 48
                     _place(joined.line, want, word, hash_tag(entry_hash), &at)
-        _segment_delete(store, table, segment)
-    table.used_bytes -= heap_block_bytes(places, _directory_bytes(table.root.depth))
-    heap_give(store.heap, places, _directory_bytes(table.root.depth))
+    table_dismantle(store, table)
     table.root = joined
     table.used_bytes += _line_bytes(&table.root)
 
@@ -332,12 +330,7 @@ cdef void segment_shrink(Store *store, Table *table, Segment *segment) noexcept 
     if segment.bucket_count == 0:
         return
     if segment.count == 0:
-        table.used_bytes -= _line_bytes(segment)
-        heap_give_lines(store.heap, segment.line, segment.bucket_count)
-        segment.line = NULL
-        segment.bucket_count = 0
         segment.next_expiry_ms = 0
-        return
     want = _buckets_for(segment.count)
     # Shrink only below 40 % of capacity, so that a table near the threshold is not rebuilt constantly.
     if segment.count == 1 or segment.count * 5 < _capacity(segment.bucket_count) * 2:

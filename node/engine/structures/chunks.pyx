@@ -127,10 +127,9 @@ cdef ListChunk *_own(Heap *heap, List *l, uint32_t index) noexcept nogil:
     cdef ListChunk *old = list_chunk(l, index)
     cdef ListChunk *fresh
     cdef Delivery *delivery
-    cdef uint64_t *word
     if (old.bits ^ l.head.polarity) & l.head.reading == 0:
         return old
-    fresh = _chunk_new(heap, l, old.room)
+    fresh = _chunk_resize(heap, l, index, old.room, old.first)
     if fresh == NULL:
         delivery = l.head.deliveries
         while delivery != NULL:
@@ -140,12 +139,6 @@ cdef ListChunk *_own(Heap *heap, List *l, uint32_t index) noexcept nogil:
             delivery = delivery.next
         old.bits = l.head.polarity
         return old
-    fresh.first = old.first
-    fresh.end = old.end
-    memcpy(chunk_bytes(fresh) + old.first, chunk_bytes(old) + old.first, old.end - old.first)
-    word = directory_at(&l.directory, index)
-    word[0] = word_of(fresh, word_count(word[0]))
-    _chunk_free(heap, l, old)
     return fresh
 
 
@@ -541,31 +534,14 @@ cdef bint list_insert(Heap *heap, List *l, ListCursor *cursor, const Item *item,
 cdef bint list_replace(Heap *heap, List *l, ListCursor *cursor, const Item *item) noexcept nogil:
     cdef ListChunk *chunk = _own(heap, l, cursor.chunk)
     cdef uint8_t *at = chunk_bytes(chunk) + cursor.at
-    cdef ListCursor old
     if _need(item) == _frame_bytes(at):
         _write_back(item_write(at, item), item_bytes(item))
         return True
-    if not list_insert(heap, l, cursor, item, False):
+    if not list_insert(heap, l, cursor, item, True):
         return False
-    old = cursor[0]
-    list_next(l, &old)
-    # Removing the old element may free its chunk, but never the new element's chunk, which is the same one or an earlier one.
-    if old.chunk == cursor.chunk:
-        list_remove(heap, l, &old)
-        _find_again(l, cursor, &old)
-    else:
-        list_remove(heap, l, &old)
+    list_previous(l, cursor)
+    list_remove(heap, l, cursor)  # which moves the cursor on to the new element
     return True
-
-
-# Repairs `cursor` after the next element was removed from the same chunk: puts it on the element before `next_one`.
-cdef inline void _find_again(const List *l, ListCursor *cursor, const ListCursor *next_one) noexcept nogil:
-    cdef ListCursor found = next_one[0]
-    if found.chunk == l.directory.count:
-        list_end(l, False, cursor)
-        return
-    list_previous(l, &found)
-    cursor[0] = found
 
 
 cdef bint list_remove(Heap *heap, List *l, ListCursor *cursor) noexcept nogil:

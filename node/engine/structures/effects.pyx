@@ -45,13 +45,7 @@ cdef enum:
 cdef class Effects:
     def __cinit__(self, capacity_bytes=DEFAULT_CAPACITY_BYTES):
         cdef int reader
-        self.active = False
-        self.offset = 0
-        self.start = 0
         self.database = -1
-        self._block = NULL
-        self._spare = NULL
-        self._owed = 0
         self.capacity_bytes = _checked_capacity(capacity_bytes)
         self.capacity_max_bytes = self.capacity_bytes
         self.oldest = NOBODY_READS
@@ -210,6 +204,8 @@ cdef class Effects:
         self.breaks += 1
         self.offset = offset
         self.start = offset
+        self.database = -1
+        self._owed = 0
         self._first_block = offset // BLOCK_BYTES
         self._end_block = self._first_block
         return 0
@@ -245,9 +241,7 @@ cdef class Effects:
     cdef Span peek(self, uint64_t offset) noexcept:
         cdef uint64_t position
         cdef uint64_t run_bytes
-        if not self.has(offset):
-            return span_of(NULL, 0)
-        if offset == self.offset:
+        if not self.has(offset) or offset == self.offset:
             return span_of(NULL, 0)
         position = offset % BLOCK_BYTES
         run_bytes = BLOCK_BYTES - position
@@ -285,16 +279,12 @@ cdef class Effects:
                 raise MemoryError("no memory for a replication backlog")
             self._directory = FIRST_DIRECTORY
         self._begin_at(self.offset)
-        self.database = -1
-        self._owed = 0
         self.active = True
 
     def deactivate(self):
         require_open()
         self.active = False
         self._begin_at(self.offset)
-        self.database = -1
-        self._owed = 0
 
     def resize(self, capacity_bytes):
         require_open()
@@ -355,8 +345,6 @@ cdef class Effects:
         if not 0 <= offset <= OFFSET_MAX:
             raise OverflowError(f"a replication offset lies between 0 and {OFFSET_MAX}, not {offset}")
         self._begin_at(offset)
-        self.database = -1
-        self._owed = 0
 
     def can_continue_from(self, offset):
         return 0 <= offset <= OFFSET_MAX and bool(self.has(offset))

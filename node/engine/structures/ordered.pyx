@@ -218,23 +218,17 @@ cdef inline void _note_first(OrderedCursor *path, int depth, uint64_t word) noex
             return
 
 
-# Grows a full root leaf that is still below the normal leaf size. False: no memory.
-cdef bint _grow_root(Heap *heap, Ordered *index, OrderedCursor *path) noexcept nogil:
-    cdef OrderedNode *leaf = index.root
-    cdef int room = leaf.room * 2 + 1
-    cdef size_t before = _node_bytes(leaf)
-    cdef size_t before_block = heap_block_bytes(leaf, before)
-    cdef size_t need
-    if room > LEAF_WORDS:
-        room = LEAF_WORDS
-    need = sizeof(OrderedNode) + <size_t> room * sizeof(uint64_t)
-    leaf = <OrderedNode *> heap_resize(heap, leaf, before, need, 0)
+# Changes the capacity of a leaf that is the root. False: no memory, nothing changed.
+cdef bint _resize_root(Heap *heap, Ordered *index, int room) noexcept nogil:
+    cdef size_t before = _node_bytes(index.root)
+    cdef size_t before_block = heap_block_bytes(index.root, before)
+    cdef size_t need = sizeof(OrderedNode) + <size_t> room * sizeof(uint64_t)
+    cdef OrderedNode *leaf = <OrderedNode *> heap_resize(heap, index.root, before, need, 0)
     if leaf == NULL:
         return False
     leaf.room = <uint8_t> room
     index.used_bytes += heap_block_bytes(leaf, need) - before_block
     index.root = leaf
-    path.node[0] = leaf
     return True
 
 
@@ -418,8 +412,9 @@ cdef int _insert_at(Heap *heap, Ordered *index, OrderedCursor *path, uint64_t wo
         _descend_to(index, 0, False, path)
     elif path.node[path.depth].count == path.node[path.depth].room:
         if path.node[path.depth].room < LEAF_WORDS:
-            if not _grow_root(heap, index, path):
+            if not _resize_root(heap, index, min(index.root.room * 2 + 1, <int> LEAF_WORDS)):
                 raise MemoryError("no memory for an ordered index to grow")
+            path.node[0] = index.root
         elif not _share(path) and not _split(heap, index, path, word):
             raise MemoryError("no memory for an ordered index to grow")
     leaf = <OrderedLeaf *> path.node[path.depth]
@@ -520,25 +515,8 @@ cdef void _mend(Heap *heap, Ordered *index, const OrderedCursor *path) noexcept 
     if index.root.count == 0:
         _node_delete(heap, index, index.root)
         index.root = NULL
-    elif index.root.level == 0:
-        _shrink_root(heap, index)
-
-
-cdef void _shrink_root(Heap *heap, Ordered *index) noexcept nogil:
-    cdef OrderedNode *leaf = index.root
-    cdef int room = leaf.count * 2 + 1
-    cdef size_t before = _node_bytes(leaf)
-    cdef size_t before_block = heap_block_bytes(leaf, before)
-    cdef size_t need
-    if leaf.count * 4 > leaf.room or room < ROOT_ROOM_MIN:
-        return
-    need = sizeof(OrderedNode) + <size_t> room * sizeof(uint64_t)
-    leaf = <OrderedNode *> heap_resize(heap, leaf, before, need, 0)
-    if leaf == NULL:
-        return  # no memory: the leaf keeps its size
-    leaf.room = <uint8_t> room
-    index.used_bytes += heap_block_bytes(leaf, need) - before_block
-    index.root = leaf
+    elif index.root.level == 0 and index.root.count * 4 <= index.root.room:
+        _resize_root(heap, index, index.root.count * 2 + 1)  # without memory, the leaf keeps its size
 
 
 cdef void _remove_at(Heap *heap, Ordered *index, OrderedCursor *path, int count) noexcept nogil:

@@ -9,7 +9,7 @@ The counts in a header are not trusted. An element is returned only if all of it
 Source: https://github.com/antirez/listpack, https://rdb.fnordig.de/file_format.html
 """
 
-from libc.stdint cimport int8_t, int16_t, int32_t, uint32_t, uint64_t
+from libc.stdint cimport uint32_t, uint64_t
 from libc.string cimport memcpy
 
 from node.engine.memory.run cimport RUN_INTEGER, RUN_TEXT, run_next
@@ -43,6 +43,13 @@ cdef bint packed_open(Packed *packed, int form, Span blob) noexcept nogil:
     return True
 
 
+# Reads a little-endian integer of 1 to 8 bytes.
+cdef inline int64_t _read_signed(const uint8_t *at, int width) noexcept nogil:
+    cdef uint64_t bits = 0
+    memcpy(&bits, at, width)
+    return <int64_t> (bits << (64 - 8 * width)) >> (64 - 8 * width)
+
+
 cdef int _listpack_next(Packed *packed, Item *item) noexcept nogil:
     cdef const uint8_t *after
     cdef uint64_t element_bytes, back = 0
@@ -69,9 +76,6 @@ cdef int _ziplist_next(Packed *packed, Item *item) noexcept nogil:
     cdef Py_ssize_t room = packed.end - at
     cdef Py_ssize_t skip = 5 if at[0] == 0xFE else 1
     cdef uint64_t len_bytes = 0
-    cdef int64_t number = 0
-    cdef int16_t medium
-    cdef int32_t large
     cdef int width
     cdef uint8_t head
     if at[0] == 0xFF or room <= skip:
@@ -107,27 +111,12 @@ cdef int _ziplist_next(Packed *packed, Item *item) noexcept nogil:
     width = 2 if head == 0xC0 else 4 if head == 0xD0 else 8 if head == 0xE0 else 3 if head == 0xF0 else 1 if head == 0xFE else 0
     if width == 0 or room < 1 + width:
         return -1
-    if width == 1:
-        item.integer = <int8_t> at[1]
-    elif width == 2:
-        memcpy(&medium, at + 1, 2)
-        item.integer = medium
-    elif width == 3:
-        large = <int32_t> ((<uint32_t> at[1] << 8) | (<uint32_t> at[2] << 16) | (<uint32_t> at[3] << 24))
-        item.integer = large >> 8
-    elif width == 4:
-        memcpy(&large, at + 1, 4)
-        item.integer = large
-    else:
-        memcpy(&number, at + 1, 8)
-        item.integer = number
+    item.integer = _read_signed(at + 1, width)
     packed.at = at + 1 + width
     return 1
 
 
 cdef int packed_next(Packed *packed, Item *item) noexcept nogil:
-    cdef int16_t medium
-    cdef int32_t large
     item.real = 0
     item.integer = 0
     item.text = span_of(NULL, 0)
@@ -138,13 +127,6 @@ cdef int packed_next(Packed *packed, Item *item) noexcept nogil:
     if packed.form == PACKED_ZIPLIST:
         return _ziplist_next(packed, item)
     item.kind = RUN_INTEGER
-    if packed.width == 2:
-        memcpy(&medium, packed.at, 2)
-        item.integer = medium
-    elif packed.width == 4:
-        memcpy(&large, packed.at, 4)
-        item.integer = large
-    else:
-        memcpy(&item.integer, packed.at, 8)
+    item.integer = _read_signed(packed.at, packed.width)
     packed.at += packed.width
     return 1
