@@ -2,6 +2,8 @@
 
 import pytest
 
+from node.engine.memory.crc64 import crc64
+from tests.support.engines import answers
 from tests.support.oracle import Ours, RedisServer, decoded
 from tests.support.peers import peers
 
@@ -16,3 +18,14 @@ def test_elements_at_the_limits_of_a_back_length_are_read(peer: str) -> None:
             payload = decoded(theirs.call(b"DUMP", key))
             assert ours.call(b"RESTORE", key, b"0", payload) == b"+OK\r\n", len_bytes
             assert ours.value(b"XRANGE", key, b"-", b"+") == [[b"1-1", [b"f", value]]]
+
+
+@pytest.mark.parametrize(("head", "width"), [(0xFE, 1), (0xC0, 2), (0xF0, 3), (0xD0, 4), (0xE0, 8)])
+def test_a_ziplists_integers_keep_their_sign(head: int, width: int) -> None:
+    numbers = [-(1 << 8 * width - 1), -1, (1 << 8 * width - 1) - 1]
+    entries = b"".join(bytes([0, head]) + number.to_bytes(width, "little", signed=True) for number in numbers)
+    ziplist = (len(entries) + 11).to_bytes(4, "little") + bytes(4) + b"\x03\x00" + entries + b"\xff"
+    body = bytes([10, len(ziplist)]) + ziplist + b"\x09\x00"
+    ours = Ours()
+    ours.call(b"RESTORE", b"k", b"0", body + crc64(body).to_bytes(8, "little"))
+    assert answers(ours, "LRANGE k 0 -1") == [[b"%d" % number for number in numbers]]
