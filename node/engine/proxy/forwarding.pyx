@@ -375,7 +375,7 @@ cdef class Client(Requester):
         cdef int outcome
         if not hot.lookup(<void *> self.pool, self.argv[1], slot, self.engine.monotonic_ms, &answer, &hash):
             outcome = self._send_one(slot, True, raw)
-            if outcome == TAKEN and hash != 0:
+            if outcome == TAKEN and hash != 0 and self.first != self.next:  # a refused request is not in the ring
                 request = &self.requests[(self.next - 1) & (self.room - 1)]
                 request.hot = hash
                 request.writes = hot.writes_to(slot)

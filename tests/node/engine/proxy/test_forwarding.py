@@ -446,3 +446,14 @@ def test_a_timeout_does_not_fail_a_later_request(nodes: Nodes) -> None:
         client.feed(b"")
         nodes.tell_all()
         assert client.feed(b"") == bulk(None)
+
+
+def test_a_first_request_for_a_hot_key_is_refused_while_its_node_is_down() -> None:
+    nodes = Nodes()
+    nodes.pool.hot = Hot()
+    nodes.pool.hot.keep_ms = 100
+    nodes.engine.set_clock_ms(1_000, 1_000)
+    nodes.pool.connect([None] * OWNERS)
+    nodes.pool.unavailable_reasons = [b"CLUSTERDOWN no node"] * OWNERS
+    for _ in range(50):
+        assert nodes.client().feed(b"GET k\r\n") == b"-CLUSTERDOWN no node\r\n"
