@@ -609,6 +609,7 @@ class Proxy:
                 self._pump,
                 self._begin_task,
                 self._retries.timeout_ms(),
+                partial(self._unsubscribe, client),
             )
         client.subscribed, client.listens = client.resp == 2, True
         try:

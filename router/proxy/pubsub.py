@@ -91,16 +91,29 @@ class Listener:
 
 
 class Subscription(Listener):
-    """One client's subscriptions. `timeout_ms` limits the wait for a connection."""
+    """One client's subscriptions.
+
+    Args:
+        timeout_ms: limits the wait for a connection.
+        on_empty: called when a node has ended the last subscription.
+    """
 
     def __init__(
-        self, client: Client, links: NodeConnections, pump: Pump, start: Callable[..., None], timeout_ms: int
+        self,
+        client: Client,
+        links: NodeConnections,
+        pump: Pump,
+        start: Callable[..., None],
+        timeout_ms: int,
+        on_empty: Callable[[], None],
     ) -> None:
         super().__init__(client, links, pump)
         self._start = start
         self._timeout_ms = timeout_ms
+        self._on_empty = on_empty
         self._names: dict[tuple[str, int], set[bytes]] = {}  # by kind and slot
         self._events: KeyEvents | None = None
+        self._asked = (ANY_SLOT, b"")  # the slot and the name of the command under way
         self._awaited = 0
         self._refusal = b""  # MOVED or the like, for the last command
         self._confirmed = trio.Event()
@@ -166,8 +179,10 @@ class Subscription(Listener):
             if connection := self._backends.get(slot) or await self._listen(slot):
                 self._awaited = max(1, len(names) or len(self._names.get((kind, slot), ())))
                 self._refusal, self._confirmed = b"", trio.Event()
+                self._asked = (slot, name)
                 connection.say(encode_command(*words))
                 await self._confirmed.wait()
+                self._asked = (ANY_SLOT, b"")
                 if slot != ANY_SLOT and not self._names.get((kind, slot)):  # the slot may move meanwhile
                     self._names.pop((kind, slot), None)
                     self._backends.pop(slot, None)
@@ -205,7 +220,14 @@ class Subscription(Listener):
             length, _, rest = rest.partition(b"\r\n")
             name = rest[: int(length[1:])]
             names.add(name) if word in ADDS else names.discard(name)
-        self._answered(message[: message.rindex(b":")] + b":%d\r\n" % self._count(kind), 1)
+        # A node also sends `sunsubscribe` by itself, when the channel's slot moves away.
+        confirms = self._asked == (slot, word)
+        self._answered(message[: message.rindex(b":")] + b":%d\r\n" % self._count(kind), int(confirms))
+        if not names and slot != self._asked[0] and slot in self._backends:
+            del self._names[kind, slot]
+            self._backends.pop(slot).close_after_reply("its slot has moved")
+            if not self.count and not self._client.blocked:
+                self._on_empty()
 
     def _answered(self, message: bytes, count: int) -> None:
         self._client.write(message)

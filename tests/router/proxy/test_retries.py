@@ -27,6 +27,7 @@ class Cluster:
     Attributes:
         replies: for each node, its next replies. None closes the connection, and b"" leaves it waiting.
         received: the node of each command that is not in SETUP.
+        last_stream: the connection of the last such command.
         frozen: the nodes that answer nothing.
     """
 
@@ -58,6 +59,7 @@ class Cluster:
                 queues = command == b"MULTI" or (queues and command != b"EXEC")
                 if command not in SETUP and not queues:
                     self.received.append(name)
+                    self.last_stream = stream
                     reply = self.replies[name].pop(0) if self.replies[name] else b":1\r\n"
                 if reply is None:
                     return
@@ -232,3 +234,23 @@ async def test_a_request_that_times_out_leaves_no_connection(cluster):
     await cluster.send("BLPOP k 0")
     assert "CLUSTERDOWN" in str(await cluster.outcome())
     assert set(cluster.router.pump.sessions) <= before
+
+
+async def test_a_channel_that_moves_away_confirms_no_other_command(cluster):
+    cluster.replies["a"] = [confirmation(b"ssubscribe"), confirmation(b"sunsubscribe")]
+    await cluster.send("SSUBSCRIBE c|SSUBSCRIBE c|PING")
+    assert await cluster.outcome(2) == [b"sunsubscribe", b"c", 0]
+    await cluster.last_stream.send_all(confirmation(b"ssubscribe"))
+    assert await cluster.outcome() == [b"ssubscribe", b"c", 1]
+    assert await cluster.outcome() == [b"pong", b""]
+
+
+async def test_a_client_whose_last_channel_moves_away_is_no_subscriber(cluster):
+    cluster.replies["a"] = [confirmation(b"ssubscribe")]
+    await cluster.send("SSUBSCRIBE c")
+    await cluster.outcome()
+    await cluster.last_stream.send_all(confirmation(b"sunsubscribe"))
+    assert await cluster.outcome() == [b"sunsubscribe", b"c", 0]
+    cluster.promote("b")
+    await cluster.send("GET k")
+    assert await cluster.outcome() == 1
