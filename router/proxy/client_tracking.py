@@ -18,6 +18,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from client.resp import encode_command
+from node.commands import find_command
 from node.commands.tracking import allow_caching, client_named
 from node.engine.proxy.forwarding import Client
 from router.proxy.node_connections import redirect_at
@@ -87,6 +88,18 @@ def lead_of(identity: Identity, mode: bytes) -> bytes:
         mode, tracked=bool(identity.tracking), opt_in=b"optin" in options, opt_out=b"optout" in options
     )
     return encode_command("CLIENT", "CACHING", mode)
+
+
+def drop_lead(client: Client, words: list[bytes]) -> bool:
+    """Uses up CLIENT CACHING for a command that Python sends without it.
+
+    Returns whether the client will cache keys that no node tracks.
+    """
+    if client.lead is None or client.in_transaction or words[0].lower() == b"client":
+        return False
+    opts_in, spec = client.lead.lower().endswith(b"yes\r\n"), find_command(words)
+    client.lead = None
+    return opts_in and spec is not None and "readonly" in spec.flags and bool(spec.key_positions(words))
 
 
 def with_client_id(identity: Identity, reply: bytes) -> bytes:

@@ -360,6 +360,7 @@ class Proxy:
             return
         links = self._of[client.pool]
         serving.set(client.id)
+        is_untracked = client_tracking.drop_lead(client, words)
         with trio.CancelScope() as scope:
             client.on_resume = lambda _: scope.cancel()  # the client has disconnected
             try:
@@ -383,6 +384,8 @@ class Proxy:
                 log.exception("%s broke", name)
                 reply = b"-ERR internal error: the log has the details\r\n"
             client.finish(reply)
+            if is_untracked:
+                links.forget_copies()
 
     def _for_no_database(self, links: NodeConnections) -> NodeConnections:
         """The connections for a command that uses no database. The user may lack the selected one."""

@@ -265,6 +265,9 @@ cdef class Client(Requester):
         if outcome == WAITS:
             parser_restart(parser)
             return WAITS
+        if self.lead is not None and self.transaction is None and not self.blocked:
+            if not span_is(self.argv[0], "CLIENT") and not span_is(self.argv[0], "MULTI"):
+                self.lead = None  # a command that reaches no node uses up CLIENT CACHING too
         if outcome == OWN:
             parser_restart(parser)
             self.input_at = input.at

@@ -266,3 +266,26 @@ async def test_a_script_that_does_not_compile_does_not_exist(nursery, tmp_path):
             assert (await pipeline(proxy, f"EVAL {text} 0", f"SCRIPT EXISTS {digest.decode()}"))[1] == [
                 exists
             ]
+
+
+@pytest.mark.parametrize(
+    ("mode", "lines"),
+    [
+        ("OPTOUT", "CLIENT CACHING NO|PING|XLEN k"),
+        ("OPTOUT", "CLIENT CACHING NO|MULTI|DISCARD|XLEN k"),
+        ("OPTOUT", "CLIENT CACHING NO|XREAD STREAMS other 0|XLEN k"),
+        ("OPTIN", "CLIENT CACHING YES|XREAD STREAMS k 0"),
+        ("OPTIN", "CLIENT CACHING YES|CLIENT ID|MULTI|XLEN k|EXEC"),
+    ],
+)
+async def test_client_caching_leaves_no_cached_key_untracked(nursery, tmp_path, mode, lines):
+    _, address = await start_node(nursery, tmp_path)
+    async with proxy_for(address, tmp_path) as (_, proxy):
+        for port in (address, proxy):
+            async with talking(port) as client:
+                script = f"HELLO 3|CLIENT TRACKING ON {mode}|{lines}|XADD k * f v|XLEN other|ECHO end|"
+                await client.stream.send_all(script.replace("|", "\r\n").encode())
+                with trio.fail_after(20):
+                    while (line := await client.line()) not in (b"invalidate", b"end"):
+                        pass
+                assert line == b"invalidate", port
