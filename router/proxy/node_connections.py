@@ -234,6 +234,7 @@ class NodeConnections:
         self._others: set[Backend] = set()  # all connections outside `_shared` and `_retired`
         self._passing: dict[Address, Backend] = {}  # those of `_others` that go to ASK targets
         self._spare: dict[Address, list[Backend]] = {}  # those of `_others` that are idle
+        self._returned: set[Backend] = set()  # given back at least once, so they may track keys
         self._tied: dict[
             Backend, Backend
         ] = {}  # a tracked connection <-> its invalidation connection; they close together
@@ -518,6 +519,7 @@ class NodeConnections:
         spare = self._spare.setdefault(parse_address(backend.address), [])
         if len(spare) < SPARE_MAX and not backend.closing:
             spare.append(backend)
+            self._returned.add(backend)
         else:
             self._pump.close(backend, UNUSED)
 
@@ -526,6 +528,9 @@ class NodeConnections:
         assert isinstance(session, Backend)
         self._others.discard(session)
         self._retired.pop(session, None)
+        if session in self._returned:
+            self._returned.remove(session)
+            self.forget_copies()
         if any(lanes.lost(session) for lanes in list(self._lanes.values())):
             self._connect()  # its holder may be waiting for it
         other = self._tied.pop(session, None)

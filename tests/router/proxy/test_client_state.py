@@ -274,6 +274,7 @@ async def test_a_script_that_does_not_compile_does_not_exist(nursery, tmp_path):
         ("OPTOUT", "CLIENT CACHING NO|PING|XLEN k"),
         ("OPTOUT", "CLIENT CACHING NO|MULTI|DISCARD|XLEN k"),
         ("OPTOUT", "CLIENT CACHING NO|XREAD STREAMS other 0|XLEN k"),
+        ("OPTOUT", "WATCH k|MULTI|XLEN k|EXEC|WATCH k|UNWATCH"),
         ("OPTIN", "CLIENT CACHING YES|XREAD STREAMS k 0"),
         ("OPTIN", "CLIENT CACHING YES|CLIENT ID|MULTI|XLEN k|EXEC"),
     ],
