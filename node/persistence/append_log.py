@@ -716,14 +716,14 @@ class AppendLog:
                 snapshot, base, lambda: rewrite.wanted and not writer.lost and not writer.broken
             )
         await self._save(self.manifest.rebased(base, increment))
-        self._complete, self._needs_new_base, self._postponed = True, False, None
-        self._unlogged_acked_offset = min(
-            self._unlogged_acked_offset, self._engine.effects.offset
-        )  # a full sync may lower the offset
-        self._other_bytes = base_bytes
-        self._rewritten_bytes = self._size_bytes(writer)
+        if writer is self._writer:  # the log may have been turned off during the last flushes
+            self._complete, self._needs_new_base, self._postponed = True, False, None
+            # A full sync may lower the offset.
+            self._unlogged_acked_offset = min(self._unlogged_acked_offset, self._engine.effects.offset)
+            self._other_bytes = base_bytes
+            self._rewritten_bytes = self._size_bytes(writer)
+            self._watch_disk(writer, self._clock_ms())
         self._rewrites += 1
-        self._watch_disk(writer, self._clock_ms())
         log.info("the log has a new base: %d keys, %d bytes", snapshot.entry_count, base_bytes)
         await self._tidy()
 
@@ -739,15 +739,12 @@ class AppendLog:
                     raise SaveCancelled
                 await self._jobs.pause(CATCH_UP_MS)
             snapshot = await self._take_snapshot()
-            if writer is self._writer and self._whole():
-                if not continuous or writer.caught_up(self._engine.effects):
-                    return snapshot
-                if not writer.lost and not writer.broken:
-                    snapshot.close()
-                    await self._jobs.pause(CATCH_UP_MS)
-                    continue
+            if writer is not self._writer or not self._whole():
+                snapshot.close()
+                raise SaveCancelled
+            if not continuous or writer.caught_up(self._engine.effects):
+                return snapshot
             snapshot.close()
-            raise SaveCancelled
 
     async def _tidy(self) -> None:
         """Deletes the files that the manifest lists as outdated."""
