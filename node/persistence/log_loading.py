@@ -267,7 +267,6 @@ class LogLoader:
         if base is None:
             return None, None
         path = self._directory / base.name
-        self._total_bytes += await self._blocking(self._files.size, path) or 0
         begin = 0
         stream_position = None
         if await self._is_snapshot(path):
@@ -283,6 +282,7 @@ class LogLoader:
             if found.damaged or (found.why and any(each.scan.command_count for each in self._found)):
                 raise LoadError(f"cannot load {path}: {found.why}. {_REPAIR}")
             return await self._apply(base, found, stream_position, begin), found
+        self._total_bytes += begin
         return stream_position, None
 
     def _check_databases(self) -> None:
