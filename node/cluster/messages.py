@@ -1,6 +1,6 @@
 """Relays pub/sub messages over direct links between members, so that they reach all subscribers.
 
-    PUBLISH   -> clients here, and a link to each other member, routers included
+    PUBLISH   -> clients here, and a link to each other node
     SPUBLISH  -> clients here, and a link to each other member of our shard
 
 A link is an ordinary connection to the other member's client port, opened for the first message. It carries

@@ -349,7 +349,7 @@ class Feeder:
             self._round.snapshot.close()
             self._round = None
 
-    def tick(self, now_ms: int) -> int:
+    def tick(self, now_ms: int, *, pings: bool = True) -> int:
         """Sends pings, drops silent and overrun replicas, ends waits. Returns the next call's time in ms."""
         settings = self._settings()
         for replica in self.source.syncing():
@@ -361,7 +361,7 @@ class Feeder:
             text = f"the replica was silent for more than {settings.timeout_ms} ms (repl-timeout)"
             self._drop(session_id, ReplicaEvent.SILENT, text)
         self.check_ring()
-        if now_ms >= self._ping_due_ms and any(True for _ in self.source.attached()):
+        if pings and now_ms >= self._ping_due_ms and any(True for _ in self.source.attached()):
             self._ping_due_ms = now_ms + settings.ping_period_ms
             self._append([b"PING"])
             for replica in self.source.waiting() if self._round is not None else []:  # they may wait long
@@ -555,8 +555,8 @@ class Feeder:
                 self._drop(session_id, ReplicaEvent.OVERRUN, trouble)
                 return
             self.source.happened(session_id, ReplicaEvent.SENT)
-            # Such a replica knows where the snapshot ends and sends no ACK, so we acknowledge for it.
-            self.acknowledged(self._pump.sessions[session_id], replica.offset)
+            # Such a replica knows where the snapshot ends and need not ACK. It has confirmed nothing yet.
+            self.acknowledged(self._pump.sessions[session_id], 0)
 
         self._begin([replica], b"")
         assert self.spool is not None  # `ask_full` has checked this

@@ -573,7 +573,8 @@ class ReplicationManager:
 
     def tick(self, now_ms: int) -> int:
         """Does the work that is due. Returns the latest time for the next call; now means next turn."""
-        due_ms = self.feeder.tick(now_ms)
+        # A PING would take replicas past our last snapshot, and cost them a full sync after our restart.
+        due_ms = self.feeder.tick(now_ms, pings=not self._frozen)
         rest_ms = self.feeder.advance()
         if rest_ms is not None:
             due_ms = min(due_ms, now_ms + rest_ms)

@@ -6,7 +6,6 @@ so it is first written to a file in this node's directory. The file is unlinked 
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
@@ -18,8 +17,6 @@ from node.engine.requests.session import Session
 from node.persistence.disk import Blocking, Files
 from node.persistence.paced_snapshot import PacedSnapshot
 from node.persistence.saving import SaveCancelled, write_snapshot
-
-log = logging.getLogger("grapevine.replication")
 
 READ_BYTES: Final = 1 << 20
 POLL_INTERVAL_MS: Final = 2  # the poll interval while the replica's output buffer is full

@@ -15,6 +15,7 @@ import trio
 
 from client.connection import Connection, ConnectionLost
 from client.resp import encode_command
+from node.engine.sockets.pump import boottime_ms
 from node.persistence import manager
 from node.persistence.disk import Files
 from node.persistence.loading import LoadError
@@ -368,3 +369,52 @@ async def test_a_refused_save_does_not_block_later_ones(nursery, tmp_path):
         node.jobs.start_own(trio.sleep_forever)
     assert "try again" in str(await call(address, "SAVE"))
     assert not info(node, "rdb_bgsave_in_progress")
+
+
+@pytest.mark.parametrize("held", [".base.rdb", ".manifest"])
+async def test_a_rewrite_that_outlasts_its_log_does_not_vouch_for_the_next(
+    nursery, tmp_path, monkeypatch, held
+):
+    node, address = await start_node(nursery, tmp_path, "appendfsync=always")
+    log, replace = node.persistence.log, node.files.replace
+    reached, released = threading.Event(), threading.Event()
+
+    def slow_replace(source, target):
+        if target.name.endswith(held):
+            reached.set()
+            released.wait(LIMIT_S)
+        replace(source, target)
+
+    monkeypatch.setattr(node.files, "replace", slow_replace)
+    await call(address, "CONFIG SET appendonly yes")
+    await until(reached.is_set)
+    await call(address, "CONFIG SET appendonly no")
+    await until(lambda: not node.persistence._switching)
+    released.set()
+    await until(lambda: not log.rewriting)
+    fail_bases(monkeypatch, node)
+    await call(address, "CONFIG SET appendonly yes")
+    await until(lambda: info(node, "aof_last_bgrewrite_status") == "err")
+    assert await call(address, "INCR n") == 1
+
+
+async def test_a_base_of_commands_counts_once_in_the_size_of_the_log(nursery, tmp_path):
+    commands = encode_command("SET", "k", "v")
+    (tmp_path / "appendonly.aof").write_bytes(commands)
+    node, _ = await start_node(nursery, tmp_path, f"dir={tmp_path}", "appendonly=yes")
+    assert info(node, "aof_base_size") == len(commands)
+
+
+async def test_no_ping_takes_a_replica_past_the_last_snapshot(nursery, tmp_path):
+    node, address = await start_node(nursery, tmp_path, "repl-timeout=600")
+    replica, replica_address = await start_node(nursery, tmp_path)
+    await call(replica_address, f"REPLICAOF {address.host} {address.port}")
+    await until(lambda: replica.replication.link_up)
+    replication = node.replication
+    offset, period_ms = replication.offset, replication.settings.ping_period_ms
+    replication.freeze()
+    replication.tick(boottime_ms() + period_ms)
+    assert replication.offset == offset
+    replication.stay()
+    replication.tick(boottime_ms() + 2 * period_ms)
+    assert replication.offset > offset

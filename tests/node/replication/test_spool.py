@@ -10,6 +10,7 @@ from node.engine.data.keyspace import Keyspace
 from node.engine.data.rdb import Decoder
 from tests.node.cluster.parts import members
 from tests.node.replication.parts import Client
+from tests.support.in_process import call, start_node
 from tests.support.waiting import until
 
 
@@ -48,6 +49,19 @@ async def test_who_hangs_up_on_the_way_leaves_nothing(tmp_path: Path) -> None:
         source = node.node.replication.feeder.source
         await until(lambda: not source.replicas and not list(node.directory.glob("sync-*")))
         assert node.node.engine.keyspace.snapshot_ready()
+
+
+async def test_wait_counts_a_replica_only_after_its_own_acknowledgement(nursery, tmp_path: Path) -> None:
+    node, address = await start_node(nursery, tmp_path, "appendonly=yes")
+    await call(address, "SET k v")
+    async with await trio.open_tcp_stream(*address) as stream:
+        replica = Client(stream)
+        await replica.send(b"PSYNC", b"?", b"-1")
+        await until(lambda: node.replication.feeder.source.count_at(0))
+        assert await call(address, "WAIT 1 1") == 0
+        offset = node.replication.offset
+        await replica.send(b"REPLCONF", b"ACK", b"%d" % offset)
+        await until(lambda: node.replication.feeder.source.count_at(offset))
 
 
 async def _line(tool: Client) -> bytes:
