@@ -494,7 +494,12 @@ def main(argv: Sequence[str] | None = None) -> int:
     if options.command is None:
         parser.print_help()
         return 2
-    return _command(options)
+    if options.command == "completion":
+        from deploy.commands.completion import completion
+
+        print(completion(options.shell))
+        return 0
+    return _on_screen(options)
 
 
 def _other_package(name: str, words: list[str]) -> int:
@@ -563,240 +568,192 @@ async def _start_console(
     return console.pages()
 
 
-def _command(options: argparse.Namespace) -> int:
-    if options.command == "completion":
-        from deploy.commands.completion import completion
+class _BadOptions(Exception):
+    """The options cannot be used. The text says why, and `status` is the exit status."""
 
-        print(completion(options.shell))
-        return 0
-    from deploy.screen import Screen
+    def __init__(self, text: str, status: int = 1) -> None:
+        super().__init__(text)
+        self.status = status
 
+
+def _command(options: argparse.Namespace, screen: Screen) -> int:
     if options.command == "up":
-        from client.topology import EndpointPorts
-        from deploy.commands.up import UpOptions, up
-        from deploy.local.shared_settings import settings_of
-        from node.config.config import Config, ConfigError
-        from node.config.redis_defaults import differing_defaults
-
-        try:
-            config = Config.load(options.config, options.settings) if options.config else None
-            said = () if config is None else settings_of(config)
-        except ConfigError as error:
-            print(f"grapevine up: {error}", file=sys.stderr)
-            return 1
-        for line in () if config is None else differing_defaults(config):
-            print(f"grapevine up: {line}", file=sys.stderr)
-        if config is not None and (own := sorted(config.given & {"port", "dir"})):
-            print(
-                f"grapevine up: {' and '.join(own)} in {options.config}: ignored, because each process has"
-                " its own; use --port and --dir",
-                file=sys.stderr,
-            )
-        directory: Path = options.directory.absolute()
-        farewell = (
-            f"stop it  grapevine down --dir {options.directory}" if options.detach else "stop it  Ctrl-C"
-        )
-        mode = (f"router-mode={options.router_mode}",) if options.router_mode else ()
-        requested = UpOptions(
-            directory, options.shards, options.replicas, options.port, options.router_port,
-            settings=(*said, *options.settings, *mode), zones=options.zones, restart=not options.no_restart,
-            log_bytes_max=options.log_bytes_max,
-            cluster_mode=None if options.cluster_mode is None else options.cluster_mode == "enabled",
-            endpoints=EndpointPorts(options.primary_port, options.reader_port, options.sentinel_port),
-            auth=options.auth,
-            engine=options.engine,
-            threads=options.threads,
-            memcached_port=options.memcached_port,
-            tls=options.tls,
-            encrypts=options.at_rest_encryption,
-            restore=tuple(options.restore),
-            host=options.host,
-            fork=options.fork,
-        )  # fmt: skip
-        shown = Screen(farewell, options.directory)
-        return _closing(shown, lambda screen: up(requested, screen, detach=options.detach))
+        return _up(options, screen)
     if options.command == "down":
         from deploy.commands.down import down
 
-        directory = options.directory.absolute()
-        return _closing(Screen(), lambda screen: down(directory, screen, force=options.force))
+        return down(options.directory.absolute(), screen, force=options.force)
     if options.command == "enable-cluster":
         from deploy.commands.cluster_mode import enable_cluster
 
-        directory = options.directory.absolute()
-        return _closing(
-            Screen(),
-            lambda screen: enable_cluster(directory, screen, agreed=options.yes, force=options.force),
-        )
+        return enable_cluster(options.directory.absolute(), screen, agreed=options.yes, force=options.force)
     if options.command == "restart":
-        return _restart(options)
+        return _restart(options, screen)
     if options.command == "setup":
         from dataclasses import fields
 
         from deploy.commands.setup_machines import SetupOptions, setup
 
         wanted = SetupOptions(**{each.name: getattr(options, each.name) for each in fields(SetupOptions)})
-        return _closing(Screen(), lambda screen: setup(wanted, screen))
+        return setup(wanted, screen)
     if options.command == "scale":
-        if _is_remote(options):
-            return _scale_from_afar(options)
-        if options.auto:
-            return _autoscale(options)
-        from deploy.commands.scale import scale
-        from deploy.commands.scale_memcached import has_memcached_nodes, scale_nodes
-
-        directory = options.directory.absolute()
-        if has_memcached_nodes(directory):
-            return _closing(
-                Screen(),
-                lambda screen: scale_nodes(
-                    directory, options.shards, screen, dry_run=options.dry_run, ending=options.ending
-                ),
-            )
-        return _closing(
-            Screen(),
-            lambda screen: scale(
-                directory,
-                options.shards,
-                options.replicas,
-                screen,
-                dry_run=options.dry_run,
-                ending=options.ending,
-            ),
-        )
-    from deploy.commands.status import failovers, status
-
-    try:
-        address = enter(options)
-    except ValueError as error:
-        print(f"grapevine {options.command}: {error}", file=sys.stderr)
-        return 1
-    if (
-        options.command in ("status", "config", "rebalance", "backup", "backups", "console")
-        and not options.url
-    ):
+        return _scale(options, screen)
+    address = _enter(options)
+    if options.command not in ("follow", "recover", "restore") and not options.url:
         address = _member_to_ask(address, DIRECTORY)
     if options.command == "follow":
         from deploy.commands.follow import follow
 
-        return _closing(Screen(), lambda screen: follow(address, options, screen))
+        return follow(address, options, screen)
     if options.command == "config":
-        from deploy.commands.config import config as configure
+        from deploy.commands.config import config
 
-        return _closing(
-            Screen(),
-            lambda screen: configure(address, options.action, options.words, screen, as_json=options.json),
-        )
+        return config(address, options.action, options.words, screen, as_json=options.json)
     if options.command == "recover":
         from deploy.commands.recover import recover
 
-        return _closing(Screen(), lambda screen: recover(address, screen, agreed=options.yes))
+        return recover(address, screen, agreed=options.yes)
     if options.command == "rebalance":
         from deploy.commands.rebalance import rebalance
 
-        return _closing(
-            Screen(),
-            lambda screen: rebalance(
-                address, screen, by=options.by, dry_run=options.dry_run, use_empty=options.use_empty
-            ),
-        )
+        return rebalance(address, screen, by=options.by, dry_run=options.dry_run, use_empty=options.use_empty)
     if options.command in ("backup", "backups", "restore"):
-        return _save_or_load(options, address)
+        return _save_or_load(options, address, screen)
     if options.command == "console":
         from console.command import open_console
 
-        return _closing(Screen(), lambda screen: open_console(address, screen))
-    show = failovers if options.failovers else status
-    return _closing(Screen(), lambda screen: show(address, screen, as_json=options.json))
+        return open_console(address, screen)
+    from deploy.commands.status import failovers, status
+
+    return (failovers if options.failovers else status)(address, screen, as_json=options.json)
 
 
-def _save_or_load(options: argparse.Namespace, address: Address) -> int:
-    from deploy.screen import Screen
+def _enter(options: argparse.Namespace) -> Address:
+    try:
+        return enter(options)
+    except ValueError as error:
+        raise _BadOptions(str(error)) from None
 
+
+def _up(options: argparse.Namespace, screen: Screen) -> int:
+    from client.topology import EndpointPorts
+    from deploy.commands.up import UpOptions, up
+    from deploy.local.shared_settings import settings_of
+    from node.config.config import Config, ConfigError
+    from node.config.redis_defaults import differing_defaults
+
+    try:
+        config = Config.load(options.config, options.settings) if options.config else None
+        said = () if config is None else settings_of(config)
+    except ConfigError as error:
+        raise _BadOptions(str(error)) from None
+    for line in () if config is None else differing_defaults(config):
+        print(f"grapevine up: {line}", file=sys.stderr)
+    if config is not None and (own := sorted(config.given & {"port", "dir"})):
+        print(
+            f"grapevine up: {' and '.join(own)} in {options.config}: ignored, because each process has"
+            " its own; use --port and --dir",
+            file=sys.stderr,
+        )
+    directory: Path = options.directory.absolute()
+    mode = (f"router-mode={options.router_mode}",) if options.router_mode else ()
+    requested = UpOptions(
+        directory, options.shards, options.replicas, options.port, options.router_port,
+        settings=(*said, *options.settings, *mode), zones=options.zones, restart=not options.no_restart,
+        log_bytes_max=options.log_bytes_max,
+        cluster_mode=None if options.cluster_mode is None else options.cluster_mode == "enabled",
+        endpoints=EndpointPorts(options.primary_port, options.reader_port, options.sentinel_port),
+        auth=options.auth,
+        engine=options.engine,
+        threads=options.threads,
+        memcached_port=options.memcached_port,
+        tls=options.tls,
+        encrypts=options.at_rest_encryption,
+        restore=tuple(options.restore),
+        host=options.host,
+        fork=options.fork,
+    )  # fmt: skip
+    return up(requested, screen, detach=options.detach)
+
+
+def _save_or_load(options: argparse.Namespace, address: Address, screen: Screen) -> int:
     key_file = str(options.key_file) if options.key_file else None
     if options.command == "restore":
         from deploy.backups.nodes_key import find_key_file_if_here
         from deploy.commands.restore import restore
         from deploy.commands.verify import verify
 
-        paths = options.sources
-
-        def load(screen: Screen) -> int:
-            keys = find_key_file_if_here(address) if key_file is None else key_file
-            if options.verify:
-                return verify(paths, options.until, screen, keys, skip_types=options.skip_types)
-            return restore(address, paths, options.until, screen, keys, skip_types=options.skip_types)
-
-        return _closing(Screen(), load)
+        keys = find_key_file_if_here(address) if key_file is None else key_file
+        if options.verify:
+            return verify(options.sources, options.until, screen, keys, skip_types=options.skip_types)
+        return restore(address, options.sources, options.until, screen, keys, skip_types=options.skip_types)
     if options.no_encryption:
         key_file = ""
     if options.command == "backup":
         from deploy.commands.backup import backup
 
-        return _closing(Screen(), lambda screen: backup(address, options.directory, screen, key_file))
+        return backup(address, options.directory, screen, key_file)
     from deploy.commands.backups import copy, listing, stored_listing
 
     if url := options.store:
         if isinstance(url, Path) or options.copy or options.directory:
-            print(
-                "grapevine backups: --from takes s3://BUCKET/PREFIX, without --copy or --to", file=sys.stderr
-            )
-            return 2
-        return _closing(
-            Screen(), lambda screen: stored_listing(url, screen, key_file or "", as_json=options.json)
-        )
+            raise _BadOptions("--from takes s3://BUCKET/PREFIX, without --copy or --to", 2)
+        return stored_listing(url, screen, key_file or "", as_json=options.json)
     if bool(options.copy) != bool(options.directory):
-        print("grapevine backups: --copy NAME and --to DIR must be used together", file=sys.stderr)
-        return 2
+        raise _BadOptions("--copy NAME and --to DIR must be used together", 2)
     if options.copy:
-        return _closing(
-            Screen(), lambda screen: copy(address, options.copy, options.directory, screen, key_file)
-        )
-    return _closing(Screen(), lambda screen: listing(address, screen, as_json=options.json))
+        return copy(address, options.copy, options.directory, screen, key_file)
+    return listing(address, screen, as_json=options.json)
 
 
-def _autoscale(options: argparse.Namespace) -> int:
+def _scale(options: argparse.Namespace, screen: Screen) -> int:
+    shards, replicas, dry_run = options.shards, options.replicas, options.dry_run
+    if _is_remote(options):
+        from deploy.commands.scale_remote import want
+
+        if options.auto:
+            raise _BadOptions(
+                "--auto starts and stops nodes, so it needs a local cluster: pass its directory with --dir"
+            )
+        return want(_enter(options), shards, replicas, screen, dry_run=dry_run)
+    if options.auto:
+        return _autoscale(options, screen)
+    from deploy.commands.scale import scale
+    from deploy.commands.scale_memcached import has_memcached_nodes, scale_nodes
+
+    directory = options.directory.absolute()
+    if has_memcached_nodes(directory):
+        return scale_nodes(directory, shards, screen, dry_run=dry_run, ending=options.ending)
+    return scale(directory, shards, replicas, screen, dry_run=dry_run, ending=options.ending)
+
+
+def _autoscale(options: argparse.Namespace, screen: Screen) -> int:
     from deploy.commands.autoscale import AutoscaleOptions, autoscale, parse_bounds
-    from deploy.screen import Screen
 
+    if options.shards is not None or options.replicas is not None:
+        raise _BadOptions("--auto chooses the number of shards: use --min and --max", 2)
     try:
-        if options.shards is not None or options.replicas is not None:
-            raise ValueError("--auto chooses the number of shards: use --min and --max")
         requested = AutoscaleOptions(
             options.min, options.max, parse_bounds(options.memory) if options.memory else None,
             parse_bounds(options.load), options.after, options.cool_down,
         )  # fmt: skip
     except ValueError as error:
-        print(f"grapevine scale: {error}", file=sys.stderr)
-        return 2
-    directory: Path = options.directory.absolute()
-    return _closing(Screen(), lambda screen: autoscale(directory, requested, screen, dry_run=options.dry_run))
+        raise _BadOptions(str(error), 2) from None
+    return autoscale(options.directory.absolute(), requested, screen, dry_run=options.dry_run)
 
 
-def _restart(options: argparse.Namespace) -> int:
+def _restart(options: argparse.Namespace, screen: Screen) -> int:
     from deploy.commands.restart import restart
     from deploy.commands.restart_remote import restart_remote
-    from deploy.screen import Screen
 
-    remote = _is_remote(options)
-    try:
-        if options.program is not None and not remote:
-            raise ValueError("--exec needs --url: the launcher restarts a local cluster by itself")
-        if remote and (options.config or options.settings):
-            raise ValueError("--config and --set need --dir: with --url, change each process's file first")
-        address = enter(options) if remote else None
-    except ValueError as error:
-        print(f"grapevine restart: {error}", file=sys.stderr)
-        return 1
-    if address is not None:
-        return _closing(
-            Screen(), lambda screen: restart_remote(address, options.program, screen, force=options.force)
-        )
+    if _is_remote(options):
+        if options.config or options.settings:
+            raise _BadOptions("--config and --set need --dir: with --url, change each process's file first")
+        return restart_remote(_enter(options), options.program, screen, force=options.force)
+    if options.program is not None:
+        raise _BadOptions("--exec needs --url: the launcher restarts a local cluster by itself")
     directory = options.directory.absolute()
-    return _closing(
-        Screen(),
-        lambda screen: restart(directory, options.config, options.settings, screen, force=options.force),
-    )
+    return restart(directory, options.config, options.settings, screen, force=options.force)
 
 
 def _member_to_ask(address: Address, directory: Path) -> Address:
@@ -817,38 +774,25 @@ def _find_directory(options: argparse.Namespace) -> bool:
     """Sets `directory` to that of the local cluster at --host and --port. False if there is none."""
     from deploy.commands.status import local_directory
 
-    try:
-        found = local_directory(_member_to_ask(enter(options), options.directory))
-    except ValueError:  # the caller gets the same error, and reports it
-        return False
+    found = local_directory(_member_to_ask(_enter(options), options.directory))
     options.directory = found or options.directory
     return found is not None
 
 
-def _scale_from_afar(options: argparse.Namespace) -> int:
-    from deploy.commands.scale_remote import want
+def _on_screen(options: argparse.Namespace) -> int:
+    """Runs the command, and always clears the progress line afterwards."""
     from deploy.screen import Screen
 
+    if options.command == "up":
+        how = f"grapevine down --dir {options.directory}" if options.detach else "Ctrl-C"
+        screen = Screen(f"stop it  {how}", options.directory)
+    else:
+        screen = Screen()
     try:
-        if options.auto:
-            raise ValueError(
-                "--auto starts and stops nodes, so it needs a local cluster: pass its directory with --dir"
-            )
-        address = enter(options)
-    except ValueError as error:
-        print(f"grapevine scale: {error}", file=sys.stderr)
-        return 1
-    return _closing(
-        Screen(),
-        lambda screen: want(address, options.shards, options.replicas, screen, dry_run=options.dry_run),
-    )
-
-
-def _closing(screen: Screen, work: Callable[[Screen], int]) -> int:
-    """Runs `work`, and always clears the progress line afterwards."""
-    try:
-        status = work(screen)
-        return _flushed(status)
+        return _flushed(_command(options, screen))
+    except _BadOptions as error:
+        print(f"grapevine {options.command}: {error}", file=sys.stderr)
+        return error.status
     except KeyboardInterrupt:
         return 130
     except BrokenPipeError:  # as with `| head`; the redirect stops Python from complaining again at exit
