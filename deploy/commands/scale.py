@@ -270,22 +270,23 @@ class _Scaling:
         try:
             await self._change(stop)
         except Interrupted:
-            if not self._by_hand:
-                await self._want("NONE")
-                await self._until_still()
+            await self._withdraw()
             raise
         except Failed as error:
-            raise Failed(f"{error}. {await self._withdraw()}") from None
+            try:
+                await self._withdraw()
+            except Failed as second:
+                raise Failed(f"{error}. The cluster may go on scaling: {second}") from None
+            raise Failed(f"{error}. Scaling has stopped: run the same command to resume") from None
 
-    async def _withdraw(self) -> str:
-        """Withdraws the target, so that the cluster does not go on by itself. Returns a line for the user."""
-        try:
-            if not self._by_hand:
-                await self._want("NONE")
-                await self._until_still()
-        except Failed as error:
-            return f"The cluster may go on scaling: {error}"
-        return "Scaling has stopped: run the same command to resume"
+    async def _withdraw(self) -> None:
+        """Withdraws the target, so that the cluster does not go on by itself, and lets migrations end."""
+        if self._by_hand:
+            return
+        await self._want("NONE")
+        with trio.move_on_after(ORDER_MS / 1000):  # migrations that await a vote end within seconds
+            while await self._any_moving(self._plan()):  # noqa: ASYNC110 (it polls other processes)
+                await trio.sleep(POLL_INTERVAL_S)
 
     async def _want(self, *words: str) -> None:
         """Sends CLUSTER SHAPE. Raises Failed if the voters do not accept it."""
@@ -295,12 +296,6 @@ class _Scaling:
         if self._refusal and not self._by_hand:
             raise Failed(f"cannot set the target shape{self._refusal}")
         self._refusal = ""
-
-    async def _until_still(self) -> None:
-        """Waits until no slots are migrating. Migrations that await a vote end within seconds."""
-        with trio.move_on_after(ORDER_MS / 1000):
-            while await self._any_moving(self._plan()):  # noqa: ASYNC110 (it polls other processes)
-                await trio.sleep(POLL_INTERVAL_S)
 
     async def _any_moving(self, plan: ClusterPlan) -> bool:
         return any([await is_moving(address) for address in _places(plan).values()])

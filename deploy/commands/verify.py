@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from client.errors import Failed
 from deploy.backups.backup_files import READ_BYTES, BackupSource, SnapshotFile, check_sum
 from deploy.backups.log_source import open_source
 from deploy.following.left_behind import left_behind_line
-from node.backups.manifest import joined, write_slots
 from node.config.s3_url import Location
 from node.engine.data.keyspace import Keyspace
 from node.engine.data.rdb import Decoder, SnapshotError
@@ -58,27 +56,15 @@ def read_source(source: BackupSource, reporter: Reporter, skip_types: Sequence[s
 
     for part in source.parts:
         found = read_through(part, progress, skip_types, lambda *key: reporter.note(left_behind_line(*key)))
-        if part.known is not None and part.known.keys != found.keys:
-            raise Failed(f"{part.path} holds {found.keys} keys, but the manifest lists {part.known.keys}")
-        functions = f", {found.functions} function libraries" if found.functions else ""
+        keys = found.other_count
+        if part.known is not None and part.known.keys != keys:
+            raise Failed(f"{part.path} holds {keys} keys, but the manifest lists {part.known.keys}")
+        functions = f", {len(found.functions)} function libraries" if found.functions else ""
         reporter.note(
-            f"{part.path.name}: {found.keys} keys{functions}, {part.size_bytes / 1e6:.1f} MB, RDB"
-            f" {found.version}"
+            f"{part.path.name}: {keys} keys{functions}, {part.size_bytes / 1e6:.1f} MB, RDB {found.version}"
         )
         for what in found.left_out:
             reporter.note(f"  would be left out: {what}")
-
-
-@dataclass(frozen=True, slots=True)
-class FileContents:
-    """A summary of a fully decoded file."""
-
-    part: SnapshotFile
-    keys: int
-    functions: int
-    slots: str
-    version: int
-    left_out: tuple[str, ...]
 
 
 def read_through(
@@ -86,8 +72,8 @@ def read_through(
     progress: Callable[[int], object],
     skip_types: Sequence[str] = (),
     on_skip: Callable[[int, bytes, str], object] | None = None,
-) -> FileContents:
-    """Decodes a file and keeps nothing of it.
+) -> Decoder:
+    """Decodes a file and keeps none of its keys. Returns the decoder, which has the counts.
 
     Args:
         progress: called with the size of each piece that was read.
@@ -110,7 +96,4 @@ def read_through(
         raise Failed(f"{part.path}: {error}") from None
     if not decoder.done:
         raise Failed(f"{part.path}: it ends after {decoder.offset} bytes, in the middle of its data")
-    slots = write_slots(joined(set(decoder.slots_met)))
-    return FileContents(
-        part, decoder.other_count, len(decoder.functions), slots, decoder.version, tuple(decoder.left_out)
-    )
+    return decoder

@@ -256,8 +256,7 @@ class ClusterPlan:
     @property
     def carries(self) -> bool:
         """Whether the router is a proxy."""
-        modes = [value for name, value in map(_parted, self.settings) if name == "router-mode"]
-        return modes[-1:] == ["proxy"]
+        return last_settings(self.settings).get("router-mode") == "proxy"
 
     @property
     def _first_port(self) -> int:
@@ -378,15 +377,15 @@ def node_arguments(plan: ClusterPlan, process: ProcessPlan) -> list[str]:
     if process.port != seed and plan.engine != MEMCACHED:
         words += ["--join", str(plan.address_of(seed))]
     for setting in plan.settings:
-        name, _, value = setting.partition("=")
-        if name.strip().lower() == "http-port" and value.strip().isdecimal() and int(value):
+        name, value = _parted(setting)
+        if name == "http-port" and value.isdecimal() and int(value):
             setting = f"http-port={int(value) + plan.index_of(process)}"  # noqa: PLW2901
-        if name.strip().lower() in UNIX_SOCKETS and process.port != (plan.router_port or plan.node_ports[0]):
+        if name in UNIX_SOCKETS and process.port != (plan.router_port or plan.node_ports[0]):
             continue  # only one process can listen at a path
-        if name.strip().lower().startswith("tiering-") and process.kind == "router":
+        if name.startswith("tiering-") and process.kind == "router":
             continue
-        if name.strip().lower() == "tiering-dir" and is_outside_dir(value.strip()):
-            setting = f"tiering-dir={Path(value.strip(), process.name)}"  # noqa: PLW2901
+        if name == "tiering-dir" and is_outside_dir(value):
+            setting = f"tiering-dir={Path(value, process.name)}"  # noqa: PLW2901
         words += ["--set", setting]
     if zone := plan.zone_of(process):
         words += ["--set", f"zone={zone}"]

@@ -2,13 +2,13 @@
 
 import os
 import socket
-from collections.abc import Container, Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
 from client.node_view import NodeView, observe_all
 from client.ports import BUS_OFFSET, LOCAL_HOST, can_bind, is_free
-from deploy.local.plan import PORT_MAX, ClusterPlan, is_beside_bus
+from deploy.local.plan import ClusterPlan, is_beside_bus
 from deploy.local.processes import PROC, command_line
 from node.slots.shape_planner import some
 
@@ -27,19 +27,13 @@ def choose_router_port(avoid: Sequence[int]) -> int:
     Raises:
         PortTaken: none of the next hundred ports is free.
     """
-    for port in _candidates(avoid):
-        if is_free(port):
+    for port in range(ROUTER_PORT, ROUTER_PORT + ROUTER_PORTS_TRIED):
+        if port not in avoid and not is_beside_bus(port, avoid) and is_free(port):
             return port
     raise PortTaken(
         f"no free port for the router from {ROUTER_PORT} to {ROUTER_PORT + ROUTER_PORTS_TRIED - 1}: "
         "choose one with --router-port, or use --no-router"
     )
-
-
-def _candidates(avoid: Sequence[int]) -> Iterator[int]:
-    for port in range(ROUTER_PORT, min(ROUTER_PORT + ROUTER_PORTS_TRIED, PORT_MAX - BUS_OFFSET)):
-        if port not in avoid and not is_beside_bus(port, avoid):
-            yield port
 
 
 async def check_ports(plan: ClusterPlan, running: Container[str] = ()) -> None:
