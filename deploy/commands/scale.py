@@ -365,7 +365,7 @@ class _Scaling:
         self, step: ScaleStep, plan: ClusterPlan, views: dict[int, NodeView], stop: trio.Event
     ) -> None:
         if step.start:
-            ports = _free_ports(plan, step.start)
+            ports = ports_for_new_nodes(plan, step.start)
             self._reporter.progress(f"starting {step.start} nodes")
             await resize(self._directory, self._shape, sorted([*plan.node_ports, *ports]))
         elif step.commands:
@@ -447,24 +447,20 @@ def _zones(plan: ClusterPlan) -> dict[int, str]:
     return {process.port: plan.zone_of(process) for process in plan.nodes()}
 
 
-def _free_ports(plan: ClusterPlan, count: int) -> list[int]:
+def ports_for_new_nodes(plan: ClusterPlan, count: int) -> list[int]:
     """The lowest free ports for `count` new nodes.
 
     Raises:
         Failed: too few ports are free.
     """
     pages = int(last_settings(plan.settings).get("http-port", 0))
+    first = plan.port + bool(plan.host)  # with --host, the first address is reserved for a router
     found: list[int] = []
-    for port in range(plan.port, PORT_MAX - BUS_OFFSET + 1):
-        beside = {port - BUS_OFFSET, port + BUS_OFFSET} & {plan.router_port, *plan.node_ports, *found}
-        pages_free = not pages or can_bind(pages + port - plan.port, SOCK_STREAM)
-        if (
-            port not in plan.node_ports
-            and port != plan.router_port
-            and not beside
-            and is_free(plan.address_of(port).port, plan.address_of(port).host)
-            and pages_free
-        ):
+    for port in range(first, PORT_MAX - BUS_OFFSET + 1):
+        if {port - BUS_OFFSET, port, port + BUS_OFFSET} & {*plan.router_ports, *plan.node_ports, *found}:
+            continue
+        at = plan.client_address_of(port)
+        if is_free(at.port, at.host) and (not pages or can_bind(pages + port - first, SOCK_STREAM, at.host)):
             found.append(port)
             if len(found) == count:
                 return found

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
-from socket import SOCK_STREAM
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -17,13 +16,11 @@ import trio
 from client.call import call
 from client.connection import NoAnswer
 from client.errors import Failed
-from client.ports import BUS_OFFSET, can_bind
 from client.resp import ErrorReply
 from deploy.access import enter_own
-from deploy.commands.scale import resize, scaling_alone
+from deploy.commands.scale import ports_for_new_nodes, resize, scaling_alone
 from deploy.local.plan import (
     MEMCACHED,
-    PORT_MAX,
     SHARDS_MAX,
     ClusterPlan,
     memcached_nodes,
@@ -85,7 +82,10 @@ def _scale(
         screen.note(f"there are {wanted} nodes already")
         return
     enter_own(directory, record.settings)
-    then = _fewer(ports, wanted, ending) if wanted < len(ports) else _more(record.plan(directory), wanted)
+    if wanted < len(ports):
+        then = _fewer(ports, wanted, ending)
+    else:
+        then = tuple(sorted([*ports, *ports_for_new_nodes(record.plan(directory), wanted - len(ports))]))
     changed = sorted({*ports} ^ {*then})
     verb = "start" if wanted > len(ports) else "stop and lose their data"
     screen.note(f"to {wanted} nodes: {', '.join(f'node-{port}' for port in changed)} {verb}")
@@ -100,21 +100,6 @@ def _fewer(ports: Sequence[int], count: int, ending: Sequence[int]) -> tuple[int
     if len(staying) < count:
         raise Failed(f"--ending would leave {len(staying)} nodes, but --nodes is {count}: name fewer")
     return tuple(staying[:count])
-
-
-def _more(plan: ClusterPlan, count: int) -> tuple[int, ...]:
-    """The current ports plus the next ones that are free for both memcached and Redis clients."""
-    ports = list(plan.node_ports)
-    first = plan.port + bool(plan.host)  # with --host, the first address is reserved for a router
-    for port in range(first, PORT_MAX - BUS_OFFSET + 1):
-        if port in ports or port - BUS_OFFSET in ports or port + BUS_OFFSET in ports:
-            continue
-        both = plan.client_address_of(port), plan.address_of(port)
-        if all(can_bind(each.port, SOCK_STREAM, each.host) for each in both):
-            ports.append(port)
-            if len(ports) == count:
-                return tuple(sorted(ports))
-    raise Failed(f"there are not enough free ports from {plan.port} on, each with its port + {BUS_OFFSET}")
 
 
 async def _change(directory: Path, ports: tuple[int, ...]) -> None:

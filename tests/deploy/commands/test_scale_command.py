@@ -1,5 +1,6 @@
 """`grapevine scale`: which nodes it chooses, and what it refuses before it changes anything."""
 
+import os
 import socket
 from dataclasses import replace
 
@@ -7,10 +8,12 @@ import pytest
 
 from client.ports import free_ports
 from client.topology import Address
-from deploy.commands.scale import _free_ports
+from deploy.cli import main
+from deploy.commands.scale import ports_for_new_nodes
 from deploy.commands.scale_remote import _shape_of
 from deploy.local.plan import ClusterPlan
-from deploy.local.record import read_record
+from deploy.local.processes import identify
+from deploy.local.record import ClusterRecord, read_record, write_record
 from gossip.shape import Shape
 from tests.cluster.local import grapevine, running_cluster
 from tests.support.views import node_views
@@ -30,7 +33,7 @@ def test_a_new_node_avoids_the_http_port_that_the_router_has(tmp_path):
     ports = free_ports(6)
     plan = ClusterPlan(1, 0, ports[0], 0, tmp_path, ("http-port=0", f"http-port={ports[3]}"))
     with socket.create_server(("127.0.0.1", ports[4])):
-        assert _free_ports(plan, 1) == [ports[2]]
+        assert ports_for_new_nodes(plan, 1) == [ports[2]]
 
 
 @pytest.mark.slow
@@ -65,3 +68,23 @@ def test_a_node_without_a_role_gets_one(tmp_path):
         wait_until(lambda: node.info("replication")["role"] == "master", "it has left its shard")
         done = grapevine("scale", "--replicas", "1", "--dir", str(tmp_path))
         assert node.info("replication")["role"] == "slave", done.stdout + done.stderr
+
+
+def test_a_new_node_leaves_the_first_address_to_a_router(tmp_path):
+    port = free_ports(1)[0]
+    assert ports_for_new_nodes(ClusterPlan(1, 0, port, 0, tmp_path, host="127.1.0.1"), 1) == [port + 2]
+
+
+def memcached_record(directory, port, **more):
+    """Two nodes, with this process in place of their launcher."""
+    record = ClusterRecord(2, 0, port, 0, True, identify(os.getpid()), engine="memcached", **more)
+    write_record(directory, record)
+    return ["scale", "--dry-run", "--dir", str(directory)]
+
+
+def test_a_new_memcached_node_avoids_a_taken_http_port(tmp_path, capsys):
+    ports = free_ports(8)
+    scale = memcached_record(tmp_path, ports[0], settings=(f"http-port={ports[4]}",))
+    with socket.create_server(("127.0.0.1", ports[6])):
+        assert main([*scale, "--nodes", "3"]) == 0
+    assert f"node-{ports[3]} start" in capsys.readouterr().out
