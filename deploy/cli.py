@@ -715,6 +715,8 @@ def _scale(options: argparse.Namespace, screen: Screen) -> int:
             raise _BadOptions(
                 "--auto starts and stops nodes, so it needs a local cluster: pass its directory with --dir"
             )
+        if options.ending:
+            raise _BadOptions("--ending needs --dir: with --url, remove a replica with CLUSTER FORGET first")
         return want(_enter(options), shards, replicas, screen, dry_run=dry_run)
     if options.auto:
         return _autoscale(options, screen)
@@ -723,6 +725,8 @@ def _scale(options: argparse.Namespace, screen: Screen) -> int:
 
     directory = options.directory.absolute()
     if has_memcached_nodes(directory):
+        if replicas:
+            screen.note("--replicas is ignored, because memcached nodes have none")
         return scale_nodes(directory, shards, screen, dry_run=dry_run, ending=options.ending)
     return scale(directory, shards, replicas, screen, dry_run=dry_run, ending=options.ending)
 

@@ -5,6 +5,7 @@ Stopping it leaves the cluster as it is. It stores no state, so its waiting peri
 
 from __future__ import annotations
 
+import math
 import re
 import time
 from collections.abc import Mapping, Sequence
@@ -53,8 +54,9 @@ class AutoscaleOptions:
     cool_down_s: float = 300.0
 
     def __post_init__(self) -> None:
-        if self.shards_max > SHARDS_MAX or self.after_s < 0 or self.cool_down_s < 0:
-            raise ValueError(f"choose at most {SHARDS_MAX} shards, and no negative durations")
+        durations = self.after_s, self.cool_down_s
+        if self.shards_max > SHARDS_MAX or not all(0 <= each < math.inf for each in durations):
+            raise ValueError(f"choose at most {SHARDS_MAX} shards, and no negative or infinite durations")
         self.policy({})
 
     def policy(self, bounds: Mapping[str, Bounds]) -> ScalingPolicy:
@@ -95,7 +97,7 @@ def autoscale(directory: Path, options: AutoscaleOptions, screen: Screen, *, dry
             raise Failed("cluster mode is disabled here, so there is one shard: see grapevine enable-cluster")
         enter_own(directory, record.settings)
         return trio.run(until_interrupted, _Keeper(directory, options, screen, dry_run=dry_run).run)
-    except (Failed, RecordError, ConfigError) as error:
+    except (Failed, RecordError, ConfigError, OSError) as error:
         screen.failed(str(error))
         return 1
 

@@ -118,7 +118,7 @@ async def scale_until(
             f" {record.shards} --replicas {record.replicas} to go back"
         )
         return 130
-    except (Failed, RecordError, ShapeError, ConfigError) as error:
+    except (Failed, RecordError, ShapeError, ConfigError, OSError) as error:
         screen.failed(str(error))
         return 1
     return 0

@@ -32,6 +32,7 @@ from deploy.local.record import (
     read_record,
 )
 from gossip.shape import Shape
+from node.backups.primaries import first_failure
 from node.config.config import ConfigError
 
 if TYPE_CHECKING:
@@ -62,7 +63,7 @@ def scale_nodes(
     try:
         with scaling_alone(directory):
             _scale(directory, count, ending, screen, dry_run=dry_run)
-    except (Failed, RecordError, ConfigError) as error:
+    except (Failed, RecordError, ConfigError, OSError) as error:
         screen.failed(str(error))
         return 1
     return 0
@@ -99,6 +100,8 @@ def _fewer(ports: Sequence[int], count: int, ending: Sequence[int]) -> tuple[int
     staying = [port for port in ports if port not in ending]
     if len(staying) < count:
         raise Failed(f"--ending would leave {len(staying)} nodes, but --nodes is {count}: name fewer")
+    if len(staying) > count and (unknown := [port for port in ending if port not in ports]):
+        raise Failed(f"--ending: there is no node-{unknown[0]}, and another node would lose its keys instead")
     return tuple(staying[:count])
 
 
@@ -116,7 +119,7 @@ async def _change(directory: Path, ports: tuple[int, ...]) -> None:
 async def _announce_nodes(plan: ClusterPlan, listeners: Sequence[int], ports: Sequence[int]) -> None:
     """Makes each node in `listeners` return the nodes at `ports` in auto discovery."""
     nodes = memcached_nodes(plan, ports)
-    with trio.move_on_after(START_S) as limit:
+    with trio.move_on_after(START_S) as limit, first_failure():
         async with trio.open_nursery() as nursery:
             for port in listeners:
                 nursery.start_soon(_announce_to, plan, port, nodes)

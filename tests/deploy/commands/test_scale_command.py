@@ -6,16 +6,19 @@ from dataclasses import replace
 
 import pytest
 
+from client.errors import Failed
 from client.ports import free_ports
 from client.topology import Address
 from deploy.cli import main
 from deploy.commands.scale import ports_for_new_nodes
+from deploy.commands.scale_memcached import _announce_nodes
 from deploy.commands.scale_remote import _shape_of
 from deploy.local.plan import ClusterPlan
 from deploy.local.processes import identify
 from deploy.local.record import ClusterRecord, read_record, write_record
 from gossip.shape import Shape
 from tests.cluster.local import grapevine, running_cluster
+from tests.support.in_process import call, start_node
 from tests.support.views import node_views
 from tests.support.waiting import wait_until
 
@@ -88,3 +91,34 @@ def test_a_new_memcached_node_avoids_a_taken_http_port(tmp_path, capsys):
     with socket.create_server(("127.0.0.1", ports[6])):
         assert main([*scale, "--nodes", "3"]) == 0
     assert f"node-{ports[3]} start" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    ("words", "status", "text"),
+    [
+        ("--nodes 1 --ending node-9", 1, "there is no node-9"),
+        ("--nodes 1 --ending node-9,node-{port}", 0, "node-{port} stop"),
+        ("--replicas 1", 0, "--replicas is ignored"),
+        ("--auto --after inf", 2, "infinite"),
+        ("--ending node-9 -u redis://127.0.0.1:{port}", 1, "--ending needs --dir"),
+    ],
+)
+def test_an_option_that_cannot_apply_is_reported(tmp_path, capsys, monkeypatch, words, status, text):
+    monkeypatch.setattr("deploy.commands.scale_remote.START_S", 0)
+    port = free_ports(2)[0]
+    assert main([*memcached_record(tmp_path, port), *words.format(port=port).split()]) == status
+    assert text.format(port=port) in "".join(capsys.readouterr())
+
+
+def test_a_lock_that_cannot_be_opened_is_reported(tmp_path, capsys):
+    (tmp_path / "scale.lock").mkdir()
+    assert main(memcached_record(tmp_path, free_ports(2)[0])) == 1
+    assert "scale.lock" in capsys.readouterr().err
+
+
+async def test_a_node_that_rejects_the_list_of_nodes_is_named(nursery, tmp_path):
+    _, address = await start_node(nursery, tmp_path)
+    await call(address, "ACL SETUSER default -config")
+    plan = ClusterPlan(1, 0, address.port, 0, tmp_path)
+    with pytest.raises(Failed, match=f"{address} rejected"):
+        await _announce_nodes(plan, plan.node_ports, plan.node_ports)
