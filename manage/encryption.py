@@ -12,7 +12,6 @@ from __future__ import annotations
 import shutil
 import signal
 from collections.abc import Callable
-from ipaddress import IPv4Address
 from pathlib import Path
 from typing import Final
 
@@ -20,7 +19,6 @@ import trio
 
 from client.call import Refused, call_ok
 from client.tls import speak_tls_in_task
-from deploy.commands.up import HOSTS_NAMED
 from deploy.local.certificates import make_certificates
 from deploy.local.plan import ClusterPlan
 from deploy.local.processes import identify, send_signal
@@ -73,7 +71,7 @@ async def offer(plan: ClusterPlan, share_ca: Callable[[Path], None]) -> None:
     """
     directory = offered(plan.directory)
     share_ca(directory)
-    make_certificates(directory, (str(IPv4Address(plan.host) + number) for number in range(HOSTS_NAMED)))
+    make_certificates(directory, plan.certified_hosts)
     pairs = offered_settings(plan.directory, plan.port).items()
     await send_to_all(plan, "CONFIG", "SET", *(word for pair in pairs for word in pair))
 

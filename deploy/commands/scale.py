@@ -12,7 +12,7 @@ from __future__ import annotations
 import contextlib
 import fcntl
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from socket import SOCK_STREAM
@@ -34,6 +34,7 @@ from deploy.commands.rebalance import check_copies, check_versions, room_warning
 from deploy.local.formation import Command
 from deploy.local.interrupts import until_interrupted
 from deploy.local.launcher import RESIZE, answering_port
+from deploy.local.password import shared_config
 from deploy.local.plan import MEMCACHED, PORT_MAX, ClusterPlan, last_settings
 from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import (
@@ -44,6 +45,7 @@ from deploy.local.record import (
     write_wanted,
 )
 from deploy.local.reshaping import ScaleStep, dead_nodes, foresee, missed_replicas, next_step, nodes_of
+from deploy.local.tls_files import ca_file
 from gossip.pacing import pause_ms
 from gossip.shape import Shape, ShapeError
 from node.config.config import ConfigError
@@ -420,8 +422,14 @@ class _Scaling:
 async def resize(directory: Path, shape: Shape, ports: Sequence[int]) -> None:
     """Makes the launcher supervise exactly the nodes at these ports. Raises Failed or RecordError."""
     wanted = WantedNodes(shape.shards, shape.replicas, tuple(ports))
-    launcher = existing_record(directory).launcher
+    record = existing_record(directory)
+    launcher, plan = record.launcher, record.plan(directory)
+    then = replace(plan, ports=wanted.ports)
     try:
+        if ca_file(directory).exists() and len(then.certified_hosts) > len(plan.certified_hosts):
+            from deploy.local.certificates import certify_cluster  # noqa: PLC0415  slow, and only for TLS
+
+            certify_cluster(then, shared_config(directory, plan.settings))
         write_wanted(directory, wanted)
     except OSError as error:
         raise Failed(f"cannot write to {directory}: {error.strerror}") from None

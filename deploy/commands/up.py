@@ -10,9 +10,8 @@ import contextlib
 import os
 import signal
 import sys
-from collections.abc import Container, Iterator, Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, replace
-from ipaddress import IPv4Address
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -61,7 +60,6 @@ from deploy.local.shared_settings import (
 )
 from deploy.local.tls_files import ca_file
 from gossip.state import STATE_FILE
-from node.cluster.announcement import announced
 from node.config.config import Config, ConfigError, StartError
 from node.config.s3_url import Location
 from node.network.listeners import addresses_to_bind
@@ -77,7 +75,6 @@ MEMCACHED_PORT: Final = 11211
 NO_ROUTER: Final = 0
 ANY_PORT: Final = 0
 FORK_ABOVE_NODES: Final = 12  # loading the program takes each process most of a second of processor time
-HOSTS_NAMED: Final = 64  # addresses in a certificate, with spares for later nodes
 
 
 @dataclass(frozen=True, slots=True)
@@ -309,7 +306,7 @@ def _run(options: UpOptions, reporter: Reporter, stack: contextlib.ExitStack) ->
             )
         if notice := empty_password_notice(options.directory, replaced=options.auth):
             reporter.note(notice)
-        _make_secrets(options, config, plan.host)
+        _make_secrets(options, config, plan)
         enter_own(options.directory, plan.settings)
         trio.run(check_ports, plan, running)
         if before is not None and known is None:
@@ -373,24 +370,14 @@ def _key_file(options: UpOptions) -> str:
     return config.text("encryption-key-file") or (str(own) if own.exists() else "")
 
 
-def _make_secrets(options: UpOptions, config: Config, host: str) -> None:
+def _make_secrets(options: UpOptions, config: Config, plan: ClusterPlan) -> None:
     """Creates the password for --auth and the certificates for --tls, for processes that start later."""
     if options.tls or ca_file(options.directory).exists():
-        from deploy.local.certificates import make_certificates  # noqa: PLC0415  slow, and only for TLS
+        from deploy.local.certificates import certify_cluster  # noqa: PLC0415  slow, and only for TLS
 
-        make_certificates(options.directory, _names(config, host))
+        certify_cluster(plan, config)
     if options.auth:
         make_password(options.directory)
-
-
-def _names(config: Config, host: str) -> Iterator[str]:
-    """The certificate's host names and addresses. `host`: the first address, if each process has its own."""
-    if host:
-        yield from (str(IPv4Address(host) + number) for number in range(HOSTS_NAMED))
-    yield announced(config, "node").host
-    yield from (each for each in addresses_to_bind(config) if each not in ("0.0.0.0", "::"))
-    if name := config.text("cluster-announce-hostname"):
-        yield name
 
 
 def _as_saved(options: UpOptions, source: BackupSource) -> UpOptions:

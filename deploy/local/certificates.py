@@ -17,11 +17,22 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
+from deploy.local.plan import ClusterPlan
 from deploy.local.tls_files import tls_directory
+from node.cluster.announcement import announced
+from node.config.config import Config
+from node.network.listeners import addresses_to_bind
 
 VALID: Final = timedelta(days=3650)
 EARLIER: Final = timedelta(days=1)  # backdates certificates, because clocks differ
 KEY_BYTES: Final = 32
+
+
+def certify_cluster(plan: ClusterPlan, config: Config) -> None:
+    """As `make_certificates`, for all names and addresses of a local cluster."""
+    names = [*plan.certified_hosts, announced(config, "node").host, *addresses_to_bind(config)]
+    names.append(config.text("cluster-announce-hostname"))
+    make_certificates(plan.directory, (each for each in names if each not in ("", "0.0.0.0", "::")))
 
 
 def make_certificates(directory: Path, names: Iterable[str]) -> None:

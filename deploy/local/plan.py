@@ -40,6 +40,7 @@ if TYPE_CHECKING:
 PORT_MAX = 65_535
 SHARDS_MAX = 500
 REPLICAS_MAX = 5
+HOSTS_NAMED: Final = 64  # a certificate names addresses in such blocks, to have spares for later nodes
 
 OWN_TO_EACH: Final = (
     "port",
@@ -257,6 +258,12 @@ class ClusterPlan:
     def carries(self) -> bool:
         """Whether the router is a proxy."""
         return last_settings(self.settings).get("router-mode") == "proxy"
+
+    @property
+    def certified_hosts(self) -> list[str]:
+        """The addresses from `host` on that the cluster's certificate must name."""
+        blocks = (self.node_ports[-1] - self.port) // HOSTS_NAMED + 1 if self.host else 0
+        return [str(IPv4Address(self.host) + number) for number in range(blocks * HOSTS_NAMED)]
 
     @property
     def _first_port(self) -> int:

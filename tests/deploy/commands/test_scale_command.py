@@ -5,14 +5,16 @@ import socket
 from dataclasses import replace
 
 import pytest
+from cryptography import x509
 
 from client.errors import Failed
 from client.ports import free_ports
 from client.topology import Address
 from deploy.cli import main
-from deploy.commands.scale import ports_for_new_nodes
+from deploy.commands.scale import ports_for_new_nodes, resize
 from deploy.commands.scale_memcached import _announce_nodes
 from deploy.commands.scale_remote import _shape_of
+from deploy.local.certificates import make_certificates
 from deploy.local.plan import ClusterPlan
 from deploy.local.processes import identify
 from deploy.local.record import ClusterRecord, read_record, write_record
@@ -122,3 +124,13 @@ async def test_a_node_that_rejects_the_list_of_nodes_is_named(nursery, tmp_path)
     plan = ClusterPlan(1, 0, address.port, 0, tmp_path)
     with pytest.raises(Failed, match=f"{address} rejected"):
         await _announce_nodes(plan, plan.node_ports, plan.node_ports)
+
+
+async def test_the_certificate_names_the_address_of_every_new_node(tmp_path):
+    write_record(tmp_path, ClusterRecord(63, 0, 7000, 0, host="127.1.0.1"))
+    make_certificates(tmp_path, ())
+    with pytest.raises(Failed, match="has exited"):
+        await resize(tmp_path, Shape(64, 0), range(7001, 7065))
+    certificate = x509.load_pem_x509_certificate((tmp_path / "tls/node.crt").read_bytes())
+    names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    assert {f"127.1.0.{number}" for number in range(1, 66)} <= {str(each.value) for each in names}
