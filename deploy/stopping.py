@@ -57,15 +57,14 @@ async def finds_data_again(address: Address, then: Mapping[str, str] | None = No
 
     Args:
         then: the configuration of the next process, which a launcher starts after SIGTERM. None: the node
-            gets SHUTDOWN, and starts with its present parameters.
+            gets SHUTDOWN, and starts with its present parameters. The cluster's settings override both.
     Raises:
         Failed: the node cannot be asked.
     """
     now = await parameters(address, "save", AT_SIGTERM, *DATA_FILES)
-    if then is None:
-        return saves_data(now)
-    then = {**then, **await settings_at(address)}
-    return saves_at_sigterm(now) and all(now.get(name) == then[name] for name in DATA_FILES)
+    saves = saves_data(now) if then is None else saves_at_sigterm(now)
+    then = {**(now if then is None else then), **await settings_at(address)}
+    return saves and all(now.get(name) == then.get(name) for name in DATA_FILES)
 
 
 async def refuse_data_loss(

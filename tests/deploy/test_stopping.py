@@ -1,8 +1,11 @@
 """The answers of deploy/stopping.py agree with what a node does when it is stopped."""
 
 import pytest
+import trio
 
+from client.topology import Address
 from deploy.stopping import Unsaved, find_unsaved, finds_data_again, stop_again
+from tests.cluster.local import running_cluster
 from tests.support.in_process import call, start_node
 from tests.support.waiting import until
 
@@ -33,3 +36,13 @@ async def test_a_replica_counts_only_without_its_primary(nursery, tmp_path):
     await call(replica, f"REPLICAOF {primary.host} {primary.port}")
     assert await find_unsaved(replica) is None
     assert await find_unsaved(replica, is_orphan=True) is Unsaved.SERVING
+
+
+@pytest.mark.slow
+def test_a_log_that_the_clusters_setting_turns_off_is_not_found_again(tmp_path):
+    with running_cluster(tmp_path, shards=1, replicas=0, secured=False) as cluster:
+        node, address = cluster.node(cluster.port), Address("127.0.0.1", cluster.port)
+        for setting in ("yes", "no"):
+            node.execute_command("GRAPEVINE", "CONFIG", "SET", "appendonly", setting)
+            node.config_set("appendonly", "yes")
+            assert trio.run(finds_data_again, address) == (setting == "yes")
