@@ -8,7 +8,7 @@ tasks:
     +- record             keeps DIR/cluster.json current
     +- resize             starts and stops nodes for grapevine scale
     +- logs               rotates the processes' logs
-    +- disk               reports a full disk
+    +- disk               reports a full disk, and notices that the directory is gone
     +- keep (per process)
        +- watch           waits for its exit
        +- greet           waits until it answers
@@ -260,6 +260,7 @@ class Launcher:
         self._taken_over = False  # the cluster was already running when this launcher started
         self._let_go = False  # this launcher exits and leaves the cluster running
         self._forming = trio.CancelScope()
+        self._lost = ""  # the message about a directory that is gone
         self._failure: str | None = None
 
     async def run(self) -> None:
@@ -270,6 +271,7 @@ class Launcher:
 
         Raises:
             StartFailed: the cluster never became ready. All started processes have been stopped.
+            Failed: its directory is gone. The processes have been stopped only if it was deleted.
         """
         if find_running(self.plan, self.record):
             self._taken_over = True
@@ -281,7 +283,7 @@ class Launcher:
                 nursery.start_soon(self._fork_server.run)
             nursery.start_soon(self._keep_record)
             nursery.start_soon(self._keep_logs_short)
-            nursery.start_soon(self._watch_disk)
+            nursery.start_soon(self._watch_directory)
             nursery.start_soon(self._resize_on_request, nursery)
             for child in self._children:
                 nursery.start_soon(self._keep, child)
@@ -291,16 +293,16 @@ class Launcher:
                 formed = await self._form()
             if not self._fork_later:
                 self._fork_server = None
-            if self._let_go:
-                nursery.cancel_scope.cancel("its processes keep running")
-            elif formed:
+            if formed and not self._let_go:
                 await self._stop.wait()
             elif self._stop.is_set():
                 self.reporter.note("stopped before it was ready")
             if not self._let_go:
                 with mark_stopping(self.plan.directory):
                     await self._end_all(formed or self._taken_over)
-                nursery.cancel_scope.cancel("all processes have stopped")
+            nursery.cancel_scope.cancel("the launcher ends")
+        if self._lost:
+            raise Failed(self._lost)
         if self._let_go:
             self.reporter.note("interrupted: the processes keep running without supervision")
             return
@@ -460,11 +462,32 @@ class Launcher:
                     self.reporter.note(f"{path} cannot be rotated and keeps growing: {error}")
                 reported.add(path)
 
-    async def _watch_disk(self) -> None:
+    async def _watch_directory(self) -> None:
+        descriptor = os.open(self.plan.directory, os.O_PATH)  # tells a deletion from a move
+        try:
+            await self._watch_disk(descriptor)
+        finally:
+            os.close(descriptor)
+
+    def _lose_directory(self, error: OSError, *, is_deleted: bool) -> None:
+        """Ends the launcher, because a process that it restarted would lack its files and its password."""
+        self._let_go = not is_deleted and not self._stopping
+        outcome = "the cluster has stopped"
+        if self._let_go:
+            outcome = "nothing supervises the cluster: bring the directory back, and run grapevine up"
+        self._lost = f"{self.plan.directory} is gone ({error.strerror}), so {outcome}"
+        self._stop.set()
+        self._forming.cancel("the directory is gone")
+
+    async def _watch_disk(self, descriptor: int) -> None:
         """Reports a full disk. The cluster keeps running, but its processes cannot log the problem."""
         full = False
         while True:
-            disk = os.statvfs(self.plan.directory)
+            try:
+                disk = os.statvfs(self.plan.directory)
+            except OSError as error:
+                self._lose_directory(error, is_deleted=not os.fstat(descriptor).st_nlink)
+                return
             free_bytes = disk.f_bavail * disk.f_frsize
             if disk.f_blocks and not full and free_bytes < FULL_BYTES:
                 full = True
@@ -567,7 +590,7 @@ class Launcher:
 
     async def _start(self, plan: ProcessPlan) -> Running:
         path = log_path(self.plan, plan)
-        path.parent.mkdir(parents=True, exist_ok=True)
+        path.parent.mkdir(exist_ok=True)  # not the cluster's directory: a new one would have no password
         if self._fork_server is not None:
             try:
                 return await self._fork_server.start(process_words(self.plan, plan), path)

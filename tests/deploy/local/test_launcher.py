@@ -2,6 +2,7 @@
 tests/deploy/commands/test_cluster_up.py."""
 
 import os
+import shutil
 import signal
 import sys
 from collections.abc import Sequence
@@ -12,6 +13,7 @@ import pytest
 import trio
 
 from client.cluster_view import Row
+from client.errors import Failed
 from deploy.local import launcher as module
 from deploy.local.launcher import Launcher, StartFailed, process_words, set_aside
 from deploy.local.logs import LOG_BYTES_MAX
@@ -167,3 +169,34 @@ def test_the_generated_password_applies_beside_processes_conf(tmp_path, text, se
     config = load_config(build_parser().parse_args(words[1:]))
     assert (config.text("requirepass"), config.text("masterauth")) == passwords
     assert "=made" not in " ".join(words)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_moved", [False, True])
+async def test_a_launcher_without_its_directory_ends(tmp_path, nursery, is_moved) -> None:
+    (directory := tmp_path / "cluster").mkdir()
+    running = launcher(directory, {"node-1": IDLE, "node-2": IDLE}, Notes())
+
+    async def remove() -> None:
+        await until(lambda: (record := read_record(directory)) and len(record.started) == 2)
+        for child in running._children:
+            child.core.formed()
+        directory.rename(tmp_path / "moved")
+        if not is_moved:
+            shutil.rmtree(tmp_path / "moved")
+
+    nursery.start_soon(remove)
+    try:
+        with pytest.raises(Failed, match="nothing supervises" if is_moved else "has stopped"):
+            await running.run()
+        assert [is_alive(each.key) for each in running.record.started] == [is_moved] * 2
+    finally:
+        for child in running._children:
+            child.process.kill()
+            await child.process.wait()
+
+
+async def test_no_process_starts_without_the_directory_that_held_its_password(tmp_path) -> None:
+    running = launcher(tmp_path / "gone", {"node-1": ""}, Notes())
+    with pytest.raises(FileNotFoundError):
+        await running._start(next(running.plan.nodes()))
