@@ -34,7 +34,7 @@ def _stat_fields(pid: int) -> list[str] | None:
     the last parenthesis.
     """
     try:
-        text = (PROC / str(pid) / "stat").read_text()
+        text = (PROC / str(pid) / "stat").read_text(errors="replace")
     except (FileNotFoundError, ProcessLookupError):
         return None
     return text.rpartition(")")[2].split()

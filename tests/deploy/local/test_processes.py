@@ -51,3 +51,9 @@ def test_another_process_with_the_same_pid_is_left_alone(
     assert not is_alive(stranger)
     assert not send_signal(stranger, signal.SIGKILL)
     assert idler.poll() is None
+
+
+def test_the_name_of_a_process_need_not_be_utf8(tmp_path) -> None:
+    (program := tmp_path / ("é" * 8)).symlink_to("/bin/sh")  # the kernel cuts the name after 15 bytes
+    with subprocess.Popen([program, "-c", "read line"], stdin=subprocess.PIPE) as process:
+        assert identify(process.pid) is not None
