@@ -476,6 +476,8 @@ class Launcher:
         if self._let_go:
             outcome = "nothing supervises the cluster: bring the directory back, and run grapevine up"
         self._lost = f"{self.plan.directory} is gone ({error.strerror}), so {outcome}"
+        if is_deleted:
+            self._hurry.set()  # no save can succeed, so do not wait for one
         self._stop.set()
         self._forming.cancel("the directory is gone")
 
