@@ -28,7 +28,7 @@ MIXED_DATABASES: Final = "a replica of this node has another cluster-databases: 
 def check_export(node: ShardRole, moves: Iterable[tuple[list[int], str]]) -> None:
     """Refuses migrations that may not begin here. `moves`: slots, each with the id of the target primary."""
     _check_replicas(node)
-    leaving = node.migrations.outgoing()
+    leaving = node.migrations.outgoing() | node.routes.leaving
     for slots, target in moves:
         if problem := too_old(node.topology, node.id, target):
             raise CommandError(f"ERR {problem}")

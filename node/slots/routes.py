@@ -121,4 +121,7 @@ class Routes:
         self._engine.set_importing(slot, slot in self.importing)
         if slot in self.leaving or slot in self.unsettled:
             self._engine.set_leaving(slot)
+        elif target < 0 and slot not in self.importing:
+            self._marked.discard(slot)  # `apply` resets marked slots, which would end a migration's hold
+            return
         self._marked.add(slot)

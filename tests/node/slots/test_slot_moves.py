@@ -405,3 +405,32 @@ async def test_the_target_forgets_old_imports(shards, autojump_clock, monkeypatc
         shards.at("DATA", lambda: b"-ERR no")
         await move(shards)
     assert len(shards.target.migrations.history) == 3
+
+
+@pytest.mark.parametrize("step", ["PREPARE", "ACCEPT"])
+@pytest.mark.parametrize("marks", [(), (b"stable",), (b"migrating", b"stable")])
+async def test_writes_stay_held_when_other_slots_change_their_owner(shards, autojump_clock, step, marks):
+    seen = []
+
+    def write():
+        shards.change_slots(BEFORE[:1])
+        seen.append(shards.source.call("SET k lost"))
+
+    for kind in marks:
+        shards.source.manual_moves.mark(kind, SLOT, "b")
+    shards.at(step, write)
+    await assert_moved(shards, await move(shards))
+    assert seen == [""]
+
+
+async def test_a_slot_that_setslot_is_giving_away_does_not_migrate_too(shards, autojump_clock):
+    """The end of either move would unblock the slot while the other is undecided."""
+    shards.source.call("DEL k")
+
+    def migrate():
+        with pytest.raises(CommandError, match="already being migrated"):
+            shards.source.migrations.begin([MOVE])
+
+    shards.at("slots", migrate)
+    await shards.source.manual_moves.assign(SLOT, "s", "t")
+    assert (shards.steps, shards.topology.ranges()) == (["slots"], AFTER)

@@ -107,7 +107,7 @@ class Voters:
 class Primary:
     """As much of a ShardRole as slot moves use."""
 
-    observe = ShardRole.route
+    observe = route = ShardRole.route
 
     def __init__(self, voters, shard):
         self.id, self.service, self.node = SHARDS[shard][0], voters, Ours("cluster-enabled=yes")
