@@ -227,7 +227,7 @@ class LeaseVoter:
         The caller checks whether the old primary is proven dead.
         """
         grant = self._grants.get(shard_id)
-        if grant is not None and grant.primary == successor:
+        if grant is not None and grant.primary == successor and grant.until_ms > now_ms:
             return 0
         granted_ms = 0 if grant is None else grant.until_ms - now_ms
         others_ms = 0 if shard_id in self._asked else self._others_until_ms - now_ms

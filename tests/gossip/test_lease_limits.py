@@ -90,6 +90,13 @@ def test_after_a_change_of_voters_a_successor_waits_for_the_old_sets_grants():
     assert voter.wait_ms("s", "b", NOW_MS) == 10
 
 
+def test_a_former_primary_waits_for_the_old_sets_grants_too():
+    voter = LeaseVoter(LEASE_MS, 0)
+    voter.ask("a", 2, SHARD, 0, LEASE_MS, (1, 0))
+    voter.voters_changed(LEASE_MS)
+    assert voter.wait_ms("s", "a", LEASE_MS) == LEASE_MS
+
+
 def test_a_primary_that_hears_no_answers_gets_no_longer_lease():
     voter = LeaseVoter(LEASE_MS, 0)
     for now_ms, epoch, confirmed_ms, granted_ms in (
