@@ -578,8 +578,12 @@ class Detector:
             self._compare(message.serial, sender)
 
     def _note_sender(self, envelope: Envelope, source: Address) -> None:
-        """Note the sender's vitals."""
+        """Note the sender's vitals. The port of `source` is 0 for a message that came over TCP."""
         listed = self.members.get(envelope.sender)
+        if not source[1]:
+            if listed is None:
+                return  # its next datagram shows its address
+            source = source[0], listed.meta.bus_port
         if listed is None:
             if self._catch_up_left and self.me not in self.voters:
                 return  # one of many new members; the next exchange lists them all
@@ -841,13 +845,9 @@ class Detector:
     def _accusation(self, listed: Member) -> MemberClaim | None:
         if listed.behind:  # an outdated accusation makes the member resend the alive claim that we missed
             return Suspect(listed.id, listed.incarnation, self.me)
-        if listed.status is MemberStatus.ALIVE:
-            return None
-        if listed.status is MemberStatus.SUSPECT:
+        if listed.status in (MemberStatus.SUSPECT, MemberStatus.DEAD):
             accusers = () if listed.suspicion is None else tuple(listed.suspicion.accusers)
             return Suspect(listed.id, listed.incarnation, accusers[0] if accusers else self.me)
-        if listed.status is MemberStatus.DEAD:
-            return Suspect(listed.id, listed.incarnation, self.me)
         if listed.status is MemberStatus.LEFT:
             return Left(listed.id, listed.incarnation)
         return None

@@ -576,7 +576,7 @@ class Service(Membership):
             raise PeerError("network", NOT_ADMITTED)
 
     def _on_frame(self, envelope: Envelope, source: Address) -> None:
-        self.core.on_message(envelope, source, boottime_ms())
+        self.core.on_message(envelope, (source[0], 0), boottime_ms())  # a connection's port is not its bus
         self.carry_out()
 
     def _drop(self, reason: str, source: Address, detail: str) -> None:

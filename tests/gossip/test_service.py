@@ -13,8 +13,11 @@ import pytest
 import trio
 
 from gossip.member_role import MemberRole
+from gossip.messages import Codec, Envelope, News, Vitals
 from gossip.removal import was_removed
 from gossip.service import ChangeRefused, MeetRefused, NoMajority, Service
+from gossip.tcp_exchanges import TcpExchanges
+from gossip.transport import send_frame
 from gossip.votes import Plain
 from tests.gossip.village import Village, led_by, settled, status, village
 from tests.support.waiting import until
@@ -335,3 +338,21 @@ async def test_a_busy_member_can_change_a_register_that_needs_tcp(tmp_path: Path
                 for number in itertools.count():
                     await rival.propose("user/large", lambda _, number=number: f"{number:4000}")
                     await trio.sleep(0.2)
+
+
+async def test_the_port_of_an_incoming_connection_is_not_taken_for_a_bus(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    dialed: list[tuple[str, int]] = []
+    monkeypatch.setattr(TcpExchanges, "exchange_soon", lambda _self, address: dialed.append(address))
+    async with village(tmp_path) as here:
+        service = await here.start("m0")
+        data = Codec(service.cluster_id).encode(Envelope("ab" * 20, Vitals(1, -1, 0, 0), News()))
+        async with await trio.open_tcp_stream("127.0.0.1", service.bus_port) as stream:
+            await send_frame(stream, data)
+            await until(lambda: service.core.company)
+        assert dialed == []
+        with trio.socket.socket(type=trio.socket.SOCK_DGRAM) as bus:
+            await bus.connect(("127.0.0.1", service.bus_port))
+            await bus.send(data)
+            await until(lambda: dialed == [bus.getsockname()])
