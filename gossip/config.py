@@ -128,8 +128,7 @@ class GossipConfig:
                 f"{self.probe_interval_ms}: the indirect probe needs the other half",
             ),
             (
-                self.probe_interval_ms + self.suspicion_floor_ms(1)
-                >= self.tolerated_pause_ms + self.probe_interval_ms,
+                self.suspicion_floor_ms(1) >= self.tolerated_pause_ms,
                 f"suspicion floor {self.suspicion_floor_ms(1)} ms must be at least tolerated_pause_ms "
                 f"{self.tolerated_pause_ms}: a pause shorter than that would end in a false death",
             ),

@@ -300,7 +300,7 @@ class Registers:
         self._active.clear()
         self._waiting.clear()  # first, so that `_end` starts no queued proposal with the old voters
         for proposal in ended:
-            self._end(proposal, ChangeRefused("this member just joined another cluster"), now_ms)
+            self._end(proposal, ChangeRefused("this member just joined another cluster"))
         self._voter_change = None
         self._unconfirmed.clear()
         self.acceptor.ledgers.clear()
@@ -663,7 +663,7 @@ class Registers:
             error = ChangeRefused(
                 f"this member already has {PROPOSALS_MAX} changes under way; try again later"
             )
-            self._end(proposal, error, now_ms)
+            self._end(proposal, error)
         elif proposal.register in self._active:
             self._waiting.setdefault(proposal.register, deque()).append(proposal)
         else:
@@ -699,9 +699,9 @@ class Registers:
 
     def _fail(self, proposal: Proposal, error: RegisterError, now_ms: int) -> None:
         self._next_in_queue(proposal, now_ms)
-        self._end(proposal, error, now_ms)
+        self._end(proposal, error)
 
-    def _end(self, proposal: Proposal, error: RegisterError, _now_ms: int) -> None:
+    def _end(self, proposal: Proposal, error: RegisterError) -> None:
         change = proposal.part_of
         if change is None:
             self._actions.append(ProposalFailed(proposal.id, proposal.register, error))

@@ -1,7 +1,7 @@
 """Builds the immutable topology from the tables of the gossip cores."""
 
 from collections.abc import Callable, Mapping
-from typing import Final, TypeVar, cast
+from typing import TypeVar, cast
 
 from gossip.detector import Detector
 from gossip.follow_setting import FOLLOW_REGISTER, FollowSetting
@@ -161,21 +161,13 @@ def check_content(name: str, value: Value) -> None:
         raise MessageError(f"register {name[:64]!r} is not known here")
 
 
-_STATUSES: Final[Mapping[MemberStatus, ViewStatus]] = {
-    MemberStatus.ALIVE: "alive",
-    MemberStatus.SUSPECT: "suspect",
-    MemberStatus.DEAD: "dead",
-    MemberStatus.LEFT: "left",
-}
-
-
 def _own_view(me: Detector) -> MemberView:
     status: ViewStatus = "left" if me.leaving else "alive"
     return _view(me.me, me.meta, status, me.incarnation, me.offset, me.epoch_seen, me.stored)
 
 
 def _view_of(member: Member) -> MemberView:
-    status, stored = _STATUSES[member.status], (member.stored_epoch, member.stored_offset)
+    status, stored = cast(ViewStatus, member.status.value), (member.stored_epoch, member.stored_offset)
     return _view(member.id, member.meta, status, member.incarnation, member.offset, member.epoch_seen, stored)
 
 
