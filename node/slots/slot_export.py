@@ -372,6 +372,8 @@ class SlotExport:
             if began_ms:
                 self.held_ms = node.service.now_ms() - began_ms
             node.observe()
+            if node.handing_over:  # `observe` did nothing, and clients resume here if the failover fails
+                node.route()
             node.engine.release_slots(list(self.ranges))
             node.engine.unpause("failover")
             node.replication.pump.resume_stalled()

@@ -12,6 +12,7 @@ import trio
 from gossip.register import ChangeRefused
 from gossip.topology import SLOTS_REGISTER
 from node.cluster.background_jobs import JOBS_MAX
+from node.cluster.shard_role import ShardRole
 from node.engine.data.snapshot import SnapshotBusy
 from node.engine.requests.reply import CommandError
 from node.slots import slot_export
@@ -434,3 +435,14 @@ async def test_a_slot_that_setslot_is_giving_away_does_not_migrate_too(shards, a
     shards.at("slots", migrate)
     await shards.source.manual_moves.assign(SLOT, "s", "t")
     assert (shards.steps, shards.topology.ranges()) == (["slots"], AFTER)
+
+
+async def test_slots_that_leave_during_a_planned_failover_are_not_served_again(shards, autojump_clock):
+    source = shards.source
+
+    def hand_over():
+        source.handing_over, source.observe = True, partial(ShardRole.observe, source)
+
+    shards.at("ACCEPT", hand_over)
+    assert (await move(shards)).state == "success"
+    assert source.call("SET k lost") == f"-MOVED {SLOT} b:7000"
