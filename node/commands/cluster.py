@@ -562,7 +562,8 @@ def add_slots(session: Session, args: list[bytes], *, read: Callable[[list[bytes
     if not session.may_block:
         # redis-cli --cluster fix sends DELSLOTS, ADDSLOTS and BUMPEPOCH in one transaction, and needs only
         # ADDSLOTS to succeed. So take the slots in the background, once their owner has freed them.
-        node.background_jobs.start_own(partial(node.take_slots, wanted))
+        if not node.background_jobs.start_own(partial(node.take_slots, wanted)):
+            raise CommandError("ERR not applied: too many changes are under way on this node; try again")
         return OK
     for slot in wanted:
         if node.topology.slot_owner(slot):

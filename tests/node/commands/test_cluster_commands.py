@@ -1,9 +1,11 @@
 """Commands of a cluster's member that have a second way in, or that walk a whole slot."""
 
 import pytest
+import trio
 
 from client.topology import Address
 from gossip.slots import slot_of
+from node.cluster.background_jobs import JOBS_MAX
 from tests.node.cluster.parts import members
 from tests.support.in_process import call, code_of, pipeline, start_node
 from tests.support.oracle import Ours
@@ -38,3 +40,15 @@ async def test_clusterscan_finds_a_type_with_capitals_and_flushslot_works_across
         await pipeline(address, "JSON.SET k $ 1", "SET {k}2 1")
         assert (await call(address, "CLUSTERSCAN 0-{k}-0 TYPE ReJSON-RL"))[1] == [b"k"]
         assert await pipeline(address, f"CLUSTER FLUSHSLOT {slot_of(b'k')}", "DBSIZE") == [b"OK", 0]
+
+
+async def test_addslots_in_a_transaction_is_refused_at_the_job_limit(tmp_path):
+    async with members(tmp_path) as cluster:
+        member = await cluster.add()
+        for _ in range(JOBS_MAX):
+            member.cluster.background_jobs.start_own(trio.sleep_forever, urgent=True)
+        *_, (reply,) = await pipeline(
+            Address("127.0.0.1", member.port), "MULTI", "CLUSTER ADDSLOTS 1", "EXEC"
+        )
+        assert code_of(reply) == "ERR"
+        assert "not applied" in reply.text
