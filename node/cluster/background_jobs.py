@@ -15,7 +15,6 @@ import logging
 import os
 import socket
 import time
-from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable
 from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
 
@@ -129,7 +128,7 @@ class BackgroundJobs:
         self._limit = limit
         self._running = 0
         self.lines = MigrateConnections(self)
-        self.keys_in_transit: Counter[tuple[int, bytes]] = Counter()  # of MIGRATE, with their databases
+        self.keys_in_transit: set[tuple[int, bytes]] = set()  # of MIGRATE, with their databases
         self._nursery: trio.Nursery | None = None
         self._send, self._receive = trio.open_memory_channel[_Order](limit + URGENT_MAX)
 

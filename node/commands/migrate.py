@@ -191,7 +191,7 @@ class _Move:
     def _end_transit(self, keys: Sequence[bytes]) -> None:
         for key in self._in_transit.intersection(keys):
             self._in_transit.remove(key)
-            del self._jobs.keys_in_transit[self._database, key]
+            self._jobs.keys_in_transit.remove((self._database, key))
 
     async def _send(self, keys: Sequence[bytes], *, last_dialect: bool) -> list[bytes]:
         """Moves the keys in one dialect. Returns those that need the other one."""
@@ -349,7 +349,7 @@ class _Move:
 
     def _was_deleted(self, key: bytes) -> bool:
         """Whether the key is gone while this node still serves it. The target's copy is outdated then."""
-        if self._exists(key):
+        if self._exists(key) or self._keyspace.replica_mode:  # a new replica loses its keys in a full sync
             return False
         return (
             not self._session().feed(encode_command(b"EXISTS", key)).startswith((b"-MOVED", b"-ASK", b"-TRY"))

@@ -167,3 +167,16 @@ async def test_many_keys_are_dumped_a_batch_at_a_time(nursery, tmp_path, target,
     assert (reply, await call(source, "DBSIZE")) == (b"OK", 0)
     assert [words[1] for words in target.received if words[0] == b"RESTORE"] == [b"a", b"b", b"d", b"e"]
     assert b"new" in target.restored(b"e")[0][0]
+
+
+async def test_a_key_that_a_full_sync_drops_here_stays_at_the_target(nursery, tmp_path, target):
+    node, source = await start_node(nursery, tmp_path)
+    _, primary = await start_node(nursery, tmp_path)
+    await call(source, "SET k 1")
+
+    async def become_replica():
+        await call(source, f"REPLICAOF {primary.host} {primary.port}")
+        await until(lambda: node.replication.link_up and not node.engine.keyspace.size(0))
+
+    assert await target.migrate(source, ["k"], RESTORE=become_replica) == b"OK"
+    assert [words[0] for words in target.received] == [b"SELECT", b"RESTORE"]
