@@ -16,7 +16,7 @@ from node.search import query as clauses
 from node.search.languages import STEM_MARK, stemmer
 from node.search.merging import Pace, Steps
 from node.search.query import Filter, Pattern, Word
-from node.search.schema import Schema, TextField
+from node.search.schema import Schema
 from node.search.words import NAME, Words
 
 FRAGMENTS_MAX: Final = 100
@@ -65,11 +65,11 @@ def read_summary(words: Words, fields: frozenset[int]) -> Summary:
 
 
 class Marking(NamedTuple):
-    """`names` has the position in the schema for each name under which a reply may hold a TEXT field."""
+    """`names` has each name under which a reply may hold a text, with the TEXT fields that index it."""
 
     schema: Schema
     matching: Filter | None
-    names: dict[bytes, int]
+    names: dict[bytes, frozenset[int]]
     highlight: Highlight | None
     summary: Summary | None
 
@@ -80,26 +80,26 @@ class Marker:
     def __init__(self, marking: Marking) -> None:
         self._marking, self._pace, self._memory = marking, Pace(), QueryMemory()
         self._terms = list(_terms(marking.matching))
-        self._known: dict[tuple[int, bytes], int] = {}
+        self._known: dict[tuple[frozenset[int], bytes], int] = {}
 
     def rewrite(self, content: dict[bytes, bytes]) -> Steps[None]:
         """Changes the fields of one key in place. Raises CommandError if a text becomes too long."""
         _, _, names, any_highlight, any_summary = self._marking
-        for name, field in names.items():
-            highlight = any_highlight if _applies(any_highlight, field) else None
-            summary = any_summary if _applies(any_summary, field) else None
+        for name, fields in names.items():
+            highlight = any_highlight if _applies(any_highlight, fields) else None
+            summary = any_summary if _applies(any_summary, fields) else None
             if name in content and (highlight or summary):
-                content[name] = yield from self._rewritten(content[name], field, highlight, summary)
+                content[name] = yield from self._rewritten(content[name], fields, highlight, summary)
                 self._memory.add(len(content[name]))
 
     def _rewritten(
-        self, text: bytes, field: int, highlight: Highlight | None, summary: Summary | None
+        self, text: bytes, fields: frozenset[int], highlight: Highlight | None, summary: Summary | None
     ) -> Steps[bytes]:
         # The offsets of all words; then the numbers of those that match, and the term that each matches.
         starts, ends, found, terms = array("I"), array("I"), array("I"), array("I")
         for word in NAME.finditer(self._marking.schema.blanked(text)):
-            if (term := self._known.get((field, word[0]))) is None:
-                term = yield from self._term_of(field, word[0])
+            if (term := self._known.get((fields, word[0]))) is None:
+                term = yield from self._term_of(fields, word[0])
             if term >= 0:
                 found.append(len(starts))
                 terms.append(term)
@@ -152,14 +152,13 @@ class Marker:
                 yield
         return sorted((-first, last) for _, _, first, last in best)
 
-    def _term_of(self, position: int, written: bytes) -> Steps[int]:
+    def _term_of(self, fields: frozenset[int], written: bytes) -> Steps[int]:
         """The number of the first term that a word matches, or -1."""
-        schema = self._marking.schema
-        field, word, matched = schema.fields[position], b"".join(split_words(written)), -1
-        assert isinstance(field, TextField)
-        forms = {word} if field.no_stem else {word, STEM_MARK + stemmer(schema.language)(word)}
+        schema, word, matched = self._marking.schema, b"".join(split_words(written)), -1
+        no_stem = all(getattr(schema.fields[at], "no_stem", True) for at in fields)
+        forms = {word} if no_stem else {word, STEM_MARK + stemmer(schema.language)(word)}
         for number, term in enumerate(() if word in schema.ignored_words else self._terms):
-            if position in term.fields and (
+            if not fields.isdisjoint(term.fields) and (
                 not forms.isdisjoint(term.forms)
                 if isinstance(term, Word)
                 else word_fits(word, term.pattern, term.edits)
@@ -169,12 +168,12 @@ class Marker:
             if self._pace.due():
                 yield
         if len(self._known) < KNOWN_WORDS_MAX and len(written) <= _KNOWN_BYTES_MAX:
-            self._known[position, written] = matched
+            self._known[fields, written] = matched
         return matched
 
 
-def _applies(option: Highlight | Summary | None, field: int) -> bool:
-    return option is not None and (not option.fields or field in option.fields)
+def _applies(option: Highlight | Summary | None, fields: frozenset[int]) -> bool:
+    return option is not None and (not option.fields or not fields.isdisjoint(option.fields))
 
 
 def _terms(clause: Filter | None) -> Iterator[Word | Pattern]:

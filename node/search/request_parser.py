@@ -366,9 +366,10 @@ def _marked_fields(request: _Request) -> frozenset[int]:
     return frozenset(_text_positions(request, "FIELDS") if request.words.accept(b"FIELDS") else ())
 
 
-def _text_names(schema: Schema, plan: Plan) -> dict[bytes, int]:
+def _text_names(schema: Schema, plan: Plan) -> dict[bytes, frozenset[int]]:
     """The names under which the reply has TEXT fields, and their positions."""
-    texts = {field.identifier: at for at, field in enumerate(schema.fields) if isinstance(field, TextField)}
+    sources = {at: field.identifier for at, field in enumerate(schema.fields) if isinstance(field, TextField)}
+    texts = {each: frozenset(at for at in sources if sources[at] == each) for each in sources.values()}
     names = dict(texts) if plan.query.load is None else {}
     for name, source, _ in plan.columns:
         if source >= 0 and plan.identifiers[source] in texts:

@@ -397,3 +397,15 @@ async def test_a_request_that_a_failed_member_never_got_may_be_repeated(nursery,
             pass
         connections.keep(())
     assert failures == {ConnectionLost, NotConnected}
+
+
+async def test_a_text_is_marked_for_every_field_that_indexes_it(nursery, tmp_path) -> None:
+    address = (await start_node(nursery, tmp_path))[1]
+    await send(address, "FT.CREATE i SCHEMA t TEXT t AS exact TEXT NOSTEM")
+    await send(address, "HSET a t 'shoe shoes'")
+    for query, text in (
+        ("shoe HIGHLIGHT", b"[shoe] [shoes]"),
+        ("@t:shoe HIGHLIGHT FIELDS 1 t", b"[shoe] [shoes]"),
+        ("@exact:shoe HIGHLIGHT", b"[shoe] shoes"),
+    ):
+        assert await send(address, f"FT.SEARCH i {query} TAGS [ ]") == [1, b"a", [b"t", text]], query
