@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import secrets
 import time
-from typing import Final
+from typing import Final, cast
 
 import msgspec
 
@@ -39,10 +39,9 @@ class Cursor:
         self.memory.add(len(self._rows[-1]) - text_bytes + _ROW_BYTES)
 
     def take(self) -> Row:
-        """The next row. One must be left."""
+        """The next row, with lists in place of its tuples. One must be left."""
         self._read += 1
-        row = msgspec.msgpack.decode(self._rows[self._read - 1])
-        return {name: tuple(value) if isinstance(value, list) else value for name, value in row.items()}
+        return cast("Row", msgspec.msgpack.decode(self._rows[self._read - 1]))
 
     @property
     def rows_left(self) -> int:

@@ -178,7 +178,7 @@ def row_of(plan: Plan, hit: Hit) -> Row:
 def as_texts(row: Row, pace: Pace) -> Steps[None]:
     """Replaces the numbers of a row with their texts."""
     for name, value in row.items():
-        row[name] = (yield from _texts(value, pace)) if isinstance(value, tuple) else _text(value)
+        row[name] = (yield from _texts(value, pace)) if isinstance(value, (tuple, list)) else _text(value)
     if pace.due():
         yield
 
@@ -194,10 +194,10 @@ def _text(value: Value) -> Value:
     return number_text(value) if isinstance(value, float) else value
 
 
-def _texts(values: tuple[Value, ...], pace: Pace) -> Steps[Value]:
-    texts = []
+def _texts(values: Iterable[Value], pace: Pace) -> Steps[Value]:
+    texts: list[Value] = []
     for value in values:
-        texts.append(_text(value))
+        texts.append((yield from _texts(value, pace)) if isinstance(value, (tuple, list)) else _text(value))
         if pace.due():
             yield
     return tuple(texts)

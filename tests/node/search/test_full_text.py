@@ -409,3 +409,13 @@ async def test_a_text_is_marked_for_every_field_that_indexes_it(nursery, tmp_pat
         ("@exact:shoe HIGHLIGHT", b"[shoe] shoes"),
     ):
         assert await send(address, f"FT.SEARCH i {query} TAGS [ ]") == [1, b"a", [b"t", text]], query
+
+
+async def test_numbers_in_nested_lists_have_twelve_digits(nursery, tmp_path) -> None:
+    address = (await start_node(nursery, tmp_path))[1]
+    await send(address, "FT.CREATE i SCHEMA n NUMERIC")
+    await send(address, "HSET a n 1")
+    command = "FT.AGGREGATE i * APPLY @n/3 AS s" + " GROUPBY 0 REDUCE RANDOM_SAMPLE 2 @s 1 AS s" * 3
+    rows = [1, [b"s", [[[b"0.333333333333"]]]]]
+    assert await send(address, command) == rows
+    assert await send(address, f"{command} WITHCURSOR") == [rows, 0]
