@@ -237,6 +237,7 @@ OPERATORS: Final[dict[bytes, tuple[int, Callable[[Value, Value], Value]]]] = {
     b"^": (_POWER, _arithmetic(lambda x, y: math.inf if x == 0 and y < 0 else math.pow(x, y))),
 }
 _OPERATOR: Final = re.compile(b"|".join(map(re.escape, OPERATORS)))
+_DECIDED_BY: Final = {b"||": True, b"&&": False}  # this left operand skips the right one, which may fail
 _negate: Final = _arithmetic(operator.neg)
 
 
@@ -280,12 +281,13 @@ class ExpressionParser(Scanner):
         while (symbol := _OPERATOR.match(self.text, self.at)) and OPERATORS[symbol[0]][0] >= lowest:
             precedence, function = OPERATORS[symbol[0]]
             self.move_to(symbol.end())
-            rest.append((function, self._binary(depth + 1, min(precedence + 1, _POWER))))
+            right = self._binary(depth + 1, min(precedence + 1, _POWER))
+            rest.append((function, right, _DECIDED_BY.get(symbol[0])))
 
         def chain(row: Row) -> Value:  # a loop, so that a long chain needs no deep stack
             value = first(row)
-            for apply, operand in rest:
-                value = apply(value, operand(row))
+            for apply, operand, decided_by in rest:
+                value = apply(value, None if bool(value) is decided_by else operand(row))
             return value
 
         return chain if rest else first

@@ -242,3 +242,11 @@ def test_a_shared_list_counts_as_often_as_the_reply_would_have_it(
     assert rows_of(_SAMPLE * 2 + _SPREAD, table)
     with pytest.raises(CommandError, match="computes more"):
         rows_of(pipeline, table)
+
+
+@pytest.mark.parametrize(
+    ("condition", "kept"),
+    [('@t!="x" && to_number(@t)>1', [b"2"]), ('@t=="x" || to_number(@t)>1', [b"x", b"2"])],
+)
+def test_a_left_operand_that_decides_skips_the_right_one(condition: str, kept: list[bytes]) -> None:
+    assert [row[b"t"] for row in rows_of(f"FILTER '{condition}'", [("x", 0), ("1", 0), ("2", 0)])] == kept
