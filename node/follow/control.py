@@ -57,6 +57,7 @@ async def start(manager: FollowManager, wanted: FollowSetting, *, replaces: bool
         return replace(
             kept, since=found.since, source_id=wanted.source_id or found.source_id, replaces=found.replaces,
             origins=found.origins, tickets=found.tickets,
+            skip_types=tuple(dict.fromkeys(found.skip_types + wanted.skip_types)),  # the copy lacks them
         )  # fmt: skip
 
     await _decide(manager, present, begin)

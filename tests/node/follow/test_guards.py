@@ -154,3 +154,17 @@ async def test_a_valkey_cluster_with_replicas_a_password_and_tls_can_reshard(nur
         losing = next(link for link in new.statuses()[0].links if link.address.endswith(str(ports[0])))
         assert (new.keys(), losing.full_syncs) == (301, 1)
         assert (await pipeline(one.address, "AUTH pw", "INCR b", "WAIT 2 300"))[-1] <= 1
+
+
+async def test_only_replace_forgets_the_types_that_were_left_behind(nursery, tmp_path) -> None:
+    """The list keeps the way back closed, which would delete those keys at the source."""
+    new = await start_ours(nursery, tmp_path, 1)
+    with Peer("redis-7.0") as old:
+        for options, types in (
+            ("SKIP-TYPES array", ["array"]),
+            ("", ["array"]),
+            ("SKIP-TYPES timeseries,array", ["array", "TSDB-TYPE"]),
+            ("REPLACE", []),
+        ):
+            await run(new.address, f"FOLLOW START {old.address} {options}")
+            assert new.statuses()[0].skip_types == types
