@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, TypeGuard
 
 from client.call import connect
 from client.connection import REDIRECTS_MAX, ConnectionLost, NotConnected
@@ -92,7 +92,9 @@ def hints() -> list[tuple[str, str, str]]:
 
 async def ask(words: Sequence[bytes], address: Address) -> Reply:
     """The reply, from wherever `address` sends us to. What could not be asked is an error reply too."""
-    asking, received_bytes = False, 0
+    asking, received_bytes = list[bytes](), 0
+    spec = find_command(words)
+    runs_script = spec is not None and spec.group == "scripting" and bool(spec.key_specs)
 
     def count(count_bytes: int) -> None:
         nonlocal received_bytes
@@ -106,16 +108,20 @@ async def ask(words: Sequence[bytes], address: Address) -> Reply:
         try:
             async with connect(address, ANSWER_MS) as connection:
                 connection.on_received = count
-                commands = [encode_command("ASKING")] if asking else []
-                commands.append(encode_command(*words))
-                reply = (await connection.pipeline(commands, timeout_ms=ANSWER_MS))[-1]
-        except (NotConnected, ConnectionLost) as error:
-            return ErrorReply(str(error))
-        if not isinstance(reply, ErrorReply) or reply.code not in ("MOVED", "ASK"):
-            return reply
-        asking = reply.code == "ASK"
-        try:
-            _, address = moved_target(reply.text, address)
-        except BadView as error:
+                commands = [*asking, encode_command(*words)]
+                reply = redirect = (await connection.pipeline(commands, timeout_ms=ANSWER_MS))[-1]
+                if runs_script and _is_redirect(reply):
+                    # A script can return any error. Only the node can redirect the same call without one.
+                    commands[-1] = encode_command(words[0], b"", *words[2:])
+                    redirect = (await connection.pipeline(commands, timeout_ms=ANSWER_MS))[-1]
+            if not _is_redirect(redirect):
+                return reply
+            asking = [encode_command("ASKING")] if redirect.code == "ASK" else []
+            _, address = moved_target(redirect.text, address)
+        except (NotConnected, ConnectionLost, BadView) as error:
             return ErrorReply(str(error))
     return ErrorReply(f"still redirected after {REDIRECTS_MAX} nodes: slots are moving")
+
+
+def _is_redirect(reply: Reply) -> TypeGuard[ErrorReply]:
+    return isinstance(reply, ErrorReply) and reply.code in ("MOVED", "ASK")

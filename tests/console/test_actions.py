@@ -219,3 +219,18 @@ async def test_the_command_box_stops_reading_a_huge_reply(nursery, tmp_path):
     await call(address, "SETRANGE a 999999 x")
     assert len(await command_box.ask([b"MGET", *[b"a"] * 5], address)) == 5
     assert "exceeds 16.0 MB" in (await command_box.ask([b"MGET", *[b"a"] * 20], address)).text
+
+
+@pytest.mark.slow
+async def test_a_script_that_returns_a_redirect_runs_once(nursery, tmp_path):
+    ours = await start_ours(nursery, tmp_path, 2)
+    owner = ours.addresses[1]
+    body = "redis.call('incr', KEYS[1]) return {err=ARGV[1]}"
+    library = f"#!lua name=l\nredis.register_function('f', function(KEYS, ARGV) {body} end)"
+    digest = await command_box.ask([b"SCRIPT", b"LOAD", body.encode()], owner)
+    await command_box.ask([b"FUNCTION", b"LOAD", library.encode()], owner)
+    for script in ((b"EVAL", body.encode()), (b"EVALSHA", digest), (b"FCALL", b"f")):
+        for address, code in zip(ours.addresses, ("MOVED", "ASK"), strict=True):
+            error = f"{code} 15495 {owner}"
+            reply = await command_box.ask([*script, b"1", b"a", error.encode()], address)
+            assert (await call(owner, "GETDEL a"), reply.text) == (b"1", error)
