@@ -188,7 +188,7 @@ async def _read(side: Layout, keys: Sequence[SampledKey]) -> dict[SampledKey, tu
         for key in batches[place]:
             length, (verb, *rest) = READS[key.type]
             skipped = key.large and key.type != b"string"
-            contents = ("TYPE", key.name) if skipped else (verb, key.name, *rest)
+            contents = ("EXISTS", key.name) if skipped else (verb, key.name, *rest)
             commands += [(length, key.name), contents, ("PTTL", key.name)]
         replies = await _ask(side, node, place[1], commands)
         for key, size, value, ttl_ms in zip(
@@ -219,7 +219,7 @@ def _digest(kind: bytes, size: Reply, value: Reply) -> bytes:
             normal = sorted(map(repr, zip(words[::2], words[1::2], strict=True)))
         case b"zset", list(words):  # adding 0.0 turns -0 into 0
             normal = words[::2], [float(each) + 0.0 for each in words[1::2] if isinstance(each, bytes)]
-        case b"ReJSON-RL", bytes(text) if text not in (kind, b"none"):  # a large value gives only its TYPE
+        case b"ReJSON-RL", bytes(text):
             normal = json.dumps(json.loads(text.decode(errors="replace"), parse_int=float), sort_keys=True)
     return hashlib.sha256(repr(normal).encode()).digest()
 

@@ -332,3 +332,7 @@ def test_large_values_of_every_type_may_disappear_before_the_comparison():
 
     with NodeServer() as one, NodeServer() as other:
         assert trio.run(compare) == []
+        ask(one.port, "SET gone other-type")
+        assert len(trio.run(compare)) == 1 + len(READS)
+        ask(other.port, "SET gone other-type")
+        assert trio.run(compare) == []
