@@ -66,7 +66,7 @@ from deploy.local.plan import (
     describe_data,
     node_arguments,
 )
-from deploy.local.processes import bytes_read, identify
+from deploy.local.processes import bytes_read, identify, is_alive
 from deploy.local.record import (
     ClusterRecord,
     RecordError,
@@ -271,7 +271,7 @@ class Launcher:
 
         Raises:
             StartFailed: the cluster never became ready. All started processes have been stopped.
-            Failed: its directory is gone. The processes have been stopped only if it was deleted.
+            Failed: its directory is gone. That acts like a cancellation.
         """
         if find_running(self.plan, self.record):
             self._taken_over = True
@@ -283,7 +283,7 @@ class Launcher:
                 nursery.start_soon(self._fork_server.run)
             nursery.start_soon(self._keep_record)
             nursery.start_soon(self._keep_logs_short)
-            nursery.start_soon(self._watch_directory)
+            nursery.start_soon(self._watch_disk, nursery.cancel_scope)
             nursery.start_soon(self._resize_on_request, nursery)
             for child in self._children:
                 nursery.start_soon(self._keep, child)
@@ -302,7 +302,12 @@ class Launcher:
                     await self._end_all(formed or self._taken_over)
             nursery.cancel_scope.cancel("the launcher ends")
         if self._lost:
-            raise Failed(self._lost)
+            pids = " ".join(str(each.key.pid) for each in self.record.started if is_alive(each.key))
+            advice = (
+                f"the processes {pids} keep running without supervision. Move the directory back and run"
+                " grapevine up, or save the data with grapevine backup and kill them"
+            )
+            raise Failed(f"{self._lost}: {advice if pids else 'all processes have stopped'}")
         if self._let_go:
             self.reporter.note("interrupted: the processes keep running without supervision")
             return
@@ -462,33 +467,15 @@ class Launcher:
                     self.reporter.note(f"{path} cannot be rotated and keeps growing: {error}")
                 reported.add(path)
 
-    async def _watch_directory(self) -> None:
-        descriptor = os.open(self.plan.directory, os.O_PATH)  # tells a deletion from a move
-        try:
-            await self._watch_disk(descriptor)
-        finally:
-            os.close(descriptor)
-
-    def _lose_directory(self, error: OSError, *, is_deleted: bool) -> None:
-        """Ends the launcher, because a process that it restarted would lack its files and its password."""
-        self._let_go = not is_deleted and not self._stopping
-        outcome = "the cluster has stopped"
-        if self._let_go:
-            outcome = "nothing supervises the cluster: bring the directory back, and run grapevine up"
-        self._lost = f"{self.plan.directory} is gone ({error.strerror}), so {outcome}"
-        if is_deleted:
-            self._hurry.set()  # no save can succeed, so do not wait for one
-        self._stop.set()
-        self._forming.cancel("the directory is gone")
-
-    async def _watch_disk(self, descriptor: int) -> None:
+    async def _watch_disk(self, launcher: trio.CancelScope) -> None:
         """Reports a full disk. The cluster keeps running, but its processes cannot log the problem."""
         full = False
         while True:
             try:
                 disk = os.statvfs(self.plan.directory)
             except OSError as error:
-                self._lose_directory(error, is_deleted=not os.fstat(descriptor).st_nlink)
+                self._lost = f"{self.plan.directory} is gone ({error.strerror})"
+                launcher.cancel("a restarted process would lack its files and its password")
                 return
             free_bytes = disk.f_bavail * disk.f_frsize
             if disk.f_blocks and not full and free_bytes < FULL_BYTES:

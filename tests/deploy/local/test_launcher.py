@@ -173,7 +173,7 @@ def test_the_generated_password_applies_beside_processes_conf(tmp_path, text, se
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_moved", [False, True])
-async def test_a_launcher_without_its_directory_ends(tmp_path, nursery, is_moved) -> None:
+async def test_a_launcher_without_its_directory_leaves_the_nodes_running(tmp_path, nursery, is_moved) -> None:
     (directory := tmp_path / "cluster").mkdir()
     running = launcher(directory, {"node-1": IDLE, "node-2": IDLE}, Notes())
 
@@ -187,9 +187,10 @@ async def test_a_launcher_without_its_directory_ends(tmp_path, nursery, is_moved
 
     nursery.start_soon(remove)
     try:
-        with pytest.raises(Failed, match="nothing supervises" if is_moved else "has stopped"):
+        with pytest.raises(Failed, match="is gone") as caught:
             await running.run()
-        assert [is_alive(each.key) for each in running.record.started] == [is_moved] * 2
+        assert [is_alive(each.key) for each in running.record.started] == [True] * 2
+        assert " ".join(str(each.key.pid) for each in running.record.started) in str(caught.value)
     finally:
         for child in running._children:
             child.process.kill()
