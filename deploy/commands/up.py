@@ -254,18 +254,17 @@ def _run(options: UpOptions, reporter: Reporter, stack: contextlib.ExitStack) ->
         before = read_record(options.directory)
         running = {} if before is None else find_running(before.plan(options.directory), before)
         known = before if before is not None and (before.formed or running) else None
-        if options.encrypts:
-            make_encryption_key(options.directory)
         source = None
         if options.restore:
-            source = stack.enter_context(open_source(options.restore, None, reporter, _key_file(options)))
-        if source is not None:
             if known is not None:
                 raise UpError(
                     f"there is a cluster in {options.directory} already, and its data stays: choose another"
                     " --dir for a new one, or empty this one (FLUSHALL at each primary) and use grapevine"
                     " restore"
                 )
+            if options.encrypts:  # open_source needs the new cluster's key
+                make_encryption_key(options.directory)
+            source = stack.enter_context(open_source(options.restore, None, reporter, _key_file(options)))
             options = _as_saved(options, source)
 
         async def bring() -> None:
@@ -304,11 +303,12 @@ def _run(options: UpOptions, reporter: Reporter, stack: contextlib.ExitStack) ->
                 f"--tls: the cluster in {options.directory} still runs without TLS: stop it with"
                 f" grapevine down --dir {options.directory}, then start it with --tls"
             )
+        enter_own(options.directory, plan.settings)  # to ask who has a taken port
+        trio.run(check_ports, plan, running)
         if notice := empty_password_notice(options.directory, replaced=options.auth):
             reporter.note(notice)
         _make_secrets(options, config, plan)
         enter_own(options.directory, plan.settings)
-        trio.run(check_ports, plan, running)
         if before is not None and known is None:
             _forget_failed_start(before, options.directory)
         if running:
@@ -371,13 +371,15 @@ def _key_file(options: UpOptions) -> str:
 
 
 def _make_secrets(options: UpOptions, config: Config, plan: ClusterPlan) -> None:
-    """Creates the password for --auth and the certificates for --tls, for processes that start later."""
+    """Creates the certificates, password and key. Every later start uses them, so all checks come first."""
     if options.tls or ca_file(options.directory).exists():
         from deploy.local.certificates import certify_cluster  # noqa: PLC0415  slow, and only for TLS
 
         certify_cluster(plan, config)
     if options.auth:
         make_password(options.directory)
+    if options.encrypts:
+        make_encryption_key(options.directory)
 
 
 def _as_saved(options: UpOptions, source: BackupSource) -> UpOptions:

@@ -11,7 +11,7 @@ from client.topology import EndpointPorts
 from deploy.commands.up import NO_ROUTER, UpOptions, _router_port, resolve, with_free_ports
 from deploy.local.plan import ClusterPlan, PlanError, last_settings
 from deploy.local.ports import PortTaken, check_ports, choose_router_port
-from deploy.local.record import ClusterRecord
+from deploy.local.record import ClusterRecord, write_record
 from tests.cluster.local import grapevine
 
 HERE = Path("/somewhere")
@@ -175,3 +175,14 @@ def test_auth_protects_a_cluster_with_a_processes_conf(tmp_path: Path) -> None:
         assert "on disk in a log" in started.stdout
     finally:
         grapevine("down", *directory)
+
+
+@pytest.mark.slow
+def test_a_refused_start_leaves_no_secret_that_the_next_one_would_use(tmp_path: Path) -> None:
+    port = free_ports(1).start
+    write_record(tmp_path, ClusterRecord(1, 0, port, NO_ROUTER, formed=True))
+    with socket.socket() as other:
+        other.bind(("127.0.0.1", port))
+        refused = grapevine("up", "--auth", "--tls", "--at-rest-encryption", "--dir", str(tmp_path))
+    assert f"port {port} is taken" in refused.stderr
+    assert not {"password", "tls", "encryption.key"} & {each.name for each in tmp_path.iterdir()}
