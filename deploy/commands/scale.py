@@ -315,8 +315,10 @@ class _Scaling:
                 await resize(self._directory, self._shape, plan.node_ports)
                 return
             waits = self._waits(step, views)
-            if waits != waiting or not waiting:
-                waiting, since = waits, trio.current_time()
+            going = some([f"node-{port}" for port in step.retire])  # a refused removal is a wait too
+            pending = waits or (f"{going} to be removed" if going else "")
+            if pending != waiting or not waiting:
+                waiting, since = pending, trio.current_time()
             busy = any(
                 view.loading or (_has_to_save(view) and view.number("rdb_bgsave_in_progress"))
                 for view in views.values()
