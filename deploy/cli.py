@@ -716,7 +716,7 @@ def _scale(options: argparse.Namespace, screen: Screen) -> int:
                 "--auto starts and stops nodes, so it needs a local cluster: pass its directory with --dir"
             )
         if options.ending:
-            raise _BadOptions("--ending needs --dir: with --url, remove a replica with CLUSTER FORGET first")
+            screen.note("warning: --ending is ignored without --dir: the members choose which replicas leave")
         return want(_enter(options), shards, replicas, screen, dry_run=dry_run)
     if options.auto:
         return _autoscale(options, screen)

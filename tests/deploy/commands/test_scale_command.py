@@ -75,6 +75,16 @@ def test_a_node_without_a_role_gets_one(tmp_path):
         assert node.info("replication")["role"] == "slave", done.stdout + done.stderr
 
 
+@pytest.mark.slow
+@pytest.mark.long
+def test_scaling_gives_up_on_a_node_that_cannot_be_forgotten(tmp_path, capsys, monkeypatch):
+    with running_cluster(tmp_path, shards=1, replicas=1, secured=False) as cluster:
+        cluster.node(cluster.port).execute_command("ACL", "SETUSER", "default", "-cluster|forget")
+        monkeypatch.setattr("deploy.commands.scale.STALL_TIMEOUT_S", 8)
+        assert main(["scale", "--replicas", "0", "--dir", str(tmp_path)]) == 1
+        assert "NOPERM" in capsys.readouterr().err
+
+
 def test_a_new_node_leaves_the_first_address_to_a_router(tmp_path):
     port = free_ports(1)[0]
     assert ports_for_new_nodes(ClusterPlan(1, 0, port, 0, tmp_path, host="127.1.0.1"), 1) == [port + 2]
@@ -102,7 +112,7 @@ def test_a_new_memcached_node_avoids_a_taken_http_port(tmp_path, capsys):
         ("--nodes 1 --ending node-9,node-{port}", 0, "node-{port} stop"),
         ("--replicas 1", 0, "--replicas is ignored"),
         ("--auto --after inf", 2, "infinite"),
-        ("--ending node-9 -u redis://127.0.0.1:{port}", 1, "--ending needs --dir"),
+        ("--ending node-9 -u redis://127.0.0.1:{port}", 1, "--ending is ignored"),
     ],
 )
 def test_an_option_that_cannot_apply_is_reported(tmp_path, capsys, monkeypatch, words, status, text):
