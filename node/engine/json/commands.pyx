@@ -11,7 +11,7 @@ from libc.stdlib cimport qsort
 from libc.string cimport memcpy, strlen
 
 from node.engine.data.keyspace cimport EXPIRY_KEEP, EXPIRY_NONE
-from node.engine.json.documents cimport apply_edits, document_of, put_block, put_document
+from node.engine.json.documents cimport apply_edits, block_of, document_of, put_block, put_document
 from node.engine.json.edits cimport Editor, Piece
 from node.engine.json.layout cimport (
     ARRAY, BOOLEAN, DOCUMENT_BYTES_MAX, HEAD_BYTES_MAX, NULL_KIND, NUMBER, OBJECT, STRING, TAG_FALSE, TAG_NULL, TAG_TRUE,
@@ -23,7 +23,7 @@ from node.engine.json.request cimport (
     set_limits, span_in,
 )
 from node.engine.json.text cimport double_of, put_scalar, refuse_depth, refuse_size
-from node.engine.memory.alloc cimport heap_admits
+from node.engine.memory.alloc cimport Heap, heap_admits
 from node.engine.memory.buf cimport Buf, buf_append, buf_reserve
 from node.engine.memory.checkpoints cimport CHECK_WORK, ITEM_WORK, LOOKUP_WORK, checkpoint, checkpoint_quietly
 from node.engine.memory.entry cimport TYPE_JSON, Entry, entry_type
@@ -365,8 +365,9 @@ cdef int _set(Session s, Request r) except -1:
 
 # Works on copies of the documents, so that an error in any triple changes nothing.
 cdef int _mset(Session s, Request r) except -1:
-    cdef dict copies = {}, expiries = {}
+    cdef dict copies = {}, expiries = {}, freed_bytes = {}
     cdef bytes name, copy
+    cdef Heap *heap = s.keyspace.store.heap
     cdef size_t need_bytes = 0
     cdef int index
     _check_arity(s, s.argc % 3 == 1)
@@ -377,6 +378,8 @@ cdef int _mset(Session s, Request r) except -1:
             r.document = span_in(copies[name]).at
         elif not _find(s, r, index, UPSERT) and r.path.first != 0:
             refuse(SYNTAX)
+        elif r.entry != NULL and block_of(r.entry) == NULL:  # a large document is freed only later
+            freed_bytes[name] = KEY_OVERHEAD_BYTES + len(name) + document_of(r.entry).len_bytes
         _parse(s, r, index + 2, 1)
         if r.path.first == 0:
             r.memory.add(r.parser.out.used_bytes)
@@ -391,15 +394,20 @@ cdef int _mset(Session s, Request r) except -1:
             r.editor.apply(r.document, r.parser.out.data)
             copies[name] = span_bytes(span_of(r.parser.out.data, r.editor.new_bytes))
     for name, copy in copies.items():
-        need_bytes += KEY_OVERHEAD_BYTES + (len(name) + len(copy)) * 9 // 8  # the allocator rounds sizes up
-    if len(copies) > 1 and not heap_admits(s.keyspace.store.heap, 0, need_bytes):
+        need_bytes += max(KEY_OVERHEAD_BYTES + len(name) + len(copy) - freed_bytes.get(name, 0), 0)
+    if not heap_admits(heap, 0, need_bytes):
         raise MemoryError("no memory for all documents of JSON.MSET")
     s.reply_ok()
-    for name, copy in copies.items():
-        checkpoint(LOOKUP_WORK)
-        r.key = s.keyspace.locate(span_in(name))
-        put_document(s.keyspace, s.database, &r.key, span_in(copy), expiries.get(name, EXPIRY_KEEP))
-        s.changed(1)
+    cdef size_t used_bytes_max = heap.used_bytes_max
+    heap.used_bytes_max = 0  # the allocator rounds sizes up, which must not stop the command half way
+    try:
+        for name, copy in copies.items():
+            checkpoint(LOOKUP_WORK)
+            r.key = s.keyspace.locate(span_in(name))
+            put_document(s.keyspace, s.database, &r.key, span_in(copy), expiries.get(name, EXPIRY_KEEP))
+            s.changed(1)
+    finally:
+        heap.used_bytes_max = used_bytes_max
     return 0
 
 

@@ -252,3 +252,11 @@ def test_work_on_the_members_of_an_object_can_halt(ours: Ours, line: str) -> Non
     ours.intruders = Intruders(ours)
     assert ask(ours, "JSON." + line.replace("%s", members)) == "+OK"
     assert ours.intruders.halt_count >= 200
+
+
+def test_an_mset_needs_no_room_for_the_small_documents_that_it_replaces(ours: Ours) -> None:
+    for number in range(400):
+        ask(ours, f'JSON.SET k{number} $ [0,"{"x" * 7000}"]')
+    ours.engine.evictor.set_ceiling(1 << 30, 2 << 20)
+    assert ask(ours, "JSON.MSET " + " ".join(f"k{number} [0] 1" for number in range(400))) == "+OK"
+    assert ask(ours, "JSON.MGET k0 k399 [0]") == "*2 1 1"
