@@ -65,7 +65,7 @@ cdef int _run(Session s, handler_fn handler) except -1:
     cdef Request r = spare if spare is not None else Request()
     cdef Py_ssize_t mark = s.out.used_bytes
     spare = None
-    r.memory.never_refused = s.apply_stream
+    r.memory.never_refused = r.path.replicated = s.apply_stream
     try:
         handler(s, r)
     except CommandError as error:

@@ -42,6 +42,7 @@ cdef class Path:
     # The state of the running selection.
     cdef const uint8_t *document  # borrowed
     cdef int purpose
+    cdef bint replicated  # the write comes from a primary or the log, so it must select what it selected there
     cdef Buf frames
     cdef Buf matches
     cdef Py_ssize_t count

@@ -55,6 +55,7 @@ cdef struct Op:
     int outcomes  # COMPARISON
     int found  # FROM_ROOT: its match in this document, ABSENT or UNKNOWN
     bint definite  # a step of the main path that is applied to at most one value
+    bint after_wildcard  # FILTER: it has replaced the wildcard before it
 
 cdef struct Frame:
     Match value
@@ -232,6 +233,7 @@ cdef int _steps(Path p, bint main) except -1:
         if _op(p, step).kind == FILTER and _op(p, last).kind == WILDCARD and not _op(p, last).other | _op(p, step).other:
             _op(p, last).kind = FILTER  # valkey-json reads [*][?(...)] as [?(...)]
             _op(p, last).inner = _op(p, step).inner
+            _op(p, last).after_wildcard = True
             continue
         _op(p, step).definite = definite
         definite = definite and _is_single(_op(p, step))
@@ -549,6 +551,21 @@ cdef int _find_elements(Path p, Frame *frame, Op *op) except -1:
         walk.at = <int32_t> (skip(p.document + walk.at, -op.stride - 1) - p.document)
 
 
+# Whether a filter that has replaced a wildcard selects wrongly from the top frame's value, which is no array.
+cdef bint _misses_wildcard(Path p, Op *op, int kind) except -1:
+    cdef Frame walk = _top(p)[0]
+    cdef Frame *outer
+    if (op - 1).kind == DESCENT:  # it visits the members too, so only the value at which it starts is selected wrongly
+        outer = _top(p) - 1
+        if <uint8_t *> outer > p.frames.data and (outer - 1).op == outer.op and (outer - 1).value.at == walk.value.parent:
+            return False
+    elif kind == OBJECT:
+        while walk.at < walk.end:
+            if _holds(p, _op(p, op.inner), _take(p, &walk, OBJECT).at):
+                return True
+    return _holds(p, _op(p, op.inner), walk.value.at)
+
+
 # Does a short piece of the top frame's work.
 cdef int _advance(Path p) except -1:
     cdef Frame *frame = _top(p)
@@ -575,6 +592,8 @@ cdef int _advance(Path p) except -1:
         return _find_elements(p, frame, op)
     if op.kind == FILTER and kind != ARRAY:  # on a non-array, the filter tests the value itself
         item = frame.value
+        if op.after_wildcard and p.purpose != READ and not p.replicated and _misses_wildcard(p, op, kind):
+            _refuse("SYNTAXERR Invalid JSON path: a wildcard before a filter needs an array. For an object's members, use [*,*][?(...)]")
         _finish(p, op)
     elif kind < ARRAY and op.kind == WILDCARD:
         return _miss(p, op, "SYNTAXERR Invalid JSON path") if p.legacy else _miss(p, op, "ERR Invalid use of wildcard")

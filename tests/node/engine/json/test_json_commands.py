@@ -14,6 +14,7 @@ from node.engine.data.rdb import Decoder, SnapshotWriter
 from node.engine.json.documents import PathReader
 from tests.support.halts import Intruders
 from tests.support.oracle import Ours
+from tests.support.protocol import request
 
 DOCUMENT = '{"n":1,"x":2.50,"s":"é","t":true,"a":[1,{"p":1,"q":[2]},3.0],"o":{"n":9,"a":[],"it\'s":null}}'
 PARSE = "SYNTAXERR Failed to parse JSON string due to syntax error at offset "
@@ -260,3 +261,45 @@ def test_an_mset_needs_no_room_for_the_small_documents_that_it_replaces(ours: Ou
     ours.engine.evictor.set_ceiling(1 << 30, 2 << 20)
     assert ask(ours, "JSON.MSET " + " ".join(f"k{number} [0] 1" for number in range(400))) == "+OK"
     assert ask(ours, "JSON.MGET k0 k399 [0]") == "*2 1 1"
+
+
+USERS = '{"u":{"a":{"keep":1},"b":{"old":1}},"list":[{"keep":1},{"old":1}],"n":1}'
+
+
+@pytest.mark.parametrize(
+    "path",
+    [
+        "$.u.*[?(!@.keep)]",
+        "$.u[*][?(!@.keep)]",
+        ".u.*.[?(!@.keep)]",
+        "$.u.*[?(@.old)]",
+        "$['list','u'].*[?(!@.keep)]",
+        "$.u..*[?(!@.keep)]",
+        "$.n.*[?(@>0)]",
+        "$.u[?(!@.*[?(@.keep)])]",
+    ],
+)
+def test_a_write_is_refused_if_a_filter_would_test_the_parent_of_its_wildcard(ours: Ours, path: str) -> None:
+    ask(ours, f"JSON.SET k $ {USERS}")
+    for line in ("DEL k %s", "CLEAR k %s", "TOGGLE k %s", "SET k %s 0", "MSET k %s 0", "MERGE k %s null"):
+        assert ask(ours, "JSON." + line % path).startswith("-SYNTAXERR Invalid JSON path: "), line
+    assert ask(ours, f"JSON.GET k {path}.n $.n").endswith('"$.n":[1]}')
+    assert ask(ours, "JSON.GET k") == USERS
+
+
+@pytest.mark.parametrize(
+    ("path", "count"),
+    [("$.list.*[?(!@.keep)]", 1), ("$..*[?(@.old)]", 2), ("$.u.*[?(@.z)]", 0), ("$.u[*,*][?(!@.keep)]", 1)],
+)
+def test_a_filter_after_a_wildcard_deletes_the_items_that_pass(ours: Ours, path: str, count: int) -> None:
+    ask(ours, f"JSON.SET k $ {USERS}")
+    assert ask(ours, f"JSON.DEL k {path}") == f":{count}"
+    assert ask(ours, "JSON.GET k $..keep") == "[1,1]"
+
+
+def test_a_replica_ignores_a_wildcard_before_a_filter_as_its_primary_did(ours: Ours) -> None:
+    ask(ours, f"JSON.SET k $ {USERS}")
+    link = ours.connect()
+    link.start_applying(0)
+    link.feed(request([b"JSON.DEL", b"k", b"$.u.*[?(!@.keep)]"]))
+    assert ask(ours, "JSON.OBJKEYS k") == "*2 list n"
