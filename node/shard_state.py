@@ -137,13 +137,22 @@ def _receive_functions(engine: Engine, codes: Sequence[bytes], new: bool) -> Non
             engine.effects.append(0, [b"FUNCTION", b"LOAD", b"REPLACE", code])
 
 
+def _function_names(code: bytes) -> list[bytes]:
+    """What a library may register. Unless each registration spells its name out, that is any quoted word."""
+    spelled = re.findall(rb"""(?:register_function\s*\(|function_name\s*=)\s*["'](\w+)["']\s*[,}]""", code)
+    return (
+        spelled
+        if len(spelled) == code.count(b"register_function")
+        else re.findall(rb"""["'](\w+)["']""", code)
+    )
+
+
 def _follow_functions(engine: Engine, source: SourceCopy) -> Commands:
     """One of several sources deletes only the libraries whose functions have moved to another one."""
     ours = {library.code: library for library in scripts_in(engine).libraries.values()}
     codes = dict.fromkeys(source.decoder.functions)
     new = [code for code in codes if code not in ours]
-    # Only running a library shows what it registers, so any quoted word counts as a function's name.
-    names = {word.lower() for code in new for word in re.findall(rb"""["'](\w+)["']""", code)}
+    names = {name.lower() for code in new for name in _function_names(code)}
     gone = [
         library.name
         for code, library in ours.items()

@@ -161,7 +161,7 @@ def test_a_follower_deletes_a_library_that_its_sole_source_lacks(name: bytes) ->
 def test_a_follower_with_several_sources_takes_a_renamed_library() -> None:
     node, source = Ours(), Ours()
     node.call(b"FUNCTION", b"LOAD", LIBRARY % (b"v1", b"f", b"old"))
-    node.call(b"FUNCTION", b"LOAD", LIBRARY % (b"other", b"g", b"kept"))
+    node.call(b"FUNCTION", b"LOAD", LIBRARY % (b"other", b"new", b"kept"))  # v2 only quotes this name
     source.call(b"FUNCTION", b"LOAD", LIBRARY % (b"v2", b"f", b"new"))
     decoder = Decoder(source.engine.keyspace, keep_expired=True)
     decoder.feed(functions_snapshot(source.engine))
@@ -169,4 +169,22 @@ def test_a_follower_with_several_sources_takes_a_renamed_library() -> None:
         node.engine, shard_state.SourceCopy(source.engine.keyspace, decoder, False)
     ):
         assert not node.call(*words).startswith(b"-")
-    assert [node.value(b"FCALL", name, b"0") for name in (b"f", b"g")] == [b"new", b"kept"]
+    assert [node.value(b"FCALL", name, b"0") for name in (b"f", b"new")] == [b"new", b"kept"]
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        b"redis.register_function{function_name = 'f', callback = function() end}",
+        b"local add = redis.register_function add('f', function() end)",
+        b"local name = 'f' redis.register_function(name, function() end)",
+    ],
+)
+def test_a_follower_finds_a_moved_function_however_it_is_registered(body: bytes) -> None:
+    node, source = Ours(), Ours()
+    node.call(b"FUNCTION", b"LOAD", LIBRARY % (b"v1", b"f", b"old"))
+    assert source.value(b"FUNCTION", b"LOAD", b"#!lua name=v2\n" + body) == b"v2"
+    decoder = Decoder(source.engine.keyspace, keep_expired=True)
+    decoder.feed(functions_snapshot(source.engine))
+    copy = shard_state.SourceCopy(source.engine.keyspace, decoder, False)
+    assert shard_state.follow(node.engine, copy)[0] == (b"FUNCTION", b"DELETE", b"v1")
