@@ -35,7 +35,7 @@ from gossip.topology import USER_PREFIX
 from node.acl.member_login import ALL_RIGHTS, is_own, login_problem
 from node.acl.rules import Account, CommandCatalogue, RuleError, as_selector, has_blanks, joined_selectors
 from node.acl.user_lists import all_users, read_list, register_of, with_user
-from node.acl.users import DEFAULT, NO_DEFAULT, NO_SPACES
+from node.acl.users import DEFAULT, NO_DEFAULT, NO_SPACES, RULE_FOR_ABSENT
 from node.cluster.endpoints import member_address
 from node.engine.memory.checkpoints import when_open
 from node.engine.requests.reply import OK, Reply
@@ -310,7 +310,7 @@ class ClusterUsers:
     def _account(self, name: str, rules: str) -> Account:
         """Builds an account from decided rules. It skips commands that only a newer member knows."""
         account = self._users.new_account(name)
-        for rule in ["reset", *_rules_of(self._users.without_absent(rules))]:
+        for rule in ["reset", *_rules_of(RULE_FOR_ABSENT.sub("", rules))]:
             try:
                 account = account.changed([rule], self._users.catalogue)
             except RuleError as reason:

@@ -47,10 +47,13 @@ class RuleError(ValueError):
 
 
 class CommandCatalogue:
-    """Every command that a rule can name, and the categories."""
+    """Every command that a rule can name, and the categories. `elsewhere`: those of other members only."""
 
-    def __init__(self, specs: Iterable[CommandSpec], number_of: NumberOf) -> None:
+    def __init__(
+        self, specs: Iterable[CommandSpec], number_of: NumberOf, elsewhere: Iterable[str] = ()
+    ) -> None:
         self.specs = {each.name: each for spec in specs for each in (spec, *spec.subcommands)}
+        self.elsewhere = set(elsewhere) - self.specs.keys()
         self.number_of = number_of
         self.wrappers = {name for name, spec in self.specs.items() if "wraps_request" in spec.internal_flags}
 
@@ -163,7 +166,7 @@ class Permissions:
             words = self.first_words.setdefault(command, [])
             if word not in words:
                 words.append(word)
-        else:
+        elif name.lower() not in catalogue.elsewhere:
             spec = catalogue.named(name)
             self._set([each.name for each in (spec, *spec.subcommands)], allowed)
         name = name.lower()

@@ -42,12 +42,12 @@ NO_SPACES: Final = "Usernames can't contain spaces or null characters"
 logger = logging.getLogger("grapevine.acl")
 _PREFIX_DATABASES_MAX: Final = 16_384  # the largest value of the parameter `databases`
 # Redis's files may have rules for commands that we lack. Other unknown names may be typos, and are refused.
-_RULE_FOR_ABSENT: Final = re.compile(
+RULE_FOR_ABSENT: Final = re.compile(
     r"(?:(?<= )|(?<= \())[+-](?:@array|trimslots|module\|(?:load|loadex|unload)|ar(?:count|del|delrange|get"
     r"|getrange|grep|info|insert|lastitems|len|mget|mset|next|op|ring|scan|seek|set))(?=[ )]|$)"
 )
 # Only a cluster's nodes have these commands, but routers and memcached nodes may get the same rules.
-_RULE_FOR_MEMBERS: Final = re.compile(r"(?<= )-(relay|invalidated|ft\._shard)(?=[ )]|$)")
+_OF_SHARDS: Final = ("relay", "invalidated", "ft._shard")
 # Stands in for the password of an unknown user, so that the reply takes equally long.
 _NOBODY: Final = "0" * 64
 
@@ -66,7 +66,7 @@ class Users:
         self.pumps = [pump]  # all pumps whose clients log in as these users
         self._config = config
         self.catalogue = CommandCatalogue(
-            [command.spec for command in engine.registry.commands()], self._number_of
+            [command.spec for command in engine.registry.commands()], self._number_of, _OF_SHARDS
         )
         self.accounts: dict[str, Account] = {}
         self.decided: frozenset[str] = frozenset()  # the users whose rules the cluster has decided
@@ -196,7 +196,7 @@ class Users:
 
     def authenticate(self, session: Session, name: bytes, password: bytes) -> bool:
         """Logs the client in as this user, if the password is right and the user is enabled."""
-        account = self.accounts.get(_text(name))
+        account = self.accounts.get(name.decode(errors="surrogateescape"))
         digest = password_digest(password)
         known = [_NOBODY] if account is None else account.passwords or [_NOBODY]
         right = any([hmac.compare_digest(digest, each) for each in known])  # noqa: C419  all of them, always
@@ -435,18 +435,11 @@ class Users:
         is_typed = "requirepass" in config.on_command_line and not config.like_redis and self._file is None
         return is_typed or not default.passwords
 
-    def without_absent(self, rules: str) -> str:
-        """Removes the rules for commands that Redis has, or other kinds of process, and this one lacks."""
-        kept = _RULE_FOR_MEMBERS.sub(
-            lambda rule: rule[0] if self._engine.registry.get(rule[1]) else "", rules
-        )
-        return _RULE_FOR_ABSENT.sub("", kept)
-
     def _read(self, lines: Sequence[str], where: str) -> dict[str, Account]:
         found: dict[str, Account] = {}
         problems: list[str] = []
         for number, line in enumerate(lines, start=1):
-            words = self.without_absent(line).split()
+            words = RULE_FOR_ABSENT.sub("", line).split()
             if not words or words[0].startswith("#"):
                 continue
             if len(words) < 2 or words[0] != "user":
@@ -535,10 +528,6 @@ class Users:
         if wanted != list(saved.lines):
             ConfigFile(file, ()).write(wanted)
         self._requirepass_changed = False
-
-
-def _text(name: bytes) -> str:
-    return name.decode("utf-8", "surrogateescape")
 
 
 def new_password(bits: int) -> str:

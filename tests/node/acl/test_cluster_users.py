@@ -141,3 +141,14 @@ async def test_a_first_argument_with_a_blank_does_not_become_another_rule():
     with pytest.raises(ChangeRefused, match="cannot contain spaces"):
         await member.users.set_user("app", ["on", "+echo|a +@all"])
     assert "app" not in member.node.users.accounts
+
+
+@pytest.mark.parametrize("rules", ["-@all +relay +invalidated", "+@all -relay -ft._shard"])
+async def test_a_member_without_the_commands_of_shards_keeps_their_rules(rules):
+    router = Member()
+    assert router.node.engine.registry.get("relay") is None
+    router.decide(app=f"on >a {rules} (~k {rules})")
+    await router.users.set_user("app", [">b"])
+    assert router.topology.users["app"].endswith(f"{rules} (~k resetchannels {rules})")
+    await router.users.set_user("new", rules.upper().split())
+    assert router.topology.users["new"].endswith(rules)
