@@ -68,12 +68,11 @@ class AclLog:
             Refusal(self._next_id, REASONS[reason], context, name, user, client, now_ms, now_ms)
         )
         self._next_id += 1
-        self.limit(self.length_max)
+        self.trim()
 
-    def limit(self, length_max: int) -> None:
-        """acllog-max-len."""
-        self.length_max = length_max
-        while len(self._entries) > length_max:
+    def trim(self) -> None:
+        """Drops the oldest entries beyond `length_max`."""
+        while len(self._entries) > self.length_max:
             self._entries.pop()
 
     def newest(self, count: int) -> Iterable[Refusal]:

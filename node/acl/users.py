@@ -83,7 +83,8 @@ class Users:
         for name in ("protected-mode", "masterauth"):
             config.after_change(name, self._guard)
         engine.acl_log = log
-        config.on_change("acllog-max-len", lambda _: log.limit(config.integer("acllog-max-len")))
+        config.on_change("acllog-max-len", lambda length: setattr(log, "length_max", length))
+        config.after_change("acllog-max-len", log.trim)
         self._first_password = config.text("requirepass")
         included, at_start = config.included_users.items(), config.user_lines
         self._load_configured()

@@ -205,3 +205,12 @@ def test_an_aclfile_may_have_comments(tmp_path: Path) -> None:
     ours = Ours()
     config = Config.load(None, [f"aclfile={tmp_path / 'users.acl'}"])
     assert set(Users(ours.engine, ours.pump, config, ours.users.log).accounts) == {"default", "shop"}
+
+
+def test_a_refused_config_set_keeps_the_log() -> None:
+    ours = Ours()
+    assert say(ours.connect(), b"AUTH", b"nobody", b"x") == WRONG
+    ours.users.decided = frozenset({"default"})
+    refused = ours.call(b"CONFIG", b"SET", b"acllog-max-len", b"0", b"requirepass", b"x")
+    assert b"the cluster has set" in refused
+    assert len(ours.value(b"ACL", b"LOG")) == 1
