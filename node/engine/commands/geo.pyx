@@ -6,6 +6,7 @@ score ranges of at most nine coarse cells, and keeps the places that lie within 
 
 from libc.stdint cimport int64_t, uint8_t
 from libc.stdlib cimport free, malloc
+from libc.string cimport memset
 
 from node.engine.structures.sorting cimport Sortable, key_of_double, sort_items
 from node.engine.commands.zset_algebra cimport replicate_sorted
@@ -456,15 +457,8 @@ cdef int _search(Session s, Search *search, const Sorted *zset) except -1:
 
 cdef inline Search _new_search() noexcept:
     cdef Search search
-    search.shape = Shape(Place(0, 0), 1, False, 0, 0, 0, NULL, 0)
-    search.with_distance = False
-    search.with_score = False
-    search.with_place = False
-    search.order = ORDER_ANY
-    search.count = 0
-    search.any = False
-    search.store_index = 0
-    search.store_distance = False
+    memset(&search, 0, sizeof(Search))
+    search.shape.unit = 1
     return search
 
 

@@ -13,12 +13,12 @@ from libc.string cimport memset
 from node.engine.commands.field_expiry cimport begin_effects
 from node.engine.data.items cimport client_flags_of, has_notes, put_item
 from node.engine.data.keyspace cimport EXPIRY_KEEP, EXPIRY_NONE, Key
-from node.engine.memory.buf cimport buf_append
 from node.engine.memory.decimals cimport DECIMAL_BYTES_MAX, is_finite, parse_decimal, write_decimal
 from node.engine.memory.entry cimport ENTRY_HAS_EXPIRY, TYPE_STRING, Entry, entry_string, entry_type
 from node.engine.memory.span cimport Span, int64_to_bytes, span_is, span_of, span_to_int64
 from node.engine.requests.expiry_options cimport ANY_TIME, expiry_time, expiry_unit
 from node.engine.requests.registry cimport Registry
+from node.engine.requests.resp cimport resp_line
 from node.engine.requests.session cimport Session
 
 cdef extern from *:
@@ -204,12 +204,8 @@ cdef int _add_integer(Session s, Key *key, Entry *entry, const Options *options)
 # In RESP3 the reply is a double, written with all digits of the stored text.
 cdef int _reply_float(Session s, long double value) except -1:
     cdef char text[DECIMAL_BYTES_MAX]
-    cdef Py_ssize_t len_bytes = write_decimal(value, text)
-    if s.resp == 2:
-        return s.reply_bulk(span_of(text, len_bytes))
-    buf_append(&s.out, b",", 1)
-    buf_append(&s.out, text, len_bytes)
-    return buf_append(&s.out, b"\r\n", 2)
+    cdef Span digits = span_of(text, write_decimal(value, text))
+    return s.reply_bulk(digits) if s.resp == 2 else resp_line(&s.out, 44, digits)
 
 
 cdef int _add_float(Session s, Key *key, Entry *entry, const Options *options) except -1:

@@ -177,15 +177,12 @@ cdef int64_t reply_range(Session s, const Stream *stream, StreamId least, Stream
 
 # Visits the nodes from last to first. Each node is scanned forwards, and its entries are then written in reverse.
 cdef int64_t _reply_backwards(Session s, const Stream *stream, StreamId least, StreamId most, int64_t count) except -1:
-    cdef Buf met
+    cdef Buf met = Buf(NULL, 0, 0)
     cdef StreamWalk walk
     cdef int64_t node = stream_node_for(stream, most)
     cdef int64_t replied = 0
     cdef Py_ssize_t at
     cdef int found
-    met.data = NULL
-    met.used_bytes = 0
-    met.cap_bytes = 0
     try:
         while node >= 0 and (count == 0 or replied < count):
             if id_compare(stream_node(stream, <uint32_t> node).last, least) < 0:
