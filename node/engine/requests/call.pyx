@@ -406,7 +406,8 @@ cdef class Call(HeldReplies):
             return 0 if self.apply_stream else self.reply_error_bytes(error.reply)
         engine.counters.unexpected_errors += 1
         if self.changes_mark != NOTHING_RUNS:
-            if self.changes_mark != self.keyspace.changes and not self.apply_stream:
+            # SPOP writes its effect before the change, which can still fail.
+            if (self.changes_mark != self.keyspace.changes or self.effect_written) and not self.apply_stream:
                 self._broke_off(error)
             self.changes_mark = NOTHING_RUNS
         if engine.on_python_error is not None:
