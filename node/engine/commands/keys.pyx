@@ -348,7 +348,11 @@ cdef int _copy(Session s) except -1:
     tag_meta = tag_meta_text(s.keyspace, s.keyspace.databases[s.database], entry)
     s.keyspace.put_copy(database, &target, entry)
     if tag_meta is not None:
-        attach_tag_meta(s.keyspace, database, &target, tag_meta)
+        try:
+            attach_tag_meta(s.keyspace, database, &target, tag_meta)
+        except MemoryError:  # without its tags, the copy would outlive their invalidation
+            s.keyspace.remove(database, &target)
+            raise
     if database == s.database:
         s.changed(1)
     else:

@@ -23,8 +23,16 @@ cdef bint read_tags(Session s, int index, int count, TagMetadata *into) except -
 
 
 cdef int write_tag_meta(Session s, Key *key, const TagMetadata *tag_meta) except -1:
+    try:
+        set_tag_meta(s.keyspace, s.database, key, tag_meta)
+    except MemoryError:  # without its tags, the new value would outlive their invalidation
+        s.keyspace.remove(s.database, key)
+        raise
+    return _effect_tag_meta(s, key, tag_meta)
+
+
+cdef int _effect_tag_meta(Session s, Key *key, const TagMetadata *tag_meta) except -1:
     cdef bytes word = as_word("label", tag_meta_bytes(tag_meta))
-    set_tag_meta(s.keyspace, s.database, key, tag_meta)
     s.effect(3)
     s.effect_arg_word("TOUCH")
     s.effect_arg(key.name)
@@ -45,7 +53,8 @@ cdef int _tag(Session s) except -1:
     if not read_tags(s, 2, s.argc - 2, &tag_meta):
         return 0
     tag_meta.version = s.keyspace.tags.version
-    write_tag_meta(s, &key, &tag_meta)
+    set_tag_meta(s.keyspace, s.database, &key, &tag_meta)
+    _effect_tag_meta(s, &key, &tag_meta)
     s.changed_unwatched(1)
     return s.reply_int64(1)
 

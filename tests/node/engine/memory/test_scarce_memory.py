@@ -307,6 +307,38 @@ assert sent.count(b"MULTI") == sent.count(b"EXEC") == 1, sent
 """
 )
 
+# There is a block for each value, and none for the tags of one of them.
+UNTAGGED: Final = (
+    SESSION
+    + """
+tags = b" ".join(b"%d" % number for number in range(30))
+name = b"n" * 40
+asked(b"SET source x TAGS 30 " + tags, b"SET %b x" % name, b"SET %b x" % name.upper())
+use_up()
+assert asked(b"TAG %b %b" % (name, tags))[0].startswith(b"-OOM")
+assert asked(b"EXISTS " + name) == [b":1\\r\\n"]
+for line in (b"SET %b y TAGS 30 %b" % (name, tags), b"COPY source %b REPLACE" % name):
+    assert asked(b"SET %b x" % name) == [b"+OK\\r\\n"]
+    assert asked(line)[0].startswith(b"-OOM"), line
+    assert asked(b"EXISTS " + name, b"EXISTS source") == [b":0\\r\\n", b":1\\r\\n"], line
+assert audit(engine.keyspace) == []
+"""
+)
+
+# SPOP writes its SREM, and then finds no block for the shorter run.
+POPPING: Final = (
+    SESSION
+    + """
+engine.effects.activate()
+asked(b"SADD s " + b" ".join(b"%d:%b" % (number, b"v" * 60) for number in range(11)))
+use_up()
+reached = engine.effects.offset
+assert asked(b"SPOP s")[0].startswith(b"-OOM")
+assert asked(b"SCARD s") == [b":11\\r\\n"]
+assert not engine.effects.read(reached, 1000), "replicas remove a member"
+"""
+)
+
 
 def _run(script: str) -> None:
     keyspace = Keyspace(clock_ms=1)
@@ -366,3 +398,13 @@ def test_an_element_stays_in_its_source_when_the_target_finds_no_memory() -> Non
 @pytest.mark.slow
 def test_a_command_that_finds_no_memory_leaves_no_transaction_of_effects_open() -> None:
     _run(TAGGING)
+
+
+@pytest.mark.slow
+def test_no_new_value_stays_without_its_tags() -> None:
+    _run(UNTAGGED)
+
+
+@pytest.mark.slow
+def test_replicas_do_not_apply_the_effect_of_a_change_that_found_no_memory() -> None:
+    _run(POPPING)
