@@ -212,9 +212,18 @@ cdef class Collections(Entries):
         cdef Value *text
         cdef Entry *fresh
         cdef bytes tag_meta
+        cdef size_t need
         if entry == NULL:
             raise KeyError(span_bytes(key.name))
         tag_meta = tag_meta_text(self, opened, entry)
+        if entry_encoding(entry) == ENCODING_LARGE or entry_encoding(entry) == ENCODING_OBJECT:
+            # A failure frees the detached value, so first make sure that there is a block for its new entry.
+            self.open_database(to_database)
+            need = entry_need(entry_encoding(entry), entry_expiry_ms(entry) != EXPIRY_NONE, new_key.name.len_bytes, 0)
+            fresh = <Entry *> heap_take(self.store.heap, need)
+            if fresh == NULL:
+                raise self.no_memory(need, False)
+            heap_give(self.store.heap, fresh, need)
         if entry_encoding(entry) == ENCODING_LARGE:
             text = entry_value(entry)
             value_pin(text)

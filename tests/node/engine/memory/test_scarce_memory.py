@@ -283,11 +283,11 @@ assert audit(engine.keyspace) == []
 MOVING: Final = (
     SESSION
     + """
-asked(b"SADD s a", b"RPUSH l a")
+asked(b"SADD s a", b"RPUSH l a", b"XADD x 1-1 f v", b"SETBIT bits 8000000 1")
 use_up()
-for line in (b"SMOVE s %b a", b"LMOVE l %b LEFT LEFT", b"RENAME s %b"):
+for line in (b"SMOVE s %b a", b"LMOVE l %b LEFT LEFT", b"RENAME s %b", b"RENAME x %b", b"RENAME bits %b"):
     assert asked(line % (b"t" * 600))[0].startswith(b"-OOM"), line
-    assert asked(b"SCARD s", b"LLEN l") == [b":1\\r\\n"] * 2, line
+    assert asked(b"SCARD s", b"LLEN l", b"XLEN x", b"BITCOUNT bits") == [b":1\\r\\n"] * 4, line
 assert audit(engine.keyspace) == []
 """
 )
