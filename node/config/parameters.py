@@ -246,7 +246,7 @@ ENCODING_PARAMETERS = (
         " finds any field in constant time. Applies when a hash grows.",
     ),
     Parameter(
-        "hash-max-listpack-value", Integer(0, INT64_MAX), 64, unit="bytes",
+        "hash-max-listpack-value", Memory(0), 64, unit="bytes",
         alias="hash-max-ziplist-value",
         doc="A hash with a longer field or value becomes a hash table.",
     ),
@@ -268,7 +268,7 @@ ENCODING_PARAMETERS = (
         doc="A sorted set with more members becomes a hash table with an ordered index.",
     ),
     Parameter(
-        "zset-max-listpack-value", Integer(0, INT64_MAX), 64, unit="bytes",
+        "zset-max-listpack-value", Memory(0), 64, unit="bytes",
         alias="zset-max-ziplist-value",
         doc="A sorted set with a longer member becomes a hash table with an ordered index.",
     ),
