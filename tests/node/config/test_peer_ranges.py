@@ -62,6 +62,16 @@ async def test_every_pair_of_ends_starts_and_serves(nursery, tmp_path, peer: str
             node.stop(now=True)
 
 
+@pytest.mark.parametrize("peer", peers("redis-8.8"))
+def test_every_size_of_the_peer_takes_a_unit(peer: str) -> None:
+    with RedisServer(peer=peer) as server, redis.Redis(port=server.port, decode_responses=True) as client:
+        numbers = [name for name, value in client.config_get("*").items() if value.isdigit()]
+        numbers = [name for name in numbers if not LEFT_OUT.fullmatch(name)]
+        sizes = [name for name in numbers if "memory value" in refusal(peer, client, name, -(2**62))]
+    config = Config.load(None, piped="\n".join(f"{name} 100mb" for name in sizes), defaults="redis")
+    assert config.integer("hash-max-listpack-value") == 100 << 20
+
+
 async def test_an_idle_link_outlasts_a_timeout_below_the_ping_period(nursery, tmp_path) -> None:
     primary, address = await start_node(nursery, tmp_path, "repl-timeout=1")
     settings = primary.replication.settings
