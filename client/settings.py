@@ -10,7 +10,7 @@ from client.call import Refused, call
 from client.connection import NoAnswer
 from client.node_view import NodeView, Views
 from client.resp import ErrorReply, Reply
-from client.topology import Address
+from client.topology import Address, parse_fields
 
 DECIDE_MS: Final = 30_000  # two votes, each followed by a question to all members
 
@@ -49,10 +49,16 @@ async def cluster_settings(members: Views) -> dict[str, str]:
 async def settings_at(address: Address) -> dict[str, str]:
     """The settings that override this process's configuration at its next start.
 
-    A stand-alone or older process has none. Raises Refused if it does not answer.
+    A stand-alone or older process has none. Raises Refused if it may have some, and does not tell them.
     """
     reply = await _ask(address, "GRAPEVINE", "CONFIG", "GET")
-    return _as_dict(reply) if isinstance(reply, list) else {}
+    if isinstance(reply, list):
+        return _as_dict(reply)
+    info = await _ask(address, "INFO", "cluster")  # BUSY or NOPERM does not say whether there are any
+    if isinstance(info, bytes) and parse_fields(info).get("grapevine_settings_count", "0") == "0":
+        return {}
+    why = reply.text if isinstance(reply, ErrorReply) else f"{reply!r:.80}"
+    raise Refused(f"{address}: cannot read the cluster's settings with GRAPEVINE CONFIG GET: {why}")
 
 
 async def set_in_cluster(members: Views, pairs: Sequence[tuple[str, str]]) -> list[str]:

@@ -14,6 +14,7 @@ from client.node_view import NodeView, observe_all
 from client.settings import settings_at
 from deploy.local.password import shared_config
 from deploy.local.plan import MEMCACHED, ClusterPlan, ProcessPlan
+from deploy.rolling import parameters
 from deploy.stopping import Unsaved, find_unsaved, finds_data_again, saves_at_sigterm
 from node.config.config import ConfigError
 from node.slots.shape_planner import some
@@ -61,8 +62,11 @@ class LastSave:
         keeps = dict.fromkeys(nodes, configured)
 
         async def ask_one(view: NodeView) -> None:
-            with suppress(Failed):  # the configuration decides
+            try:
                 keeps[view.address] = await finds_data_again(view.address, then)
+            except Failed:  # it may refuse only the cluster's settings
+                with suppress(Failed):  # the configuration decides
+                    keeps[view.address] = saves_at_sigterm(await parameters(view.address))
 
         with trio.move_on_after(ASK_MS / 1000):
             async with trio.open_nursery() as nursery:

@@ -3,7 +3,11 @@
 import pytest
 import trio
 
+from client.errors import Failed
+from client.login import Login, acting_as
 from client.topology import Address
+from deploy.local.last_save import LastSave
+from deploy.local.record import existing_record
 from deploy.stopping import Unsaved, find_unsaved, finds_data_again, stop_again
 from tests.cluster.local import running_cluster
 from tests.support.in_process import call, start_node
@@ -46,3 +50,18 @@ def test_a_log_that_the_clusters_setting_turns_off_is_not_found_again(tmp_path):
             node.execute_command("GRAPEVINE", "CONFIG", "SET", "appendonly", setting)
             node.config_set("appendonly", "yes")
             assert trio.run(finds_data_again, address) == (setting == "yes")
+
+
+@pytest.mark.slow
+def test_settings_that_cannot_be_read_are_not_taken_for_none(tmp_path):
+    with running_cluster(tmp_path, shards=1, replicas=0, secured=False) as cluster:
+        node, address = cluster.node(cluster.port), Address("127.0.0.1", cluster.port)
+        node.execute_command("ACL", "SETUSER", "operator", "on", ">secret", "+@all", "-grapevine")
+        node.config_set("save", "3600 1")
+        with acting_as(Login("operator", "secret")):
+            assert trio.run(finds_data_again, address)
+            node.execute_command("GRAPEVINE", "CONFIG", "SET", "appendonly", "no")
+            with pytest.raises(Failed, match="NOPERM"):
+                trio.run(finds_data_again, address)
+            plan = existing_record(cluster.directory).plan(cluster.directory)
+            assert trio.run(LastSave.ask, plan).may_save(next(plan.nodes()))
