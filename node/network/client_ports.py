@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import logging
 import socket
+import ssl
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from node.config.config import StartError
@@ -12,7 +14,7 @@ from node.config.parameter_kinds import INT32_MAX
 from node.config.service_parameters import UNIX_SOCKETS
 from node.config.tls_parameters import TLS_PARAMETERS
 from node.engine.sockets.channels import is_channel_fd
-from node.engine.sockets.tls import TlsContext
+from node.engine.sockets.tls import TlsContext, TlsStream
 from node.network.listeners import listening
 from node.network.unix_socket import listening_at_path
 
@@ -20,6 +22,8 @@ if TYPE_CHECKING:
     from node.config.config import Config
     from node.engine.requests.session import Session
     from node.engine.sockets.pump import Pump
+
+log = logging.getLogger("grapevine.node")
 
 _SECURE: Final = ("tls-port", "memcached-tls-port")
 TUNNEL_VERSION: Final = "1"  # of the frames in node/engine/sockets/channels.pyx
@@ -53,6 +57,7 @@ class ClientPorts:
         self._others: list[tuple[Pump, socket.socket]] = []
         self._tls: TlsContext | None = None
         self._bound = self._open = False
+        self._reachable = False  # only a change may be refused for shutting clients out, never the start
         config.watch((each.name for each in TLS_PARAMETERS), self._renew)
 
     @contextmanager
@@ -166,10 +171,17 @@ class ClientPorts:
         config = self._config
         if self._bound and not (self._plain or self._has_paths or config.integer("tls-port")):
             raise ValueError("tls-port 0: there is no other port, so no client could connect")
+        failure = ""
         if secure := [name for name in _SECURE if config.integer(name)]:
             if not config.text("tls-cert-file") or not config.text("tls-key-file"):
                 raise ValueError(f"{secure[0]} needs tls-cert-file and tls-key-file")
-            self._tls = self._context()
+            context = self._context()
+            if config.is_member and (failure := self._handshake_failure(context)):
+                if self._reachable:
+                    raise ValueError(failure)
+                log.warning("%s", failure)
+            self._tls = context
+        self._reachable = not failure
         if self._bound:
             try:
                 self._bind_secure()
@@ -180,6 +192,29 @@ class ClientPorts:
                 self._pump.renew_tls(listener.fileno(), self._tls)
             for pump, listener in self._others:
                 pump.renew_tls(listener.fileno(), self._tls)
+
+    def _handshake_failure(self, context: TlsContext) -> str:
+        """Why this context turns down a client's first message; '' if they agree on a version and a cipher.
+
+        Where members and the command line depend on TLS, their offer counts, which lacks some rare ciphers.
+        """
+        config = self._config
+        try:
+            server, client = socket.socketpair(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+            with server, client:
+                if config.flag("tls-cluster") or not config.integer("port"):
+                    client.sendall(_client_hello())
+                else:
+                    TlsStream(context, client.fileno()).shake_hands()
+                TlsStream(context, server.fileno(), accepts=True).shake_hands()
+        except ConnectionError as reason:
+            return (
+                f"a trial handshake fails ({reason}): choose common tls-protocols, tls-ciphers and"
+                " tls-ciphersuites that suit each other and the key of tls-cert-file"
+            )
+        except OSError as reason:
+            raise ValueError(f"cannot try a TLS handshake: {reason}") from None
+        return ""
 
     def _context(self) -> TlsContext:
         config = self._config
@@ -201,3 +236,12 @@ class ClientPorts:
             )
         except OSError as reason:
             raise ValueError(str(reason)) from None
+
+
+def _client_hello() -> bytes:
+    """The first message of a connection by client/tls.py."""
+    sent = ssl.MemoryBIO()
+    client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).wrap_bio(ssl.MemoryBIO(), sent, server_hostname="trial")
+    with suppress(ssl.SSLWantReadError):
+        client.do_handshake()
+    return sent.read()

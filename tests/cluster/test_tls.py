@@ -15,6 +15,7 @@ from redis.cluster import RedisCluster
 from redis.sentinel import Sentinel
 
 from client.ports import free_ports
+from deploy.local.processes import is_alive
 from deploy.local.record import read_record
 from tests.cluster.local import grapevine, process
 from tests.support.certificates import Authority
@@ -232,3 +233,35 @@ def replicates(replica: redis.Redis, primary: object) -> bool:
 def master_port(replica: redis.Redis) -> int:
     output = replica.info("replication")
     return int(output["master_port"]) if output["master_link_status"] == "up" else 0
+
+
+def test_a_setting_that_allows_no_handshake_is_refused(tmp_path: Path) -> None:
+    port, _, router = map(str, free_ports(3))
+    words = ("--dir", str(tmp_path), "--port", port, "--router-port", router, "--replicas", "0")
+    ca = str(tmp_path / "tls" / "ca.crt")
+    try:
+        assert grapevine("up", "--tls", "--detach", "--fork", "--shards", "1", *words).returncode == 0
+        with redis.Redis("localhost", int(port), ssl=True, ssl_ca_certs=ca) as client:
+            with pytest.raises(redis.ResponseError, match="trial handshake"):
+                client.execute_command("GRAPEVINE CONFIG SET tls-protocols TLSv1.2 tls-ciphers PSK")
+            assert not client.execute_command("GRAPEVINE CONFIG GET")
+        for each in (port, router):
+            with redis.Redis("localhost", int(each), ssl=True, ssl_ca_certs=ca) as client:
+                assert client.ping()
+    finally:
+        grapevine("down", "--dir", str(tmp_path))
+
+
+def test_up_promises_no_guard_that_running_processes_lack(tmp_path: Path) -> None:
+    words = ("--dir", str(tmp_path), "--port", str(free_ports(1)[0]), "--shards", "1", "--replicas", "0")
+    try:
+        assert grapevine("up", "--detach", "--no-router", *words).returncode == 0
+        launcher = read_record(tmp_path).launcher
+        os.kill(launcher.pid, 9)
+        wait_until(lambda: not is_alive(launcher), "the launcher has ended")
+        for option, file in (("--auth", "password"), ("--tls", "tls")):
+            refused = grapevine("up", "--detach", option, "--dir", str(tmp_path))
+            assert "still runs without" in " ".join(refused.stderr.split())
+            assert not (tmp_path / file).exists()
+    finally:
+        grapevine("down", "--dir", str(tmp_path))

@@ -267,14 +267,16 @@ cdef class TlsStream:
 
     After WANTS_READ or WANTS_WRITE, wait until the socket is ready for that, and repeat the call."""
 
-    def __cinit__(self, TlsContext context not None, int fd):
+    def __cinit__(self, TlsContext context not None, int fd, *, bint accepts=False):
         """
         Args:
             fd: a connected, non-blocking socket. The caller still owns it.
+            accepts: take the server's side of the handshake.
         """
         self._context = context
         self._tls = context.begin(fd)
-        api.set_connect(self._tls)
+        if not accepts:
+            api.set_connect(self._tls)
 
     def __dealloc__(self):
         if self._tls != NULL:  # send no close_notify, because the descriptor may have been reused
