@@ -70,7 +70,10 @@ def _has(address: str) -> bool:
 
 def _listen(address: str, port: int, backlog: int, parameter: str, *, shared: bool) -> socket.socket:
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
-    listener = socket.socket(family, socket.SOCK_STREAM)
+    try:
+        listener = socket.socket(family, socket.SOCK_STREAM)
+    except OSError as error:  # as on a kernel without IPv6
+        raise StartError(f"cannot listen on {address}:{port}: {error.strerror}; check bind") from error
     try:
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, int(shared))
