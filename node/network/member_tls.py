@@ -105,9 +105,10 @@ class MemberTls:
                 "nodes that use TLS with each other need tls-ca-cert-file to verify certificates"
             )
         compiled = self._compiled() if ca and (replicates or speaks) else None
-        context = self._context(alone=not ca) if speaks or replicates else None
-        speak_tls(context if speaks else None)
-        self.to_primary = context if replicates else None
+        to_primary = self._restricted() if replicates else None
+        # A member that refuses new ciphers must still be heard, so here the listeners alone restrict them.
+        speak_tls(self._context(alone=not ca) if speaks else None)
+        self.to_primary = to_primary
         self.replication = compiled if replicates else None
         _present = compiled if speaks else None
 
@@ -136,6 +137,18 @@ class MemberTls:
             )
         except OSError as reason:
             raise ValueError(str(reason)) from None
+
+    def _restricted(self) -> ssl.SSLContext:
+        """Obeys tls-protocols and tls-ciphers, which `_compiled` has checked. Python cannot set suites."""
+        made = self._context(alone=False)
+        versions = set(self._config.text("tls-protocols").lower().split())
+        if versions == {"tlsv1.3"}:
+            made.minimum_version = ssl.TLSVersion.TLSv1_3
+        elif versions and "tlsv1.3" not in versions:
+            made.maximum_version = ssl.TLSVersion.TLSv1_2
+        if ciphers := self._config.text("tls-ciphers"):
+            made.set_ciphers(ciphers)
+        return made
 
     def _context(self, *, alone: bool) -> ssl.SSLContext:
         """The context for client/tls.py. `alone`: the node only connects to itself, so nothing is

@@ -152,3 +152,14 @@ async def test_a_reload_is_no_change_for_config_rewrite(tmp_path, nursery, autoj
 async def test_a_name_that_no_file_can_have_does_not_end_the_watch(autojump_clock):
     with trio.move_on_after(30):
         await watch_tls_files(Config.load(None, ["tls-cert-file=a\0b"]))
+
+
+def test_requests_to_a_primary_obey_the_versions_and_ciphers(ca):
+    cipher = "ECDHE-ECDSA-AES128-GCM-SHA256"
+    config = configured(ca, f"tls-replication=yes tls-protocols=TLSv1.2 tls-ciphers={cipher}")
+    tls = MemberTls(config)
+    assert tls.to_primary.maximum_version == ssl.TLSVersion.TLSv1_2
+    offered = tls.to_primary.get_ciphers()
+    assert [each["name"] for each in offered if each["protocol"] != "TLSv1.3"] == [cipher]
+    config.set_many([("tls-protocols", "TLSv1.3")])
+    assert tls.to_primary.minimum_version == ssl.TLSVersion.TLSv1_3
