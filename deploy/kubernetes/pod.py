@@ -132,6 +132,8 @@ def main(argv: Sequence[str], start_console: StartConsole | None = None) -> int:
             options.set.append(f"zone={trio.run(zone_of_node, options.zone_of_node)}")
         if options.password_file and (password := _read(options.password_file)):
             options.set += [f"requirepass={password}", *_member_login(options.password_file, password, given)]
+        elif options.password_file and options.password_file.exists():
+            log.warning("%s is empty, so it sets no password: check its Secret", options.password_file)
         if options.tls_dir:
             options.set = [*_tls_settings(options.tls_dir, options.port), *options.set]
         if options.encryption_key_file and options.encryption_key_file.exists():

@@ -10,6 +10,7 @@ import trio
 from deploy.kubernetes.memory_limit import MemoryLimit
 from deploy.kubernetes.pod import main
 from node.config.config import Config, StartError
+from tests.cluster.local import grapevine
 
 MB = 1 << 20
 
@@ -87,3 +88,12 @@ async def test_maxmemory_follows_a_resize(tmp_path, autojump_clock, limit, fixed
     with trio.move_on_after(5):
         await memory.watch(config, lambda reason, _: found.append(reason), fixed=fixed)
     assert (config.integer("maxmemory"), found) == (maxmemory_mb * MB, reasons.split())
+
+
+@pytest.mark.parametrize("exists", [False, True])
+def test_an_empty_password_is_reported(tmp_path: Path, exists: bool) -> None:
+    if exists:
+        (tmp_path / "password").write_text("\n")
+    words = ["--nodes", "localhost:7000", "--set", f"gossip-key-file={tmp_path}/none"]
+    done = grapevine("pod", "node", *words, "--password-file", str(tmp_path / "password"))
+    assert ("sets no password" in done.stderr) == exists, done.stderr
