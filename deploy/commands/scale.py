@@ -407,7 +407,12 @@ class _Scaling:
         stop.
         """
         staying = [port for port in plan.node_ports if port not in going]
-        asked = next((port for port in staying if port in views), staying[0])
+        asked = next((port for port in staying if port in views), None)
+        if asked is None:  # without a view, a node with slots would pass for one that is forgotten already
+            self._refusal = " (none of the other nodes answers)"
+            await trio.sleep(POLL_INTERVAL_S)
+            return
+        self._refusal = ""  # an earlier FORGET may have succeeded without an answer
         ids = {line.address: line.id for view in views.values() for line in view.lines}
         listed = plan.listed_addresses(views.values())
         for port in going:

@@ -82,6 +82,8 @@ def _scale(
     if wanted == len(ports):
         screen.note(f"there are {wanted} nodes already")
         return
+    if not record.formed:  # its launcher would drop the request
+        raise Failed(f"the cluster in {directory} is still starting: try again when it is ready")
     enter_own(directory, record.settings)
     if wanted < len(ports):
         then = _fewer(ports, wanted, ending)

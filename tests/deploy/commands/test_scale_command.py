@@ -11,7 +11,7 @@ from client.errors import Failed
 from client.ports import free_ports
 from client.topology import Address
 from deploy.cli import main
-from deploy.commands.scale import ports_for_new_nodes, resize
+from deploy.commands.scale import _Scaling, ports_for_new_nodes, resize
 from deploy.commands.scale_memcached import _announce_nodes
 from deploy.commands.scale_remote import _shape_of
 from deploy.local.certificates import make_certificates
@@ -144,3 +144,17 @@ async def test_the_certificate_names_the_address_of_every_new_node(tmp_path):
     certificate = x509.load_pem_x509_certificate((tmp_path / "tls/node.crt").read_bytes())
     names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     assert {f"127.1.0.{number}" for number in range(1, 66)} <= {str(each.value) for each in names}
+
+
+def test_memcached_nodes_that_still_start_are_not_scaled(tmp_path, capsys):
+    launcher = identify(os.getpid())
+    write_record(tmp_path, ClusterRecord(1, 0, free_ports(2)[0], 0, launcher=launcher, engine="memcached"))
+    assert main(["scale", "--nodes", "2", "--dry-run", "--dir", str(tmp_path)]) == 1
+    assert "still starting" in " ".join(capsys.readouterr().err.split())
+
+
+async def test_no_node_ends_while_nobody_can_tell_its_role(tmp_path):
+    ports = free_ports(2)
+    write_record(tmp_path, ClusterRecord(1, 1, ports[0], 0, formed=True))
+    with pytest.raises(Failed, match="none of the other nodes answers"):
+        await _Scaling(tmp_path, Shape(1, 0), None).run(None, [ports[0]])
