@@ -335,6 +335,7 @@ class Proxy:
             client.lead = None
             _enter_database(client, self._first)  # RESET has left it, even if the identity stays
             return self._move(client, replace(self._first, reads=before.reads))
+        client.subscribed = client.resp == 2 and isinstance(self._subscriptions.get(client), Subscription)
         return self._move(client, replace(before, resp=client.resp))
 
     def _move(self, client: Client, identity: Identity) -> None:

@@ -81,7 +81,12 @@ class Listener:
         if 0 < self._pump.pubsub_hard_limit_bytes < self._client.output_pending_bytes:
             self._pump.close(self._client, "it does not read its messages")
         else:
-            self._client.write(message)
+            self._write(message)
+
+    def _write(self, message: bytes) -> None:
+        if self._client.resp == 2 and message.startswith(b">"):  # it has sent HELLO 2 since it subscribed
+            message = b"*" + message[1:]
+        self._client.write(message)
 
     def end(self) -> None:
         """Closes the node connections."""
@@ -220,6 +225,8 @@ class Subscription(Listener):
             length, _, rest = rest.partition(b"\r\n")
             name = rest[: int(length[1:])]
             names.add(name) if word in ADDS else names.discard(name)
+        elif self._client.resp == 2:
+            message = message.replace(b"_", b"$-1")
         # A node also sends `sunsubscribe` by itself, when the channel's slot moves away.
         confirms = self._asked == (slot, word)
         self._answered(message[: message.rindex(b":")] + b":%d\r\n" % self._count(kind), int(confirms))
@@ -230,7 +237,7 @@ class Subscription(Listener):
                 self._on_empty()
 
     def _answered(self, message: bytes, count: int) -> None:
-        self._client.write(message)
+        self._write(message)
         self._awaited -= count
         if self._awaited <= 0:
             self._confirmed.set()

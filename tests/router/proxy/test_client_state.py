@@ -290,3 +290,20 @@ async def test_client_caching_leaves_no_cached_key_untracked(nursery, tmp_path, 
                     while (line := await client.line()) not in (b"invalidate", b"end"):
                         pass
                 assert line == b"invalidate", port
+
+
+async def test_a_subscriber_can_go_back_to_resp2(nursery, tmp_path):
+    _, address = await start_node(nursery, tmp_path)
+    async with proxy_for(address, tmp_path) as (_, proxy):
+        for port in (address, proxy):
+            async with talking(port) as client:
+                await client.stream.send_all(b"HELLO 3\r\nSUBSCRIBE a_b\r\nHELLO 2\r\nPING end\r\n")
+                with trio.fail_after(20):
+                    while await client.line() != b"end":
+                        pass
+                    await pipeline(address, "PUBLISH a_b _")
+                    assert await client.reply() == [b"message", b"a_b", b"_"]
+                assert await client(b"PING") == [b"pong", b""]
+                assert await client(b"PUNSUBSCRIBE") == [b"punsubscribe", None, 1]
+                assert await client(b"UNSUBSCRIBE") == [b"unsubscribe", b"a_b", 0]
+                assert await client(b"GET", b"k") is None
