@@ -37,6 +37,7 @@ from router.proxy.retries import (
     redirection,
     refusal_among,
     timed_out,
+    with_asking,
 )
 from router.proxy.scripts import RUN_TEXTS
 from router.proxy.suspect_requests import suspect_error
@@ -446,18 +447,17 @@ class DedicatedConnections:
             if client.lead is not None:
                 commands.insert(0, client.lead)
                 client.lead = None
+            request, count = b"".join(commands), len(commands)
             if watch is None:
-                return await self._retries.ask(links, max(slot, 0), b"".join(commands), len(commands))
+                return await self._retries.ask(links, max(slot, 0), request, count)
             # The watching connection can change neither its user nor its protocol.
             changed = (watch.identity.name, watch.identity.resp) != (links.identity.name, links.identity.resp)
             if watch.backend.closing or changed:
                 return _nothing_done(client)
             if watch.moved and watch.moved.issuperset(_keys_of(queued)):  # any other may be at the source
-                commands.insert(0, ASKING)
-            links.pool.scripts.ensure_scripts(watch.backend, b"".join(commands))
-            replies = await send_and_watch(
-                self._pump, links, watch.backend, b"".join(commands), len(commands)
-            )
+                request, count = with_asking(links, request), count + 1
+            links.pool.scripts.ensure_scripts(watch.backend, request)
+            replies = await send_and_watch(self._pump, links, watch.backend, request, count)
             if replies[-1] == UNSENT:
                 return _nothing_done(client)
             if replies[-1] in BROKEN:

@@ -209,6 +209,7 @@ class NodeConnections:
     Attributes:
         pool: the compiled pool through which its clients send.
         refusal: the error reply with which a node refused the login; empty if it is accepted.
+        is_untracked: their tracking client may cache the reply under way, but no node tracks its keys.
     """
 
     def __init__(
@@ -222,6 +223,7 @@ class NodeConnections:
         self.identity = identity
         self.pool = pool
         self.refusal = b""
+        self.is_untracked = False
         self._pump = pump
         self._start = start
         self._on_push = on_push

@@ -361,7 +361,7 @@ class Proxy:
             return
         links = self._of[client.pool]
         serving.set(client.id)
-        is_untracked = client_tracking.drop_lead(client, words)
+        links.is_untracked = client_tracking.drop_lead(client, words)
         with trio.CancelScope() as scope:
             client.on_resume = lambda _: scope.cancel()  # the client has disconnected
             try:
@@ -385,7 +385,7 @@ class Proxy:
                 log.exception("%s broke", name)
                 reply = b"-ERR internal error: the log has the details\r\n"
             client.finish(reply)
-            if is_untracked:
+            if links.is_untracked:
                 links.forget_copies()
 
     def _for_no_database(self, links: NodeConnections) -> NodeConnections:

@@ -318,7 +318,15 @@ async def _ask_there(links: NodeConnections, why: bytes, request: bytes, replies
             return [error.reply]
         if backend is not None:
             backend = links.remember(address, backend)
-    return await _attempt(links, backend, ASKING + request, replies + 1, again=True)
+    return await _attempt(links, backend, with_asking(links, request), replies + 1, again=True)
+
+
+def with_asking(links: NodeConnections, request: bytes) -> bytes:
+    """Puts ASKING ahead of the request. A CLIENT CACHING would use it up, so another ASKING replaces that."""
+    if request.startswith(CACHING):
+        request = ASKING + request.removeprefix(encode_command(*next(commands_of(request))))
+        links.is_untracked = True
+    return ASKING + request
 
 
 async def gather(asks: Sequence[Callable[[], Awaitable[bytes]]]) -> list[bytes]:

@@ -499,6 +499,15 @@ def test_pipelines_pops_and_watches_follow_a_key_that_has_moved(cluster, say, co
         assert ReplyParser().feed(replies) == [2, 2, [b"{b}l", b"x"], b"OK", b"OK", b"QUEUED", [1]]
 
 
+@pytest.mark.parametrize("first", ["PING", "WATCH b"])
+def test_a_transaction_after_client_caching_follows_a_key_that_has_moved(cluster, say, connect, first):
+    with half_moved(cluster, connect, "b"):
+        for line in ("HELLO 3", "CLIENT TRACKING ON OPTIN", first, "CLIENT CACHING YES", "MULTI", "GET b"):
+            assert not say(line).startswith(b"-")
+        say.send("EXEC", "QUIT")
+        assert say.rest().startswith(b"*1\r\n$1\r\n1\r\n>2\r\n$10\r\ninvalidate\r\n_\r\n")
+
+
 @pytest.mark.parametrize("key", ["a", "b", "{db1}:a"])
 @pytest.mark.parametrize(("database", "left"), [(0, [None, None, b"1"]), (1, [b"1", b"1", None])])
 def test_flushdb_empties_just_its_database_while_a_slot_moves(cluster, say, connect, key, database, left):
