@@ -162,6 +162,8 @@ class Scheduler:
             else:
                 result.newest_ms = manifest.time_ms
                 result.notes.append(f"backup {name}: {manifest.keys} keys, {manifest.bytes} bytes")
+        elif name and not found[name]:  # the other parts stay, because the missing one may come back
+            result.error = f"a part is missing: start its node, or send BACKUP DROP {name} to every node"
         return result
 
     def _decides(self) -> bool:

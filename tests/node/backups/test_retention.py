@@ -7,8 +7,10 @@ import pytest
 
 from node.backups.backup_store import BackupStore
 from node.backups.local_backup import make_kept
-from node.backups.schedule import expendable
+from node.backups.schedule import expendable, name_of
+from node.backups.scheduler import Scheduler
 from node.config.backup_parameters import Window, parse_window
+from node.config.config import Config
 from node.engine.memory.crc64 import crc64
 from node.persistence.disk import Files
 from tests.node.persistence.recorded_files import RecordedFiles
@@ -95,3 +97,16 @@ async def test_a_manual_backup_deletes_no_automatic_one(nursery, tmp_path):
         make(store, name)
     await make_kept([address], "manual")
     assert store.names() == [*sorted(DAYS), "manual"]
+
+
+async def test_a_backup_with_a_missing_part_is_kept_but_is_not_done(nursery, tmp_path):
+    _, address = await start_node(nursery, tmp_path)
+    store, name = BackupStore(tmp_path / str(address.port) / "backups", Files()), name_of(0)
+    make(store, name)  # one part of two
+    config = Config.load(None, ["snapshot-retention-limit=1", "snapshot-window=00:00-01:00"])
+    scheduler = Scheduler(config, lambda: address, lambda: None, lambda: False, now_s=lambda: 60)
+    for status in ("err", "ok"):
+        await scheduler.tick()
+        assert dict(scheduler.info_fields())["grapevine_backup_last_status"] == status
+        assert store.names() == [name]
+        store.drop(name)
