@@ -50,6 +50,8 @@ def _points(
     first = int(start.timestamp() // period_s * period_s)
     if metric.get("Namespace") != NAMESPACE:
         return [], first
+    if "MetricName" not in metric:
+        raise bad_value("a Metric needs a MetricName")
     return list(samples_of(request, metric, first, end.timestamp())), first
 
 
@@ -99,7 +101,7 @@ def get_data(request: Request) -> Values:
         results.append(
             {
                 "Id": query["Id"],
-                "Label": query.get("Label") or asked["Metric"]["MetricName"],
+                "Label": query.get("Label") or asked["Metric"].get("MetricName", query["Id"]),
                 "Timestamps": [moment(at) for at, _ in found],
                 "Values": [value for _, value in found],
                 "StatusCode": "Complete",

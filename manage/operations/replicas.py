@@ -16,7 +16,7 @@ def _check_changeable(group: Group, fault: str) -> None:
         raise bad_combination(
             f"{group.id} has cluster mode enabled: give all its node groups another NewReplicaCount"
         )
-    if group.status != "available" and not (group.joining or group.departing):
+    if group.deleting or (group.status != "available" and not (group.joining or group.departing)):
         raise Fault(fault, f"Replication group {group.id} is {group.status}: wait until it is available")
 
 

@@ -1,5 +1,6 @@
 """What a request says comes back as it was said, and reaches the nodes in their own words."""
 
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -209,6 +210,30 @@ def test_concurrent_replica_additions_and_removals_all_complete(driver):
     assert (group(driver)["MemberClusters"], group(driver)["Status"]) == (["prod-001", "a", "c"], "available")
     with pytest.raises(Fault, match="CacheNodeType"):
         driver.call("CreateCacheCluster", CacheClusterId="d", CacheNodeType="cache.t4g.small", **PROD)
+
+
+def test_a_group_that_is_being_deleted_takes_no_more_replica_changes(driver):
+    do(driver, "CreateReplicationGroup", **GROUP)
+    driver.call("CreateCacheCluster", CacheClusterId="a", **PROD)
+    driver.reconciler.failed["prod"] = None  # only a change that fails lets the deletion in
+    driver.call("DeleteReplicationGroup", **PROD)
+    with pytest.raises(Fault, match="is deleting"):
+        driver.call("CreateCacheCluster", CacheClusterId="b", **PROD)
+    with pytest.raises(Fault, match="is deleting"):
+        driver.call("DeleteCacheCluster", CacheClusterId="prod-002")
+
+
+def test_a_metric_without_a_name_is_no_internal_error(driver):
+    def ask(**metric):
+        queries = [{"Id": "a", "MetricStat": {"Metric": metric, "Period": 60, "Stat": "Sum"}}]
+        start, end = (datetime.fromtimestamp(each, UTC) for each in (0, 60))
+        return driver.call(
+            "GetMetricData", CLOUDWATCH, MetricDataQueries=queries, StartTime=start, EndTime=end
+        )
+
+    assert ask(Namespace="other")["MetricDataResults"][0]["Values"] == []
+    with pytest.raises(Fault, match="needs a MetricName"):
+        ask(Namespace="AWS/ElastiCache")
 
 
 def test_the_services_beside_elasticache_keep_tags(driver):
