@@ -59,6 +59,17 @@ async def memcached(region: Region, request: bytes, end: bytes = b"\r\n") -> byt
         close_at_once(stream)
 
 
+def memcached_outcome(item: Item, reply: bytes) -> WriteOutcome:
+    """The outcome of a `set`. Raises Failure for an error that no event explains."""
+    if reply == b"STORED\r\n":
+        return WriteOutcome.ACKNOWLEDGED
+    text = reply.decode(errors="replace").removeprefix("SERVER_ERROR ")
+    # In memcached's wording, a refusal does not always say that an earlier attempt may have run.
+    if text.startswith((*TEMPORARY, "UNKNOWN", "out of memory")) or "is unknown" in text:
+        return WriteOutcome.UNKNOWN
+    raise Failure(f"{item}: set answered {reply!r}")
+
+
 class Client:
     """One writer's connections. It waits as long as a reply may take, so no write is applied late."""
 
@@ -93,7 +104,7 @@ class Client:
             *head, text = write.words
             assert isinstance(text, bytes)
             stored = await memcached(region, b"%b\r\n%b\r\n" % (" ".join(map(str, head)).encode(), text))
-            return WriteOutcome.ACKNOWLEDGED if stored == b"STORED\r\n" else WriteOutcome.UNKNOWN, stored
+            return memcached_outcome(item, stored), stored
         reply: Reply = None
         if KINDS[item.kind].scope == "shard":
             for primary in region.primaries:
@@ -209,6 +220,15 @@ class Writers:
         for write in writes:
             assert self._holds["key"] or self._holds[write.items[0].kind]
             await self._send(self._clients[0], write)
+
+    async def insist(self, write: Write) -> None:
+        """Like `write`, but repeats it while it is refused. An unknown outcome is final."""
+
+        async def refusal() -> str:
+            trouble = await self._send(self._clients[0], write)
+            return trouble if self._model.uncertain.isdisjoint(write.items) else ""
+
+        await until(refusal)
 
     @asynccontextmanager
     async def held(self, scopes: tuple[str, ...] = ("key", "cluster")) -> AsyncIterator[None]:

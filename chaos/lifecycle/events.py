@@ -236,7 +236,7 @@ class LongRequest(Event):
         await region.send_to(region.nodes, "CONFIG", "SET", "repl-timeout", 3)
         await region.send_to([primary], "BGREWRITEAOF")
         async with world.writers.held((Accounts.name,)), trio.open_nursery() as nursery:
-            nursery.start_soon(world.writers.write, [write])
+            nursery.start_soon(world.writers.insist, write)
             if rng.random() < 0.5:
                 await trio.sleep(rng.random())
                 await region.call(rng.choice(region.replicas_of(primary)), "CLUSTER", "FAILOVER")

@@ -10,15 +10,15 @@ import pytest
 
 from chaos.lifecycle import machine
 from chaos.lifecycle.cli import main, shrink, shuffled
-from chaos.lifecycle.clients import Client
+from chaos.lifecycle.clients import Client, Writers, memcached_outcome
 from chaos.lifecycle.events import EVENTS
 from chaos.lifecycle.kinds import Counter, Document, ExpiringFields, Index, Point, expire
 from chaos.lifecycle.model import STALE_CLOCK_MS, Failure, Model, Value, Write
 from chaos.lifecycle.region import Region
-from client.connection import Connection
+from client.connection import Connection, WriteOutcome
 from client.resp import encode_command
 from deploy.local.spawn import grapevine_argv
-from tests.support.in_process import TIMEOUT_MS, pipeline, start_node
+from tests.support.in_process import HANG_UP, TIMEOUT_MS, pipeline, start_node, start_scripted
 
 ITEM = Counter().items()[0]
 INCR = Counter().changing(Random(0), ITEM)
@@ -96,6 +96,27 @@ async def test_only_another_program_may_lack_a_command(nursery, tmp_path, is_cur
     trouble = await client.send(region, Write((ITEM,), ("NOVEL",), INCR.apply, idempotent=True, recent=True))
     client.close()
     assert ("unknown command" in trouble) == is_current
+
+
+def test_only_a_temporary_memcached_error_is_an_unknown_outcome():
+    for text in (b"CLUSTERDOWN no node", b"out of memory storing object", b"whether it ran is unknown"):
+        assert memcached_outcome(ITEM, b"SERVER_ERROR %b\r\n" % text) is WriteOutcome.UNKNOWN
+    for reply in (b"ERROR", b"NOT_STORED", b"CLIENT_ERROR bad data chunk", b"SERVER_ERROR internal error"):
+        with pytest.raises(Failure, match="set answered"):
+            memcached_outcome(ITEM, reply + b"\r\n")
+
+
+@pytest.mark.parametrize("last", [1, HANG_UP], ids=["acknowledged", "unknown"])
+async def test_an_event_repeats_its_write_only_while_it_is_refused(nursery, tmp_path, last):
+    replies = [b"-TRYAGAIN later\r\n", last, "too often"]
+    region = await region_of_one_node(nursery, tmp_path, [])
+    region.nodes[0].address = await start_scripted(
+        nursery, lambda line: replies.pop(0) if ITEM.name in line else b"+OK\r\n"
+    )
+    writers = Writers(Model([ITEM]), region, 0)
+    await writers.insist(Write((ITEM,), INCR.words, INCR.apply))
+    writers.reconnect()
+    assert replies == ["too often"]
 
 
 async def test_an_earlier_eviction_does_not_count_for_the_event(nursery, tmp_path):
