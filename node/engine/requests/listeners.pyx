@@ -155,7 +155,7 @@ cdef class Listeners(HotKeys):
             return 0
         if self.left > 0 and command.flags & FLAG_READONLY and 0 < command.first_key == command.last_key:
             self.note(session.argv[command.first_key])
-        if self._shown is session:
+        if self._shown is session and command.name.startswith(("eval", "fcall")):  # a script that raises does not get here
             self._shown = None
         elif self.monitors and not command.flags & FLAG_ADMIN and session.ready_key is None:  # a retry is not shown again
             self._show(session)
