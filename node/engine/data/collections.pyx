@@ -21,6 +21,7 @@ from node.engine.memory.entry cimport (
     ENCODING_RAW,
     ENTRY_EDITED,
     ENTRY_SORTED,
+    ENTRY_TAGGED,
     TYPE_HASH,
     TYPE_STREAM,
     entry_bytes,
@@ -28,6 +29,7 @@ from node.engine.memory.entry cimport (
     entry_expiry_ms,
     entry_int64,
     entry_item,
+    entry_key,
     entry_mutable_bytes,
     entry_need,
     entry_object,
@@ -46,8 +48,9 @@ from node.engine.structures.large cimport object_copy, object_count
 from node.engine.structures.members cimport Members
 from node.engine.structures.reclaim cimport reclaim_object
 from node.engine.structures.stream cimport Stream
+from node.engine.structures.tags cimport TagMetadata, tag_meta_find, tag_meta_put, tag_meta_remove
 from node.engine.memory.span cimport span_bytes, span_of
-from node.engine.memory.table cimport table_find, word_entry, word_replace
+from node.engine.memory.table cimport Store, table_find, table_insert, table_take_out, word_entry, word_replace
 from node.engine.memory.value cimport Value, value_leave, value_pin, value_span
 
 
@@ -72,6 +75,38 @@ cdef Entry *_new_entry(
     if value.len_bytes > 0:
         memcpy(entry_mutable_bytes(entry), value.at, <size_t> value.len_bytes)
     return entry
+
+
+# Takes and gives back the memory that `entry` needs as `key`. A rename that failed half way would lose the value or its tags.
+cdef int _require_room(Collections keyspace, Database *source, Entry *entry, Database *target, Key *key) except -1:
+    cdef Store *store = &keyspace.store
+    cdef Table *table = &target.table[key.slot]
+    cdef Py_ssize_t len_bytes = entry_run(entry).len_bytes if is_inline(entry_encoding(entry)) else 0
+    cdef size_t need = entry_need(entry_encoding(entry), entry_expiry_ms(entry) != EXPIRY_NONE, key.name.len_bytes, len_bytes)
+    cdef Entry *trial = <Entry *> heap_take(store.heap, need)
+    cdef uint64_t *word = NULL
+    cdef TagMetadata tag_meta, replaced
+    cdef bint replaces
+    if trial == NULL:
+        raise keyspace.no_memory(need, False)
+    try:
+        if table_find(table, key.hash, key.name) == NULL:
+            entry_write(trial, entry_type(entry), entry_encoding(entry), key.name, EXPIRY_NONE, len_bytes)
+            word = table_insert(store, table, key.hash, trial)
+            if word == NULL:
+                raise MemoryError("no memory to grow a slot's table")
+        if entry.flags & ENTRY_TAGGED and tag_meta_find(store, source, entry_key(entry), &tag_meta):
+            replaces = tag_meta_find(store, target, key.name, &replaced)
+            tag_meta_put(store, target, key.name, &tag_meta)
+            if replaces:
+                tag_meta_put(store, target, key.name, &replaced)
+            else:
+                tag_meta_remove(store, target, key.name)
+    finally:
+        if word != NULL:
+            table_take_out(store, table, key.hash, word)
+        heap_give(store.heap, trial, need)
+    return 0
 
 
 cdef class Collections(Entries):
@@ -212,18 +247,11 @@ cdef class Collections(Entries):
         cdef Value *text
         cdef Entry *fresh
         cdef bytes tag_meta
-        cdef size_t need
         if entry == NULL:
             raise KeyError(span_bytes(key.name))
         tag_meta = tag_meta_text(self, opened, entry)
-        if entry_encoding(entry) == ENCODING_LARGE or entry_encoding(entry) == ENCODING_OBJECT:
-            # A failure frees the detached value, so first make sure that there is a block for its new entry.
-            self.open_database(to_database)
-            need = entry_need(entry_encoding(entry), entry_expiry_ms(entry) != EXPIRY_NONE, new_key.name.len_bytes, 0)
-            fresh = <Entry *> heap_take(self.store.heap, need)
-            if fresh == NULL:
-                raise self.no_memory(need, False)
-            heap_give(self.store.heap, fresh, need)
+        if tag_meta is not None or entry_encoding(entry) == ENCODING_LARGE or entry_encoding(entry) == ENCODING_OBJECT:
+            _require_room(self, opened, entry, self.open_database(to_database), new_key)
         if entry_encoding(entry) == ENCODING_LARGE:
             text = entry_value(entry)
             value_pin(text)

@@ -325,6 +325,68 @@ assert audit(engine.keyspace) == []
 """
 )
 
+# There is a block for the target's entry, and none for its tags.
+RENAMING_TAGGED: Final = (
+    SESSION
+    + """
+tags = b" ".join(b"%d" % number for number in range(30))
+free, taken = b"f" * 40, b"t" * 40
+asked(b"SET small x", b"XADD large 1-1 f v", b"TAG small " + tags, b"TAG large " + tags)
+asked(b"SET %b x TAGS 1 other" % taken, b"XADD %b 1-1 f v" % taken.upper())
+use_up()
+for source in (b"small", b"large"):
+    for target in (free, taken):
+        assert asked(b"RENAME %b %b" % (source, target))[0].startswith(b"-OOM")
+        assert asked(b"EXISTS small large " + taken, b"EXISTS " + free) == [b":3\\r\\n", b":0\\r\\n"]
+assert audit(engine.keyspace) == []
+"""
+)
+
+# There is a block for the target's entry, and no line for its table.
+RENAMING_TO_FULL_TABLE: Final = (
+    SESSION
+    + """
+engine = Engine(hash_key=bytes(16), clock_ms=1, cluster=True)
+tags = list({engine.keyspace.slot_of(b"%05d" % n): b"{%05d}" % n for n in range(20_000)}.values())
+for tag in tags:
+    engine.keyspace.set(0, tag, b"12345678")
+sources, targets = tags[::2], tags[1::2]
+engine.keyspace.set(0, b"{source}", bytes(1 << 20))
+use_up()
+try:
+    for source, target in zip(sources, targets):
+        engine.keyspace.rename(0, source, target + b"x")
+    raise SystemExit("lines never ended")
+except MemoryError:
+    pass
+try:
+    engine.keyspace.rename(0, b"{source}", target + b"x")
+except MemoryError as error:
+    assert "table" in str(error), error
+assert engine.keyspace.exists(0, b"{source}")
+assert audit(engine.keyspace) == []
+"""
+)
+
+# The script runs, and there is no memory for its reply.
+MONITORED: Final = (
+    SESSION
+    + """
+from tests.support.oracle import Ours
+
+ours = Ours()
+ours.engine.on_python_error = [].append
+monitor = ours.connect()
+monitor.feed(b"MONITOR\\r\\n")
+ours.call(b"EVAL", b"return 1", b"0")
+leave(4 << 20)
+script = b"local t, s = {}, ('x'):rep(1e4) for i = 1, 3000 do t[i] = s end return t"
+assert ours.call(b"EVAL", script, b"0").startswith(b"-OOM")
+ours.call(b"GET", b"next")
+assert b'"GET" "next"' in monitor.take_output()
+"""
+)
+
 # SPOP writes its SREM, and then finds no block for the shorter run.
 POPPING: Final = (
     SESSION
@@ -408,3 +470,14 @@ def test_no_new_value_stays_without_its_tags() -> None:
 @pytest.mark.slow
 def test_replicas_do_not_apply_the_effect_of_a_change_that_found_no_memory() -> None:
     _run(POPPING)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("script", [RENAMING_TAGGED, RENAMING_TO_FULL_TABLE], ids=["tags", "table"])
+def test_a_rename_that_finds_no_memory_changes_nothing(script: str) -> None:
+    _run(script)
+
+
+@pytest.mark.slow
+def test_a_monitor_sees_the_command_after_a_script_that_found_no_memory() -> None:
+    _run(MONITORED)
