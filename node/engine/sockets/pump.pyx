@@ -576,7 +576,7 @@ cdef class Pump(Inflow):
         if self.engine.waiters.count:
             self.engine.review_waiters()
             if self.engine.waiters.due:
-                self.engine.serve_waiters()
+                self.interrupt()  # a turn serves them, because a long command cannot halt here
         for session in list(self._newcomers):
             if self.engine.monotonic_ms - max(session.created_ms, self._behind_ms) > self.handshake_ms:
                 self.close(session, "it began no TLS connection in time")

@@ -48,6 +48,7 @@ def wake(ours, name):
 
 def reply_of(ours, session):
     ours.pump.tick()
+    ours.pump.run(1000, 0)
     return session.feed(b"")
 
 
@@ -129,3 +130,16 @@ def test_in_a_script_it_answers_nil_at_once(ours, name):
 def test_waitaof_in_a_script_answers_at_once(node_server):
     with node_server.connect() as wire:
         assert wire.call(b"EVAL", b"return redis.call('WAITAOF', 0, 1, 0)", b"0") == b"*2\r\n:0\r\n:0\r\n"
+
+
+def test_a_tick_leaves_the_retry_to_a_turn_in_which_it_can_halt():
+    ours = Ours()
+    session = blocked(ours, "xreadgroup")
+    ours.pump.run(1000, 0)
+    ours.engine.keyspace.delete(0, A.encode())
+    ours.engine.touch_database(0)
+    ours.pump.tick()
+    assert ours.engine.waiters.count == 1
+    ours.pump.run(1000, 0)
+    assert ours.engine.waiters.count == 0
+    assert session.feed(b"").startswith(b"-")
