@@ -68,9 +68,6 @@ cdef class Builder:
 
     def __dealloc__(self):
         # The garbage collector may call this anywhere, so it cannot halt.
-        if self.object != NULL and object_count(self.object) > FREED_AT_ONCE_MAX:
-            self.keyspace.release_value(self.object)
-            self.object = NULL
         self.drop()
         buf_free(&self.run)
 
@@ -91,9 +88,11 @@ cdef class Builder:
             if self.loader.value != NULL:
                 self.keyspace.release_value(self.loader.value)
             self.loader = None
-        if self.object != NULL:
+        if self.object != NULL and object_count(self.object) > FREED_AT_ONCE_MAX:
+            self.keyspace.release_value(self.object)
+        elif self.object != NULL:
             object_free_some(&self.keyspace.store, self.object, &budget)
-            self.object = NULL
+        self.object = NULL
         list_making_drop(&self.items)
         self.run.used_bytes = 0
         self.count = 0

@@ -13,7 +13,6 @@ costs a second form of every function here, and a scan of the run for each expir
 from libc.stdlib cimport free, malloc
 from libc.string cimport memmove
 
-from node.engine.memory.alloc cimport heap_give
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly
 from node.engine.structures.due cimport due_any, due_count
 from node.engine.memory.entry cimport (
@@ -35,7 +34,6 @@ from node.engine.data.entries cimport GONE_FIELDS
 from node.engine.data.field_expiry cimport lapse_note
 from node.engine.structures.members cimport (
     members_count,
-    members_empty_some,
     members_find,
     members_new,
     members_put,
@@ -143,6 +141,7 @@ cdef bint fields_next(Keyspace keyspace, Fields *fields, Span *name, Span *value
             name[0] = entry_key(member)
             value[0] = entry_run(member)
             return True
+        checkpoint_quietly(LOOKUP_WORK)  # millions of fields may have expired together
 
 
 # --- the large form -----------------------------------------------------------------------------------------
@@ -164,14 +163,6 @@ cdef Members *_new_members(Keyspace keyspace) except NULL:
     return members
 
 
-# Frees a structure that was never stored under a key.
-cdef int _discard(Keyspace keyspace, Members *members) noexcept:
-    cdef int64_t budget = 0x7FFFFFFFFFFFFFFF
-    members_empty_some(&keyspace.store, members, &budget)
-    heap_give(keyspace.store.heap, members, sizeof(Members))
-    return 0
-
-
 cdef Entry *hash_make_large(Keyspace keyspace, int database, Key *key, Entry *entry) except NULL:
     cdef Members *members
     cdef Fields fields
@@ -184,7 +175,7 @@ cdef Entry *hash_make_large(Keyspace keyspace, int database, Key *key, Entry *en
         while fields_next(keyspace, &fields, &name, &value):
             _put_member(keyspace, members, name, value, FIELD_NO_EXPIRY)
     except BaseException:
-        _discard(keyspace, members)
+        keyspace.release_value(&members.head)
         raise
     return keyspace.put_object(database, key, &members.head, EXPIRY_KEEP)
 
@@ -215,7 +206,7 @@ cdef Entry *hash_create(Keyspace keyspace, int database, Key *key, const Span *p
             checkpoint_quietly(LOOKUP_WORK + pairs[2 * index].len_bytes + pairs[2 * index + 1].len_bytes)
             _put_member(keyspace, members, pairs[2 * index], pairs[2 * index + 1], FIELD_NO_EXPIRY)
     except BaseException:
-        _discard(keyspace, members)
+        keyspace.release_value(&members.head)
         raise
     created[0] = members_count(members)
     return keyspace.put_object(database, key, &members.head, EXPIRY_NONE)

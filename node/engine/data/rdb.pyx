@@ -68,6 +68,7 @@ from node.engine.data.rdb_write cimport (
 from node.engine.data.snapshot cimport Snapshot, SnapshotSink
 from node.engine.memory.span cimport Span, span_bytes, span_is, span_of
 from node.engine.memory.value cimport value_bytes, value_pin, value_unpin
+from node.engine.structures.reclaim cimport reclaim_some
 from node.engine.structures.stream cimport StreamNode
 from node.engine.memory.rdb_length cimport write_length
 from node.engine.structures.module_type cimport FIELD_END, ModuleField, save_module_id
@@ -203,6 +204,8 @@ cdef class Decoder(ValueReader):
             raise SnapshotError(self._broken)
         if self._expecting == EXPECT_NOTHING:
             return PyBytes_FromStringAndSize(<const char *> start, data_bytes)
+        if self.keyspace.reclaim.condemned != NULL and self.other_count + self.expired_count > 0:
+            reclaim_some(&self.keyspace.reclaim, data_bytes)  # during a load, nothing else may free the huge values that it left out
         if buffered:
             buf_append(&self._buf, start, data_bytes)
             self._at = self._buf.data

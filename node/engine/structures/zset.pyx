@@ -239,8 +239,8 @@ cdef Zset *zset_without(Store *store, Zset *zset, int64_t rank, int64_t count) e
     try:
         more = ordered_at(&zset.order, 0 if rank > 0 else <uint64_t> count, &cursor)
         while more:
-            checkpoint_quietly(LOOKUP_WORK)
             entry = <Entry *> ordered_word(&cursor)
+            checkpoint_quietly(LOOKUP_WORK + entry_key(entry).len_bytes)
             zset_append(store, rest, entry_key(entry), member_score(entry))
             at += 1
             more = ordered_at(&zset.order, <uint64_t> (rank + count), &cursor) if at == rank else ordered_next(&cursor)

@@ -5,6 +5,7 @@ import pytest
 from node.engine.data.audit import audit
 from node.engine.data.digest import digest
 from node.engine.data.keyspace import Keyspace
+from node.engine.data.rdb import Decoder, SnapshotWriter
 from node.engine.data.survey import pending_objects
 from node.engine.memory.checkpoints import in_steps
 from tests.support.engines import Clocked
@@ -54,3 +55,42 @@ def test_a_huge_value_that_is_not_stored_is_freed_in_the_background():
     while keyspace.free_some(10_000):
         pass
     assert (pending_objects(keyspace), audit(keyspace)) == (0, [])
+
+
+def test_a_huge_value_that_a_load_leaves_out_is_freed_as_the_load_goes_on():
+    ours, keyspace = Clocked(), Keyspace()
+    for key in (b"a", b"b", b"c"):
+        ours.call(b"SADD", key, *NUMBERS)
+    with SnapshotWriter(ours.engine.keyspace, {}, limit_bytes=1 << 26) as writer:
+        data = b""
+        while writer.step(1 << 20):
+            data += writer.take()
+        data += writer.take()
+    decoder, pending = Decoder(keyspace, keep_expired=True, slots=[0]), set()
+    for at in range(0, len(data), 10_000):
+        decoder.feed(data[at : at + 10_000])
+        pending.add(pending_objects(keyspace))
+    assert (decoder.done, pending, audit(keyspace)) == (True, {0, 1}, [])
+
+
+def test_a_hash_that_does_not_fit_is_freed_in_the_background():
+    ours = Clocked()
+    ours.engine.evictor.set_limit(1 << 20)
+    assert ours.call(b"HSET", b"k", *NUMBERS).startswith(b"-OOM")
+    assert (pending_objects(ours.engine.keyspace), audit(ours.engine.keyspace)) == (1, [])
+
+
+def test_a_walk_over_expired_fields_halts():
+    ours = Clocked()
+    ours.call(b"HSET", b"k", b"live", b"v", *NUMBERS)
+    ours.call(b"HPEXPIRE", b"k", b"1", b"FIELDS", b"60000", *NUMBERS[::2])
+    ours.advance(5)
+    assert halt_count(lambda: ours.call(b"HKEYS", b"k")) >= 10
+
+
+def test_the_members_that_a_cut_keeps_count_by_their_size():
+    ours = Clocked()
+    ours.call(b"ZADD", b"k", *NUMBERS)
+    for number in NUMBERS[:500]:
+        ours.call(b"ZADD", b"k", b"-1", number.ljust(10_000))
+    assert halt_count(lambda: ours.call(b"ZREMRANGEBYRANK", b"k", b"500", b"-1")) >= 10
