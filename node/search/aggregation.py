@@ -36,6 +36,8 @@ class Run(Pace):
             size_bytes += len(value)
         elif isinstance(value, tuple):
             size_bytes += len(value) * _VALUE_BYTES
+        elif value is not None and math.isnan(value):
+            value = math.nan  # NaNs are one key of a dict only if they are one object
         self._memory.add(size_bytes)
         if self._memory.held_bytes > COMPUTED_BYTES_MAX:
             raise CommandError(

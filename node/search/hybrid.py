@@ -114,6 +114,8 @@ class HybridParser(Pipeline):
         by_vector = replace(plan, query=query, vector_position=vector_position, vector_field=field)
         names = text_name, vector_name, name or SCORE
         hidden += [SCORE] * (name not in (None, SCORE) and SCORE not in self.columns)
+        if self._grouped:  # a group has only the properties that the request names
+            hidden = []
         return HybridPlan((by_words, by_vector), field.metric, fusion, names, tuple(hidden), self._page)
 
     def read_limit(self) -> None:

@@ -7,6 +7,7 @@ Every candidate is then checked against the whole filter.
 The index may change between two steps of a walk. A document that does not change is visited exactly once.
 """
 
+from libc.float cimport FLT_MAX
 from libc.math cimport M_PI, asin, cos, sin, sqrt, tanh
 from libc.stdint cimport INT32_MAX, UINT32_MAX, uint32_t
 from libc.stdlib cimport calloc, free
@@ -374,7 +375,7 @@ cdef class Filter:
         cdef Clause clause = _clause(self, CLAUSE_DISTANCE, field)
         cdef VectorQuery query = vector_query(1, 1)
         self.check_vector(field, vector)
-        clause.radius = radius
+        clause.radius = <float> radius if radius <= FLT_MAX else radius  # rounded like the distances
         buf_append(&self.clauses, &clause, sizeof(Clause))
         if self.documents is self.index.documents:
             _last_clause(self).vector = vector_search_new(self.documents.columns[field].vectors, &query, <const char *> vector)

@@ -250,3 +250,10 @@ def test_a_shared_list_counts_as_often_as_the_reply_would_have_it(
 )
 def test_a_left_operand_that_decides_skips_the_right_one(condition: str, kept: list[bytes]) -> None:
     assert [row[b"t"] for row in rows_of(f"FILTER '{condition}'", [("x", 0), ("1", 0), ("2", 0)])] == kept
+
+
+@pytest.mark.parametrize(
+    "stage", ["GROUPBY 1 @x GROUPBY 0 REDUCE COUNT 0", "GROUPBY 0 REDUCE COUNT_DISTINCT 1 @x"]
+)
+def test_every_nan_is_the_same_value(stage: str) -> None:
+    assert rows_of(f"APPLY @n*0 AS x {stage} AS c", [("a", "inf")] * 3) == [{b"c": b"1"}]

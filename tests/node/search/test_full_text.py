@@ -419,3 +419,15 @@ async def test_numbers_in_nested_lists_have_twelve_digits(nursery, tmp_path) -> 
     rows = [1, [b"s", [[[b"0.333333333333"]]]]]
     assert await send(address, command) == rows
     assert await send(address, f"{command} WITHCURSOR") == [rows, 0]
+
+
+async def test_a_hybrid_search_shows_the_key_that_it_groups_by(address: Address) -> None:
+    line = "FT.HYBRID i SEARCH red VSIM @v $q LOAD 1 @n GROUPBY 1 @__key REDUCE SUM 1 @n AS s PARAMS 2 q"
+    rows = pairs(await send(address, line, half(0)))[b"results"]
+    assert sorted(pairs(row)[b"__key"] for row in rows) == [b"a", b"b", b"c", b"d"]
+
+
+async def test_a_radius_has_the_precision_of_a_distance(address: Address) -> None:
+    near, wide = "@v:[VECTOR_RANGE 0.999999999999 $q]", "@v:[VECTOR_RANGE 9 $q]"
+    for query in (near, f"{near} {wide}", f"{wide} {near}"):
+        assert (await send(address, f"FT.SEARCH i '{query}' NOCONTENT PARAMS 2 q", half(0)))[0] == 2, query
