@@ -227,9 +227,8 @@ class LeaseVoter:
         The caller checks whether the old primary is proven dead.
         """
         grant = self._grants.get(shard_id)
-        if grant is not None and grant.primary == successor and grant.until_ms > now_ms:
-            return 0
-        granted_ms = 0 if grant is None else grant.until_ms - now_ms
+        # The successor's own grant may be of an old epoch, so it says nothing about grants unknown to us.
+        granted_ms = 0 if grant is None or grant.primary == successor else grant.until_ms - now_ms
         others_ms = 0 if shard_id in self._asked else self._others_until_ms - now_ms
         return max(0, granted_ms, others_ms, self._forgot_until_ms - now_ms)
 

@@ -97,6 +97,14 @@ def test_a_former_primary_waits_for_the_old_sets_grants_too():
     assert voter.wait_ms("s", "a", LEASE_MS) == LEASE_MS
 
 
+def test_a_running_grant_does_not_spare_its_holder_the_wait_for_unknown_grants():
+    voter = LeaseVoter(LEASE_MS, LEASE_MS // 2)
+    assert voter.ask("a", 2, SHARD, 0, LEASE_MS, (1, 0))
+    assert voter.wait_ms("s", "a", 0) == LEASE_MS // 2
+    voter.voters_changed(1)
+    assert voter.wait_ms("s", "a", 1) == LEASE_MS
+
+
 def test_a_primary_that_hears_no_answers_gets_no_longer_lease():
     voter = LeaseVoter(LEASE_MS, 0)
     for now_ms, epoch, confirmed_ms, granted_ms in (
