@@ -316,7 +316,7 @@ class AppendLog:
             OSError: the directory cannot be written to.
         """
         await self._blocking(self._files.make_directory, self.directory)
-        base = await self._claim(self.manifest.next_base(self._config.text("appendfilename")))
+        base = await self.claim(self.manifest.next_base(self._config.text("appendfilename")))
         await self._blocking(self._files.link, path, self.directory / base.name)
         self.manifest = LogManifest(base)
         self._other_bytes = self._rewritten_bytes = await self._blocking(self._files.size, path) or 0
@@ -591,7 +591,7 @@ class AppendLog:
             found = await self._blocking(LogManifest.read, self._files, self.manifest_path)
             self.manifest, self._has_read_manifest = found or LogManifest(), self._writer is not None
 
-    async def _claim(self, file: LogFile) -> LogFile:
+    async def claim(self, file: LogFile) -> LogFile:
         """Frees the name of a new file. Data that the manifest does not list is kept under another name."""
         path = self.directory / file.name
         if file.name not in self._created and await self._blocking(self._files.size, path):
@@ -607,7 +607,7 @@ class AppendLog:
 
     async def _new_increment(self) -> tuple[LogFile, int]:
         """Creates an increment that is not in the manifest yet. Returns it and its descriptor."""
-        increment = await self._claim(self.manifest.next_increment(self._config.text("appendfilename")))
+        increment = await self.claim(self.manifest.next_increment(self._config.text("appendfilename")))
         return increment, await self._blocking(self._files.create, self.directory / increment.name)
 
     def _begin(self, writer: EffectsWriter, fd: int) -> None:
@@ -667,7 +667,7 @@ class AppendLog:
     async def _write_base_alone(self, rewrite: _Rewrite) -> None:
         """Writes a base without increments while the log is off. A start with `appendonly yes` loads it."""
         await self._read_manifest()
-        base = await self._claim(self.manifest.next_base(self._config.text("appendfilename")))
+        base = await self.claim(self.manifest.next_base(self._config.text("appendfilename")))
         with closing(await self._take_snapshot()) as snapshot:
             if not self._whole():
                 raise SaveCancelled
@@ -690,11 +690,11 @@ class AppendLog:
 
     async def _write_base(self, rewrite: _Rewrite, writer: EffectsWriter) -> None:
         await self._read_manifest()
-        base = await self._claim(self.manifest.next_base(self._config.text("appendfilename")))
+        base = await self.claim(self.manifest.next_base(self._config.text("appendfilename")))
         if self._failures and self.has_all and not writer.broken:
             with closing(await self._take_snapshot()) as trial:
                 await self._write_file(trial, base, lambda: rewrite.wanted and self.has_all)
-            await self._claim(base)
+            await self.claim(base)
         increment, fd = await self._new_increment()
         continuous = self._complete and not writer.lost and not writer.broken
         try:

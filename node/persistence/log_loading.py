@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import logging
 import re
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
@@ -229,12 +229,20 @@ class LogLoader:
         self._check_databases()
         return LoadedLog(manifest, self._total_bytes, stream_position, self._dropped_bytes, torn)
 
-    async def load_single(self, path: Path) -> LoadedLog:
-        """Loads a single-file AOF from before Redis 7, and makes it the base of a new log."""
+    async def load_single(self, path: Path, claim: Callable[[LogFile], Awaitable[LogFile]]) -> LoadedLog:
+        """Loads a single-file AOF from before Redis 7, and makes it the base of a new log.
+
+        Args:
+            claim: frees the base's name, which a log without a manifest may still use.
+        """
         base = LogManifest().next_base(self._name, "rdb" if await self._is_snapshot(path) else "aof")
         with loading_file(self._directory):
             await self._blocking(self._files.make_directory, self._directory)
-            await self._blocking(self._files.link, path, self._directory / base.name)
+            target = self._directory / base.name
+            # Each failed start leaves a copy of `path` there, and those must not pile up.
+            if await self._blocking(lambda: self._files.size(target) != self._files.size(path)):
+                await claim(base)
+            await self._blocking(self._files.link, path, target)
         return await self.load(LogManifest(base))
 
     # --- inside -------------------------------------------------------------------------------------------

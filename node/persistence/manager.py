@@ -422,17 +422,17 @@ class Persistence(DataFiles):
                 paths = await self._blocking(self._log_files, single)
             except OSError as error:
                 raise LoadError(f"cannot load {error.filename}: {error.strerror}") from error
-            if single in paths:
-                self._single = single
-                return True
-            if paths:  # Redis starts without them too
+            if unlisted := [path.name for path in paths if path != single]:  # Redis starts without them too
                 log.warning(
                     "%s is missing, so the data in %s is not loaded. The files are kept: to load them, stop"
                     " the node, give each file that is then NAME.unlisted-N its old name back, and list"
                     " them in the manifest",
                     self.log.manifest_path,
-                    ", ".join(path.name for path in paths),
+                    ", ".join(unlisted),
                 )
+            if single in paths:
+                self._single = single
+                return True
         return await self._find_snapshot()
 
     async def _is_overtaken(self, manifest: LogManifest) -> bool:
@@ -465,18 +465,19 @@ class Persistence(DataFiles):
         found, keys, began_ms = self._loading is not None, 0, self._clock_ms()
         stream_position: StreamPosition | None = None
         from_log = self._manifest is not None or self._single is not None
+        logged = self._config.flag("appendonly")
+        self._switching = True  # CONFIG SET appendonly takes effect after the loading
         with self._saying_how_to_go_without(log=from_log):
             if from_log:
                 stream_position, keys, began_ms = await self._load_log()
             elif found:
                 # The AOF's base and replicas that resume have the expired keys too, and need a DEL for each.
-                shared = self._config.flag("appendonly") or self.found is not None
+                shared = logged or self.found is not None
                 began_ms, decoder = await self._load(keep_expired=keep_expired or shared)
                 stream_position, keys = (
                     self._as_log(StreamPosition.from_facts(decoder.aux)),
                     decoder.key_count,
                 )
-        logged = self._config.flag("appendonly")
         try:
             no_room = os.strerror(errno.ENOSPC) if self._torn else ""
             appendable = False
@@ -502,14 +503,15 @@ class Persistence(DataFiles):
         except OSError as error:
             why = error.strerror or error
             raise LoadError(f"cannot write the log in {self.log.directory}: {why}") from error
+        self._switching = False
+        if logged != self._config.flag("appendonly"):
+            self._switch_log(not logged)
 
     def _log_files(self, single: Path) -> list[Path]:
-        """The AOF files that hold data: the single file, or else those in the log's directory. Blocks."""
-        if self._files.size(single):
-            return [single]
+        """The AOF files that hold data: the single file, and those in the log's directory. Blocks."""
         names = [name for name in self._files.names(self.log.directory) if name.startswith(f"{single.name}.")]
         paths = [self.log.directory / name for name in names if name.endswith((".aof", ".rdb"))]
-        return list(filter(self._files.size, paths))
+        return list(filter(self._files.size, [single, *paths]))
 
     def _as_log(self, stream_position: StreamPosition | None) -> StreamPosition | None:
         """A snapshot file's position. If it stands in for a missing AOF, it may lack flushed writes."""
@@ -760,7 +762,7 @@ class Persistence(DataFiles):
         if manifest is None:
             assert self._single is not None
             began_ms = self._begin_loading(self._single, await self._size(self._single) or 0)
-            loaded = await self._log_loader.load_single(self._single)
+            loaded = await self._log_loader.load_single(self._single, self.log.claim)
         else:
             sizes = [await self._size(self.log.directory / file.name) or 0 for file in manifest.files()]
             began_ms = self._begin_loading(self.log.directory, sum(sizes))

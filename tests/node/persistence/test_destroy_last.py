@@ -418,3 +418,33 @@ async def test_no_ping_takes_a_replica_past_the_last_snapshot(nursery, tmp_path)
     replication.stay()
     replication.tick(boottime_ms() + 2 * period_ms)
     assert replication.offset > offset
+
+
+async def test_a_single_file_does_not_silently_replace_a_log_without_a_manifest(nursery, tmp_path, caplog):
+    (logs := tmp_path / "appendonlydir").mkdir()
+    (logs / "appendonly.aof.1.base.aof").write_bytes(precious := encode_command("SET", "k", "precious"))
+    (tmp_path / "appendonly.aof").write_bytes(encode_command("SET", "k", "old"))
+    await start_node(nursery, tmp_path, f"dir={tmp_path}", "appendonly=yes")
+    assert precious in contents(logs)
+    assert f"{MANIFEST} is missing" in caplog.text
+
+
+async def test_a_log_that_is_turned_on_during_loading_starts_once(nursery, tmp_path, monkeypatch):
+    first, address = await start_node(nursery, tmp_path)
+    await pipeline(address, "SET old 1", "SAVE")
+    load, states = manager.Persistence._load, []
+
+    async def load_and_switch(self, **options):
+        loaded = await load(self, **options)
+        await call(address._replace(port=self._config.integer("port")), "CONFIG SET appendonly yes")
+        await until(lambda: not self._jobs.running)
+        states.append(self.log.on)
+        return loaded
+
+    monkeypatch.setattr(manager.Persistence, "_load", load_and_switch)
+    second, address = await restarted(nursery, tmp_path, first)
+    assert states == [False]
+    await until(lambda: second.persistence.log.has_all and not second.persistence.log.rewriting)
+    await call(address, "SET new 2")
+    _, address = await restarted(nursery, tmp_path, second, "appendonly=yes")
+    assert await call(address, "MGET old new") == [b"1", b"2"]
