@@ -160,7 +160,7 @@ class Node:
             make_writer=lambda: LogWriter(self.pump.wake_fd, may_bind=may_bind),
             attach=lambda writer: setattr(self.pump, "log", writer),
         )
-        self.replication.feeder.spool = Spool(
+        self._spool = self.replication.feeder.spool = Spool(
             config, self.jobs, self.files, trio.to_thread.run_sync, boottime_ms
         )
         self.backups = Backups(
@@ -394,6 +394,7 @@ class Node:
                 self.settings = ClusterSettings(self.config, service, lambda: self.users.member_login)
                 with self.persistence.before_loading():
                     self.settings.apply()
+            self._spool.remove_leftovers()
             found = await self.persistence.find(
                 log_is_switched=self.settings is not None and self.settings.applied.decides("appendonly")
             )

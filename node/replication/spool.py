@@ -6,6 +6,8 @@ so it is first written to a file in this node's directory. The file is unlinked 
 
 from __future__ import annotations
 
+import logging
+import re
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
@@ -17,6 +19,8 @@ from node.engine.requests.session import Session
 from node.persistence.disk import Blocking, Files
 from node.persistence.paced_snapshot import PacedSnapshot
 from node.persistence.saving import SaveCancelled, write_snapshot
+
+log = logging.getLogger("grapevine.replication")
 
 READ_BYTES: Final = 1 << 20
 POLL_INTERVAL_MS: Final = 2  # the poll interval while the replica's output buffer is full
@@ -43,6 +47,16 @@ class Spool:
         self._files = files
         self._blocking = blocking
         self._clock_ms = clock_ms
+
+    def remove_leftovers(self) -> None:
+        """Deletes the unfinished files of a killed process. It blocks, so call it at startup."""
+        directory = Path(self._config.text("dir"))
+        try:
+            for name in self._files.names(directory):
+                if re.fullmatch(r"sync-\d+\.rdb\.new", name):
+                    self._files.remove(directory / name)
+        except OSError as error:
+            log.warning("cannot delete the file of an interrupted full sync: %s", error)
 
     def send(
         self,

@@ -64,6 +64,13 @@ async def test_wait_counts_a_replica_only_after_its_own_acknowledgement(nursery,
         await until(lambda: node.replication.feeder.source.count_at(offset))
 
 
+async def test_a_start_deletes_the_file_of_a_killed_sync(nursery, tmp_path: Path) -> None:
+    for name in ("sync-7.rdb.new", "sync-mine.rdb.new"):
+        (tmp_path / name).write_bytes(b"REDIS")
+    await start_node(nursery, tmp_path, f"dir={tmp_path}")
+    assert [path.name for path in await trio.Path(tmp_path).glob("sync-*")] == ["sync-mine.rdb.new"]
+
+
 async def _line(tool: Client) -> bytes:
     """Ends with LF alone where it is a sign of life."""
     data = b""
