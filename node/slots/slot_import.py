@@ -161,7 +161,7 @@ class SlotImports:
         engine = self._node.engine
         limit_bytes = engine.evictor.limit_bytes
         used_bytes = engine.keyspace.memory()["used_bytes"]
-        if 0 < engine.evictor.load_limit_bytes < used_bytes and not engine.evictor.evicts:
+        if 0 < engine.evictor.load_limit_bytes < used_bytes and not self._can_evict():
             self._end(found, "memory is full")
             raise CommandError(
                 f"OOM this node has {limit_bytes} bytes for its keys (maxmemory), and they are full"
@@ -173,6 +173,14 @@ class SlotImports:
             self._end(found, text)
             raise CommandError(f"ERR the slots cannot be taken: {text}")
         return OK
+
+    def _can_evict(self) -> bool:
+        """Whether the policy allows evicting any key. Hidden keys count: they can go once they are served."""
+        evictor, keyspace = self._node.engine.evictor, self._node.engine.keyspace
+        needs_ttl = evictor.policy_name.startswith("volatile-")
+        return evictor.evicts and (
+            not needs_ttl or any(map(keyspace.expiring, range(keyspace.database_count)))
+        )
 
     def prepare(self, session: Session, name: str) -> Reply:
         """Ends the transfer. Replies when our AOF and our replicas have the data too. The source may then

@@ -241,3 +241,14 @@ async def test_an_import_ends_when_its_silent_source_is_replaced(
     await target.tend()
     assert target.key_counts() == (0, int(not ends), 0)
     assert target.imports.incoming() == (set() if ends else {SLOT})
+
+
+async def test_a_full_node_with_a_volatile_policy_takes_slots_only_while_a_key_has_a_ttl(shards):
+    target = shards.target
+    session = begin(target)
+    target.imports.take(session, "move", request([b"SET", b"k", b"sent", b"EX", b"1000"]))
+    target.engine.evictor.set_limit(1)
+    target.engine.evictor.set_policy("volatile-lru")
+    assert target.imports.take(session, "move", SET) == OK  # this removes the TTL
+    with pytest.raises(CommandError, match="OOM"):
+        target.imports.take(session, "move", SET)
