@@ -172,6 +172,16 @@ class SimulatedJobs(BackgroundJobs):
         self._later(limit_ms, late)
         return await done
 
+    async def ask_until_idle(self, line: PeerConnection, request: bytes, lines: int, idle_ms: int) -> bytes:
+        """A simulated request is one message, so the limit applies to all of it."""
+        said: list[bytes] = []
+
+        async def ask() -> None:
+            said.append(await line.ask(request, b"\r\n", lines))
+
+        await self.within(idle_ms, ask())
+        return b"".join(said)
+
     async def together(self, works: Iterable[Awaitable[None]]) -> None:
         left = list(works)
         done: Pending[None] = Pending()

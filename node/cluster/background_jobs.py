@@ -39,6 +39,7 @@ URGENT_MAX: Final = 16  # more urgent jobs at once would be a bug
 
 ANSWER_BYTES_MAX: Final = 64 << 10
 LINE_BYTES_MAX: Final = 4 << 10
+PIECE_BYTES: Final = 1 << 20  # sending this much of a request counts as progress
 
 
 async def pause(pause_ms: int) -> None:
@@ -191,6 +192,22 @@ class BackgroundJobs:
     async def dial(self, host: str, port: int) -> PeerConnection:
         """Connects to a node's client port. Raises OSError if that fails."""
         return _SocketLine(await open_stream(host, port))
+
+    async def ask_until_idle(self, line: PeerConnection, request: bytes, lines: int, idle_ms: int) -> bytes:
+        """Sends `request` and reads `lines` lines of replies. Returns b'' after `idle_ms` without progress.
+
+        Raises:
+            OSError: the connection broke.
+        """
+        said, at = b"", 0
+        with trio.CancelScope() as scope:
+            while said.count(b"\n") < lines:
+                if at:  # a write that the kernel accepts at once gives no other task a turn
+                    await trio.lowlevel.cancel_shielded_checkpoint()
+                scope.deadline = trio.current_time() + idle_ms / 1000
+                piece, at = request[at : at + PIECE_BYTES], at + PIECE_BYTES
+                said += await line.ask(piece, b"", 0 if at < len(request) else 1)
+        return b"" if scope.cancelled_caught else said
 
     def ask_at_once(self, host: str, port: int, request: bytes, lines: int, limit_ms: int) -> bytes:
         """Sends `request` and reads `lines` lines of replies. This blocks the whole process.

@@ -332,20 +332,17 @@ class _Move:
 
         Raises:
             OSError: the connection broke.
-            CommandError: the timeout expired.
+            CommandError: the connection was idle for the timeout.
         """
-        said: list[bytes] = []
-
-        async def say() -> None:
-            said.append(await line.ask(commands, b"\r\n", count))
-
+        said = b""
         try:
-            if not await self._jobs.within(self._order.timeout_ms, say()):
+            said = await self._jobs.ask_until_idle(line, commands, count, self._order.timeout_ms)
+            if not said:
                 raise CommandError(_NO_ANSWER)
         finally:
             if not said:
                 line.abandon()
-        return said[0]
+        return said
 
     def _was_deleted(self, key: bytes) -> bool:
         """Whether the key is gone while this node still serves it. The target's copy is outdated then."""

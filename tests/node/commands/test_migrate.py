@@ -1,15 +1,18 @@
 """MIGRATE from a whole node, while other things happen to the node and its keys."""
 
+import random
 import socketserver
 import threading
 
 import pytest
 import trio
+import trio.testing
 
 from client.call import connect
 from client.resp import ReplyParser
 from client.topology import Address
 from gossip.slots import slot_of
+from node.cluster.background_jobs import BackgroundJobs, _SocketLine
 from node.engine.requests.request_limits import ARGUMENTS_ALWAYS_ACCEPTED
 from tests.node.cluster.parts import members
 from tests.support.in_process import call, code_of, pipeline, start_node
@@ -180,3 +183,26 @@ async def test_a_key_that_a_full_sync_drops_here_stays_at_the_target(nursery, tm
 
     assert await target.migrate(source, ["k"], RESTORE=become_replica) == b"OK"
     assert [words[0] for words in target.received] == [b"SELECT", b"RESTORE"]
+
+
+@pytest.mark.parametrize(("idle_ms", "expected"), [(1_500, b"+OK\r\n" * 3), (500, b"")])
+async def test_the_timeout_limits_idle_time(nursery, autojump_clock, idle_ms, expected):
+    ours, theirs = trio.testing.lockstep_stream_pair()
+
+    async def serve_slowly():
+        for _ in range(3):
+            await theirs.receive_some(1 << 20)
+            await trio.sleep(0.7)
+        for _ in range(3):
+            await theirs.send_all(b"+OK\r\n")
+            await trio.sleep(1)
+
+    nursery.start_soon(serve_slowly)
+    assert await BackgroundJobs().ask_until_idle(_SocketLine(ours), bytes(3 << 20), 3, idle_ms) == expected
+
+
+async def test_a_value_of_several_pieces_arrives_whole(nursery, tmp_path):
+    (ours, source), (theirs, there) = [await start_node(nursery, tmp_path) for _ in range(2)]
+    ours.engine.keyspace.set(0, b"k", value := random.Random(1).randbytes(3 << 20))
+    assert await call(source, f"MIGRATE 127.0.0.1 {there.port} k 0 30000") == b"OK"
+    assert theirs.engine.keyspace.get(0, b"k") == value
