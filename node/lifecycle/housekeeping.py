@@ -2,6 +2,7 @@
 
     job                                   one slice                    described in
     shrinking the ring of effects         Effects.release_some         effects.pyx
+    counts and quotas of namespaces       Namespaces.work_some         namespaces.pyx
     eviction above maxmemory              Evictor.evict_some           evictor.pyx
     moving values to disk                 Tier.work_some               tiering/tier.pyx
     garbage left by scripts               Scripts.tidy                 scripts.pyx
@@ -78,6 +79,7 @@ class Housekeeping:
         self._pace = Throttle(STEP_US, SHARE, now_ms, self._commands())
         self._works: list[Callable[[], bool]] = [
             engine.effects.release_some,
+            self._work_for_namespaces,
             self._evict,
             self._work_for_tier,
             scripts_in(engine).tidy,
@@ -147,6 +149,10 @@ class Housekeeping:
         """Processor time of the longest step since the previous call."""
         longest_us, self._longest_us = self._longest_us, 0
         return longest_us
+
+    def _work_for_namespaces(self) -> bool:
+        namespaces = self._engine.keyspace.namespaces
+        return namespaces is not None and namespaces.work_some()
 
     def _evict(self) -> bool:
         return self._timed("eviction-cycle", self._engine.evictor.evict_some)

@@ -10,8 +10,9 @@ keeps the other slots and databases waiting for more than one round.
 
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 
-from node.engine.data.keyspace cimport Keyspace
-from node.engine.memory.entry cimport ENTRY_TAGGED, Entry, entry_expiry_ms
+from node.engine.data.entries cimport GONE_EXPIRED
+from node.engine.data.keyspace cimport Key, Keyspace
+from node.engine.memory.entry cimport ENTRY_TAGGED, Entry, entry_expiry_ms, entry_key
 from node.engine.memory.hashing cimport SLOT_COUNT
 from node.engine.memory.table cimport (
     BUCKET_WAYS,
@@ -39,6 +40,7 @@ cdef int64_t _expire_segment(Keyspace keyspace, Database *database, uint32_t slo
     cdef int64_t bound = 0, when, seen = 0
     cdef uint64_t *word
     cdef Entry *entry
+    cdef Key key
     cdef int way
     cdef bint single = segment.bucket_count == 0
     for index in range(1 if single else segment.bucket_count):
@@ -57,7 +59,7 @@ cdef int64_t _expire_segment(Keyspace keyspace, Database *database, uint32_t slo
                 if bound == 0 or when < bound:
                     bound = when
                 continue
-            keyspace.announce_expired(database, entry)
+            keyspace.announce_gone(database, entry, GONE_EXPIRED)
             keyspace.before_change(database, slot, entry)
             database_count_expiries(database, slot, -1)
             database.count -= 1
@@ -65,6 +67,9 @@ cdef int64_t _expire_segment(Keyspace keyspace, Database *database, uint32_t slo
             database_forget_fields(&keyspace.store, database, entry)
             if entry.flags & ENTRY_TAGGED:
                 keyspace.remove_tag_meta(database, entry)
+            if keyspace.namespaces is not None:
+                key = keyspace.locate(entry_key(entry))
+                keyspace.namespaces.replaced(database.number, &key, entry, NULL, GONE_EXPIRED)
             table.used_bytes -= keyspace.entry_held_bytes(entry)
             segment_take_out(table, segment, word)
             heat_end(&keyspace.heat, entry)

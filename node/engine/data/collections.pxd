@@ -6,7 +6,6 @@ from node.engine.data.entries cimport Entries, Key
 from node.engine.memory.entry cimport Entry
 from node.engine.structures.object cimport Object
 from node.engine.memory.span cimport Span
-from node.engine.memory.table cimport Table
 
 # Per-type limits and defaults, named after their parameters. Most set the size at which a run becomes a structure.
 cdef struct CollectionLimits:
@@ -35,7 +34,9 @@ cdef struct CollectionLimits:
 
 # An in-place change of a large collection, between begin_edit and end_edit.
 cdef struct Edit:
-    Table *table
+    Database *database
+    Key key  # its name may be gone at the end
+    Entry *entry
     Object *object
     uint64_t before_bytes
 

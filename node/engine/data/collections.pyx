@@ -11,7 +11,7 @@ from libc.string cimport memcpy, memmove
 
 from node.engine.memory.alloc cimport BLOCK_BYTES_MAX, SMALL_BYTES_MAX, heap_block_bytes, heap_give, heap_resize, heap_take
 from node.engine.structures.database cimport SWEEP_SOON, database_forget_fields, database_note_fields, database_note_stream
-from node.engine.data.entries cimport EXPIRY_KEEP, EXPIRY_NONE, begun_anew
+from node.engine.data.entries cimport EXPIRY_KEEP, EXPIRY_NONE, begun_anew, count_edit
 from node.engine.data.tag_metadata cimport attach_tag_meta, tag_meta_text
 from node.engine.memory.entry cimport (
     ENCODING_INT,
@@ -50,7 +50,7 @@ from node.engine.structures.reclaim cimport reclaim_object
 from node.engine.structures.stream cimport Stream
 from node.engine.structures.tags cimport TagMetadata, tag_meta_find, tag_meta_put, tag_meta_remove
 from node.engine.memory.span cimport span_bytes, span_of
-from node.engine.memory.table cimport Store, table_find, table_insert, table_take_out, word_entry, word_replace
+from node.engine.memory.table cimport Store, Table, table_find, table_insert, table_take_out, word_entry, word_replace
 from node.engine.memory.value cimport Value, value_leave, value_pin, value_span
 
 
@@ -152,6 +152,7 @@ cdef class Collections(Entries):
         self.before_change(opened, key.slot, entry)
         heat_write(&self.heat, entry)
         if old_len_bytes == new_len_bytes:
+            count_edit(self, opened, key, entry, 0)
             return entry
         if not fits_entry(new_len_bytes):
             raise OverflowError(f"a run of {new_len_bytes} bytes: 4 GiB is the limit")
@@ -165,8 +166,8 @@ cdef class Collections(Entries):
         if moved == NULL:
             raise self.no_memory(need, True)
         entry_set_raw_len(moved, new_len_bytes)
-        table.used_bytes += heap_block_bytes(moved, need) - before
         word_replace(word, moved)
+        count_edit(self, opened, key, moved, heap_block_bytes(moved, need) - before)
         return moved
 
     cdef Entry *cut_run(self, int database, Key *key, Entry *entry, Py_ssize_t offset, Py_ssize_t gone_bytes) except NULL:
@@ -197,8 +198,8 @@ cdef class Collections(Entries):
             if shorter != NULL:  # if shrinking fails, keep the larger block
                 moved = shorter
         entry_set_raw_len(moved, run.len_bytes - gone_bytes)
-        table.used_bytes += heap_block_bytes(moved, need) - before
         word_replace(word, moved)
+        count_edit(self, opened, key, moved, heap_block_bytes(moved, need) - before)
         return moved
 
     cdef Entry *put_object(self, int database, Key *key, Object *value, int64_t expire_ms) except NULL:
@@ -232,13 +233,14 @@ cdef class Collections(Entries):
         cdef Database *opened = self.open_database(database)
         self.before_change(opened, key.slot, entry)
         heat_write(&self.heat, entry)
-        edit.table = &opened.table[key.slot]
+        edit.database, edit.key, edit.entry = opened, key[0], entry
         edit.object = <Object *> entry_object(entry)
         edit.before_bytes = edit.object.used_bytes
         return 0
 
     cdef void end_edit(self, Edit *edit) noexcept:
-        edit.table.used_bytes += edit.object.used_bytes - edit.before_bytes
+        edit.key.name = entry_key(edit.entry)
+        count_edit(self, edit.database, &edit.key, edit.entry, edit.object.used_bytes - edit.before_bytes)
 
     cdef Entry *_rename(self, int database, Key *key, int to_database, Key *new_key) except NULL:
         cdef Database *opened = self.open_database(database)

@@ -82,11 +82,46 @@ cdef class BaseTier:
     cdef int after_turn(self) except -1
 
 
-# Why a key or field was removed without a command.
+# Why a key or field was removed.
 cdef enum:
     GONE_EXPIRED = 0
     GONE_EVICTED = 1
     GONE_FIELDS = 2  # fields of a hash have expired
+    GONE_DELETED = 3  # a command has deleted or replaced it; `on_gone` is not called
+
+
+# Counts and limits the keys of each namespace (namespaces/). It hears only of the databases that clients see.
+cdef class BaseNamespaces:
+    cdef void *writer  # the Session whose write command runs; borrowed. NULL: none
+    cdef bint owes_ttls  # `end_write` must follow that command
+
+    cdef int number_of(self, int database, const Key *key) noexcept  # 0: the default namespace; else 1 + its index in `limits`
+    cdef void read(self, int database, const Key *key, bint hit) noexcept
+    cdef void replaced(self, int database, const Key *key, Entry *old, Entry *fresh, int why) noexcept  # either may be NULL
+    cdef void resized(self, int database, const Key *key, int64_t grown_bytes) noexcept
+    cdef void written(self, int database, const Key *key, const Entry *entry) noexcept  # by `writer`. NULL: deleted
+    cdef void database_changes(self, int number) noexcept  # it is about to be flushed, swapped or replaced
+    cdef int slot_shifted(self, int source, int target, uint32_t slot) except -1
+
+    cdef int policy_changed(self) except -1
+    cdef bint evict_one(self) except -1  # for the node's limit. 1: it has evicted a key, or has looked for one and will find it
+    # These three return the error for the session's command, or None. `admit` first evicts for the quotas.
+    cdef bytes admit(self, object session, object command)
+    cdef bytes refusal(self, object session, object command, bint is_full)  # `is_full`: the node refuses writes
+    cdef bytes declared_refusal(self, object session)  # as if the command added to each key that it names
+    cdef int end_write(self, object session, bint changed) except -1
+
+
+# Follows a sample of the keys, to forecast hit ratios. It hears only of the databases that clients see, and changes nothing.
+cdef class BaseForecast:
+    cdef uint64_t sampled_below  # it follows the keys whose hash has less in its low 32 bits. Call `choose_reported` after a change
+
+    cdef void read(self, int database, const Key *key, Entry *entry, bint touches) noexcept  # NULL: a miss
+    cdef void written(self, int database, const Key *key, Entry *entry) noexcept  # after each step of a change
+    # The entry is NULL if a command deletes a missing key. The active expiry cycle reports nothing.
+    cdef void removed(self, int database, const Key *key, Entry *entry, int why) noexcept
+    cdef void database_changes(self, int number) noexcept  # it is about to be flushed, swapped or replaced
+    cdef int slot_shifted(self, int source, int target, uint32_t slot) except -1
 
 
 cdef class Entries:
@@ -106,7 +141,9 @@ cdef class Entries:
     cdef public object on_missed  # callable(database, key): a read found no such key
     cdef readonly KeyIndexer indexer  # None while there is no search index
     cdef readonly BaseTier tier  # None without tiering
-    cdef int ending  # the GONE_* reason that announce_expired reports
+    cdef readonly BaseNamespaces namespaces  # None while there is none
+    cdef readonly BaseForecast forecast  # None while it is off
+    cdef uint64_t reported_below  # see is_reported
     cdef Effects effects  # receives a DEL for each expired entry; may be None
     cdef readonly int64_t hits
     cdef readonly int64_t misses
@@ -196,8 +233,12 @@ cdef class Entries:
     cdef object no_memory(self, size_t need_bytes, bint counted)
     cdef int show_observers(self, Database *database, uint32_t slot, Entry *entry) except -1
     cdef void account_expiry(self, Database *database, Key *key, int64_t when_ms) noexcept
-    cdef int drop(self, Database *database, Key *key, uint64_t *word) except -1
-    cdef int announce_expired(self, Database *database, Entry *entry) except -1
+    cdef int drop(self, Database *database, Key *key, uint64_t *word, int why) except -1
+    cdef int announce_gone(self, Database *database, Entry *entry, int why) except -1
+    cdef void choose_reported(self) noexcept
+    cdef void report_read(self, int database, const Key *key, Entry *entry, bint touches) noexcept
+    cdef void report_replaced(self, Database *database, const Key *key, Entry *old, Entry *fresh, int why) noexcept
+    cdef void report_edited(self, Database *database, const Key *key, Entry *entry, int64_t grown_bytes) noexcept
     cdef Entry *put_new(self, Database *database, Key *key, Entry *fresh, uint64_t *word) except NULL
     cdef Entry *put_inline(self, int database, Key *key, int encoding, Span value, int64_t number, int64_t expire_ms) except NULL
     cdef Value *new_value(self, Py_ssize_t len_bytes) except NULL
@@ -206,6 +247,30 @@ cdef class Entries:
     cdef Entry *resize_value(self, Database *database, Key *key, Entry *entry, Py_ssize_t new_len_bytes) except NULL
     # Detaches a value that another entry has taken over. The entry becomes an integer, so freeing it spares the value.
     cdef void detach_value(self, Database *database, Key *key, Entry *entry) noexcept
+
+
+# Whether the namespaces or the forecast must hear of this key. It is all that they cost the other keys.
+cdef inline bint is_reported(Entries entries, const Key *key) noexcept:
+    return <uint32_t> key.hash < entries.reported_below
+
+
+# Whether clients see this database. It may also be hidden or set aside.
+cdef inline bint is_shown(Entries entries, const Database *database) noexcept:
+    return 0 <= database.number < entries.shown_count and entries.databases[database.number] == database
+
+
+# The last step of every change that keeps its entry.
+cdef inline void count_edit(Entries entries, Database *database, const Key *key, Entry *entry, uint64_t grown_bytes) noexcept:
+    database.table[key.slot].used_bytes += grown_bytes  # it wraps around if the entry has shrunk
+    if is_reported(entries, key):
+        entries.report_edited(database, key, entry, <int64_t> grown_bytes)
+
+
+# As count_edit, for a change that is no write.
+cdef inline void count_shrinking(Entries entries, Database *database, const Key *key, uint64_t freed_bytes) noexcept:
+    database.table[key.slot].used_bytes -= freed_bytes
+    if entries.namespaces is not None and is_shown(entries, database):
+        entries.namespaces.resized(database.number, key, -<int64_t> freed_bytes)
 
 
 # The last step of every put: a new value loses the old value's tag metadata, unless the expiry is kept.

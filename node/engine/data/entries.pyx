@@ -189,6 +189,72 @@ cdef class BaseTier:
         return 0
 
 
+cdef class BaseNamespaces:
+    """The interface, with the behaviour of a node without namespaces."""
+
+    cdef int number_of(self, int database, const Key *key) noexcept:
+        return 0
+
+    cdef void read(self, int database, const Key *key, bint hit) noexcept:
+        pass
+
+    cdef void replaced(self, int database, const Key *key, Entry *old, Entry *fresh, int why) noexcept:
+        pass
+
+    cdef void resized(self, int database, const Key *key, int64_t grown_bytes) noexcept:
+        pass
+
+    cdef void written(self, int database, const Key *key, const Entry *entry) noexcept:
+        pass
+
+    cdef void database_changes(self, int number) noexcept:
+        pass
+
+    cdef int slot_shifted(self, int source, int target, uint32_t slot) except -1:
+        return 0
+
+    cdef int policy_changed(self) except -1:
+        return 0
+
+    cdef bint evict_one(self) except -1:
+        return False
+
+    cdef bytes admit(self, object session, object command):
+        return None
+
+    cdef bytes refusal(self, object session, object command, bint is_full):
+        return None
+
+    cdef bytes declared_refusal(self, object session):
+        return None
+
+    cdef int end_write(self, object session, bint changed) except -1:
+        return 0
+
+
+cdef class BaseForecast:
+    """The interface, with the behaviour of a forecast that follows no key."""
+
+    cdef void read(self, int database, const Key *key, Entry *entry, bint touches) noexcept:
+        pass
+
+    cdef void written(self, int database, const Key *key, Entry *entry) noexcept:
+        pass
+
+    cdef void removed(self, int database, const Key *key, Entry *entry, int why) noexcept:
+        pass
+
+    cdef void database_changes(self, int number) noexcept:
+        pass
+
+    cdef int slot_shifted(self, int source, int target, uint32_t slot) except -1:
+        return 0
+
+
+cdef inline bint _is_sampled(Entries entries, const Key *key) noexcept:
+    return entries.forecast is not None and <uint32_t> key.hash < entries.forecast.sampled_below
+
+
 cdef inline Entry *_live_entry(Entries entries, int database, Key *key) except? NULL:
     cdef Database *opened = entries.databases[database]
     cdef uint64_t *word
@@ -201,17 +267,21 @@ cdef inline Entry *_live_entry(Entries entries, int database, Key *key) except? 
     entry = word_entry(word[0])
     if (word_has_expiry(word[0]) and entries.is_expired(entry)) or (entry.flags & ENTRY_TAGGED and entries.is_over(opened, entry)):
         if not entries.replica_mode and not entries.keeps_expired:
-            entries.announce_expired(opened, entry)
-            entries.drop(opened, key, word)
+            entries.announce_gone(opened, entry, GONE_EXPIRED)
+            entries.drop(opened, key, word, GONE_EXPIRED)
             entries.expired += 1
         return NULL
     return entry
 
 
 # Counts a hit or a miss.
-cdef inline Entry *_counted(Entries entries, int database, Key *key, Entry *entry) except? NULL:
+cdef inline Entry *_counted(Entries entries, int database, Key *key, Entry *entry, bint touches) except? NULL:
+    if is_reported(entries, key):
+        Entries.report_read(entries, database, key, entry, touches)
     if entry != NULL:
         entries.hits += 1
+        if touches:
+            heat_touch(&entries.heat, entry)
         return entry
     entries.misses += 1
     if entries.on_missed is not None:
@@ -315,25 +385,20 @@ cdef class Entries:
         return _live_entry(self, database, key)
 
     cdef Entry *read(self, int database, Key *key) except? NULL:
-        cdef Entry *entry = _counted(self, database, key, self.find(database, key))
-        if entry != NULL:
-            heat_touch(&self.heat, entry)
-        return entry
+        return _counted(self, database, key, Entries.find(self, database, key), True)
 
     cdef Entry *peek(self, int database, Key *key) except? NULL:
-        return _counted(self, database, key, self.find(database, key))
+        return _counted(self, database, key, self.find(database, key), False)
 
     cdef Entry *peek_key(self, int database, Key *key) except? NULL:
-        return _counted(self, database, key, self.find_key(database, key))
+        return _counted(self, database, key, self.find_key(database, key), False)
 
     cdef Entry *read_briefly(self, int database, Key *key, bint touches, Entry **copy) except? NULL:
         cdef Entry *entry = _live_entry(self, database, key)
         copy[0] = NULL
         if entry != NULL and is_cold(entry):
             entry = self.tier.fetch(self, database, key, copy)
-        if _counted(self, database, key, entry) != NULL and touches:
-            heat_touch(&self.heat, entry)
-        return entry
+        return _counted(self, database, key, entry, touches)
 
     # It frees a large value now, because the background does not run before the command ends.
     cdef void free_copy(self, Entry *copy) noexcept:
@@ -401,7 +466,7 @@ cdef class Entries:
             database.group_expiry_ms[group] = bound
 
     # Removes an entry from its table and frees it.
-    cdef int drop(self, Database *database, Key *key, uint64_t *word) except -1:
+    cdef int drop(self, Database *database, Key *key, uint64_t *word, int why) except -1:
         cdef Entry *entry = word_entry(word[0])
         cdef Table *table = &database.table[key.slot]
         self.before_change(database, key.slot, entry)
@@ -409,6 +474,8 @@ cdef class Entries:
             database_count_expiries(database, key.slot, -1)
         if entry.flags & ENTRY_TAGGED:
             self.remove_tag_meta(database, entry)
+        if is_reported(self, key):
+            self.report_replaced(database, key, entry, NULL, why)
         heat_end(&self.heat, entry)
         database_forget_fields(&self.store, database, entry)
         table.used_bytes -= self.entry_held_bytes(entry)
@@ -427,9 +494,9 @@ cdef class Entries:
             held_bytes += value_held_bytes(entry_value(entry))
         return held_bytes
 
-    cdef int announce_expired(self, Database *database, Entry *entry) except -1:
+    cdef int announce_gone(self, Database *database, Entry *entry, int why) except -1:
         if self.on_gone is not None:
-            self.on_gone(database.number, span_bytes(entry_key(entry)), self.ending)
+            self.on_gone(database.number, span_bytes(entry_key(entry)), why)
         if self.effects is not None and self.effects.active:
             self.effects.begin(database.number, 2)
             self.effects.arg_word(b"DEL")
@@ -441,6 +508,7 @@ cdef class Entries:
     cdef Entry *put_new(self, Database *database, Key *key, Entry *fresh, uint64_t *word) except NULL:
         cdef Table *table = &database.table[key.slot]
         cdef Entry *old
+        cdef int why = GONE_DELETED
         if word == NULL:
             if table_insert(&self.store, table, key.hash, fresh) == NULL:
                 reclaim_entry(&self.reclaim, fresh)
@@ -449,6 +517,8 @@ cdef class Entries:
             database.count += 1
             database.group_count[key.slot // GROUP_SLOTS] += 1
             heat_begin(&self.heat, fresh, key.hash, database.count)
+            if is_reported(self, key):
+                self.report_replaced(database, key, NULL, fresh, GONE_DELETED)
             if self.on_new is not None:
                 self.on_new(database.number, span_bytes(key.name))
         else:
@@ -457,6 +527,7 @@ cdef class Entries:
             heat_write(&self.heat, fresh)
             if self.is_expired(old) and entry_expiry_ms(fresh) != entry_expiry_ms(old):  # SET does not look the key up first
                 self.expired += 1
+                why = GONE_EXPIRED
                 if self.on_gone is not None:
                     self.on_gone(database.number, span_bytes(key.name), GONE_EXPIRED)
                 if self.on_new is not None:
@@ -467,6 +538,8 @@ cdef class Entries:
             if old.flags & ENTRY_HAS_EXPIRY:
                 database_count_expiries(database, key.slot, -1)
             word_replace(word, fresh)
+            if is_reported(self, key):
+                self.report_replaced(database, key, old, fresh, why)
             database_forget_fields(&self.store, database, old)
             table.used_bytes -= self.entry_held_bytes(old)
             reclaim_entry(&self.reclaim, old)
@@ -492,7 +565,7 @@ cdef class Entries:
         return self.put_inline(database, key, ENCODING_INT, span_of(NULL, 0), value, expire_ms)
 
     cdef Entry *put_inline(self, int database, Key *key, int encoding, Span value, int64_t number, int64_t expire_ms) except NULL:
-        cdef Database *opened = self.open_database(database)
+        cdef Database *opened = self.databases[database] if self.databases[database] != NULL else self.open_database(database)
         cdef uint64_t *word = table_find(&opened.table[key.slot], key.hash, key.name)
         cdef Entry *entry = NULL
         cdef size_t need, old_need
@@ -530,6 +603,7 @@ cdef class Entries:
                     if expiry != EXPIRY_NONE and expire_ms != EXPIRY_KEEP:
                         entry_set_expiry_ms(entry, expiry)
                         self.account_expiry(opened, key, expiry)
+                    count_edit(self, opened, key, entry, 0)
                     return begun_anew(self, opened, entry, expire_ms)
         entry = <Entry *> heap_take(self.store.heap, need)
         if entry == NULL:
@@ -549,7 +623,7 @@ cdef class Entries:
         cdef Span old
         cdef size_t need, old_need, spare = 0
         cdef Entry *moved
-        cdef uint64_t before
+        cdef uint64_t before, grown_bytes = 0
         if not fits_entry(key.name.len_bytes) or not fits_entry(new_len_bytes):
             raise OverflowError(f"a key of {key.name.len_bytes} and a value of {new_len_bytes} bytes: 4 GiB is the limit of each")
         if new_len_bytes >= VALUE_BYTES_MIN or (entry != NULL and entry_encoding(entry) == ENCODING_LARGE):
@@ -595,10 +669,11 @@ cdef class Entries:
                 raise self.no_memory(need, True)
             entry = moved
             entry_set_raw_len(entry, new_len_bytes)
-            table.used_bytes += heap_block_bytes(entry, need) - before
+            grown_bytes = heap_block_bytes(entry, need) - before
             word_replace(word, entry)
             if new_len_bytes > old.len_bytes:
                 memset(entry_mutable_bytes(entry) + old.len_bytes, 0, <size_t> (new_len_bytes - old.len_bytes))
+        count_edit(self, opened, key, entry, grown_bytes)
         return entry
 
     cdef Entry *put_blank(self, int database, Key *key, Py_ssize_t len_bytes) except NULL:
@@ -668,7 +743,6 @@ cdef class Entries:
 
     # resize_string for a string that is or becomes large.
     cdef Entry *resize_value(self, Database *database, Key *key, Entry *entry, Py_ssize_t new_len_bytes) except NULL:
-        cdef Table *table = &database.table[key.slot]
         cdef uint8_t scratch[24]
         cdef Span old = span_of(NULL, 0)
         cdef size_t len_bytes = <size_t> new_len_bytes, room_bytes = len_bytes, kept_bytes
@@ -717,7 +791,7 @@ cdef class Entries:
         entry_set_object(entry, moved)
         moved.len_bytes = len_bytes
         moved.cas = 0
-        table.used_bytes += value_held_bytes(moved) - before
+        count_edit(self, database, key, entry, value_held_bytes(moved) - before)
         if kept_bytes < len_bytes:
             zero_long(value_bytes(moved) + kept_bytes, len_bytes - kept_bytes)
         return entry
@@ -735,6 +809,7 @@ cdef class Entries:
                 self.account_expiry(opened, key, when_ms)
                 if self.heat.only_writes:  # under other policies the command's read has counted
                     heat_write(&self.heat, entry)
+            count_edit(self, opened, key, entry, 0)
             return entry
         word = table_find(&opened.table[key.slot], key.hash, key.name)
         old_need = entry_bytes(entry)
@@ -755,19 +830,60 @@ cdef class Entries:
         return self.put_new(opened, key, moved, word)
 
     cdef void detach_value(self, Database *database, Key *key, Entry *entry) noexcept:
-        database.table[key.slot].used_bytes -= self.entry_held_bytes(entry) - heap_block_bytes(entry, entry_bytes(entry))
+        count_shrinking(self, database, key, self.entry_held_bytes(entry) - heap_block_bytes(entry, entry_bytes(entry)))
         entry.kind = <uint8_t> (entry_type(entry) | ENCODING_INT << 4)
 
     cdef bint remove(self, int database, Key *key) except -1:
         cdef Database *opened = self.databases[database]
         if self.find_key(database, key) == NULL:
+            if _is_sampled(self, key) and database < self.shown_count:
+                self.forecast.removed(database, key, NULL, GONE_DELETED)
             if self.on_nothing_removed is not None:
                 self.on_nothing_removed(database, span_bytes(key.name))
             return False
         if self.on_removed is not None:
             self.on_removed(database, span_bytes(key.name))
-        self.drop(opened, key, table_find(&opened.table[key.slot], key.hash, key.name))
+        self.drop(opened, key, table_find(&opened.table[key.slot], key.hash, key.name), GONE_DELETED)
         return True
+
+    # --- reports to the namespaces and the forecast --------------------------------------------------
+
+    cdef void choose_reported(self) noexcept:
+        self.reported_below = 0 if self.forecast is None else self.forecast.sampled_below
+        if self.namespaces is not None:
+            self.reported_below = 1ULL << 32
+
+    cdef void report_read(self, int database, const Key *key, Entry *entry, bint touches) noexcept:
+        if database >= self.shown_count:
+            return
+        if _is_sampled(self, key):
+            self.forecast.read(database, key, entry, touches)
+        if self.namespaces is not None:
+            self.namespaces.read(database, key, entry != NULL)
+
+    cdef void report_replaced(self, Database *database, const Key *key, Entry *old, Entry *fresh, int why) noexcept:
+        if not is_shown(self, database):
+            return
+        if self.namespaces is not None:
+            self.namespaces.replaced(database.number, key, old, fresh, why)
+            if self.namespaces.writer != NULL and (fresh != NULL or why == GONE_DELETED):
+                self.namespaces.written(database.number, key, fresh)
+        if _is_sampled(self, key):
+            if fresh == NULL or why != GONE_DELETED:
+                self.forecast.removed(database.number, key, old, why)
+            if fresh != NULL:
+                self.forecast.written(database.number, key, fresh)
+
+    cdef void report_edited(self, Database *database, const Key *key, Entry *entry, int64_t grown_bytes) noexcept:
+        if not is_shown(self, database):
+            return
+        if _is_sampled(self, key):
+            self.forecast.written(database.number, key, entry)
+        if self.namespaces is not None:
+            if grown_bytes != 0:
+                self.namespaces.resized(database.number, key, grown_bytes)
+            if self.namespaces.writer != NULL:
+                self.namespaces.written(database.number, key, entry)
 
     # --- counting ------------------------------------------------------------------------------------
 

@@ -4,6 +4,8 @@ from libc.stdint cimport int64_t, uint64_t
 from node.engine.data.keyspace cimport Keyspace
 from node.engine.memory.span cimport Span
 
+# A lower bound on the size of the result, for short commands that can create a large value. 0: unknown.
+cdef int64_t result_bytes(Keyspace keyspace, int database, const Span *argv, int argc) except -1
 # The error for a write whose value cannot fit beside the keys without a TTL, or None. It has checkpoints.
 cdef bytes volatile_refusal(Keyspace keyspace, int database, const Span *argv, int argc, int64_t limit_bytes)
 

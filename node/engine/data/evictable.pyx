@@ -49,8 +49,7 @@ cdef int64_t _bloom_bytes(int64_t capacity, double error_rate) noexcept:
     return <int64_t> min(-capacity * log(error_rate) / (8 * M_LN2 * M_LN2), 1e18) if 0 < error_rate < 1 else 0
 
 
-# A lower bound on the size of the result, for short commands that can create a large value. 0: unknown.
-cdef int64_t _result_bytes(Keyspace keyspace, int database, const Span *argv, int argc) except -1:
+cdef int64_t result_bytes(Keyspace keyspace, int database, const Span *argv, int argc) except -1:
     cdef Span name = argv[0]
     cdef double error_rate = keyspace.limits.bloom_error_rate
     cdef int64_t most = 0
@@ -124,7 +123,7 @@ cdef bytes volatile_refusal(Keyspace keyspace, int database, const Span *argv, i
     for index in range(1, argc):
         value_bytes += argv[index].len_bytes
     if argc > 2 and argv[0].len_bytes > 3:
-        value_bytes = max(value_bytes, _result_bytes(keyspace, database, argv, argc))
+        value_bytes = max(value_bytes, result_bytes(keyspace, database, argv, argc))
     if not LARGE_BYTES_MIN < value_bytes < limit_bytes:  # the guard refuses what exceeds the whole limit
         return None
     index = 2 if span_is(argv[0], "COPY") or span_is(argv[0], "BITOP") or span_is(argv[0], "MSETEX") else 1

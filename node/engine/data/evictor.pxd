@@ -25,10 +25,12 @@ cdef class Evictor:
     cdef public dict watched  # the engine's: (database, key) -> sessions
     cdef Keyspace keyspace
     cdef int policy  # always EVICT_NOTHING without maxmemory
+    cdef int named_policy  # that of policy_name. Quotas use it without maxmemory too
+    cdef bint has_quotas
     cdef bint volatile_only
     cdef int heat_kind  # the HEAT_* statistic that the policy uses
     cdef int samples
-    cdef object sampler  # a KeySampler for the policy
+    cdef object victims  # the Victims for the policy
     cdef bint is_exhausted  # the last `make_room` could free nothing
 
     # Returns 1 if memory is under the limit or this call made progress, and 0 if nothing can be evicted.

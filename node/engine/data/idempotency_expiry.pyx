@@ -8,6 +8,7 @@ sweeps by its own clock, and snapshots need not see the stream first.
 
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 
+from node.engine.data.entries cimport count_shrinking
 from node.engine.data.keyspace cimport Key, Keyspace
 from node.engine.memory.entry cimport Entry, entry_key, entry_object
 from node.engine.memory.span cimport span_bytes, span_of
@@ -34,7 +35,7 @@ cdef int _sweep(Keyspace keyspace, Database *database, bytes name, int64_t *budg
     elif stream.idempotency.record_count > 0:
         next_ms = max(stream.idempotency.next_expiry_ms, keyspace.now_ms + SWEEP_INTERVAL_MS)
     budget[0] -= 1
-    table.used_bytes -= before_bytes - stream.head.used_bytes
+    count_shrinking(keyspace, database, &key, before_bytes - stream.head.used_bytes)
     return database_note_stream(&keyspace.store, database, key.name, next_ms)
 
 

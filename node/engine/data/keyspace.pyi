@@ -1,5 +1,6 @@
 from collections.abc import Callable
 
+from node.engine.namespaces.namespaces import Namespaces
 from node.engine.structures.effects import Effects
 from node.engine.tiering.tier import Tier
 
@@ -27,6 +28,7 @@ class Keyspace:
     evicted: int
     indexer: KeyIndexer | None
     tier: Tier | None
+    namespaces: Namespaces | None
     changes: int
     sweeping: bool
     had_streams: bool

@@ -63,6 +63,15 @@ TYPE_NAMES.update({number: spec.name.encode() for number, spec in MODULE_TYPES.i
 TYPE_NUMBERS = {name.lower(): number for number, name in TYPE_NAMES.items()}
 
 
+cdef void _report_database(Keyspace keyspace, int number) noexcept:
+    if keyspace.indexer is not None:
+        keyspace.indexer.database_changes(number)
+    if keyspace.namespaces is not None and number < keyspace.shown_count:
+        keyspace.namespaces.database_changes(number)
+    if keyspace.forecast is not None and number < keyspace.shown_count:
+        keyspace.forecast.database_changes(number)
+
+
 cdef class Keyspace(Collections):
     def __cinit__(self):
         self.random_state = self.store.hash_key.first ^ (self.store.hash_key.second << 1) | 1
@@ -79,8 +88,7 @@ cdef class Keyspace(Collections):
         cdef Database *opened = self.databases[number]
         if opened == NULL:
             return 0
-        if self.indexer is not None:
-            self.indexer.database_changes(number)
+        _report_database(self, number)
         self.databases[number] = NULL
         if self.heat.small_count > self.total_count():  # the evictor corrects any remaining error in this count
             self.heat.small_count = self.total_count()
@@ -106,9 +114,9 @@ cdef class Keyspace(Collections):
         require_open()
         self.check_database(left)
         self.check_database(right)
-        if self.indexer is not None and left != right:
-            self.indexer.database_changes(left)
-            self.indexer.database_changes(right)
+        if left != right:
+            _report_database(self, left)
+            _report_database(self, right)
         moved = self.databases[left]
         self.databases[left] = self.databases[right]
         self.databases[right] = moved
@@ -162,8 +170,8 @@ cdef class Keyspace(Collections):
         return 0
 
     cdef int _move(self, int place, int to) noexcept:
-        if self.indexer is not None and self.databases[place] != NULL:
-            self.indexer.database_changes(min(place, to))
+        if self.databases[place] != NULL:
+            _report_database(self, min(place, to))
         self.databases[to] = self.databases[place]
         self.databases[place] = NULL
         if self.sweeping:
@@ -500,6 +508,10 @@ cdef class Keyspace(Collections):
             self.begin_sweep()  # restart, because unswept entries may now be behind the cursor
         if self.indexer is not None:
             self.indexer.slot_shifted(source, target, slot)
+        if self.namespaces is not None:
+            self.namespaces.slot_shifted(source, target, slot)
+        if self.forecast is not None:
+            self.forecast.slot_shifted(source, target, slot)
         self.changes += 1
         return count
 
@@ -559,3 +571,5 @@ cdef class Keyspace(Collections):
         self.expired = 0
         self.expired_fields = 0
         self.reclaim.freed_objects = 0
+        if self.namespaces is not None:
+            self.namespaces.reset_statistics()

@@ -283,7 +283,9 @@ cdef int _mget(MemcachedSession s) except -1:
     cdef Span word
     cdef int index
     s.shared.counters.cmd_get += 1
-    if entry == NULL and meta.vivify and not s.engine.evictor.refuses_writes():
+    if entry == NULL and meta.vivify and not s.engine.evictor.refuses_writes() and (
+        s.keyspace.namespaces is None or s.keyspace.namespaces.declared_refusal(s) is None
+    ):
         expire_ms = expires_at(now_ms, meta.vivify_exptime)
         made = wins = True
         entry = put_item(

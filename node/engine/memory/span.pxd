@@ -25,6 +25,21 @@ cdef inline bint span_equal(Span left, Span right) noexcept nogil:
     )
 
 
+cdef extern from *:
+    """
+    #include <stdint.h>
+    #include <string.h>
+    /* For a few bytes, calling memcmp costs more than comparing them. Reads no byte beyond. */
+    static inline int same_short(const uint8_t *left, const uint8_t *right, size_t len_bytes) {
+        for (; len_bytes > 8; len_bytes -= 4, left += 4, right += 4)
+            if (memcmp(left, right, 4) != 0) return 0;
+        if (len_bytes >= 4) return memcmp(left, right, 4) == 0 && memcmp(left + len_bytes - 4, right + len_bytes - 4, 4) == 0;
+        return len_bytes == 0 || (left[0] == right[0] && left[len_bytes / 2] == right[len_bytes / 2] && left[len_bytes - 1] == right[len_bytes - 1]);
+    }
+    """
+    bint same_short(const uint8_t *left, const uint8_t *right, size_t len_bytes) noexcept
+
+
 # Compares with an upper-case ASCII word, ignoring the case of the span.
 cdef inline bint span_is(Span span, const char *upper_word) noexcept nogil:
     cdef Py_ssize_t index

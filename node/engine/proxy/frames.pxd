@@ -12,7 +12,6 @@ cdef enum:
 cdef struct Frame:
     Py_ssize_t at_bytes  # bytes scanned so far
     int64_t values  # values still to come in this reply; 0: not started
-    Py_ssize_t missing_bytes  # at least this many more bytes are needed; 0: unknown
 
 cdef int frame_step(Frame *frame, Span input) noexcept
 cdef void frame_reset(Frame *frame) noexcept

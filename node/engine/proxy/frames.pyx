@@ -18,7 +18,6 @@ cdef int64_t VALUES_MAX = 1LL << 40  # per reply; a larger count cannot come fro
 cdef void frame_reset(Frame *frame) noexcept:
     frame.at_bytes = 0
     frame.values = 0
-    frame.missing_bytes = 0
 
 
 cdef int frame_step(Frame *frame, Span input) noexcept:
@@ -32,7 +31,6 @@ cdef int frame_step(Frame *frame, Span input) noexcept:
     cdef uint8_t kind
     if values == 0:
         values = 1
-    frame.missing_bytes = 0
     while values > 0:
         cr = <const uint8_t *> memchr(at + place, 13, <size_t> (end - place)) if place < end else NULL
         if cr == NULL or cr + 1 >= at + end:
@@ -49,7 +47,6 @@ cdef int frame_step(Frame *frame, Span input) noexcept:
             if kind == 36 or kind == 61 or kind == 33:  # $ = !
                 if number >= 0:
                     if end - next_place < number + 2:
-                        frame.missing_bytes = <Py_ssize_t> number + 2 - (end - next_place)
                         break  # the header is short, so parse it again when the rest has arrived
                     next_place += <Py_ssize_t> number + 2
                 values -= 1

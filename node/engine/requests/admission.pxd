@@ -10,7 +10,7 @@ from libc.stdint cimport uint32_t
 
 from node.engine.data.evictable cimport exceeds
 from node.engine.requests.call cimport ROUTE_READONLY, Call
-from node.engine.requests.registry cimport FLAG_DENYOOM, FLAG_LOADING, FLAG_MOVABLEKEYS, FLAG_STALE, FLAG_WRITE, Command
+from node.engine.requests.registry cimport FLAG_DENYOOM, FLAG_LOADING, FLAG_MAY_REPLICATE, FLAG_MOVABLEKEYS, FLAG_STALE, FLAG_WRITE, Command
 from node.engine.requests.authorization cimport no_data_error
 from node.engine.requests.routing cimport route_command, route_keyless_write
 
@@ -44,17 +44,30 @@ cdef inline bytes cannot_serve(Call call, Command command, uint32_t flags, Origi
                 return refusal
     if origin == WOKEN:
         return None
-    # Skip this inside EXEC and scripts. Eviction ran before them, and half of their work is worse than slightly exceeding the limit.
-    if call.engine.evictor.limit_bytes > 0 and not call.keyspace.replica_mode and not call.running_script_or_multi:
-        if exceeds(call.keyspace.used_bytes(), call.engine.evictor.limit_bytes):
-            if not call.engine.make_room() and flags & FLAG_DENYOOM:
-                return call.engine.evictor.refusal
+    if flags & (FLAG_WRITE | FLAG_MAY_REPLICATE) and call.keyspace.namespaces is not None and _makes_room(call):
+        refusal = call.keyspace.namespaces.admit(call, command)
+        if refusal is not None:
+            return refusal
+    if exceeds(call.keyspace.store.heap.used_bytes, call.engine.evictor.limit_bytes) and _makes_room(call):
+        if not call.engine.make_room() and flags & FLAG_DENYOOM:
+            return memory_refusal(call, command)
     # PING reveals no data. If it failed, liveness probes would restart the replica before its full sync could finish.
     if call.engine.stale and not flags & FLAG_STALE and command.name != "ping":
         return no_data_error()
     if origin == FROM_CLIENT and call.engine.loading and not flags & FLAG_LOADING:
         return b"LOADING Redis is loading the dataset in memory"
     return None
+
+
+# Not inside EXEC and scripts. Eviction ran before them, and half of their work is worse than slightly exceeding a limit.
+cdef inline bint _makes_room(Call call) noexcept:
+    return not call.keyspace.replica_mode and not call.running_script_or_multi
+
+
+# The error for a write while memory is full.
+cdef inline bytes memory_refusal(Call call, Command command):
+    cdef bytes refusal = None if call.keyspace.namespaces is None else call.keyspace.namespaces.refusal(call, command, True)
+    return call.engine.evictor.refusal if refusal is None else refusal
 
 
 # A script or a transaction that has begun can neither wait nor go to another node.

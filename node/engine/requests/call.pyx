@@ -84,6 +84,11 @@ cdef int _use_key(Call call, Command command) except -1:
     return 0
 
 
+cdef inline int _end_write(Call call, bint changed) except -1:
+    call.keyspace.namespaces.writer = NULL
+    return call.keyspace.namespaces.end_write(call, changed) if call.keyspace.namespaces.owes_ttls else 0
+
+
 cdef list _logged_words(Call call, Command command, bint in_argv):
     cdef int index
     cdef int kept = min(call.argc, SLOW_WORDS_MAX)
@@ -202,6 +207,7 @@ cdef class Call(HeldReplies):
         cdef int64_t hits = self.keyspace.hits
         cdef bint indexed = False, outermost
         cdef bint alone = self.transaction_effects == EFFECTS_SINGLE
+        cdef bint in_namespace = command.flags & FLAG_WRITE and self.keyspace.namespaces is not None
         if not brief and engine.timed_count:
             self.timed(False)
         begun_ticks = engine.ticks_mark  # saved locally, because EXEC calls other commands
@@ -213,6 +219,8 @@ cdef class Call(HeldReplies):
         self.call_mark = self.out.used_bytes
         self.changes_mark = self.keyspace.changes
         outermost = begin_work(<void *> self, self.call_mark)
+        if in_namespace:
+            self.keyspace.namespaces.writer = <void *> self
         try:
             if command.flags & FLAG_DENYOOM and engine.evictor.limit_bytes > 0 and not self.apply_stream:
                 self._call_guarded(command)
@@ -222,10 +230,13 @@ cdef class Call(HeldReplies):
                 (<command_fn> command.compiled)(self)
             else:
                 self._call_python(command)
-            if alone and self.transaction_effects != EFFECTS_SINGLE:  # the command has grouped its effects
+            if alone and self.transaction_effects != EFFECTS_SINGLE and not in_namespace:  # the command has grouped its effects
                 self.close_transaction_effects()
             if self.dirty:
                 self._propagate()
+                if in_namespace:
+                    in_namespace = False
+                    _end_write(self, True)
                 if self.keyspace.indexer is not None:
                     indexed = self.keyspace.indexer.catch_up(not self.running_script_or_multi)
             elif command.flags & FLAG_WRITE and self.keyspace.hits == hits:
@@ -233,10 +244,12 @@ cdef class Call(HeldReplies):
             if engine.calls_observed:
                 engine.observer.ran(self)
         finally:
+            if in_namespace:
+                _end_write(self, False)
+            if alone and self.transaction_effects != EFFECTS_SINGLE:  # it has raised, or a TTL could follow
+                self.close_transaction_effects()
             if outermost:
                 end_work()
-            if alone and self.transaction_effects != EFFECTS_SINGLE:  # it has raised
-                self.close_transaction_effects()
         self.changes_mark = NOTHING_RUNS
         if engine.tick_source != NULL:
             if brief:

@@ -16,7 +16,7 @@ from cpython.object cimport PyObject
 from libc.stdint cimport int64_t, uint32_t
 
 from node.engine.memory.buf cimport buf_free
-from node.engine.requests.admission cimport FROM_SCRIPT, cannot_serve
+from node.engine.requests.admission cimport FROM_SCRIPT, cannot_serve, memory_refusal
 from node.engine.requests.authorization cimport forbids
 from node.engine.requests.call cimport EFFECTS_OPEN, EFFECTS_PENDING, EFFECTS_SINGLE
 from node.engine.requests.engine cimport Engine
@@ -40,6 +40,20 @@ cdef int64_t reader_int64(Span digits) noexcept nogil:
     cdef int64_t value = 0
     span_to_int64(digits, &value)
     return value
+
+
+# A script that has written runs to its end. So its first write also answers for the other keys that it has declared.
+cdef bytes _first_write_refusal(Frame frame, Command command):
+    cdef Session session = frame.session
+    cdef bytes refusal
+    if frame.past_limit and command.flags & FLAG_DENYOOM:
+        return memory_refusal(session, command)
+    if session.keyspace.namespaces is None:
+        return None
+    refusal = session.keyspace.namespaces.refusal(session, command, False)
+    if refusal is None and command.flags & FLAG_DENYOOM and command.key_run_count < 2:  # with two, it may only move data
+        return session.keyspace.namespaces.declared_refusal(frame.caller)
+    return refusal
 
 
 cdef class Frame:
@@ -180,9 +194,10 @@ cdef class Frame:
         refusal = cannot_serve(self.session, command, flags, FROM_SCRIPT)
         if refusal is not None:
             return refusal
-        if self.past_limit and flags & FLAG_DENYOOM and not self.allow_past_limit and not self.wrote:
-            return engine.evictor.refusal
-        refusal = self._slot_refusal(command) if engine.cluster else None
+        if flags & FLAG_WRITE and not self.allow_past_limit and not self.wrote:
+            refusal = _first_write_refusal(self, command)
+        if refusal is None and engine.cluster:
+            refusal = self._slot_refusal(command)
         if refusal is not None:
             return refusal
         if flags & FLAG_WRITE:

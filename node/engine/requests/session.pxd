@@ -45,7 +45,6 @@ cdef class Session(Blocking):
     cdef Applied applied  # replication state if this is the link to our primary; otherwise None
     cdef public bint is_feed  # a replica's link that gets the effects stream
     cdef readonly uint64_t feed_offset
-    cdef public uint64_t acked_offset
     cdef public object on_drained  # callable(session): everything written has been sent
 
     # --- identity ----------------------------------------------------------------------------------------

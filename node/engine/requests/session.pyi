@@ -30,7 +30,6 @@ class Session:
     is_replica: bool
     is_feed: bool
     feed_offset: int
-    acked_offset: int
     acks_promptly: bool
     on_drained: Callable[[Session], None] | None
     on_resume: Callable[[Session], None] | None

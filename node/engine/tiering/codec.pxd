@@ -1,7 +1,7 @@
 # Converts between an entry and the body of its record on disk.
 from libc.stdint cimport uint64_t
 
-from node.engine.data.keyspace cimport Keyspace
+from node.engine.data.keyspace cimport Database, Key, Keyspace
 from node.engine.data.rdb_values cimport ValueReader
 from node.engine.memory.buf cimport Buf
 from node.engine.memory.entry cimport ColdWord, Entry
@@ -14,7 +14,7 @@ cdef Span body_key(Span body) noexcept
 # Both return an entry that is in no table, with the key, type, expiry, flags, recency and snapshot epoch of `entry`.
 cdef Entry *cold_twin(Keyspace keyspace, const Entry *entry, ColdWord word) except NULL
 cdef Entry *warm_twin(Keyspace keyspace, const Entry *entry, Span body) except NULL
-cdef void replace_entry(Keyspace keyspace, uint64_t *table_bytes, uint64_t *word, Entry *twin) noexcept
+cdef void replace_entry(Keyspace keyspace, Database *database, const Key *key, uint64_t *word, Entry *twin) noexcept
 cdef void free_entry(Keyspace keyspace, Entry *entry) noexcept  # at once, even if it has a large collection
 
 

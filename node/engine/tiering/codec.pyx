@@ -17,6 +17,7 @@ from libc.stdint cimport INT64_MAX, int64_t, uint8_t, uint16_t, uint32_t
 from libc.stdlib cimport free, malloc
 from libc.string cimport memcpy, memset
 
+from node.engine.data.entries cimport GONE_DELETED, is_shown
 from node.engine.data.builder cimport Builder
 from node.engine.data.rdb_stream cimport write_stream
 from node.engine.data.rdb_values cimport PIECE_NONE
@@ -299,9 +300,11 @@ cdef Entry *warm_twin(Keyspace keyspace, const Entry *entry, Span body) except N
             heap.used_bytes_max = used_bytes_max + (heap.used_bytes - used_bytes)
 
 
-cdef void replace_entry(Keyspace keyspace, uint64_t *table_bytes, uint64_t *word, Entry *twin) noexcept:
+cdef void replace_entry(Keyspace keyspace, Database *database, const Key *key, uint64_t *word, Entry *twin) noexcept:
     cdef Entry *old = word_entry(word[0])
-    table_bytes[0] += keyspace.entry_held_bytes(twin) - keyspace.entry_held_bytes(old)
+    if keyspace.namespaces is not None and is_shown(keyspace, database):
+        keyspace.namespaces.replaced(database.number, key, old, twin, GONE_DELETED)
+    database.table[key.slot].used_bytes += keyspace.entry_held_bytes(twin) - keyspace.entry_held_bytes(old)
     word_replace(word, twin)
     free_entry(keyspace, old)
 

@@ -84,7 +84,7 @@ cdef class Spiller:
         self.spilled_count += 1
         self.spilled_bytes += cold.record_bytes
         database_forget_fields(&keyspace.store, database, entry)
-        replace_entry(keyspace, &database.table[key.slot].used_bytes, word, twin)
+        replace_entry(keyspace, database, key, word, twin)
         return SPILL_DONE
 
     # --- choosing ----------------------------------------------------------------------------------------

@@ -26,7 +26,7 @@ from libc.stdint cimport int64_t, uint32_t, uint64_t
 from libc.string cimport memset
 
 from node.engine.data.entries cimport (
-    GONE_EVICTED, GONE_EXPIRED, SPILL_DONE, SPILL_IMPOSSIBLE, SPILL_LATER, SPILL_STUCK, BaseTier, Entries,
+    GONE_EVICTED, SPILL_DONE, SPILL_IMPOSSIBLE, SPILL_LATER, SPILL_STUCK, BaseTier, Entries,
 )
 from node.engine.data.evictor cimport EVICT_NOTHING
 from node.engine.data.keyspace cimport Key, Keyspace
@@ -303,7 +303,7 @@ cdef class Tier(BaseTier):
         cdef Entry *twin = warm_twin(keyspace, word_entry(word[0]), body)
         cdef Entry newcomer
         self.log.note_copy(key.hash, body, entry_cold(word_entry(word[0])).position)
-        replace_entry(keyspace, &keyspace.databases[database].table[key.slot].used_bytes, word, twin)
+        replace_entry(keyspace, keyspace.databases[database], key, word, twin)
         self.fetched_count += 1
         if keyspace.heat.kind == HEAT_TURNOVER:  # its ticks count what enters RAM
             heat_begin(&keyspace.heat, &newcomer, key.hash, keyspace.databases[database].count)
@@ -478,12 +478,8 @@ cdef class Tier(BaseTier):
         cdef Keyspace keyspace = self.keyspace
         if self.engine.watched and keyspace.on_gone is None:
             self.engine.touch_key(database.number, span_bytes(key.name))
-        keyspace.ending = GONE_EVICTED
-        try:
-            keyspace.announce_expired(database, word_entry(word[0]))
-        finally:
-            keyspace.ending = GONE_EXPIRED
-        return keyspace.drop(database, key, word)
+        keyspace.announce_gone(database, word_entry(word[0]), GONE_EVICTED)
+        return keyspace.drop(database, key, word, GONE_EVICTED)
 
     cdef int _log_unreadable(self, bytes name, str problem) except -1:
         cdef int64_t minute = monotonic_ms() // 60000

@@ -1,0 +1,251 @@
+"""What the keys of each namespace use.
+
+An entry does not record its namespace: the name says it. The keyspace reports each change of a key, and the difference goes to
+the key's account. A key's size is that of MEMORY USAGE, so it includes a value on disk.
+
+Keys that exist already are counted by a walk in steps. A change counts only if the walk has passed the key, so the tallies are
+exact at the end of the walk, and too low before. Only the clients' databases count: a slot joins when it is handed over.
+"""
+
+cimport cython
+from libc.stdint cimport INT64_MAX, uint32_t
+from libc.stdlib cimport calloc, free
+
+from node.engine.data.entries cimport GONE_EVICTED, GONE_EXPIRED
+from node.engine.memory.entry cimport ENTRY_HAS_EXPIRY, Entry, entry_cold, entry_key, entry_recency, is_cold
+from node.engine.memory.hashing cimport hash_span
+from node.engine.memory.table cimport GATHER_MAX, __builtin_prefetch
+from node.engine.namespaces.key_set cimport key_set_add, key_set_free, key_set_remove, locator_of
+from node.engine.namespaces.prefixes cimport PrefixTree
+from node.engine.structures.recency cimport HEAT_QUEUE, QUEUE_MAIN, heat_begin, heat_end, heat_free, heat_join
+
+from node.engine.namespaces.limits import DEFAULT
+
+
+@cython.final
+cdef class Account:
+    def __cinit__(self, str name, int number, int database, bint evicts):
+        self.name, self.number, self.database, self.evicts = name, number, database, evicts
+        self.quota_bytes = INT64_MAX
+
+    def __dealloc__(self):
+        key_set_free(&self.key_set)
+        if self.ghosts != NULL:
+            heat_free(self.ghosts)
+            free(self.ghosts)
+
+
+cdef inline void _add(Accounts accounts, Account account, int64_t keys, int64_t expiring, int64_t used_bytes) noexcept:
+    account.tally.keys += keys
+    account.tally.expiring += expiring
+    account.tally.used_bytes += used_bytes
+    if account.evicts:
+        accounts.unprotected.keys += keys
+        accounts.unprotected.expiring += expiring
+        accounts.unprotected.used_bytes += used_bytes
+        note_excess(accounts, account)
+
+
+cdef inline void _add_entry(Accounts accounts, Account account, Entry *entry, int64_t sign) noexcept:
+    cdef uint64_t used_bytes = accounts.keyspace.entry_held_bytes(entry) + sizeof(uint64_t)
+    if is_cold(entry):
+        used_bytes += entry_cold(entry).record_bytes
+    _add(accounts, account, sign, sign if entry.flags & ENTRY_HAS_EXPIRY else 0, sign * <int64_t> used_bytes)
+
+
+cdef inline bint _is_passed(Accounts accounts, int database, const Key *key) noexcept:
+    return <uint64_t> key.slot << 32 | key.hash >> 32 < accounts.scopes[database].counted_cursor
+
+
+cdef inline bint _is_eligible(Accounts accounts, const Entry *entry) noexcept:
+    return entry != NULL and (entry.flags & ENTRY_HAS_EXPIRY != 0 or not accounts.evictor.volatile_only)
+
+
+cdef inline uint64_t _hash_of(Accounts accounts, const Entry *entry) noexcept:
+    return hash_span(&accounts.keyspace.store.hash_key, entry_key(entry))
+
+
+cdef inline uint32_t _walk(Keyspace keyspace, int place, uint64_t *cursor, Entry **found) except? 0xFFFFFFFF:
+    cdef uint32_t index, count = keyspace.walk(place, cursor, found)
+    for index in range(count):
+        __builtin_prefetch(found[index])
+    return count
+
+
+# Adds a slot, which lies at `place` now, to the accounts of a database, or takes it out of them.
+cdef int _add_slot(Accounts accounts, int database, int place, uint32_t slot, int64_t sign) except -1:
+    cdef Entry *found[GATHER_MAX]
+    cdef uint64_t cursor = <uint64_t> slot << 32, counted_cursor = accounts.scopes[database].counted_cursor
+    cdef int64_t count = accounts.keyspace.count_in_slot(place, slot)
+    cdef uint32_t index
+    cdef Account account
+    if counted_cursor <= cursor:
+        return 0
+    if counted_cursor >> 32 == slot or count > accounts.shift_budget_keys:
+        accounts.database_changes(database)
+        return 0
+    accounts.shift_budget_keys -= count
+    while True:
+        for index in range(_walk(accounts.keyspace, place, &cursor, found)):
+            account = <Account> account_of_name(accounts, database, entry_key(found[index]))
+            _add_entry(accounts, account, found[index], sign)
+            if account.key_set.locators != NULL and _is_eligible(accounts, found[index]):
+                if sign > 0:
+                    key_set_add(&account.key_set, locator_of(_hash_of(accounts, found[index]), slot))
+                else:
+                    key_set_remove(&account.key_set, locator_of(_hash_of(accounts, found[index]), slot))
+        if cursor == 0 or cursor >> 32 != slot:
+            return 0
+
+
+cdef class Accounts(BaseNamespaces):
+    def __init__(self, Evictor evictor not None, tuple limits not None):
+        cdef int database, count = evictor.keyspace.shown_count
+        self.keyspace, self.evictor = evictor.keyspace, evictor
+        self.accounts = [Account(DEFAULT, 0, database, True) for database in range(count)]
+        owners = [{} for database in range(count)]
+        for number, each in enumerate(limits, 1):
+            if not 0 <= each.database < count:
+                raise ValueError(f"namespace {each.name} is in database {each.database}, and this node has {count} databases")
+            account = self.accounts[each.database]
+            if each.name != DEFAULT:
+                account = Account(each.name, number, each.database, each.evicts)
+                self.accounts.append(account)
+            owners[each.database].update(dict.fromkeys(each.prefixes, account))
+        self.trees = [PrefixTree(owners[database], self.accounts[database]) for database in range(count)]
+        self.scopes = <Scope *> calloc(count, sizeof(Scope))
+        self.over = <void **> calloc(len(self.accounts), sizeof(void *))
+        if self.scopes == NULL or self.over == NULL:
+            raise MemoryError("no memory for the namespaces")
+        for database in range(count):
+            self.scopes[database].prefixes = (<PrefixTree> self.trees[database]).root
+        self.uncounted_count = count
+        self._last_account = account_of_name(self, 0, Span(NULL, 0))
+
+    def __dealloc__(self):
+        free(self.scopes)
+        free(self.over)
+
+    # --- what the keyspace reports -----------------------------------------------------------------------
+
+    cdef int number_of(self, int database, const Key *key) noexcept:
+        return (<Account> account_of(self, database, key)).number
+
+    cdef void read(self, int database, const Key *key, bint hit) noexcept:
+        cdef Events *events = &(<Account> account_of_name(self, database, key.name)).events
+        if hit:
+            events.hits += 1
+        else:
+            events.misses += 1
+
+    cdef void replaced(self, int database, const Key *key, Entry *old, Entry *fresh, int why) noexcept:
+        cdef Account account = <Account> account_of(self, database, key)
+        cdef Heat *heat = &self.keyspace.heat
+        cdef Entry twin
+        account.events.evictions += why == GONE_EVICTED
+        account.events.expirations += why == GONE_EXPIRED
+        if _is_passed(self, database, key):
+            if old != NULL:
+                _add_entry(self, account, old, -1)
+            if fresh != NULL:
+                _add_entry(self, account, fresh, 1)
+        if account.key_set.locators != NULL and _is_eligible(self, old) != _is_eligible(self, fresh):
+            if _is_eligible(self, fresh):
+                key_set_add(&account.key_set, locator_of(key.hash, key.slot))
+            else:
+                key_set_remove(&account.key_set, locator_of(key.hash, key.slot))
+        if old == NULL and account.ghosts != NULL and heat.kind == HEAT_QUEUE:
+            heat_begin(account.ghosts, &twin, key.hash, account.tally.keys)
+            if entry_recency(&twin) & QUEUE_MAIN:
+                heat_end(heat, fresh)
+                heat_join(heat, fresh, True)
+
+    cdef void resized(self, int database, const Key *key, int64_t grown_bytes) noexcept:
+        if _is_passed(self, database, key):
+            _add(self, <Account> account_of(self, database, key), 0, 0, grown_bytes)
+
+    cdef void database_changes(self, int number) noexcept:
+        cdef Account account
+        for account in self.accounts:
+            if account.database == number:
+                _add(self, account, -account.tally.keys, -account.tally.expiring, -account.tally.used_bytes)
+                key_set_free(&account.key_set)
+        self.uncounted_count += self.scopes[number].counted_cursor == ALL_COUNTED
+        self.scopes[number].counted_cursor = 0
+
+    cdef int slot_shifted(self, int source, int target, uint32_t slot) except -1:
+        if source < self.keyspace.shown_count:
+            _add_slot(self, source, target, slot, -1)
+        if target < self.keyspace.shown_count:
+            _add_slot(self, target, target, slot, 1)
+        return 0
+
+    # --- walks -------------------------------------------------------------------------------------------
+
+    cdef int count_some(self, int64_t budget_keys) except -1:
+        cdef Entry *found[GATHER_MAX]
+        cdef uint64_t *cursor
+        cdef uint32_t count, index, resumed_at
+        cdef int database
+        cdef Account account
+        for database in range(self.keyspace.shown_count):
+            cursor = &self.scopes[database].counted_cursor
+            resumed_at = <uint32_t> cursor[0]
+            while cursor[0] != ALL_COUNTED:
+                if budget_keys <= 0:
+                    return 0
+                count = _walk(self.keyspace, database, cursor, found)
+                for index in range(count):
+                    # The table may have been resized since the last step, so that this bucket begins before the cursor.
+                    if resumed_at == 0 or _hash_of(self, found[index]) >> 32 >= resumed_at:
+                        _add_entry(self, <Account> account_of_name(self, database, entry_key(found[index])), found[index], 1)
+                budget_keys -= count + 1
+                resumed_at = 0
+                if cursor[0] == 0:
+                    cursor[0] = ALL_COUNTED
+                    self.uncounted_count -= 1
+        for account in self.accounts:
+            note_excess(self, account)
+        return 0
+
+    cdef int list_some(self, int database, int64_t budget_keys) except -1:
+        cdef Entry *found[GATHER_MAX]
+        cdef uint64_t *cursor = &self.scopes[database].listed_cursor
+        cdef uint32_t count, index, slot
+        cdef KeySet *keys
+        while budget_keys > 0:
+            slot = <uint32_t> (cursor[0] >> 32)
+            count = _walk(self.keyspace, database, cursor, found)
+            for index in range(count):
+                keys = &(<Account> account_of_name(self, database, entry_key(found[index]))).key_set
+                if keys.locators != NULL and _is_eligible(self, found[index]):
+                    key_set_add(keys, locator_of(_hash_of(self, found[index]), slot))
+            budget_keys = 0 if cursor[0] == 0 else budget_keys - count - 1
+        return 0
+
+    # --- the Python interface ----------------------------------------------------------------------------
+
+    def statistics(self):
+        cdef Account account
+        found = {}
+        for account in self.accounts:
+            figures = {"keys": account.tally.keys, "bytes": account.tally.used_bytes, **<object> account.events}
+            before = found.get(account.name, {})
+            found[account.name] = total = {name: before.get(name, 0) + value for name, value in figures.items()}
+            total["counting"] = int(before.get("counting") or not is_counted(self, account))
+        return found
+
+    def reset_statistics(self):
+        cdef Account account
+        for account in self.accounts:
+            account.events = Events(0, 0, 0, 0, 0, 0)
+
+    @property
+    def held_bytes(self):
+        cdef Account account
+        cdef uint64_t total = sum([tree.held_bytes for tree in self.trees])
+        for account in self.accounts:
+            total += account.key_set.room * sizeof(uint64_t)
+            if account.ghosts != NULL:
+                total += sizeof(Heat) + account.ghosts.ghost_sets * 4 * sizeof(uint32_t)
+        return total

@@ -1,0 +1,328 @@
+"""What namespaces do to a client's write: they refuse it, or give its keys a TTL.
+
+This class extends those of accounts.pyx (counting) and quotas.pyx (eviction). A primary's stream and a file that is being loaded
+are counted, and never refused or changed.
+
+A TTL is set after the command, and reaches replicas and the AOF as a PEXPIREAT in one transaction with the command's effects.
+"""
+
+cimport cython
+from libc.stdint cimport INT64_MAX, int64_t, uint32_t, uint64_t
+from libc.string cimport memcpy
+
+from node.engine.data.evictable cimport result_bytes
+from node.engine.data.evictor cimport EVICT_NOTHING
+from node.engine.data.keyspace cimport EXPIRY_NONE, Key
+from node.engine.memory.buf cimport Buf, buf_append, buf_free, buf_reserve
+from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly, require_open
+from node.engine.memory.entry cimport TYPE_STRING, Entry, entry_expiry_ms, entry_recency, entry_set_recency, entry_string_bytes, entry_type
+from node.engine.memory.span cimport Span, span_is, span_to_int64
+from node.engine.namespaces.accounts cimport Account, account_of, account_of_name, note_excess
+from node.engine.namespaces.quotas cimport Quotas
+from node.engine.requests.call cimport EFFECTS_PENDING, EFFECTS_SINGLE
+from node.engine.requests.engine cimport Engine
+from node.engine.requests.key_positions cimport KeyPositions, find_keys
+from node.engine.requests.registry cimport DATABASES_COPY, DATABASES_MOVE, FLAG_ASKING, FLAG_DENYOOM, KEY_WRITE, Command, KeyRun
+from node.engine.requests.session cimport Session
+
+cdef enum:
+    OVERDRAFT_PARTS = 32  # a write may exceed a quota by this part
+    RESERVED_PARTS = 32  # this part of maxmemory stays for keys that can be evicted
+    EVICTIONS_MIN = 64  # what a write may evict, and more for a large one
+    INDEXED_EVICTIONS_MIN = 12  # a key takes longer to leave a search index
+    EVICTIONS_GROWTH_MAX = 64
+    GROWTH_BYTES = 4096  # each this many bytes of a write add the minimum once more
+    COUNTED_PER_WRITE = 256  # keys, so that a flood cannot outrun the count
+    COUNTED_PER_STEP = 2048
+    SHIFTED_KEYS_MAX = 131072  # counted at once when slots are handed over. With more, the database is counted again
+    KEPT_BYTES = 4096
+
+cdef enum Verdict:
+    FITS
+    TOO_LARGE
+    AT_QUOTA
+    NODE_IS_FULL
+
+# A key that needs a TTL. Its name follows it in the buffer.
+cdef struct Owed:
+    int database
+    Key key
+
+
+cdef inline int64_t _given_bytes(const Span *argv, int first, int end) noexcept:
+    cdef int64_t total = 0
+    cdef int index
+    for index in range(first, end):
+        total += argv[index].len_bytes
+    return total
+
+
+cdef inline int _selected(Session s) noexcept:
+    return s.database if s.transaction is None or s.transaction.database < 0 else s.transaction.database
+
+
+# The database that MOVE or COPY writes to. The command itself refuses a wrong number.
+cdef int _target_database(Session s, Command command) noexcept:
+    cdef int64_t number = -1
+    cdef int index
+    for index in range(2, s.argc):
+        if command.databases == DATABASES_MOVE or (index > 3 and span_is(s.argv[index - 1], "DB")):
+            span_to_int64(s.argv[index], &number)
+    return <int> number if 0 <= number < s.keyspace.shown_count else _selected(s)
+
+
+# The size of the string that the command would replace.
+cdef int64_t _replaced_bytes(Session s, Command command, int database, int index) except -1:
+    cdef Key key = s.keyspace.locate(s.argv[index])
+    cdef Entry *entry = s.keyspace.find_key(database, &key)
+    if entry == NULL or entry_type(entry) != TYPE_STRING or not any(["update" in run.access for run in command.spec.key_specs]):
+        return 0
+    return entry_string_bytes(entry)
+
+
+cdef bytes _refuse(Account account, Verdict verdict):
+    cdef bytes name = account.name.encode()
+    account.events.refusals += 1
+    if verdict == TOO_LARGE:
+        return b"OOM command not allowed: the value does not fit into the quota of namespace '%b' (%d bytes)." % (name, account.quota_bytes)
+    if verdict == AT_QUOTA:
+        return b"OOM command not allowed: namespace '%b' is at its quota (%d bytes), and may evict none of its keys." % (name, account.quota_bytes)
+    return b"OOM command not allowed: memory is full, and nothing is left to evict for namespace '%b'." % name
+
+
+# The expiry that the namespace gives a key which has this one.
+cdef inline int64_t _limited_expiry_ms(Account account, int64_t now_ms, int64_t expiry_ms) noexcept:
+    if expiry_ms == EXPIRY_NONE:
+        return now_ms + account.default_ttl_ms
+    return min(expiry_ms, now_ms + account.max_ttl_ms) if account.max_ttl_ms else expiry_ms
+
+
+@cython.final
+cdef class Namespaces(Quotas):
+    cdef Engine engine
+    cdef readonly tuple limits
+    cdef Buf _owed
+    cdef bint _lacks_memory  # for `_owed`
+    cdef uint64_t _written  # the last key and command that were counted as a write
+    cdef uint64_t _last_owed
+
+    def __dealloc__(self):
+        buf_free(&self._owed)
+
+    # --- admission ---------------------------------------------------------------------------------------
+
+    cdef bytes admit(self, object session, object command):
+        cdef int64_t growth
+        if self.engine.loading:
+            return None
+        if self.uncounted_count > 0:
+            self.count_some(COUNTED_PER_WRITE)
+        if self.over_count > 0 and not self.keyspace.keeps_expired:
+            growth = 1 + _given_bytes((<Session> session).argv, 1, (<Session> session).argc) // GROWTH_BYTES
+            self.evict_excess(self._evictions_min() * min(growth, <int64_t> EVICTIONS_GROWTH_MAX))
+        return self.refusal(session, command, False)
+
+    cdef inline int _evictions_min(self) noexcept:
+        return EVICTIONS_MIN if self.keyspace.indexer is None else INDEXED_EVICTIONS_MIN
+
+    cdef bytes refusal(self, object session, object command, bint is_full):
+        cdef Session s = <Session> session
+        cdef Command row = <Command> command
+        cdef int database = _selected(s), target = database, first = row.first_key
+        cdef bint grows = row.flags & FLAG_DENYOOM != 0
+        cdef KeyRun *run = row.key_runs
+        if row.get_keys is not None:
+            return self._moving_refusal(s, row, is_full) if grows else None
+        if first == row.last_key and row.databases != DATABASES_MOVE:
+            return self._run_refusal(s, row, database, first, first, 1, is_full) if grows and 0 < first < s.argc else None
+        if row.databases == DATABASES_MOVE or row.databases == DATABASES_COPY:
+            target = _target_database(s, row)
+        if row.key_run_count == 2 and run[1].access & KEY_WRITE:
+            run += 1
+        if row.databases == DATABASES_MOVE or (run != row.key_runs and row.key_runs.access & KEY_WRITE):
+            # It moves data. Within a namespace that adds nothing, and a worker needs it to empty a full queue.
+            grows = account_of_name(self, database, s.argv[first]) != account_of_name(self, target, s.argv[run.begin])
+        if not grows:
+            return None
+        if run == NULL:
+            return self._moving_refusal(s, row, is_full)
+        return self._run_refusal(s, row, target, run.begin, min(run.last if run.last >= 0 else s.argc + run.last, s.argc - 1), run.step, is_full)
+
+    # For a command whose keys have no fixed places.
+    cdef bytes _moving_refusal(self, Session s, Command command, bint is_full):
+        for run in command.spec.key_specs:
+            if not run.access.startswith("RO"):
+                keys = run.among(s.arguments()) if run.moves else run.positions(s.argc)
+                refusal = self._run_refusal(s, command, _selected(s), keys.start, keys.stop - 1, keys.step, is_full)
+                if refusal is not None:
+                    return refusal
+        return None
+
+    cdef bytes _run_refusal(self, Session s, Command command, int database, int index, int last, int step, bint is_full):
+        cdef void *account = NULL
+        cdef void *previous
+        cdef int64_t value_bytes, grown_bytes = 0
+        cdef Verdict verdict
+        while index <= last:
+            previous = account
+            account = account_of(self, database, &s.first_key) if index == s.first_key_index else account_of_name(self, database, s.argv[index])
+            if is_full:
+                return _refuse(<Account> account, NODE_IS_FULL)
+            if (<Account> account).quota_bytes != INT64_MAX or not (<Account> account).evicts:
+                value_bytes = _given_bytes(s.argv, index, index + step if index + step <= last else s.argc)
+                if index == last and s.argc > 2 and s.argv[0].len_bytes > 3:
+                    value_bytes = max(value_bytes, result_bytes(self.keyspace, _selected(s), s.argv, s.argc))
+                grown_bytes = value_bytes + (grown_bytes if account == previous else 0)
+                if value_bytes > (<Account> account).quota_bytes:
+                    return _refuse(<Account> account, TOO_LARGE)
+                if self._verdict(<Account> account, grown_bytes) != FITS:
+                    grown_bytes -= _replaced_bytes(s, command, database, index)
+                    verdict = self._verdict(<Account> account, max(grown_bytes, <int64_t> 0))
+                    if verdict != FITS:
+                        return _refuse(<Account> account, verdict)
+            index += step
+        return None
+
+    cdef inline Verdict _verdict(self, Account account, int64_t grown_bytes) noexcept:
+        cdef int64_t excess_bytes = account.tally.used_bytes - account.quota_bytes, limit_bytes = self.evictor.limit_bytes
+        if (excess_bytes > 0 or excess_bytes + grown_bytes > account.quota_bytes // OVERDRAFT_PARTS) and not self.can_evict(account):
+            return AT_QUOTA
+        # With a tier, the tallies do not say what is in RAM.
+        if account.evicts or self.evictor.policy == EVICT_NOTHING or self.uncounted_count > 0 or self.keyspace.tier is not None:
+            return FITS
+        if <int64_t> self.keyspace.wanted_bytes() - self.unprotected.used_bytes + grown_bytes > limit_bytes - limit_bytes // RESERVED_PARTS:
+            return NODE_IS_FULL
+        return FITS
+
+    cdef bytes declared_refusal(self, object session):
+        cdef Session s = <Session> session
+        cdef KeyPositions keys
+        cdef Account account
+        cdef Verdict verdict
+        find_keys(s.command, s.argv, s.argc, &keys)
+        while keys.first <= keys.last:
+            account = <Account> account_of_name(self, s.database, s.argv[keys.first])
+            verdict = self._verdict(account, 0)
+            if verdict != FITS:
+                return _refuse(account, verdict)
+            keys.first += keys.step
+        return None
+
+    # --- TTLs --------------------------------------------------------------------------------------------
+
+    cdef void written(self, int database, const Key *key, const Entry *entry) noexcept:
+        cdef void *account = account_of(self, database, key)
+        cdef uint64_t written = self._last_hash ^ <uint64_t> self.engine.counters.commands << 32
+        (<Account> account).events.writes += written != self._written
+        self._written = written
+        if (<Account> account).default_ttl_ms != 0 and entry != NULL and (written != self._last_owed or self._owed.used_bytes == 0):
+            if _limited_expiry_ms(<Account> account, self.keyspace.now_ms, entry_expiry_ms(entry)) != entry_expiry_ms(entry):
+                self._owe(<Session> self.writer, Owed(database, key[0]))
+
+    cdef void _owe(self, Session s, Owed owed) noexcept:
+        if s.apply_stream or s.command.flags & FLAG_ASKING:  # a key that moves with its slot is no new key
+            return
+        self.owes_ttls, self._last_owed = True, self._written
+        if s.transaction_effects == EFFECTS_SINGLE:
+            s.transaction_effects = EFFECTS_PENDING
+        try:
+            buf_reserve(&self._owed, <Py_ssize_t> sizeof(Owed) + owed.key.name.len_bytes)
+            buf_append(&self._owed, &owed, sizeof(Owed))
+            buf_append(&self._owed, owed.key.name.at, owed.key.name.len_bytes)
+        except MemoryError:  # the keyspace is in the middle of a change, so `end_write` raises it
+            self._lacks_memory = True
+
+    cdef int end_write(self, object session, bint changed) except -1:
+        cdef Py_ssize_t at = 0
+        cdef Owed owed
+        try:
+            while changed and at < self._owed.used_bytes:
+                memcpy(&owed, self._owed.data + at, sizeof(Owed))
+                owed.key.name.at = self._owed.data + at + sizeof(Owed)
+                at += <Py_ssize_t> sizeof(Owed) + owed.key.name.len_bytes
+                self._limit_expiry(<Session> session, owed.database, &owed.key)
+                checkpoint_quietly(4 * LOOKUP_WORK + owed.key.name.len_bytes)
+            if changed and self._lacks_memory:
+                raise MemoryError("no memory to give a key the TTL of its namespace")
+        finally:
+            self.owes_ttls = self._lacks_memory = False
+            self._owed.used_bytes = 0
+            if self._owed.cap_bytes > KEPT_BYTES:
+                buf_free(&self._owed)
+        return 0
+
+    cdef int _limit_expiry(self, Session s, int database, Key *key) except -1:
+        cdef Entry *entry = self.keyspace.find_key(database, key)
+        cdef int64_t expiry_ms
+        cdef uint32_t recency
+        if entry == NULL:
+            return 0
+        expiry_ms = _limited_expiry_ms(<Account> account_of(self, database, key), self.keyspace.now_ms, entry_expiry_ms(entry))
+        if expiry_ms == entry_expiry_ms(entry):
+            return 0
+        recency = entry_recency(entry)  # it is no second use of the key
+        entry_set_recency(self.keyspace.set_expiry(database, key, entry, expiry_ms), recency)
+        if self.engine.effects.active:
+            self.engine.effects.begin(database, 3)
+            self.engine.effects.arg_word("PEXPIREAT")
+            self.engine.effects.arg(key.name)
+            self.engine.effects.arg_int64(expiry_ms)
+            self.engine.gate.written = self.engine.effects.offset
+        return 0
+
+    # --- the Python interface ----------------------------------------------------------------------------
+
+    def work_some(self):
+        cdef bint more
+        require_open()
+        self.shift_budget_keys = SHIFTED_KEYS_MAX
+        if self.uncounted_count > 0:
+            self.count_some(COUNTED_PER_STEP)
+        more = self.tidy() or self.uncounted_count > 0
+        if self.keyspace.replica_mode or self.keyspace.keeps_expired or self.engine.loading:
+            return more
+        self.evict_excess(self._evictions_min())
+        return more or self.over_count > 0
+
+
+cdef list _layout(tuple limits):
+    return [(each.name, each.database, each.prefixes, each.evicts) for each in limits]
+
+
+cdef Namespaces _successor(Engine engine, Namespaces old, tuple limits):
+    cdef Namespaces fresh = Namespaces(engine.evictor, limits)
+    cdef Account account
+    fresh.engine = engine
+    fresh.policy_changed()
+    if old is not None:
+        events = {(account.name, account.database): account.events for account in old.accounts}
+        for account in fresh.accounts:
+            account.events = events.get((account.name, account.database), account.events)
+    return fresh
+
+
+def set_namespaces(Engine engine not None, limits):
+    cdef Namespaces old = <Namespaces> engine.keyspace.namespaces, namespaces = old
+    cdef Account account
+    require_open()
+    limits = tuple(limits)
+    if limits == (() if old is None else old.limits):
+        return
+    if not limits:
+        namespaces = None
+    elif old is None or _layout(limits) != _layout(old.limits):
+        namespaces = _successor(engine, old, limits)
+    if namespaces is not None:
+        namespaces.limits = limits
+        for account in namespaces.accounts[engine.keyspace.shown_count:]:
+            each = limits[account.number - 1]
+            account.quota_bytes = each.quota_bytes or INT64_MAX
+            account.max_ttl_ms = each.max_ttl_ms
+            account.default_ttl_ms = min(each.default_ttl_ms or each.max_ttl_ms, each.max_ttl_ms or each.default_ttl_ms)
+            note_excess(namespaces, account)
+        namespaces.count_some(COUNTED_PER_STEP)
+    if old is not None and old is not namespaces:
+        old.policy_changed()  # frees its key sets now, and not when the garbage collector comes
+    engine.keyspace.namespaces = namespaces
+    engine.keyspace.choose_reported()
+    engine.evictor.set_has_quotas(any([each.quota_bytes for each in limits]))
