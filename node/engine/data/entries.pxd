@@ -9,7 +9,7 @@ from node.engine.structures.object cimport Object
 from node.engine.structures.reclaim cimport Reclaim
 from node.engine.structures.tags cimport Tags
 from node.engine.memory.span cimport Span
-from node.engine.memory.table cimport Store, Table
+from node.engine.memory.table cimport Store, Table, __builtin_prefetch, table_candidate, table_prefetch, word_entry
 from node.engine.memory.value cimport Value
 from node.engine.memory.moves cimport Mover, Progress
 
@@ -190,10 +190,6 @@ cdef class Entries:
     # that does not fit into RAM comes as a copy. copy[0] is then not NULL, and the caller passes it to `free_copy`.
     cdef Entry *read_briefly(self, int database, Key *key, bint touches, Entry **copy) except? NULL
     cdef void free_copy(self, Entry *copy) noexcept
-    # Prefetches the cache lines of the key's table and entry, and never faults. For a batch, run step 0 for all keys, then steps
-    # 1 and 2, then execute. Each step needs the lines of the one before.
-    cdef void prefetch(self, int database, Key *key) noexcept
-    cdef void prefetch_step(self, int database, Key *key, int step) noexcept
 
     # --- changing. Each call may move entries, which invalidates pointers to them. ------------------
     # `value` must not point into the entry that it replaces. A value in canonical decimal is stored as an integer.
@@ -247,6 +243,24 @@ cdef class Entries:
     cdef Entry *resize_value(self, Database *database, Key *key, Entry *entry, Py_ssize_t new_len_bytes) except NULL
     # Detaches a value that another entry has taken over. The entry becomes an integer, so freeing it spares the value.
     cdef void detach_value(self, Database *database, Key *key, Entry *entry) noexcept
+
+
+# Prefetches the cache lines of the key's table and entry, and never faults. For a batch, run step 0 for all keys, then steps
+# 1 and 2, then execute. Each step needs the lines of the one before.
+cdef inline void prefetch_step(Database *opened, const Key *key, int step) noexcept:
+    cdef uint64_t *word
+    if opened == NULL:
+        return
+    if step == 0:
+        __builtin_prefetch(&opened.table[key.slot])
+    elif step == 1:
+        table_prefetch(&opened.table[key.slot], key.hash)
+    else:
+        word = table_candidate(&opened.table[key.slot], key.hash)
+        if word != NULL:
+            # Prefetch two lines, because a 16-byte key with a 64-byte value seldom fits in one.
+            __builtin_prefetch(word_entry(word[0]))
+            __builtin_prefetch(<char *> word_entry(word[0]) + 64)
 
 
 # Whether the namespaces or the forecast must hear of this key. It is all that they cost the other keys.

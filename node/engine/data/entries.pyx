@@ -64,12 +64,9 @@ from node.engine.structures.tags cimport TAG_META_GONE, TagMetadata, tag_meta_fi
 from node.engine.structures.tier_space cimport tier_leave, tier_retain
 from node.engine.memory.span cimport span_bytes, span_of, span_to_int64
 from node.engine.memory.table cimport (
-    __builtin_prefetch,
-    table_candidate,
     table_find,
     table_insert,
     table_note_expiry,
-    table_prefetch,
     table_take_out,
     word_entry,
     word_has_expiry,
@@ -409,29 +406,6 @@ cdef class Entries:
         else:
             reclaim_entry(&self.reclaim, copy)
             values_free_some(&self.store.values, COPY_BYTES_MAX)
-
-    cdef void prefetch(self, int database, Key *key) noexcept:
-        cdef Database *opened = self.databases[database]
-        if opened != NULL:
-            table_prefetch(&opened.table[key.slot], key.hash)
-
-    cdef void prefetch_step(self, int database, Key *key, int step) noexcept:
-        cdef Database *opened = self.databases[database]
-        cdef Table *table
-        cdef uint64_t *word
-        if opened == NULL:
-            return
-        table = &opened.table[key.slot]
-        if step == 0:
-            __builtin_prefetch(table)
-        elif step == 1:
-            table_prefetch(table, key.hash)
-        else:
-            word = table_candidate(table, key.hash)
-            if word != NULL:
-                # Prefetch two lines, because a 16-byte key with a 64-byte value seldom fits in one.
-                __builtin_prefetch(word_entry(word[0]))
-                __builtin_prefetch(<char *> word_entry(word[0]) + 64)
 
     # --- changing ------------------------------------------------------------------------------------
 

@@ -26,6 +26,7 @@ from libc.stdint cimport int64_t, uint8_t, uint32_t
 from libc.stdlib cimport realloc
 from libc.string cimport memchr, memset, strlen
 
+from node.engine.data.entries cimport prefetch_step
 from node.engine.data.keyspace cimport EXPIRY_NONE, Key
 from node.engine.memcached.words cimport KEY_BYTES_MAX, word_is, word_to_int32, word_to_uint32, word_to_uint64
 from node.engine.memory.buf cimport buf_append
@@ -236,7 +237,7 @@ cdef class MemcachedSession(Session):
                 for step in range(3):
                     for index in range(count):
                         if batch[index].located:
-                            self.keyspace.prefetch_step(self.database, &batch[index].key, step)
+                            prefetch_step(self.keyspace.databases[self.database], &batch[index].key, step)
             self.engine.timed_count = 0
             if self.engine.tick_source != NULL:
                 self.engine.ticks_mark = self.engine.tick_source()

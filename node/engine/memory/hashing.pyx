@@ -65,8 +65,13 @@ cdef inline uint64_t _sip_hash(const HashKey *key, Span span, Prefix prefix) noe
         at += 8
         left -= 8
     word = 0
-    if left > 0:
-        memcpy(&word, at, <size_t> left)
+    if left > 0 and at != span.at:  # the last eight bytes, less those that are hashed already
+        memcpy(&word, at + left - 8, 8)
+        word >>= 64 - 8 * left
+    else:
+        while left > 0:
+            left -= 1
+            word = word << 8 | at[left]
     word |= (<uint64_t> span.len_bytes) << 56
     d ^= word
     a += b; b = _rotate(b, 13); b ^= a; a = _rotate(a, 32)

@@ -1,5 +1,5 @@
 from cpython.bytes cimport PyBytes_FromStringAndSize
-from libc.stdint cimport int64_t, uint8_t, uint64_t
+from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 
 
 cdef bint span_to_int64(Span span, int64_t *value) noexcept nogil:
@@ -44,6 +44,13 @@ cdef Py_ssize_t int64_to_bytes(int64_t value, uint8_t *out) noexcept nogil:
     cdef Py_ssize_t count = 0
     cdef Py_ssize_t written = 0
     cdef uint64_t left
+    if 10 <= value < 1000:  # the lengths of most keys and values
+        if value >= 100:
+            out[0] = 48 + <uint8_t> (<uint32_t> value // 100)
+            written = 1
+        out[written] = 48 + <uint8_t> (<uint32_t> value // 10 % 10)
+        out[written + 1] = 48 + <uint8_t> (<uint32_t> value % 10)
+        return written + 2
     if value < 0:
         out[0] = 45
         written = 1

@@ -251,7 +251,7 @@ cdef inline Py_ssize_t _number_line(Span input, Py_ssize_t start, int64_t *value
     return cr - at + 2
 
 
-# Fast path for consecutive, complete arguments of up to 99 bytes, which are nearly all arguments. It keeps the parser state in
+# Fast path for consecutive, complete arguments of up to 999 bytes, which are nearly all arguments. It keeps the parser state in
 # local variables. It stops at the first other argument, and leaves that to parser_step.
 cdef inline void _short_arguments(Parser *parser, Span input, const ParserLimits *limits) noexcept:
     cdef const uint8_t *at = input.at + parser.at_bytes
@@ -271,10 +271,16 @@ cdef inline void _short_arguments(Parser *parser, Span input, const ParserLimits
             text = at + 4
         else:
             digit = <uint32_t> at[2] - 48
-            if digit > 9 or len_bytes == 0 or at[3] != 13:
+            if digit > 9 or len_bytes == 0:
                 break
             len_bytes = len_bytes * 10 + digit
             text = at + 5
+            if at[3] != 13:
+                digit = <uint32_t> at[3] - 48
+                if digit > 9 or at[4] != 13 or text == end:
+                    break
+                len_bytes = len_bytes * 10 + digit
+                text += 1
         if <Py_ssize_t> len_bytes > limits.bulk_len_max or end - text < <Py_ssize_t> len_bytes + 2:
             break
         into.at = <const uint8_t *> (text - input.at)

@@ -3,45 +3,27 @@
 A session parses commands from the bytes it is fed, checks whether each may run, and runs it. It buffers the replies until the
 pump (sockets), a test or the simulator (`feed`) takes them.
 
-Its parts are in other files: replies.pyx writes replies, held.pyx holds them back, call.pyx runs a command, blocking.pyx blocks
+Its parts are in other files: dispatch.pyx checks a command,
+replies.pyx writes replies, held.pyx holds them back, call.pyx runs a command, blocking.pyx blocks
 one, routing.pyx checks slot ownership, transaction.pyx has MULTI and WATCH, and replica_apply.pyx applies a primary's stream.
-
-The order of the checks is Redis's (processCommand in its server.c), because clients see which error
-comes first: name, arity, permissions, route, refusals (replicas, role, loading), pause, then the call. admission.pxd has the
-checks that scripts and woken commands share.
 """
 
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from cpython.object cimport PyObject
-from libc.stdint cimport INT32_MAX, UINT32_MAX, UINT64_MAX, int64_t, uint8_t, uint32_t, uint64_t
+from libc.stdint cimport INT32_MAX, UINT32_MAX, UINT64_MAX, int64_t, uint8_t, uint64_t
 from libc.string cimport memcpy
 
+from node.engine.data.entries cimport prefetch_step
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly, progress, require_open
-from node.engine.requests.admission cimport FROM_CLIENT, cannot_serve
+from node.engine.requests.dispatch cimport STALLED, dispatch_command, has_any_mode
 from node.engine.requests.replica_apply cimport Applied
-from node.engine.requests.authorization cimport forbids, must_log_in, unauthenticated_limits
+from node.engine.requests.authorization cimport must_log_in, unauthenticated_limits
 from node.engine.requests.blocking cimport Blocking
 from node.engine.requests.call cimport NOTHING_RUNS, Call
 from node.engine.memory.buf cimport buf_append, buf_drop_front, buf_free
-from node.engine.requests.engine cimport PAUSE_ALL, PAUSE_NONE, PAUSE_WRITE, PAUSED_BY_FAILOVER, Engine
-from node.engine.requests.leases cimport with_lease
-from node.engine.requests.registry cimport (
-    DATABASES_SELECT,
-    FLAG_ALLOW_BUSY,
-    FLAG_LOADING,
-    FLAG_MAY_REPLICATE,
-    FLAG_MOVABLEKEYS,
-    FLAG_NO_MULTI,
-    FLAG_READONLY,
-    FLAG_STALE,
-    FLAG_WHILE_HALTED,
-    FLAG_WRITE,
-    Command,
-    is_http,
-    unknown_command,
-    unknown_subcommand,
-)
+from node.engine.requests.engine cimport Engine
+from node.engine.requests.registry cimport Command
 from node.engine.requests.resp cimport (
     PARSE_BROKEN,
     PARSE_MORE,
@@ -59,11 +41,11 @@ from node.engine.requests.resp cimport (
     resp_line,
 )
 from node.engine.requests.replies cimport REPLIES_OFF, REPLIES_ON
-from node.engine.requests.routers cimport fence, fence_refusal
-from node.engine.requests.routing cimport ROUTE_SECURE, route_transaction
-from node.engine.memory.span cimport Span, int64_to_bytes, span_bytes, span_of
+from node.engine.requests.routers cimport fence
+from node.engine.requests.routing cimport ROUTE_SECURE
+from node.engine.memory.span cimport Span, int64_to_bytes, same_short, span_bytes, span_of
 from node.engine.structures.effects cimport READER_FEEDS
-from node.engine.requests.transaction cimport Transaction, Watch, is_queued
+from node.engine.requests.transaction cimport Transaction, Watch
 from node.engine.memory.value cimport MAPPED_BYTES_MIN, VALUE_BYTES_MIN, Value, value_bytes, value_new, value_resize
 
 from node.engine.requests.reply import NO_REPLY, NULL_ARRAY, CommandError
@@ -84,20 +66,7 @@ cdef Py_ssize_t KEPT_INPUT_BYTES = 0 if GRAPEVINE_PLAIN_MALLOC else 64 * 1024
 cdef enum:
     BATCH_COMMANDS = 32  # this many commands are parsed, and their keys prefetched, before the first one runs
     BATCH_ARGUMENTS = 256
-    RUNS_SCRIPT = FLAG_MAY_REPLICATE | FLAG_MOVABLEKEYS  # EVAL, EVALSHA and FCALL have both
     ARGUMENT_BYTES_MIN = 4096  # a large argument gets its own block once this much of it has arrived
-    WHILE_HALTED_BYTES_MAX = 4096  # a larger request could be long work itself
-
-# In RESP2 a client could not tell other replies from messages.
-cdef frozenset WHILE_SUBSCRIBED = frozenset(
-    (
-        "ping", "subscribe", "unsubscribe", "psubscribe", "punsubscribe", "ssubscribe", "sunsubscribe", "quit", "reset",
-    )
-)
-
-cdef enum:
-    DISPATCHED = 0
-    STALLED = 1
 
 
 # Chooses the error for an unauthenticated client: its input is either malformed, or only exceeds the stricter limits.
@@ -152,41 +121,6 @@ cdef int _serve_waiters(Session session, int *command_budget) except -1:
     if session.slice_end_ticks == 0:  # a woken command has halted
         command_budget[0] = 0
     return 0
-
-
-# During a halt: whether this command waits for its end. The others run or get BUSY.
-cdef bint _must_wait(Session session, Command command) except -1:
-    cdef Py_ssize_t request_bytes = 0
-    cdef int index
-    if session.engine.busy_error is not None and not command.flags & FLAG_ALLOW_BUSY:
-        return False
-    if not command.flags & FLAG_WHILE_HALTED or (session.engine.loading and not command.flags & FLAG_LOADING):
-        return True
-    # The halted request may be sending to these clients.
-    if session.subscriptions is not None or session.monitors or session.is_replica:
-        return True
-    # Some libraries track on every connection. They must be able to end a script, but RESET would change whom it notifies.
-    if session.tracking is not None and (session.engine.busy_error is None or command.name == "reset"):
-        return True
-    for index in range(session.argc):
-        request_bytes += session.argv[index].len_bytes + 1
-    return request_bytes > WHILE_HALTED_BYTES_MAX or (session.transaction is not None and is_queued(command))
-
-
-# It bypasses `call`, which evicts, times, propagates and notifies with state that belongs to the halted request.
-cdef int _answer_while_halted(Session session, Command command) except -1:
-    cdef Py_ssize_t mark = session.out.used_bytes
-    if session.engine.busy_error is not None and not command.flags & FLAG_ALLOW_BUSY:
-        return session._reject(command, session.engine.busy_error)
-    session.command, session.call_mark = command, mark
-    session.command_count += 1
-    session.engine.commands_in_halt += 1
-    command.calls += 1
-    session.run_function(command)
-    session._end_asking()
-    if session.reply_mode != REPLIES_ON and not session.blocked:
-        session.mute(mark)
-    return DISPATCHED
 
 
 cdef class Session(Blocking):
@@ -428,6 +362,8 @@ cdef class Session(Blocking):
         cdef bint typed
         cdef bint finished
         cdef int first_key
+        cdef Span word, known_word
+        cdef void *known
         while consumed_bytes[0] < len_bytes:
             if self.closing or self.blocked or self.stalled:
                 break
@@ -460,25 +396,29 @@ cdef class Session(Blocking):
                 parser_reset(parser)
                 if typed or parser.argv_base > BATCH_ARGUMENTS:
                     break  # the next inline command would overwrite this one's words
+            known, known_word = NULL, span_of(NULL, 0)
             for index in range(count):
                 item = &batch[index]
                 item.key_index = 0
                 item.command = NULL
                 if item.argc == 0:
                     continue
-                item.command = self.engine.registry.find(parser.argv[item.argv_base])
+                word = parser.argv[item.argv_base]
+                if word.len_bytes != known_word.len_bytes or not same_short(word.at, known_word.at, <size_t> word.len_bytes):
+                    known, known_word = self.engine.registry.find(word), word  # a pipeline often repeats its command
+                item.command = known
                 if item.command == NULL:
                     continue
                 first_key = (<Command> <PyObject *> item.command).first_key
                 if 0 < first_key < item.argc and (<Command> <PyObject *> item.command).children is None:
                     item.key = self.keyspace.locate(parser.argv[item.argv_base + first_key])
                     item.key_index = first_key
-                    self.keyspace.prefetch_step(self.database, &item.key, 0)  # the line loads while the next key is hashed
+                    prefetch_step(self.keyspace.databases[self.database], &item.key, 0)  # the line loads while the next key is hashed
             if count > 1:
                 for step in range(1, 3):
                     for index in range(count):
                         if batch[index].key_index > 0:
-                            self.keyspace.prefetch_step(self.database, &batch[index].key, step)
+                            prefetch_step(self.keyspace.databases[self.database], &batch[index].key, step)
             self.engine.timed_count = 0
             if self.engine.tick_source != NULL:
                 self.engine.ticks_mark = self.engine.tick_source()
@@ -510,10 +450,12 @@ cdef class Session(Blocking):
         cdef const uint8_t *raw
         cdef Py_ssize_t unread_bytes, reply_bytes
         cdef bytes refusal
+        cdef bint has_modes = True
         for index in range(count):
             item = &batch[index]
             if self.engine.waiters.due:
                 _serve_waiters(self, command_budget)
+                has_modes = True
             if self.closing or self.blocked or self.stalled:
                 return 0
             if command_budget[0] <= 0 or self.out.used_bytes - self.out_sent + self.pinned_bytes > OUTPUT_PAUSE_BYTES:
@@ -523,7 +465,8 @@ cdef class Session(Blocking):
             self.call_mark = self.out.used_bytes  # its checks may raise too
             self.argv = self.parser.argv + item.argv_base
             self.argc = item.argc
-            if self.apply_stream:
+            has_modes = item.key_index == 0 or not (<Command> <PyObject *> item.command).brief or (has_modes and has_any_mode(self))
+            if has_modes and self.apply_stream:
                 if progress.halted and self.wait_for_halt():
                     return _stall(self, batch, index, count, consumed_bytes)
                 if self.keyspace.tier is not None and item.command != NULL and self.keyspace.tier.parks(self, <object> item.command):
@@ -541,10 +484,10 @@ cdef class Session(Blocking):
             command_budget[0] -= 1
             self.first_key = item.key
             self.first_key_index = item.key_index
-            if self.engine.renamed is not None and self.address:  # the node's own sessions have no address
+            if has_modes and self.engine.renamed is not None and self.address:  # the node's own sessions have no address
                 item.command = self.find_renamed()
             command = None if item.command == NULL else <Command> <PyObject *> item.command
-            if self.key_prefix is not None and command is not None:
+            if has_modes and self.key_prefix is not None and command is not None:
                 self.argv = self.key_prefix.put(command, self.argv, self.argc)
                 self.first_key_index = 0  # the key was located without its prefix
             unread_bytes = self.out.used_bytes + self.pinned_bytes
@@ -553,7 +496,7 @@ cdef class Session(Blocking):
                 refusal = _size_refusal(self, command)
             if refusal is not None:
                 self._reject(command, refusal)
-            elif self.dispatch(command) == STALLED:
+            elif dispatch_command(self, command, has_modes) == STALLED:
                 return _stall(self, batch, index, count, consumed_bytes)
             reply_bytes = self.out.used_bytes + self.pinned_bytes - unread_bytes
             if self.parser.arrived.used_bytes > 0:
@@ -583,118 +526,7 @@ cdef class Session(Blocking):
 
     cdef int dispatch(self, Command command) except -1:
         """Checks and runs the command in argv. `first_key` may hold its first key, located already."""
-        cdef Engine engine = self.engine
-        cdef Py_ssize_t mark
-        cdef uint32_t flags
-        cdef int pause_mode
-        cdef int database
-        cdef bint only_listens
-        cdef bytes refusal
-        if command is None:
-            if is_http(self.argv[0]) and not self.apply_stream:
-                engine.log_http_client(self.address)
-                self.closing = True
-                self.close_reason = "it speaks HTTP"
-                return DISPATCHED
-            return self._refuse(unknown_command(self.argv, self.argc))
-        if command.children is not None and self.argc > 1:
-            child = command.children.get(span_bytes(self.argv[1]).lower())
-            if child is None:
-                return self._refuse(unknown_subcommand(command, self.argv))
-            command = child
-        if (command.arity > 0 and self.argc != command.arity) or self.argc < -command.arity:
-            leasing = with_lease(engine, command, self.argv, self.argc)
-            if leasing is None:
-                return self._reject(
-                    command, b"ERR wrong number of arguments for '%b' command" % command.name.encode("ascii")
-                )
-            command = leasing
-        flags = command.flags
-        self.active_ms = engine.monotonic_ms
-
-        if self.apply_stream:
-            self.applied.call(self, command)
-            return DISPATCHED
-        if progress.halted and _must_wait(self, command):
-            return self.wait_for_halt()
-
-        if self.user.limited or not self.authenticated:
-            database = self.database if self.transaction is None or self.transaction.database < 0 else self.transaction.database
-            refusal = forbids(self, command, database, self.transaction is not None, self)
-            if progress.work_left < 0 and engine.tick_source != NULL and engine.tick_source() >= self.slice_end_ticks:
-                self.slice_end_ticks = 0  # patterns may be slow, and no clock is read for a refused, queued or brief command
-            if refusal is not None:
-                return self._reject(command, refusal)
-        if progress.halted:
-            return _answer_while_halted(self, command)
-        if self.keyspace.tier is not None and self.keyspace.tier.parks(self, command):
-            return STALLED
-        if flags & RUNS_SCRIPT == RUNS_SCRIPT and engine.registry.scripts is not None:
-            # Only these cases need the script's own flags. Otherwise its own checks suffice, which saves a lookup.
-            if self.readonly_mode or self.transaction is not None or engine.pause_mode != PAUSE_NONE:
-                flags = engine.registry.scripts.command_flags(self, command)
-        if self.transaction is not None and command.name == "exec":
-            flags = self.transaction.exec_flags(flags)
-            refusal = route_transaction(self, self.transaction, self.route_modes()) if engine.cluster else None
-            if engine.read_only and refusal is None:
-                refusal = self.redirection(self.transaction.some_flags, True)
-            if refusal is not None and not refusal:
-                return STALLED
-            if refusal is not None:  # routing errors come before other refusals, because another node may accept it
-                command.rejected += 1
-                self.discard_transaction()
-                return self._refuse(refusal)
-        only_listens = (
-            self.subscriptions is not None and self.resp == 2 and not self.running_script_or_multi
-            and command.name not in WHILE_SUBSCRIBED
-        )
-        # A subscriber's error ranks above those about the state of the data.
-        refusal = cannot_serve(self, command, flags | FLAG_STALE | FLAG_LOADING if only_listens else flags, FROM_CLIENT)
-        if self.notes is not None and refusal is None:
-            refusal = fence_refusal(self)
-        if refusal is not None:
-            return self._reject(command, refusal) if refusal else STALLED
-        if only_listens:
-            return self._reject(
-                command,
-                b"ERR Can't execute '%b': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed"
-                b" in this context" % command.name.encode("ascii"),
-            )
-        if self.monitors and flags & (FLAG_WRITE | FLAG_READONLY | FLAG_MAY_REPLICATE):
-            return self._reject(command, b"ERR Replica can't interact with the keyspace")
-        # Never pause inside EXEC. The transaction was admitted as a whole, and its reply has begun.
-        if engine.pause_mode != PAUSE_NONE and not self.is_replica and not self.running_script_or_multi:
-            pause_mode = engine.review_pauses()
-            if pause_mode == PAUSE_ALL or (pause_mode == PAUSE_WRITE and flags & (FLAG_WRITE | FLAG_MAY_REPLICATE)):
-                # Two commands bypass a failover pause. The old primary uses ROLE to learn that we know of our promotion.
-                # INVALIDATED must pass because two paused primaries may be requesting each other's invalidations.
-                if command.name != "client|unpause" and (
-                    (command.name != "role" and command.name != "invalidated")
-                    or engine.pauses[PAUSED_BY_FAILOVER].mode == PAUSE_NONE
-                ):
-                    return STALLED
-        mark = self.out.used_bytes  # not earlier, because an eviction may have pushed an invalidation
-        if self.transaction is not None:
-            if is_queued(command):
-                if flags & FLAG_NO_MULTI:
-                    return self._reject(command, b"ERR Command not allowed inside a transaction")
-                if self._queues():
-                    if engine.cluster and self.first_key_index > 0:
-                        self.transaction.note_slot(<int> self.first_key.slot)
-                    self.transaction.queue(self.arguments(), flags)
-                if command.databases == DATABASES_SELECT:
-                    self.transaction.note_select(self.argv[1], engine.usable_databases)
-                self.reply_simple("QUEUED")
-                return self.mute(mark)
-        self.command_count += 1
-        self.call(command)
-        if self.asking and command.name != "asking":
-            self._end_asking()
-        if self.reply_mode != REPLIES_ON and not self.running_script_or_multi and not self.blocked:
-            self.mute(mark)
-        if engine.gate.written > engine.gate.committed and not self.running_script_or_multi:
-            self.hold_reply(mark, engine.gate.written)
-        return DISPATCHED
+        return dispatch_command(self, command, True)
 
     cdef int wait_for_halt(self) except -1:
         if not (self.stalled and self.waits_for_halt):

@@ -41,6 +41,40 @@ cdef enum:
     FIRST_DIRECTORY = 32  # in blocks; enough for a ring of 1 MiB
     DROPS_PER_WRITE = 2  # blocks freed per block added; more than one, so that an oversized ring shrinks
     DROPS_TOGETHER = 64
+    HEADER_BYTES_MAX = 24
+
+
+# Where the next `len_bytes` can be written in one piece; NULL if the open block has no such room.
+cdef inline uint8_t *_room(Effects effects, uint64_t len_bytes) noexcept:
+    cdef uint64_t position = effects.offset % BLOCK_BYTES
+    if effects.offset // BLOCK_BYTES == effects._end_block or position + len_bytes >= BLOCK_BYTES:
+        return NULL
+    return effects._block[(effects._end_block - 1) & (effects._directory - 1)] + position
+
+
+# Grows the ring, if `len_bytes` more would overwrite what a reader needs. At the limit, that reader will need a full sync.
+cdef inline void _keep_needed(Effects effects, uint64_t len_bytes) noexcept:
+    if effects.start <= effects.oldest <= effects.offset and effects.offset + len_bytes - effects.oldest > effects.capacity_bytes:
+        effects.capacity_bytes = min(effects.offset + len_bytes - effects.oldest, effects.capacity_max_bytes)
+
+
+cdef inline void _advance(Effects effects, uint64_t len_bytes) noexcept:
+    effects.offset += len_bytes
+    if effects.offset - effects.start > effects.capacity_bytes:
+        effects.start = effects.offset - effects.capacity_bytes
+
+
+# Writes "*3\r\n" or "$3\r\n", and returns its length.
+cdef inline uint64_t _write_header(uint8_t *line, uint8_t mark, uint64_t count) noexcept:
+    cdef uint64_t length = 2
+    line[0] = mark
+    if count < 10:
+        line[1] = <uint8_t> (48 + count)
+    else:
+        length = 1 + <uint64_t> int64_to_bytes(<int64_t> count, line + 1)
+    memcpy(line + length, b"\r\n", 2)
+    return length + 2
+
 
 cdef class Effects:
     def __cinit__(self, capacity_bytes=DEFAULT_CAPACITY_BYTES):
@@ -100,33 +134,39 @@ cdef class Effects:
         return self.arg(span_of(word, <Py_ssize_t> strlen(word)))
 
     cdef int _argument(self, const uint8_t *data, Py_ssize_t len_bytes) except -1:
-        self._header(b"$", len_bytes)
-        self._raw(data, <uint64_t> len_bytes)
-        return self._raw(<const uint8_t *> b"\r\n", 2)
+        cdef uint8_t *at = _room(self, <uint64_t> len_bytes + HEADER_BYTES_MAX + 2)
+        cdef uint64_t length
+        if at == NULL or len_bytes == 0:
+            self._header(b"$", len_bytes)
+            self._raw(data, <uint64_t> len_bytes)
+            return self._raw(<const uint8_t *> b"\r\n", 2)
+        length = _write_header(at, b"$", <uint64_t> len_bytes)
+        _keep_needed(self, length + <uint64_t> len_bytes + 2)
+        _advance(self, length + <uint64_t> len_bytes + 2)
+        memcpy(at + length + len_bytes, b"\r\n", 2)
+        memcpy(at + length, data, <size_t> len_bytes)
+        return 0
 
     cdef int _header(self, uint8_t mark, int64_t count) except -1:
-        cdef uint8_t line[32]
-        cdef Py_ssize_t length
-        line[0] = mark
-        length = 1 + int64_to_bytes(count, &line[1])
-        line[length] = 13
-        line[length + 1] = 10
-        return self._raw(line, <uint64_t> length + 2)
+        cdef uint8_t line[HEADER_BYTES_MAX]
+        cdef uint8_t *at = _room(self, HEADER_BYTES_MAX)
+        cdef uint64_t length = _write_header(<uint8_t *> line if at == NULL else at, mark, <uint64_t> count)
+        if at == NULL:
+            return self._raw(line, length)
+        _keep_needed(self, length)
+        _advance(self, length)
+        return 0
 
     cdef int _raw(self, const uint8_t *data, uint64_t len_bytes) except -1:
         cdef uint64_t position
         cdef uint64_t piece_bytes
-        cdef uint64_t oldest = self.oldest
         if not self.active:
             raise ValueError("the ring of effects is not active")
         if len_bytes > OFFSET_MAX - self.offset:
             raise OverflowError(f"the replication offset {self.offset} cannot grow by {len_bytes} bytes")
         if len_bytes == 0:
             return 0
-        if self.start <= oldest <= self.offset and self.offset + len_bytes - oldest > self.capacity_bytes:
-            self.capacity_bytes = self.offset + len_bytes - oldest
-            if self.capacity_bytes > self.capacity_max_bytes:  # the slowest reader will need a full sync
-                self.capacity_bytes = self.capacity_max_bytes
+        _keep_needed(self, len_bytes)
         while len_bytes > 0:
             position = self.offset % BLOCK_BYTES
             if self.offset // BLOCK_BYTES == self._end_block:
@@ -140,10 +180,8 @@ cdef class Effects:
                 piece_bytes = len_bytes
             memcpy(self._block[(self._end_block - 1) & (self._directory - 1)] + position, data, piece_bytes)
             data += piece_bytes
-            self.offset += piece_bytes
             len_bytes -= piece_bytes
-            if self.offset - self.start > self.capacity_bytes:
-                self.start = self.offset - self.capacity_bytes
+            _advance(self, piece_bytes)
         return 0
 
     # Adds the block that will hold the byte at `offset`.
