@@ -8,6 +8,7 @@ exact at the end of the walk, and too low before. Only the clients' databases co
 """
 
 cimport cython
+from cpython.list cimport PyList_GET_ITEM, PyList_GET_SIZE
 from libc.stdint cimport INT64_MAX, uint32_t
 from libc.stdlib cimport calloc, free
 
@@ -166,7 +167,9 @@ cdef class Accounts(BaseNamespaces):
 
     cdef void database_changes(self, int number) noexcept:
         cdef Account account
-        for account in self.accounts:
+        cdef Py_ssize_t index
+        for index in range(PyList_GET_SIZE(self.accounts)):
+            account = <Account> PyList_GET_ITEM(self.accounts, index)
             if account.database == number:
                 _add(self, account, -account.tally.keys, -account.tally.expiring, -account.tally.used_bytes)
                 key_set_free(&account.key_set)

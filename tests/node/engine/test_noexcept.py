@@ -15,6 +15,7 @@ ROOM = Path(node.engine.__file__).parent
 # They catch what can be raised there (MemoryError) and tell it by a truth value: their callers hold no GIL.
 TELL_THEMSELVES = {
     "node.engine.memory.checkpoints.checkpoint_now_quietly",
+    "node.engine.namespaces.namespaces.Namespaces._owe",
     "node.engine.structures.groups.group_copy",
     "node.engine.structures.stream_idempotency.idempotency_copy",
     "node.engine.structures.zset._append_copied",
