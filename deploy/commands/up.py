@@ -30,13 +30,7 @@ from deploy.local.endpoint_ports import NOWHERE, choose_endpoints
 from deploy.local.fork_server import ForkServer
 from deploy.local.launcher import Launcher, StartFailed
 from deploy.local.logs import LOG_BYTES_MAX
-from deploy.local.password import (
-    empty_password_notice,
-    make_password,
-    own_config,
-    read_password,
-    shared_config,
-)
+from deploy.local.password import empty_password_notice, make_password, own_config, shared_config
 from deploy.local.plan import (
     ENDPOINT_PARAMETERS,
     MEMCACHED,
@@ -308,11 +302,6 @@ def _run(options: UpOptions, reporter: Reporter, stack: contextlib.ExitStack) ->
             raise UpError(
                 f"--tls: the cluster in {options.directory} still runs without TLS: stop it with"
                 f" grapevine down --dir {options.directory}, then start it with --tls"
-            )
-        if running and options.auth and not (read_password(options.directory) or config.text("requirepass")):
-            raise UpError(
-                f"--auth: the cluster in {options.directory} still runs without a password: stop it with"
-                f" grapevine down --dir {options.directory}, then start it with --auth"
             )
         enter_own(options.directory, plan.settings)  # to ask who has a taken port
         trio.run(check_ports, plan, running)

@@ -259,9 +259,12 @@ def test_up_promises_no_guard_that_running_processes_lack(tmp_path: Path) -> Non
         launcher = read_record(tmp_path).launcher
         os.kill(launcher.pid, 9)
         wait_until(lambda: not is_alive(launcher), "the launcher has ended")
-        for option, file in (("--auth", "password"), ("--tls", "tls")):
-            refused = grapevine("up", "--detach", option, "--dir", str(tmp_path))
-            assert "still runs without" in " ".join(refused.stderr.split())
-            assert not (tmp_path / file).exists()
+        refused = grapevine("up", "--detach", "--tls", "--dir", str(tmp_path))
+        assert "still runs without" in " ".join(refused.stderr.split())
+        assert not (tmp_path / "tls").exists()
+        adopted = grapevine("up", "--detach", "--auth", "--dir", str(tmp_path))
+        assert adopted.returncode == 0, adopted.stderr
+        assert "only after grapevine down and up" in " ".join((adopted.stdout + adopted.stderr).split())
+        assert (tmp_path / "password").exists()
     finally:
         grapevine("down", "--dir", str(tmp_path))
