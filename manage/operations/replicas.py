@@ -16,7 +16,7 @@ def _check_changeable(group: Group, fault: str) -> None:
         raise bad_combination(
             f"{group.id} has cluster mode enabled: give all its node groups another NewReplicaCount"
         )
-    if group.deleting or (group.status != "available" and not (group.joining or group.departing)):
+    if group.status != "available" and not (group.joining or group.departing):
         raise Fault(fault, f"Replication group {group.id} is {group.status}: wait until it is available")
 
 
@@ -29,6 +29,11 @@ def check_replica_count(group: Group, replicas: int) -> None:
 def add_replica(request: Request, group: Group, cluster_id: str) -> CacheNode:
     """CreateCacheCluster with a ReplicationGroupId. The replica is like the other nodes in everything."""
     _check_changeable(group, "InvalidReplicationGroupStateFault")
+    if group.deleting:
+        raise Fault(
+            "InvalidReplicationGroupStateFault",
+            f"Replication group {group.id} is deleting, so the replica would never start",
+        )
     if group.replicas + len(group.joining) >= REPLICAS_MAX:
         raise Fault("NodeQuotaForClusterExceededFault", f"a group can have at most {REPLICAS_MAX} replicas")
     group.joining.append(cluster_id)

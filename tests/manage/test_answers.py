@@ -212,15 +212,15 @@ def test_concurrent_replica_additions_and_removals_all_complete(driver):
         driver.call("CreateCacheCluster", CacheClusterId="d", CacheNodeType="cache.t4g.small", **PROD)
 
 
-def test_a_group_that_is_being_deleted_takes_no_more_replica_changes(driver):
+def test_a_group_that_is_being_deleted_takes_no_new_replica(driver):
     do(driver, "CreateReplicationGroup", **GROUP)
     driver.call("CreateCacheCluster", CacheClusterId="a", **PROD)
     driver.reconciler.failed["prod"] = None  # only a change that fails lets the deletion in
     driver.call("DeleteReplicationGroup", **PROD)
     with pytest.raises(Fault, match="is deleting"):
         driver.call("CreateCacheCluster", CacheClusterId="b", **PROD)
-    with pytest.raises(Fault, match="is deleting"):
-        driver.call("DeleteCacheCluster", CacheClusterId="prod-002")
+    removed = driver.call("DeleteCacheCluster", CacheClusterId="prod-002")
+    assert removed["CacheCluster"]["CacheClusterStatus"] == "deleting"
 
 
 def test_a_metric_without_a_name_is_no_internal_error(driver):
