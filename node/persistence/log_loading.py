@@ -18,6 +18,7 @@ import logging
 import re
 from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass, replace
+from itertools import zip_longest
 from pathlib import Path
 from typing import Final
 
@@ -140,6 +141,12 @@ def _pieces(files: Files, path: Path, begin: int) -> Iterator[bytes]:
         files.close(fd)
 
 
+def _is_copy(files: Files, copy: Path, original: Path) -> bool:
+    """Whether `copy` exists and has the content of `original`. Blocks while it reads both."""
+    pairs = zip_longest(_pieces(files, copy, 0), _pieces(files, original, 0))
+    return files.size(copy) == files.size(original) and all(one == other for one, other in pairs)
+
+
 class LogLoader:
     """Loads one log into an empty engine. The keyspace must be in `replica_mode`: only the log expires keys.
 
@@ -240,7 +247,7 @@ class LogLoader:
             await self._blocking(self._files.make_directory, self._directory)
             target = self._directory / base.name
             # Each failed start leaves a copy of `path` there, and those must not pile up.
-            if await self._blocking(lambda: self._files.size(target) != self._files.size(path)):
+            if not await self._blocking(_is_copy, self._files, target, path):
                 await claim(base)
             await self._blocking(self._files.link, path, target)
         return await self.load(LogManifest(base))

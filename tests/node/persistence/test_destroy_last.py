@@ -420,12 +420,16 @@ async def test_no_ping_takes_a_replica_past_the_last_snapshot(nursery, tmp_path)
     assert replication.offset > offset
 
 
-async def test_a_single_file_does_not_silently_replace_a_log_without_a_manifest(nursery, tmp_path, caplog):
+@pytest.mark.parametrize("value", ["old", "outdated", "precious"], ids=["shorter", "as long", "a copy"])
+async def test_a_single_file_does_not_silently_replace_a_log_without_a_manifest(
+    nursery, tmp_path, caplog, value
+):
     (logs := tmp_path / "appendonlydir").mkdir()
     (logs / "appendonly.aof.1.base.aof").write_bytes(precious := encode_command("SET", "k", "precious"))
-    (tmp_path / "appendonly.aof").write_bytes(encode_command("SET", "k", "old"))
+    (tmp_path / "appendonly.aof").write_bytes(encode_command("SET", "k", value))
     await start_node(nursery, tmp_path, f"dir={tmp_path}", "appendonly=yes")
     assert precious in contents(logs)
+    assert (".unlisted-1" in caplog.text) == (value != "precious")
     assert f"{MANIFEST} is missing" in caplog.text
 
 
