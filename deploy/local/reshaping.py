@@ -114,11 +114,12 @@ def shortages(
     for target, model in models.items():
         held_bytes = change[target] + (model.data_bytes if target in by_id else 0)
         if change[target] > 0 and 0 < model.data_bytes_max < held_bytes:
-            outcome = (
-                "it will refuse slots, and writes"
-                if model.info.get("maxmemory_policy") == "noeviction"
-                else f"it will evict about {_megabytes(held_bytes - model.data_bytes_max)}"
-            )
+            policy = model.info.get("maxmemory_policy", "")
+            outcome = f"it will evict about {_megabytes(held_bytes - model.data_bytes_max)}"
+            if policy == "noeviction":
+                outcome = "it will refuse slots, and writes"
+            elif policy.startswith("volatile-"):
+                outcome += ", or refuse slots and writes if too few keys have a TTL"
             found.append(
                 f"about {_megabytes(held_bytes)} do not fit into the {_megabytes(model.data_bytes_max)} of"
                 f" {names[target]}, so {outcome}"

@@ -185,6 +185,7 @@ def test_slots_do_not_move_to_a_shard_that_misses_a_replica(dead: int, shape: Sh
         (9, "allkeys-lru", 1, ""),
         (15, "allkeys-lru", 1, "about 30.0 MB do not fit into the 20.0 MB of h:1, so it will evict about 10"),
         (15, "noeviction", 1, "so it will refuse slots"),
+        (15, "volatile-lru", 1, "MB, or refuse slots and writes if too few keys have a TTL"),
         (20, "allkeys-lru", 3, ""),
     ],
 )
