@@ -128,7 +128,7 @@ class StagedCopy:
         batch: list[int] = []
         total_bytes = 0
         for slot in sorted(filled.intersection(members(slots))):
-            size_bytes = sum(_slot_bytes(keyspace, number, slot) for keyspace, number in sides)
+            size_bytes = _slot_bytes(sides, slot)
             if batch and (total_bytes + size_bytes > BATCH_BYTES or len(batch) == BATCH_SLOTS):
                 yield union(1 << each for each in batch), total_bytes
                 batch, total_bytes = [], 0
@@ -190,9 +190,16 @@ class StagedCopy:
                 yield b"".join(_deletions(number, gone))
 
 
-def _slot_bytes(keyspace: Keyspace, database: int, slot: int) -> int:
-    on_disk = 0 if keyspace.tier is None else keyspace.tier.cold_bytes(keyspace, database, slot)
-    return keyspace.slot_bytes(database, slot) + on_disk
+def _slot_bytes(sides: list[tuple[Keyspace, int]], slot: int) -> int:
+    """The slot's size in these databases. Above ATOMIC_BYTES_MAX it is only a lower bound.
+
+    Counting the bytes on disk visits every key and cannot halt, so the size in RAM limits that walk.
+    """
+    size_bytes = sum(keyspace.slot_bytes(database, slot) for keyspace, database in sides)
+    for keyspace, database in sides:
+        if keyspace.tier is not None and size_bytes <= ATOMIC_BYTES_MAX:
+            size_bytes += keyspace.tier.cold_bytes(keyspace, database, slot)
+    return size_bytes
 
 
 def _names(keyspace: Keyspace, database: int, slot: int) -> list[bytes]:
