@@ -177,7 +177,8 @@ class SlotImports:
     def _can_evict(self) -> bool:
         """Whether the policy allows evicting any key. Hidden keys count: they can go once they are served."""
         evictor, keyspace = self._node.engine.evictor, self._node.engine.keyspace
-        needs_ttl = evictor.policy_name.startswith("volatile-")
+        tier_has_room = evictor.load_limit_bytes > evictor.limit_bytes  # values move there without a TTL
+        needs_ttl = evictor.policy_name.startswith("volatile-") and not tier_has_room
         return evictor.evicts and (
             not needs_ttl or any(map(keyspace.expiring, range(keyspace.database_count)))
         )

@@ -11,6 +11,7 @@ from gossip.register import ChangeRefused
 from gossip.topology import SLOTS_REGISTER
 from node.engine.requests.reply import BLOCKED, OK, CommandError
 from tests.node.slots.two_shards import AFTER, GIVING, SLOT
+from tests.support.oracle import attach_tier
 from tests.support.protocol import request
 
 SET = request([b"SET", b"k", b"sent"])
@@ -252,3 +253,14 @@ async def test_a_full_node_with_a_volatile_policy_takes_slots_only_while_a_key_h
     assert target.imports.take(session, "move", SET) == OK  # this removes the TTL
     with pytest.raises(CommandError, match="OOM"):
         target.imports.take(session, "move", SET)
+
+
+async def test_a_volatile_policy_needs_no_ttl_while_the_tier_has_room(shards):
+    target = shards.target
+    session = begin(target)
+    if target.engine.keyspace.tier is None:
+        attach_tier(target.engine)
+    target.imports.take(session, "move", SET)
+    target.engine.evictor.set_limit(8)
+    target.engine.evictor.set_policy("volatile-lru")
+    assert target.imports.take(session, "move", SET) == OK
