@@ -31,7 +31,7 @@ grant has expired. If it accepted first, it grants the old primary nothing more.
 A voter whose own kernel proves that the primary's process has ended accepts in every state.
 
 After a change of the voter set, the two majorities need not share a voter, and the old set's grants may still
-be in use. So each voter waits one lease before it accepts a new primary, unless it has granted that shard a
+be in use. So each voter waits one lease before it accepts a new primary, unless it has granted the old one a
 lease since the change.
 
 A primary releases its lease for a planned failover, and requests it again in the same epoch if the failover
@@ -120,7 +120,7 @@ class LeaseVoter:
         self._silence_ms = silence_ms(lease_ms)
         self._forgot_until_ms = forgot_until_ms
         self._others_until_ms = 0
-        self._asked: set[str] = set()  # the shards that got a grant here since the voter set changed
+        self._asked: dict[str, int] = {}  # by shard: the epoch of its last grant here since the voter set changed
         self._grants: dict[str, _Grant] = {}
         self._given_back: dict[str, tuple[Asked, int]] = {}  # member -> (last released request, expiry)
         self._last_requests: dict[
@@ -169,7 +169,7 @@ class LeaseVoter:
                 return max(0, min(granted_ms, grant.until_ms - now_ms))
             until_ms = max(until_ms, grant.until_ms)  # a shorter request does not shorten the grant
         self._grants[shard.id] = _Grant(primary, epoch, until_ms, asked, confirmed_ms)
-        self._asked.add(shard.id)
+        self._asked[shard.id] = epoch
         self._last_requests.pop(shard.id, None)
         self._last_requests[shard.id] = (primary, now_ms)
         return granted_ms
@@ -221,15 +221,18 @@ class LeaseVoter:
         runs = grant is not None and grant.until_ms > now_ms and grant.epoch > above
         return grant.primary if grant is not None and runs else ""
 
-    def wait_ms(self, shard_id: str, successor: str, now_ms: int) -> int:
+    def wait_ms(self, shard_id: str, successor: str, now_ms: int, epoch: int = 0) -> int:
         """How long until `successor` may be accepted as primary; 0 for now.
 
         The caller checks whether the old primary is proven dead.
+
+        Args:
+            epoch: that of the primary which it replaces.
         """
         grant = self._grants.get(shard_id)
         # The successor's own grant may be of an old epoch, so it says nothing about grants unknown to us.
         granted_ms = 0 if grant is None or grant.primary == successor else grant.until_ms - now_ms
-        others_ms = 0 if shard_id in self._asked else self._others_until_ms - now_ms
+        others_ms = 0 if self._asked.get(shard_id, -1) >= epoch else self._others_until_ms - now_ms
         return max(0, granted_ms, others_ms, self._forgot_until_ms - now_ms)
 
 

@@ -427,5 +427,5 @@ class Voting:
         if shard.primary in ("", successor) and unheard in ("", successor):
             return 0
         holder = self.granted.holder(shard.id, now_ms) or shard.primary
-        wait_ms = self.granted.wait_ms(shard.id, successor, now_ms)
+        wait_ms = self.granted.wait_ms(shard.id, successor, now_ms, shard.epoch)
         return 0 if wait_ms <= 0 or self._is_gone(holder) else wait_ms

@@ -105,6 +105,14 @@ def test_a_running_grant_does_not_spare_its_holder_the_wait_for_unknown_grants()
     assert voter.wait_ms("s", "a", 1) == LEASE_MS
 
 
+def test_a_grant_of_an_old_epoch_does_not_end_the_wait_for_former_voters():
+    voter = LeaseVoter(LEASE_MS, 0)
+    voter.voters_changed(0)
+    assert voter.ask("a", 2, SHARD, 0, LEASE_MS, (1, 0))
+    voter.release("s", "a", 2, (1, 0), 0)
+    assert [voter.wait_ms("s", "c", 0, epoch) for epoch in (2, 3)] == [0, LEASE_MS]
+
+
 def test_a_primary_that_hears_no_answers_gets_no_longer_lease():
     voter = LeaseVoter(LEASE_MS, 0)
     for now_ms, epoch, confirmed_ms, granted_ms in (
