@@ -6,6 +6,7 @@ from node.engine.data.keyspace cimport Keyspace
 
 cdef enum:
     HANDS_MAX = 64
+    SEVERAL_KEYS_MIN = 1024
 
 # A position among the keys. It holds no pointer, so it stays valid whatever happens to the tables.
 cdef struct Hand:
@@ -39,4 +40,6 @@ cdef class KeySampler:
     # Takes one key from each hand, or all keys if there are fewer, and returns their number. found[0] comes from hand `first`,
     # modulo that number. With `first` 0, the first `key_count` keys after `restart` are all the keys.
     cdef int take(self, uint32_t first) except -1
+    # As `sample_count` calls of `take`, at less cost, or as one among few keys. `into` needs room for one sample more.
+    cdef int take_several(self, uint32_t first, int sample_count, Sampled *into) except -1
     cdef void restart(self) noexcept  # the next sample begins a lap

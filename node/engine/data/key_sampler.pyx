@@ -18,6 +18,7 @@ Rejected: neighbouring buckets from a random slot. A shard owns only some slots,
 """
 
 cimport cython
+from libc.stdlib cimport llabs
 
 from node.engine.memory.entry cimport entry_key
 from node.engine.memory.hashing cimport SLOT_COUNT
@@ -96,34 +97,37 @@ cdef inline void _enter_next_slot(KeySampler sampler, const Database *database, 
     _enter_next_place(sampler, hand)
 
 
-# Takes the hand's next key, and moves the hand past it. There must be a key.
-cdef inline void _next(KeySampler sampler, Database **databases, Hand *hand, bint expiring_only, Sampled *into) noexcept:
+# Takes the hand's next keys, into every `stride`th place before `end`, and moves the hand past them. There must be a key.
+cdef inline void _next(KeySampler sampler, Hand *kept, bint expiring_only, Sampled *into, const Sampled *end, int stride) noexcept:
+    cdef Hand hand = kept[0]  # a copy can stay in registers
     cdef Database *database
-    cdef Table *table
     cdef Segment *segment
     cdef uint32_t following, bucket
     cdef uint64_t word
-    while True:
-        database = databases[hand.place]
+    while into < end:
+        database = sampler._keyspace.databases[hand.place]
         if _in_database(database, expiring_only) == 0:
-            _enter_next_place(sampler, hand)
+            _enter_next_place(sampler, &hand)
             continue
-        table = &database.table[hand.slot]
-        segment = _segment_of(table, hand, &following)
-        bucket = hand.bucket
-        word = _next_in_segment(segment, hand, expiring_only)
+        segment = _segment_of(&database.table[hand.slot], &hand, &following)
+        bucket, word = hand.bucket, 0
+        while into < end:
+            word = _next_in_segment(segment, &hand, expiring_only)
+            if word == 0:
+                break
+            __builtin_prefetch(word_entry(word))
+            into[0] = Sampled(word, hand.place, hand.slot)
+            into += stride
         if expiring_only:  # otherwise nearly every bucket has a key
             sampler.searched_buckets += hand.bucket - bucket if word != 0 else segment.bucket_count
-        into.word, into.place, into.slot = word, hand.place, hand.slot
         # A small shard has one bucket or none in most slots. Leaving it at once saves the next call a round.
         if word != 0 and (hand.ways != 0 or hand.bucket + 1 < segment.bucket_count or following != 0):
-            return
+            break
         if following != 0:
-            _enter(hand, hand.slot, following)
+            _enter(&hand, hand.slot, following)
         else:
-            _enter_next_slot(sampler, database, hand, expiring_only)
-        if word != 0:
-            return
+            _enter_next_slot(sampler, database, &hand, expiring_only)
+    kept[0] = hand
 
 
 # Moves the hand past `count` keys. It passes databases, groups, slots and segments by their counters. There must be a key.
@@ -202,6 +206,9 @@ cdef class KeySampler:
         self._lap_left = 0
 
     cdef int take(self, uint32_t first) except -1:
+        return self.take_several(first, 1, self.found)
+
+    cdef int take_several(self, uint32_t first, int sample_count, Sampled *into) except -1:
         cdef Database **databases = self._keyspace.databases
         cdef bint expiring_only = self._expiring_only
         cdef int64_t total = 0
@@ -216,18 +223,20 @@ cdef class KeySampler:
         if (
             self._lap_left <= 0
             or count < self._hand_count
-            or abs(total - self._lap_key_count) > self._lap_key_count // DRIFT_PARTS
+            or llabs(total - self._lap_key_count) > self._lap_key_count // DRIFT_PARTS
         ):
             _begin_lap(self, count)
-        self._lap_left -= count
+        if total < SEVERAL_KEYS_MIN:
+            sample_count = 1
+        self._lap_left -= count * sample_count
         hand = &self._hands[first % <uint32_t> count]
         for index in range(count):
             if expiring_only:  # with constants, the compiler makes a loop for each case
-                _next(self, databases, hand, True, &self.found[index])
+                _next(self, hand, True, into + index, into + count * sample_count, count)
             else:
-                _next(self, databases, hand, False, &self.found[index])
+                _next(self, hand, False, into + index, into + count * sample_count, count)
             hand = hand + 1 if hand + 1 < &self._hands[count] else &self._hands[0]
-        return count
+        return count * sample_count
 
     def sample(self):
         """Takes a sample, and returns the (database, name) of each key."""

@@ -2,14 +2,13 @@
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 
 from node.engine.data.evictor cimport Evictor
-from node.engine.data.key_sampler cimport HANDS_MAX, KeySampler, Sampled
+from node.engine.data.key_sampler cimport HANDS_MAX, SEVERAL_KEYS_MIN, KeySampler, Sampled
 from node.engine.data.keyspace cimport Key, Keyspace
 from node.engine.memory.table cimport Bucket, Segment, Table, __builtin_ctzll, hash_tag, match_tag, table_segment
 
 cdef enum:
     BATCH_VICTIMS = 8
     BATCH_SAMPLES = 4
-    BATCH_KEYS_MIN = 1024  # among fewer keys, each victim gets a sample of its own
 
 # A chosen key. It holds no pointer that is followed, so it may outlive its entry.
 cdef struct Victim:
@@ -21,7 +20,7 @@ cdef struct Victim:
 cdef class Victims:
     cdef Keyspace keyspace
     cdef KeySampler sampler
-    cdef Sampled found[(BATCH_SAMPLES + 1) * HANDS_MAX]
+    cdef Sampled found[(2 * BATCH_SAMPLES + 1) * HANDS_MAX]
     cdef int64_t key_count  # of the keys that `found` was taken from
     cdef Victim _chosen[BATCH_VICTIMS]  # the coldest is the last
     cdef int _chosen_count
@@ -37,7 +36,7 @@ cdef class Victims:
 
 # The number of keys that `take` should find.
 cdef inline int sample_size(int samples, int64_t key_count) noexcept:
-    return samples * BATCH_SAMPLES if key_count >= BATCH_KEYS_MIN else <int> min(<int64_t> samples, key_count)
+    return samples * BATCH_SAMPLES if key_count >= SEVERAL_KEYS_MIN else <int> min(<int64_t> samples, key_count)
 
 
 # Finds a word by the hash alone, without reading an entry. With `wanted` 0 it may, very seldom, be that of another key.

@@ -10,7 +10,7 @@ from node.engine.data.keyspace cimport Database
 from node.engine.memory.entry cimport Entry, entry_expiry_ms, entry_key, entry_recency, entry_set_recency
 from node.engine.memory.hashing cimport hash_span
 from node.engine.memory.span cimport span_bytes
-from node.engine.memory.table cimport __builtin_prefetch, word_entry
+from node.engine.memory.table cimport word_entry
 from node.engine.structures.recency cimport (
     QUEUE_MAIN, QUEUE_TICKS, QUEUE_USE, QUEUE_USES, Heat, heat_end, heat_frequency, heat_join, heat_remember,
 )
@@ -74,7 +74,7 @@ cdef inline bint _is_requeued(Heat *heat, Entry *entry) noexcept:
 cdef bint _choose(Victims victims, Evictor evictor, bint takes_any) except -1:
     cdef Heat *heat = &victims.keyspace.heat
     cdef int policy = evictor.named_policy, count = victims.take(evictor.samples), index, in_turn
-    cdef int wanted = max(1, min(<int> BATCH_VICTIMS, count // BATCH_SAMPLES)) if victims.key_count >= BATCH_KEYS_MIN else 1
+    cdef int wanted = max(1, min(<int> BATCH_VICTIMS, count // BATCH_SAMPLES)) if victims.key_count >= SEVERAL_KEYS_MIN else 1
     cdef bint small_turn, requeues = policy == EVICT_S3FIFO and not takes_any
     cdef uint64_t ranks[BATCH_VICTIMS]
     cdef uint64_t states[BATCH_VICTIMS]
@@ -151,17 +151,10 @@ cdef class Victims:
             tries += 1
 
     cdef int take(self, int samples) except -1:
-        cdef KeySampler sampler = self.sampler
-        cdef int index, count = 0
-        while True:
-            # It begins at a random hand, because the first of equally cold entries is evicted.
-            for index in range(sampler.take(<uint32_t> (self.keyspace.random() >> 32))):
-                __builtin_prefetch(word_entry(sampler.found[index].word))
-                self.found[count] = sampler.found[index]
-                count += 1
-            self.key_count = sampler.key_count
-            if count >= sample_size(samples, self.key_count):
-                return count
+        # It begins at a random hand, because the first of equally cold entries is evicted.
+        cdef int count = self.sampler.take_several(<uint32_t> (self.keyspace.random() >> 32), BATCH_SAMPLES, self.found)
+        self.key_count = self.sampler.key_count
+        return count
 
     cdef bint is_small_turn(self, int count) noexcept:
         return self.keyspace.heat.small_count * 10 >= self.key_count

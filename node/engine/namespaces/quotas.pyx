@@ -15,7 +15,7 @@ from libc.stdlib cimport calloc
 from node.engine.data.evictor cimport EVICT_NOTHING
 from node.engine.data.key_sampler cimport KeySampler, Sampled
 from node.engine.data.keyspace cimport SLOT_COUNT, Database, Key
-from node.engine.data.victims cimport sample_size, word_by_hash
+from node.engine.data.victims cimport BATCH_SAMPLES, sample_size, word_by_hash
 from node.engine.memory.entry cimport entry_key, entry_recency
 from node.engine.memory.table cimport Table, __builtin_prefetch, table_prefetch, word_entry, word_has_expiry
 from node.engine.namespaces.accounts cimport Tally, account_of, account_of_name, is_counted, note_excess
@@ -75,17 +75,14 @@ cdef class _SomeVictims(Victims):
             self.key_count = _eligible_in(self.accounts, 0, self.keyspace.shown_count)
         wanted = sample_size(samples, self.key_count)
         while count < wanted and passed < PASSED_KEYS_MAX:
-            taken = sampler.take(<uint32_t> (self.keyspace.random() >> 32))
-            passed += samples
+            taken = sampler.take_several(<uint32_t> (self.keyspace.random() >> 32), BATCH_SAMPLES, &self.found[count])
+            if taken == 0 or (self.key_count == sampler.key_count and self.accounts.uncounted_count == 0):
+                return taken
+            passed += taken
+            sampled = &self.found[count]
             for index in range(taken):
-                __builtin_prefetch(word_entry(sampler.found[index].word))
-            for index in range(taken):
-                sampled = &sampler.found[index]
-                self.found[count] = sampled[0]
-                if self.key_count == sampler.key_count and self.accounts.uncounted_count == 0:
-                    count += 1
-                else:
-                    count += self._includes(account_of_name(self.accounts, sampled.place, entry_key(word_entry(sampled.word))))
+                self.found[count] = sampled[index]
+                count += self._includes(account_of_name(self.accounts, sampled[index].place, entry_key(word_entry(sampled[index].word))))
         return count
 
     # Each loop needs the cache lines that the one before has asked for.
