@@ -36,7 +36,7 @@ cdef extern from *:
         if (len_bytes >= 4) return memcmp(left, right, 4) == 0 && memcmp(left + len_bytes - 4, right + len_bytes - 4, 4) == 0;
         return len_bytes == 0 || (left[0] == right[0] && left[len_bytes / 2] == right[len_bytes / 2] && left[len_bytes - 1] == right[len_bytes - 1]);
     }
-    """
+    """  # noqa: E501
     bint same_short(const uint8_t *left, const uint8_t *right, size_t len_bytes) noexcept
 
 

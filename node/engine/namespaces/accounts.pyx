@@ -104,7 +104,7 @@ cdef class Accounts(BaseNamespaces):
         cdef int database, count = evictor.keyspace.shown_count
         self.keyspace, self.evictor = evictor.keyspace, evictor
         self.accounts = [Account(DEFAULT, 0, database, True) for database in range(count)]
-        owners = [{} for database in range(count)]
+        owners = [{} for _database in range(count)]
         for number, each in enumerate(limits, 1):
             if not 0 <= each.database < count:
                 raise ValueError(f"namespace {each.name} is in database {each.database}, and this node has {count} databases")

@@ -57,6 +57,11 @@ cdef inline int64_t _given_bytes(const Span *argv, int first, int end) noexcept:
     return total
 
 
+# Whether `result_bytes` is worth asking. It also holds for all commands that write to a further key or database.
+cdef inline bint _may_create_large(const Span *argv, int argc) noexcept:
+    return argc > 2 and argv[0].len_bytes > 3
+
+
 cdef inline int _selected(Session s) noexcept:
     return s.database if s.transaction is None or s.transaction.database < 0 else s.transaction.database
 
@@ -86,7 +91,7 @@ cdef bytes _refuse(Account account, Verdict verdict):
     if verdict == TOO_LARGE:
         return b"OOM command not allowed: the value does not fit into the quota of namespace '%b' (%d bytes)." % (name, account.quota_bytes)
     if verdict == AT_QUOTA:
-        return b"OOM command not allowed: namespace '%b' is at its quota (%d bytes), and may evict none of its keys." % (name, account.quota_bytes)
+        return b"OOM command not allowed: namespace '%b' is at its quota (%d bytes), and cannot evict." % (name, account.quota_bytes)
     return b"OOM command not allowed: memory is full, and nothing is left to evict for namespace '%b'." % name
 
 
@@ -120,7 +125,16 @@ cdef class Namespaces(Quotas):
         if self.over_count > 0 and not self.keyspace.keeps_expired:
             growth = 1 + _given_bytes((<Session> session).argv, 1, (<Session> session).argc) // GROWTH_BYTES
             self.evict_excess(self._evictions_min() * min(growth, <int64_t> EVICTIONS_GROWTH_MAX))
-        return self.refusal(session, command, False)
+        return None if self._plainly_fits(<Session> session, <Command> command) else self.refusal(session, command, False)
+
+    # The usual case of `refusal`, at a fraction of its cost: one key that stores its arguments, and has room.
+    cdef inline bint _plainly_fits(self, Session s, Command command) noexcept:
+        cdef void *account
+        cdef int64_t value_bytes
+        if s.first_key_index != 1 or command.last_key != 1 or s.transaction is not None or _may_create_large(s.argv, s.argc):
+            return False
+        account, value_bytes = account_of(self, s.database, &s.first_key), _given_bytes(s.argv, 1, s.argc)
+        return value_bytes <= (<Account> account).quota_bytes and self._verdict(<Account> account, value_bytes) == FITS
 
     cdef inline int _evictions_min(self) noexcept:
         return EVICTIONS_MIN if self.keyspace.indexer is None else INDEXED_EVICTIONS_MIN
@@ -128,7 +142,7 @@ cdef class Namespaces(Quotas):
     cdef bytes refusal(self, object session, object command, bint is_full):
         cdef Session s = <Session> session
         cdef Command row = <Command> command
-        cdef int database = _selected(s), target = database, first = row.first_key
+        cdef int database = _selected(s), target = database, first = row.first_key, last
         cdef bint grows = row.flags & FLAG_DENYOOM != 0
         cdef KeyRun *run = row.key_runs
         if row.get_keys is not None:
@@ -146,7 +160,8 @@ cdef class Namespaces(Quotas):
             return None
         if run == NULL:
             return self._moving_refusal(s, row, is_full)
-        return self._run_refusal(s, row, target, run.begin, min(run.last if run.last >= 0 else s.argc + run.last, s.argc - 1), run.step, is_full)
+        last = min(run.last if run.last >= 0 else s.argc + run.last, s.argc - 1)
+        return self._run_refusal(s, row, target, run.begin, last, run.step, is_full)
 
     # For a command whose keys have no fixed places.
     cdef bytes _moving_refusal(self, Session s, Command command, bint is_full):
@@ -165,12 +180,12 @@ cdef class Namespaces(Quotas):
         cdef Verdict verdict
         while index <= last:
             previous = account
-            account = account_of(self, database, &s.first_key) if index == s.first_key_index else account_of_name(self, database, s.argv[index])
+            account = account_of_name(self, database, s.argv[index])
             if is_full:
                 return _refuse(<Account> account, NODE_IS_FULL)
             if (<Account> account).quota_bytes != INT64_MAX or not (<Account> account).evicts:
                 value_bytes = _given_bytes(s.argv, index, index + step if index + step <= last else s.argc)
-                if index == last and s.argc > 2 and s.argv[0].len_bytes > 3:
+                if index == last and _may_create_large(s.argv, s.argc):
                     value_bytes = max(value_bytes, result_bytes(self.keyspace, _selected(s), s.argv, s.argc))
                 grown_bytes = value_bytes + (grown_bytes if account == previous else 0)
                 if value_bytes > (<Account> account).quota_bytes:

@@ -1,0 +1,152 @@
+"""A namespace evicts only its own keys, or refuses writes; and nothing evicts protected keys."""
+
+import itertools
+import random
+
+import pytest
+
+from node.config.parameters import EVICTION_POLICIES
+from node.engine.namespaces.limits import DEFAULT, Limits
+from node.engine.namespaces.namespaces import set_namespaces
+from node.memcached.listener import make_memcached
+from tests.support.namespace_engine import OK, assert_exact, settle, shared, statistics, write
+
+EVICTING = [name for name in EVICTION_POLICIES if name != "noeviction"]
+FLOOD = Limits("flood", 0, (b"f:",), 200_000)
+JOBS = Limits("jobs", 0, (b"j:",), 50_000, evicts=False)
+TTL = b"EX 999"
+
+
+@pytest.mark.parametrize("other_count", [500, 12_000], ids=["dense", "sparse"])
+@pytest.mark.parametrize("policy", EVICTING)
+def test_a_flood_evicts_only_its_own_keys(policy, other_count):
+    ours = shared(FLOOD, policy=policy)
+    write(ours, b"other:", range(other_count), TTL)
+    write(ours, b"f:lasting", range(50))
+    for first in range(0, 8000, 100):
+        assert write(ours, b"f:", range(first, first + 100), TTL) == {OK}
+        assert statistics(ours)["flood"]["bytes"] <= FLOOD.quota_bytes + 200
+    found = statistics(ours)
+    assert found["flood"]["bytes"] > FLOOD.quota_bytes - 200
+    assert found["flood"]["evictions"] + found["flood"]["keys"] == 8050
+    assert found[DEFAULT]["keys"] == other_count
+    lasting = ours.value(b"EXISTS", *(b"f:lasting%d" % number for number in range(50)))
+    assert lasting == 50 if policy.startswith("volatile") else lasting < 10
+    assert_exact(ours)
+
+
+@pytest.mark.parametrize("policy", ["allkeys-s3fifo", "allkeys-lru"])
+def test_a_small_namespace_beside_a_flood_hits_like_a_cache_of_its_own(policy):
+    weights = list(itertools.accumulate(rank**-0.9 for rank in range(1, 20_001)))
+    trace = random.Random(1).choices(range(20_000), cum_weights=weights, k=40_000)
+
+    def hit_ratio(ours, floods):
+        for at in range(0, len(trace), 20):
+            missed = [each for each in trace[at : at + 20] if not ours.engine.keyspace.get(0, b"c:%d" % each)]
+            write(ours, b"c:", missed, len_bytes=1000)
+            write(ours, b"f:", range(2 * at, 2 * at + 40 * floods))
+        return ours.engine.keyspace.hits / len(trace)
+
+    beside = shared(Limits("cache", 0, (b"c:",), 2 << 20), FLOOD._replace(quota_bytes=2 << 20), policy=policy)
+    alone = shared(policy=policy, maxmemory=2 << 20)
+    assert hit_ratio(beside, True) == pytest.approx(hit_ratio(alone, False), abs=0.01)
+
+
+@pytest.mark.parametrize("policy", EVICTING)
+def test_protected_keys_fill_the_node_and_the_others_go_on(policy):
+    ours = shared(JOBS._replace(quota_bytes=0), FLOOD, policy=policy, maxmemory=1 << 20)
+    replies = set()
+    for first in range(0, 10_000, 500):
+        replies |= write(ours, b"j:", range(first, first + 500), TTL)
+        for prefix in (b"other:", b"f:"):
+            assert write(ours, prefix, range(first, first + 500), TTL) == {OK}
+    (refusal,) = replies - {OK}
+    assert refusal.startswith(b"-OOM ")
+    assert b"namespace 'jobs'" in refusal
+    found = statistics(ours)
+    assert found["jobs"]["keys"] + found["jobs"]["refusals"] == 10_000
+    assert found["jobs"]["bytes"] > 900_000
+    assert found[DEFAULT]["keys"] + found["flood"]["keys"] > 100
+
+
+def test_a_namespace_over_existing_keys_evicts_when_it_has_counted():
+    ours = shared()
+    write(ours, b"f:", range(10_000))
+    write(ours, b"j:", range(10_000))
+    set_namespaces(ours.engine, [FLOOD, JOBS])
+    while statistics(ours)["flood"]["counting"]:
+        assert ours.engine.keyspace.evicted == 0
+        write(ours, b"f:", [0])
+    settle(ours)
+    assert statistics(ours)["flood"]["bytes"] <= FLOOD.quota_bytes
+    assert statistics(ours)["jobs"]["keys"] == 10_000
+
+
+@pytest.fixture
+def full():
+    ours = shared(JOBS, JOBS._replace(name="jobs1", database=1), FLOOD)
+    ours.feed(b"RPUSH j:queue a b c\r\nRPUSH list 1\r\nSET text v\r\nSADD set m\r\nSELECT 1\r\n")
+    write(ours, b"j:", range(1000))
+    ours.feed(b"SELECT 0\r\n")
+    write(ours, b"j:", range(1000))
+    return ours
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        *(b"SET j:new v", b"RPUSH j:queue d", b"MSET a v j:new v", b"MSETEX 2 a v j:new v EX 5"),
+        *(b"RENAME text j:new", b"COPY text j:new", b"COPY text j:new DB 1", b"MOVE j:queue 1"),
+        *(b"LMOVE list j:queue LEFT LEFT", b"SMOVE set j:new m", b"BITOP NOT j:new text"),
+        *(b"SUNIONSTORE j:new set", b"ZUNIONSTORE j:new 1 set", b"SORT list STORE j:new"),
+        *(b"XGROUP CREATE j:new g $ MKSTREAM", b"JSON.MSET a $ 1 j:new $ 1", b"BF.ADD j:new x"),
+        b"MULTI\r\nSET a v\r\nSELECT 1\r\nSET j:new v\r\nEXEC",
+        b"EVAL \"redis.call('SET', 'j:new', 1)\" 0",
+        b"EVAL \"redis.call('SET', 'a', 1) redis.call('SET', KEYS[1], 1)\" 1 j:new",
+    ],
+)
+def test_every_way_into_a_full_namespace_is_refused(full, line):
+    changes = full.engine.keyspace.changes
+    assert b"-OOM command not allowed: namespace 'jobs" in full.feed(line + b"\r\n")
+    assert full.engine.keyspace.changes == changes
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        *(b"SET other v", b"LPOP j:queue", b"DEL j:1 j:2", b"EXPIRE j:1 5", b"RENAME j:1 j:new"),
+        *(b"LMOVE j:queue j:busy LEFT LEFT", b"RPOPLPUSH j:queue list", b"COPY j:1 other"),
+        *(b"COPY j:1 j:1 DB 2", b"BITOP NOT other j:1", b"SORT j:queue ALPHA STORE other"),
+        b"EVAL \"redis.call('RPOPLPUSH', KEYS[1], 'j:busy') redis.call('SET', 'j:lock', 1)\" 1 j:queue",
+    ],
+)
+def test_a_full_namespace_can_be_read_and_emptied(full, line):
+    changes = full.engine.keyspace.changes
+    assert not full.feed(line + b"\r\n").startswith(b"-")
+    assert full.engine.keyspace.changes > changes
+
+
+def test_memcached_clients_meet_the_quota(full):
+    client = make_memcached(full.engine)(full.engine)
+    assert client.feed(b"set j:new 0 0 1\r\nv\r\n") == b"SERVER_ERROR out of memory storing object\r\n"
+    assert client.feed(b"mg j:new N30\r\n") == b"EN\r\n"
+    assert client.feed(b"set f:new 0 0 1\r\nv\r\n") == b"STORED\r\n"
+    assert statistics(full)["flood"]["writes"] == 1
+
+
+def test_one_large_value_cannot_break_a_quota():
+    ours = shared(JOBS, FLOOD)
+    assert b"does not fit into the quota" in ours.call(b"SET", b"f:1", b"v" * 300_000)
+    assert b"does not fit into the quota" in ours.call(b"SETRANGE", b"f:1", b"300000", b"v")
+    assert [ours.call(b"SET", b"j:1", b"v" * 30_000) for _ in range(2)] == [OK, OK]
+    assert b"at its quota" in ours.call(b"APPEND", b"j:1", b"v" * 30_000)
+    assert b"at its quota" in ours.call(b"MSET", b"j:2", b"v" * 15_000, b"j:3", b"v" * 15_000)
+
+
+@pytest.mark.parametrize("policy", ["noeviction", "volatile-lru"])
+def test_a_policy_that_evicts_nothing_refuses_at_the_quota(policy):
+    ours = shared(FLOOD, policy=policy)
+    (refusal,) = write(ours, b"f:", range(2000)) - {OK}
+    assert b"namespace 'flood' is at its quota" in refusal
+    ours.engine.evictor.set_policy("allkeys-lru")
+    assert write(ours, b"f:", range(2000)) == {OK}
