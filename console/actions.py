@@ -23,7 +23,7 @@ from client.resp import ErrorReply, Reply
 from client.settings import member_with_settings, set_in_cluster
 from client.slot_moves import move_slots
 from client.topology import Address
-from console.text import size
+from client.units import size
 from deploy.local.report import Reporter
 from node.backups.local_backup import make_kept
 from node.config.cluster_parameters import why_not_shared

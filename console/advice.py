@@ -12,7 +12,7 @@ from client.health import MEMBER_STATES, Problem, follow_error, judge
 from client.node_view import NodeView, Views
 from client.problems import ProblemKind
 from client.risks import find_risks
-from console.text import size
+from client.units import size
 
 Level = Literal["bad", "warn"]
 

@@ -9,7 +9,7 @@ from client.call import connect
 from client.connection import REDIRECTS_MAX, ConnectionLost, NotConnected
 from client.resp import ErrorReply, Reply, encode_command
 from client.topology import Address, BadView, moved_target
-from console.text import size
+from client.units import size
 from node.commands import all_commands, find_command
 from node.commands.help import written
 from node.commands.syntax import parse

@@ -11,9 +11,10 @@ from client.connection import REDIRECTS_MAX, Connection, NoAnswer
 from client.node_view import NodeView, Views
 from client.resp import ErrorReply, Reply, encode_command
 from client.topology import Address, moved_target
+from client.units import size
 from console.actions import primaries
 from console.authentication import HttpRefusal, Json
-from console.text import plain, size, unescape
+from console.text import plain, unescape
 from gossip.slots import slot_of
 
 RECEIVED_BYTES_MAX: Final = 4_000_000  # over one connection, which serves one HTTP request

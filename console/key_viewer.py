@@ -8,6 +8,7 @@ from typing import Final
 
 from client.node_view import Views
 from client.resp import Reply
+from client.units import size
 from console.authentication import HttpRefusal, Json
 from console.data_connection import (
     RECEIVED_BYTES_MAX,
@@ -23,7 +24,7 @@ from console.data_connection import (
 )
 from console.json_tree import JSON_TYPE, json_children
 from console.key_search import describe, glob_of, literal_of
-from console.text import CELL_BYTES_MAX, cell, escape, plain, size
+from console.text import CELL_BYTES_MAX, cell, escape, plain
 
 PAGE_ITEMS: Final = 50
 PAGE_BYTES: Final = 256_000  # a key with larger items gets shorter pages

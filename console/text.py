@@ -101,16 +101,3 @@ def _format_reply(reply: Reply, indent: str, room: list[int]) -> str:
         text = plain(reply, max(1, room[0]), lines=not indent)
     room[0] -= len(text) + len(indent)
     return text
-
-
-def size(count_bytes: float) -> str:
-    """`3.2 MB`."""
-    for unit in ("B", "KB", "MB", "GB"):
-        if count_bytes < 1000:
-            return (
-                f"{count_bytes:.0f} {unit}"
-                if unit == "B" or count_bytes >= 100
-                else f"{count_bytes:.1f} {unit}"
-            )
-        count_bytes /= 1000
-    return f"{count_bytes:.1f} TB"

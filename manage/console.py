@@ -14,6 +14,7 @@ from functools import partial
 import trio
 
 from client.login import Login
+from client.units import size
 from console.actions import ActionFailed, ConfirmedAction
 from console.authentication import Authentication, HttpRefusal, Json, Work
 from console.cluster import GETS, POSTS, ClusterPages
@@ -23,7 +24,6 @@ from console.jobs import Jobs
 from console.pages import static_pages
 from console.scaling import wanted_shape
 from console.sessions import LoginSession
-from console.text import size
 from deploy.local.plan import MEMCACHED
 from deploy.local.report import Reporter
 from manage.catalogue import CATALOGUE

@@ -11,13 +11,14 @@ from hypothesis import strategies as st
 from client.login import Login
 from client.resp import ErrorReply
 from client.topology import Address
+from client.units import size
 from console.actions import ActionFailed, plan
 from console.clients import add_clients
 from console.command_box import CannotRun, hints, is_for_all_shards, read_line, why_ask
 from console.members import Sample, between, percentile, read_histogram
 from console.sessions import IDLE_S, SESSIONS_MAX, LoginSessions, is_here, is_ours
 from console.survey import Survey, prefix_of
-from console.text import REPLY_CHARS_MAX, escape, format_reply, plain, size, unescape
+from console.text import REPLY_CHARS_MAX, escape, format_reply, plain, unescape
 
 # -- rates
 
