@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from node.engine.requests.session import Session
     from node.engine.sockets.pump import Pump
     from node.follow.manager import FollowManager
+    from node.monitoring.audit_log import AuditLog
     from node.monitoring.meter import Meter
     from node.monitoring.slow_log import SlowCommands
     from node.network.client_ports import ClientPorts
@@ -94,6 +95,9 @@ class ProcessContext(Protocol):
     def slow_commands(self) -> SlowCommands:
         """The slow log and the latency monitor."""
         ...
+
+    @property
+    def audit(self) -> AuditLog: ...
 
     @property
     def info_sections(self) -> Mapping[str, InfoSection]:

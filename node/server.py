@@ -80,6 +80,7 @@ from node.lifecycle.signals import run_to_end, stop_on_signals
 from node.lifecycle.supervisor import report_ready, report_stopping
 from node.memcached.listener import MemcachedPort
 from node.memory.keeper import MemoryKeeper
+from node.monitoring.audit_log import AuditLog
 from node.monitoring.http_port import serve_pages
 from node.network.certificate_expiry import CertificateExpiry
 from node.network.client_networks import guard_bus
@@ -177,6 +178,8 @@ class Node:
         ]
         self.active_expiry = True
         self.meter, self.slow_commands = observe(self.engine, config, self.clock_us, self.started_ms)
+        self.audit = AuditLog(self.clock_us)
+        self.audit.watch(self.engine)
         self.housekeeping = Housekeeping(
             self.engine,
             now_ms=self.started_ms,

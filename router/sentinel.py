@@ -260,7 +260,10 @@ class Sentinel:
         yield own(
             "sentinel", -2, "admin", summary="Holds the commands of Redis Sentinel.",
             subcommands=[
-                own(f"sentinel|{name}", arity, "admin", handler=handler, summary=summary)
+                own(
+                    f"sentinel|{name}", arity, "admin", handler=handler, summary=summary,
+                    audit=name == "failover",
+                )
                 for name, (arity, handler, summary) in sorted(table.items())
             ],
         )  # fmt: skip

@@ -58,6 +58,7 @@ from node.lifecycle.signals import run_to_end, stop_on_signals
 from node.lifecycle.supervisor import report_ready, report_stopping
 from node.memcached.listener import MemcachedListeners
 from node.memory.keeper import MemoryKeeper
+from node.monitoring.audit_log import AuditLog
 from node.monitoring.http_port import serve_pages
 from node.network.certificate_expiry import CertificateExpiry
 from node.network.client_networks import guard_bus
@@ -128,6 +129,8 @@ class Router:
         self.cluster.tags = self._tags = ClusterTags(self.cluster, self.engine, ConnectedPeers(config))
         self.pump = ProxyPump(self.engine, max_clients=config.integer("maxclients"))
         self.meter, self.slow_commands = observe(self.engine, config, self.clock_us, self.started_ms)
+        self.audit = AuditLog(self.clock_us)
+        self.audit.watch(self.engine)
         self._certificates = CertificateExpiry(config)
         self.memory = MemoryKeeper(config, self.pump, None)
         self.info_sections: dict[str, InfoSection] = {
@@ -259,9 +262,11 @@ class Router:
                 nursery.start_soon(self._certificates.run)
                 await nursery.start(self.endpoints.run)
                 if self.config.integer("sentinel-port"):
-                    await nursery.start(
-                        Sentinel(self.cluster, self.config, self.endpoints.watch, self.users, self.ports).run
+                    sentinel = Sentinel(
+                        self.cluster, self.config, self.endpoints.watch, self.users, self.ports
                     )
+                    self.audit.watch(sentinel.engine)
+                    await nursery.start(sentinel.run)
                 await nursery.start(drive_pump, self.pump, None)
                 self.ports.open()
                 for listener in readers:

@@ -23,7 +23,7 @@ import trio
 from client.host_names import resolving
 from client.tls import Stream, close_at_once, open_stream, present_tls
 from gossip.register import ChangeRefused, NoMajority
-from node.engine.requests.reply import BLOCKED, CommandError, Failure, Reply
+from node.engine.requests.reply import BLOCKED, OUTCOME_NOTE, CommandError, Failure, Reply
 from node.network.boundary import boundary
 from node.slots.migrate_connections import MigrateConnections
 
@@ -130,6 +130,7 @@ class BackgroundJobs:
         self._running = 0
         self.lines = MigrateConnections(self)
         self.keys_in_transit: set[tuple[int, bytes]] = set()  # of MIGRATE, with their databases
+        self._on_outcome: dict[Session, Callable[[Reply], None]] = {}  # for the audit log
         self._nursery: trio.Nursery | None = None
         self._send, self._receive = trio.open_memory_channel[_Order](limit + URGENT_MAX)
 
@@ -158,6 +159,8 @@ class BackgroundJobs:
                 f"ERR not applied: {self._limit} changes of the cluster are under way on this node; try again"
             )
         self._running += 1
+        if session.notes is not None and OUTCOME_NOTE in session.notes:
+            self._on_outcome[session] = session.notes.pop(OUTCOME_NOTE)
         self._launch((session, job))
         return BLOCKED
 
@@ -271,4 +274,6 @@ class BackgroundJobs:
         finally:
             self._running -= 1
         with boundary("the reply to a command", session.close_after_reply):
+            if session in self._on_outcome:
+                self._on_outcome.pop(session)(reply)
             session.unblock(reply)

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from node.commands import (
     acl,
+    audit,
     backup,
     bits,
     bloom,
@@ -74,6 +75,7 @@ _FAMILIES = (
     server.COMMANDS,
     memory.COMMANDS,
     slowlog.COMMANDS,
+    audit.COMMANDS,
     hotkeys.COMMANDS,
     latency.COMMANDS,
     persistence.COMMANDS,

@@ -11,6 +11,7 @@ from node.acl.log import REASONS
 from node.acl.rules import CATEGORIES, Permissions, RuleError
 from node.acl.users import new_password
 from node.commands.arguments import integer, shown, wrong_subcommand
+from node.commands.audit import user_rules
 from node.commands.help import help_row
 from node.commands.removed import redirect_if_removed
 from node.commands.secret_arguments import all_from
@@ -221,7 +222,7 @@ COMMANDS = (
                 summary="Lists the categories, or the commands of one.",
             ),
             _acl(
-                "acl|deluser", -3, _ADMIN, secrets=all_from(2),
+                "acl|deluser", -3, _ADMIN, secrets=all_from(2), audit=list,
                 handler=delete_users, complexity="O(1) for each user, O(N) in the number of connections",
                 tips="request_policy:all_nodes response_policy:all_succeeded",
                 arguments="username:string...", summary="Removes users and ends their connections.",
@@ -252,7 +253,7 @@ COMMANDS = (
                 summary="Returns all users as lines of an ACL file.",
             ),
             _acl(
-                "acl|load", 2, _ADMIN,
+                "acl|load", 2, _ADMIN, audit=True,
                 handler=load, complexity="O(N) in the number of users", summary="Reads the ACL file again.",
             ),
             _acl(
@@ -268,7 +269,7 @@ COMMANDS = (
                 summary="Writes the users to the ACL file.",
             ),
             _acl(
-                "acl|setuser", -3, _ADMIN, secrets=all_from(2),
+                "acl|setuser", -3, _ADMIN, secrets=all_from(2), audit=user_rules,
                 handler=set_user, complexity="O(N) in the number of rules",
                 tips="request_policy:all_nodes response_policy:all_succeeded",
                 arguments="username:string [rule:string]...", summary="Makes a user, or changes its rules.",

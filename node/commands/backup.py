@@ -105,7 +105,7 @@ COMMANDS = (
                 summary="Starts serving the restored data.",
             ),
             _backup(
-                "backup|drop", 3, _KEPT, handler=drop, arguments="name:string",
+                "backup|drop", 3, _KEPT, handler=drop, arguments="name:string", audit=True,
                 summary="Deletes this node's part of a backup that was kept.",
             ),
             _backup(
@@ -145,6 +145,7 @@ COMMANDS = (
             ),
             _backup(
                 "backup|restore", -2, _OUT, handler=restore, arguments="[SKIP-TYPES types:string]",
+                audit=True,
                 summary="Starts a restore into this empty node, which serves no clients meanwhile.",
             ),
             _backup(

@@ -41,6 +41,7 @@ from node.cluster.replies import (
 )
 from node.cluster.shard_role import ShardRole
 from node.commands.arguments import integer, shown, timeout, wrong_subcommand
+from node.commands.audit import if_word, parameter_values
 from node.commands.cluster_migration import MIGRATION
 from node.commands.cluster_scan import CLUSTERSCAN
 from node.commands.cluster_settings import cluster_config
@@ -135,6 +136,18 @@ def _inner_secrets(words: Sequence[bytes]) -> Iterable[int]:
     if [word.lower() for word in words[1:3]] == [b"cluster", b"recovery"]:
         return range(4, len(words))
     return secret_parameters(words)
+
+
+def _inner_audited(words: Sequence[bytes]) -> Sequence[bytes] | None:
+    """GRAPEVINE CLUSTER is logged like CLUSTER, and GRAPEVINE CONFIG if it changes something."""
+    match words[1].lower(), words[2].lower():
+        case b"cluster", word if (spec := COMMANDS[0].subcommand(word)) is not None:
+            return spec.audited(words[1:])
+        case b"config", b"set" | b"local":
+            return [words[0], *parameter_values(words[1:])]
+        case b"config", b"reset":
+            return words
+    return None
 
 
 def _act_as(session: Session, args: list[bytes]) -> Reply:
@@ -711,22 +724,23 @@ _READS: Final = "stale"
 
 _SUBCOMMANDS = (
     _cluster(
-        "cluster|addslots", -3, _ADMIN, handler=partial(add_slots, read=_listed),
+        "cluster|addslots", -3, _ADMIN, handler=partial(add_slots, read=_listed), audit=True,
         arguments="slot:integer...", complexity="O(N) in the number of slots",
         summary="Gives free slots to this node.",
     ),
     _cluster(
         "cluster|addslotsrange", -4, _ADMIN, handler=partial(add_slots, read=_ranges), since="7.0.0",
+        audit=True,
         arguments="start-slot_end-slot=(start-slot:integer end-slot:integer)...",
         complexity="O(N) in the number of slots",
         summary="Gives free ranges of slots to this node.",
     ),
     _cluster(
-        "cluster|addshard", 2, _ADMIN, handler=add_shard, since="9.0.0",
+        "cluster|addshard", 2, _ADMIN, handler=add_shard, since="9.0.0", audit=True,
         summary="Makes this node the primary of a new shard without slots.",
     ),
     _cluster(
-        "cluster|assignslots", -5, _ADMIN, handler=assign_slots, since="9.0.0",
+        "cluster|assignslots", -5, _ADMIN, handler=assign_slots, since="9.0.0", audit=True,
         arguments="range=(node-id:string start-slot:integer end-slot:integer)...",
         complexity="O(N) in the number of slots",
         summary="Gives free ranges of slots to several primaries, all or none.",
@@ -747,18 +761,19 @@ _SUBCOMMANDS = (
         summary="Returns the number of keys in a slot.",
     ),
     _cluster(
-        "cluster|delslots", -3, _ADMIN, handler=partial(del_slots, read=_listed),
+        "cluster|delslots", -3, _ADMIN, handler=partial(del_slots, read=_listed), audit=True,
         arguments="slot:integer...", complexity="O(N) in the number of slots",
         summary="Makes slots of this node free.",
     ),
     _cluster(
         "cluster|delslotsrange", -4, _ADMIN, handler=partial(del_slots, read=_ranges), since="7.0.0",
+        audit=True,
         arguments="start-slot_end-slot=(start-slot:integer end-slot:integer)...",
         complexity="O(N) in the number of slots",
         summary="Makes ranges of slots of this node free.",
     ),
     _cluster(
-        "cluster|failover", -2, _ADMIN + " loading", handler=failover,
+        "cluster|failover", -2, _ADMIN + " loading", handler=failover, audit=True,
         arguments="[options=(FORCE | TAKEOVER)]",
         summary="Makes this replica the primary of its shard.",
     ),
@@ -769,11 +784,11 @@ _SUBCOMMANDS = (
         summary="Lists the elections in which this node was a candidate.",
     ),
     _cluster(
-        "cluster|flushslots", 2, _ADMIN, handler=flushslots,
+        "cluster|flushslots", 2, _ADMIN, handler=flushslots, audit=True,
         summary="Makes all slots of this node free.",
     ),
     _cluster(
-        "cluster|forget", 3, _ADMIN, handler=forget, arguments="node-id:string",
+        "cluster|forget", 3, _ADMIN, handler=forget, arguments="node-id:string", audit=True,
         summary="Removes a member from the cluster.",
     ),
     _cluster(
@@ -796,7 +811,7 @@ _SUBCOMMANDS = (
         complexity="O(N) in the number of members", summary="Lists this node's links to other members.",
     ),
     _cluster(
-        "cluster|meet", -4, _ADMIN, handler=meet,
+        "cluster|meet", -4, _ADMIN, handler=meet, audit=True,
         arguments="ip:string port:integer [cluster_bus_port:integer]",
         summary="Joins this node's cluster with another node's.",
     ),
@@ -812,6 +827,7 @@ _SUBCOMMANDS = (
     ),
     _cluster(
         "cluster|recovery", -3, "admin noscript loading stale", handler=recovery, since="9.0.0",
+        audit=lambda words: words[:3] if words[2].lower() == b"apply" else None,
         arguments="step=(REPORT | APPLY order:string)", secrets=all_from(3),
         complexity="O(N) in the number of members and registers",
         summary="Reports this member's state to grapevine recover, or moves it into the recovered cluster.",
@@ -823,12 +839,12 @@ _SUBCOMMANDS = (
         summary="Describes the replicas of a primary.",
     ),
     _cluster(
-        "cluster|replicate", -3, _ADMIN, handler=replicate,
+        "cluster|replicate", -3, _ADMIN, handler=replicate, audit=True,
         arguments="primary=(node-id:string | no-one=(NO ONE))",
         summary="Makes this node a replica of a primary, or detaches it.",
     ),
     _cluster(
-        "cluster|reset", -2, "admin noscript stale", handler=reset,
+        "cluster|reset", -2, "admin noscript stale", handler=reset, audit=True,
         arguments="[hard_soft=(HARD | SOFT)]", complexity="O(N) in the number of keys",
         summary="Drops this node's slots and stops it replicating.",
     ),
@@ -841,13 +857,13 @@ _SUBCOMMANDS = (
         summary="Accepted for tools; epochs are decided by the voters.",
     ),
     _cluster(
-        "cluster|setslot", -4, _ADMIN, handler=setslot,
+        "cluster|setslot", -4, _ADMIN, handler=setslot, audit=if_word(3, b"node"),
         arguments="slot:integer subcommand=(IMPORTING node-id:string | MIGRATING node-id:string"
         " | NODE node-id:string | STABLE) [TIMEOUT timeout:integer]",
         summary="Marks a slot as on the move, or moves it.",
     ),
     _cluster(
-        "cluster|shape", -2, _ADMIN, handler=shape, since="9.0.0",
+        "cluster|shape", -2, _ADMIN, handler=shape, since="9.0.0", audit=if_word(2),
         arguments="[shape=(wanted=(shards:integer replicas:integer) | NONE)]",
         complexity="O(N) in the number of members",
         summary="Returns or sets the desired number of shards and replicas.",
@@ -872,7 +888,7 @@ _SUBCOMMANDS = (
     ),
 )  # fmt: skip
 
-COMMANDS = (
+COMMANDS: tuple[CommandSpec, ...] = (
     _cluster(
         "cluster", -2, "", subcommands=(*_SUBCOMMANDS, *SUBCOMMANDS, MIGRATION),
         summary="Container of commands about the cluster.",
@@ -880,6 +896,7 @@ COMMANDS = (
     CLUSTERSCAN,
     command(
         "grapevine", -3, "admin loading stale", group="cluster", since="7.2.0", handler=for_members,
+        audit=_inner_audited,
         secrets=_inner_secrets,
         arguments="CLUSTER subcommand:string [argument:string...]", complexity="As of the CLUSTER command",
         summary="CLUSTER for a group's launcher and tools, also where cluster mode is disabled.",

@@ -7,6 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from node.commands.arguments import shown
+from node.commands.audit import if_word
 from node.commands.slot_migration import read_range, shard_role_of
 from node.commands.table import command
 from node.engine.requests.reply import CommandError, Reply
@@ -127,6 +128,7 @@ def _status(task: SlotExport | SlotImport) -> Reply:
 
 MIGRATION: Final = command(
     "cluster|migration", -4, "admin stale no_async_loading", group="cluster", since="8.4.0",
+    audit=if_word(2, b"import", b"cancel"),
     handler=migration, complexity="O(N) in the number of slots", internal_flags="all_databases",
     arguments="subcommand=(IMPORT import=(start-slot:integer end-slot:integer)..."
     " | CANCEL cancel=(ID task-id:string | ALL) | STATUS status=(ID task-id:string | ALL))",

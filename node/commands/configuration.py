@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from client.resp import as_bytes
 from node.commands.arguments import SYNTAX_ERROR, shown
+from node.commands.audit import parameter_values
 from node.commands.help import help_row
 from node.commands.secret_arguments import secret_parameters
 from node.commands.table import command
@@ -122,7 +123,7 @@ COMMANDS = (
                 summary="Writes changed parameters into the configuration file.",
             ),
             _config(
-                "config|set", -4, _ADMIN, secrets=secret_parameters,
+                "config|set", -4, _ADMIN, secrets=secret_parameters, audit=parameter_values,
                 handler=change, since="2.0.0", complexity=_EACH,
                 tips=_EVERYWHERE,
                 arguments="parameter_value=(parameter:string value:string)...",

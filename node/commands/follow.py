@@ -191,6 +191,7 @@ COMMANDS = (
             help_row(_follow, "follow"),
             _follow(
                 "follow|start", -3, _ADMIN, handler=start, complexity=_BY_NODES, secrets=all_from(2),
+                audit=True,
                 arguments="source:string [USER username:string] [PASSWORD password:string] [TLS ca:string]"
                 " [WRITES-TO address:string] [COMPRESS when:string] [ACCEPT problems:string]"
                 " [SKIP-TYPES types:string] [USERS] [REPLACE] [NOCHECK]",
@@ -201,7 +202,7 @@ COMMANDS = (
                 summary="Returns this node's links to the source and their lag, as JSON.",
             ),
             _follow(
-                "follow|stop", -2, _ADMIN, handler=stop, complexity=_BY_NODES,
+                "follow|stop", -2, _ADMIN, handler=stop, complexity=_BY_NODES, audit=True,
                 arguments="[FORCE] [TICKET ticket:integer...]",
                 summary="Makes this cluster accept writes again, and reports what may be missing.",
             ),

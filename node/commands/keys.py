@@ -216,14 +216,14 @@ COMMANDS = (
         summary="Returns the number of keys in the database.",
     ),
     _server(
-        "flushdb", -1, "write",
+        "flushdb", -1, "write", audit=True,
         categories="keyspace dangerous", since="1.0.0", arguments=_FLUSH, tips=_EVERYWHERE,
         complexity="O(N) in the number of keys in the database",
         retry=True, fan_out="all_succeeded",
         summary="Deletes every key of the database.",
     ),
     _server(
-        "flushall", -1, "write",
+        "flushall", -1, "write", audit=True,
         categories="keyspace dangerous", since="1.0.0", arguments=_FLUSH, tips=_EVERYWHERE,
         complexity="O(N) in the number of keys",
         retry=True, fan_out="all_succeeded",
@@ -231,7 +231,7 @@ COMMANDS = (
         summary="Deletes every key of every database.",
     ),
     _server(
-        "swapdb", 3, "write fast",
+        "swapdb", 3, "write fast", audit=True,
         categories="keyspace dangerous", since="4.0.0", arguments="index1:integer index2:integer",
         complexity="O(N) in the number of clients that watch keys there",
         internal_flags="swaps_databases",

@@ -257,20 +257,20 @@ _FOLLOW_SYNTAX = "args=(host-port=(host:string port:integer) | no-one=(NO ONE))"
 
 COMMANDS = (
     _server(
-        "replicaof", 3, "admin noscript stale no_async_loading",
+        "replicaof", 3, "admin noscript stale no_async_loading", audit=True,
         handler=replicaof, since="5.0.0", arguments=_FOLLOW_SYNTAX,
         internal_flags="sets_primary",
         summary="Makes this node a replica of another, or with NO ONE a primary.",
     ),
     _server(
-        "slaveof", 3, "admin noscript stale no_async_loading",
+        "slaveof", 3, "admin noscript stale no_async_loading", audit=True,
         handler=replicaof, since="1.0.0", arguments=_FOLLOW_SYNTAX,
         deprecated_since="5.0.0", replaced_by="`REPLICAOF`",
         internal_flags="sets_primary",
         summary="Makes this node a replica of another, or with NO ONE a primary.",
     ),
     _server(
-        "failover", -1, "admin noscript stale",
+        "failover", -1, "admin noscript stale", audit=True,
         handler=failover, since="6.2.0",
         arguments="[TO target=(host:string port:integer [FORCE])] [ABORT] [TIMEOUT milliseconds:integer]",
         internal_flags="sets_primary",

@@ -239,7 +239,7 @@ COMMANDS = (
                 summary="Checks which scripts are cached.",
             ),
             _scripting(
-                "script|flush", -2, "noscript",
+                "script|flush", -2, "noscript", audit=True,
                 handler=flush, categories="scripting", since="2.6.0",
                 complexity="O(N) in the number of scripts",
                 tips="request_policy:all_nodes response_policy:all_succeeded",
@@ -306,7 +306,7 @@ COMMANDS = (
                 summary="Serializes all libraries.",
             ),
             _scripting(
-                "function|flush", -2, "write noscript",
+                "function|flush", -2, "write noscript", audit=True,
                 handler=flush_functions, categories="scripting", since="7.0.0", complexity=_PER_LIBRARY,
                 tips=_ALL_SHARDS, arguments="[async=(ASYNC | SYNC)]",
                 retry=True, fan_out="all_succeeded",

@@ -50,7 +50,7 @@ COMMANDS = (
         summary="Creates a search index over the hashes or JSON documents with given key prefixes.",
     ),
     _search(
-        "ft.dropindex", -2, "write", handler=_lazy("drop"),
+        "ft.dropindex", -2, "write", handler=_lazy("drop"), audit=True,
         arguments="index:string [DD]",
         complexity="O(1); with DD, O(N) in the number of indexed keys",
         internal_flags="cluster_wide",

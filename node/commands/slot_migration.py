@@ -290,12 +290,13 @@ _ADMIN: Final = "admin stale no_async_loading"
 
 SUBCOMMANDS = (
     _cluster(
-        "cluster|cancelslotmigrations", 2, _ADMIN, handler=cancel, since="9.0.0",
+        "cluster|cancelslotmigrations", 2, _ADMIN, handler=cancel, since="9.0.0", audit=True,
         complexity="O(N) in the number of moves under way", internal_flags="all_databases",
         summary="Cancels all slot migrations from this node.",
     ),
     _cluster(
         "cluster|flushslot", -3, "write admin no_async_loading", handler=flush_slot, since="9.0.0",
+        audit=True,
         arguments="slot:integer [flush-type=(ASYNC | SYNC)]", categories="keyspace",
         complexity="O(N) in the number of keys in the slot", internal_flags="all_databases",
         summary="Deletes the keys of a slot in all databases.",
@@ -306,7 +307,7 @@ SUBCOMMANDS = (
         summary="Lists running and recently ended slot migrations.",
     ),
     _cluster(
-        "cluster|migrateslots", -7, _ADMIN, handler=migrate_slots, since="9.0.0",
+        "cluster|migrateslots", -7, _ADMIN, handler=migrate_slots, since="9.0.0", audit=True,
         complexity="O(N) in the number of slots", internal_flags="all_databases",
         arguments="migration-group=(SLOTSRANGE range=(start-slot:integer end-slot:integer)... NODE"
         " node-id:string)...",

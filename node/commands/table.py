@@ -36,6 +36,8 @@ Handler: TypeAlias = "Callable[[Session, list[bytes]], Reply]"
 GetKeys: TypeAlias = Callable[[Sequence[bytes]], list[int]]
 # Maps a whole command to the positions of its passwords; see node.commands.secret_arguments.
 GetSecrets: TypeAlias = Callable[[Sequence[bytes]], Iterable[int]]
+# Maps a whole command to its words for the audit log, without secrets; to None if this call is not logged.
+Audited: TypeAlias = Callable[[Sequence[bytes]], Sequence[bytes] | None]
 
 # Flags that imply ACL categories.
 _IMPLIED_CATEGORIES = {
@@ -144,6 +146,7 @@ class CommandSpec:
         console: overrides the console's default rule for asking twice.
         internal_flags: flags that COMMAND does not show. `node.commands.facts` lists the values of these six.
         engine_module: the compiled module with the command's function, if it is imported at the first call.
+        audit: True if each call leaves a line in the audit log, or a function that decides for each call.
     """
 
     name: str
@@ -173,6 +176,7 @@ class CommandSpec:
     console: ConsoleRule | None = None
     internal_flags: frozenset[str] = frozenset()
     engine_module: str = ""
+    audit: bool | Audited = False
 
     def __post_init__(self) -> None:
         implied = {category for flag in self.flags for category in _IMPLIED_CATEGORIES.get(flag, ())}
@@ -246,6 +250,16 @@ class CommandSpec:
             return list(words)
         hidden = set(self.secrets(words))
         return [b"(redacted)" if at in hidden else word for at, word in enumerate(words)]
+
+    def audited(self, words: Sequence[bytes]) -> list[bytes] | None:
+        """The words of this call for the audit log; None if it is not logged."""
+        if not self.audit or not self.accepts(len(words)):
+            return None
+        public = self.redacted(words) if self.audit is True else self.audit(words)
+        if public is None:
+            return None
+        named = 1 + self.name.count("|")
+        return [*(word.upper() for word in public[:named]), *public[named:]]
 
     def keys_of(self, words: Sequence[bytes]) -> list[tuple[int, str]]:
         """The position of each key in this call, with its access flags (as in `KeySpec.access`).
@@ -323,6 +337,7 @@ def command(
     console: ConsoleRule | None = None,
     internal_flags: str = "",
     engine_module: str = "",
+    audit: bool | Audited = False,
 ) -> CommandSpec:
     """A row of the table; words in `flags`, `categories` and `tips` are separated by blanks.
 
@@ -362,6 +377,7 @@ def command(
         console=console,
         internal_flags=frozenset(internal_flags.split()),
         engine_module=engine_module,
+        audit=audit,
     )
 
 

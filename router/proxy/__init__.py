@@ -1,5 +1,6 @@
 """Lets any Redis client use the whole cluster as one server.
 
+audit                  The audit lines of the commands that the proxy passes on.
 client_tracking        Client-side caching (CLIENT TRACKING) through the proxy.
 command_routing        Builds the proxy's routing table from the command table.
 crossslot              Counts the requests that are refused for keys in several slots.

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 NOT_FOR_PROXIES: Final = ("rename-command", "rename-commands", "tls-auth-clients-user")
 # The cluster cannot store these, but on the primaries alone they would be of no use.
 _FOR_EVERY_PROCESS: Final = frozenset({"masteruser", "masterauth", "cluster-allow"})
-_FAILED: Final = "ERR CONFIG SET changed the primaries, but"
+FAILED_HALFWAY: Final = "ERR CONFIG SET changed the primaries, but"
 
 
 async def follow(router: ProcessContext, identity: Identity, words: Sequence[bytes]) -> None:
@@ -55,10 +55,11 @@ async def follow(router: ProcessContext, identity: Identity, words: Sequence[byt
                 raise refusal
     except SetError as error:
         raise CommandError(
-            f"{_FAILED} not all members (possibly related to argument '{error.parameter}') - {error.reason}"
+            f"{FAILED_HALFWAY} not all members (possibly related to argument '{error.parameter}')"
+            f" - {error.reason}"
         ) from None
     except (ChangeRefused, NoMajority) as error:
-        raise CommandError(f"{_FAILED} a failover may undo that: {error}") from None
+        raise CommandError(f"{FAILED_HALFWAY} a failover may undo that: {error}") from None
 
 
 def _is_known(name: str) -> bool:

@@ -33,6 +33,7 @@ from node.engine.sockets.pump import Pump
 from node.monitoring.info import LOCAL, collect, format_sections, section_names
 from node.network.boundary import boundary
 from router.proxy import client_tracking, config_set, fan_out, info, reports, search
+from router.proxy.audit import audited
 from router.proxy.command_routing import OF_A_SLOT, needs_all_shards, routings_of
 from router.proxy.crossslot import CrossSlotErrors
 from router.proxy.databases import (
@@ -371,7 +372,7 @@ class Proxy:
                 if name in reports.JOINS:
                     client.unblock(await self._report(client, links, name, words))
                     return
-                reply = await self._reply(client, links, name, words)
+                reply = await audited(client, name, words, partial(self._reply, client, links, name, words))
             except CommandError as error:
                 if error.failure.text.startswith(b"CROSSSLOT"):
                     self._crossslot.record(name, client.address)
@@ -433,7 +434,7 @@ class Proxy:
             [reply] = ReplyParser().feed(encoded)
             if not isinstance(reply, ErrorReply):
                 found[f"primary {address}"] = reply
-            elif not reply.text.startswith(reports.NO_SAMPLES):
+            elif not reply.text.startswith((reports.NO_SAMPLES, reports.OLDER_NODE)):
                 raise CommandError(encoded[1:-2])
         return reports.JOINS[name](found, words) if found else _run_here(client, words)
 
@@ -470,6 +471,9 @@ class Proxy:
                 # A busy node would refuse the other commands that set up a connection.
                 login = Identity(links.identity.name, links.identity.password)
                 return await self._dedicated.tell_all(self._links_of(login), words)
+            case "auditlog|delete-by-pattern":
+                _run_here(client, words)
+                return b"+OK\r\n"
             case "client|no-touch":
                 _run_here(client, words)
                 self._move(client, replace(links.identity, no_touch=client.no_touch))

@@ -67,6 +67,10 @@ def _newest_calls(reports: Reports, words: Sequence[bytes]) -> Reply:
     return _first([entry for *_, entry in sorted(ranked, key=lambda each: each[:3])], words)
 
 
+def _newest_entries(reports: Reports, words: Sequence[bytes]) -> Reply:
+    return _first(sorted(chain.from_iterable(reports.values()), key=lambda entry: -entry[0]), words)
+
+
 def _denials(reports: Reports, words: Sequence[bytes]) -> Reply:
     if words[2:] and words[2].lower() == b"reset":
         return OK
@@ -134,6 +138,7 @@ JOINS: Final[dict[str, Join]] = {
     "commandlog|get": _newest_calls,
     "commandlog|len": _total,
     "commandlog|reset": _done,
+    "auditlog|get": _newest_entries,
     "acl|log": _denials,
     "latency|latest": _latest,
     "latency|history": _history,
@@ -146,4 +151,5 @@ JOINS: Final[dict[str, Join]] = {
     "memory|stats": _memory_stats,
     "memory|purge": _done,
 }
+OLDER_NODE: Final = "ERR unknown command"  # AUDITLOG, of a primary of 0.6
 NO_SAMPLES: Final = "ERR No samples available"  # LATENCY GRAPH, of a process that has not seen the event

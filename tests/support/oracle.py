@@ -40,6 +40,7 @@ from node.engine.sockets.pump import Pump, boottime_ms
 from node.engine.tiering.disk import Disk
 from node.engine.tiering.tier import Tier
 from node.engine_factory import assemble_engine, observe
+from node.monitoring.audit_log import AuditLog
 from tests.support.halts import Intruders
 from tests.support.held_clock import HeldClock
 from tests.support.old_peer import request_for_old_peer
@@ -355,6 +356,8 @@ class Ours:
         self.started_ms = boottime_ms()
         self.engine.set_clock_ms(self.clock_us() // 1000, self.started_ms)
         self.meter, self.slow_commands = observe(self.engine, self.config, self.clock_us, self.started_ms)
+        self.audit = AuditLog(self.clock_us)
+        self.audit.watch(self.engine)
         limit_collections(self.engine, self.config)
         watch_compaction(self.engine, self.config)
         self.tier_fd = attach_tier(self.engine) if self.config.flag("debug-tiering") else -1

@@ -568,6 +568,9 @@ cdef class MemcachedSession(Session):
         refusal = forbids_like(self, "flushdb", [])
         if refusal is not None:
             return self._refuse(refusal)
+        audit = getattr(self.engine.context, "audit", None)
+        if audit is not None:  # the flush itself has no client
+            audit.add("flushdb", self.user.name, self.address, self.database, f"FLUSH_ALL {self.request.exptime}")
         self.shared.flush_user = self.user
         self.shared.flush_due_ms = expires_at(self.keyspace.now_ms, self.request.exptime)
         return self.write_either(b"OK")

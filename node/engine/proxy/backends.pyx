@@ -22,7 +22,7 @@ from node.engine.requests.session cimport Session
 from node.engine.sockets.channels cimport socket_end
 from node.engine.sockets.pump cimport Pump
 
-from node.engine.requests.routers import NOTICE
+from node.engine.requests.routers import AUDIT_NOTICE, NOTICE
 
 cdef enum:
     QUEUE_BYTES_MAX = 8 * 1024 * 1024  # the limit on one backend's unsent requests
@@ -180,6 +180,8 @@ cdef class Backend(Session):
         if reply.at[0] == 62 or self.first == self.next:
             if self.fences and begins(reply, NOTICE, len(NOTICE)):
                 self._on_notice(span_bytes(reply))
+            elif self.fences and begins(reply, AUDIT_NOTICE, len(AUDIT_NOTICE)):
+                self._on_audit_notice(span_bytes(reply))
             elif self.on_push is not None:
                 self.engine.python_calls += 1
                 self.on_push(span_bytes(reply))
@@ -217,6 +219,12 @@ cdef class Backend(Session):
         words = (b"HELLO", b"ROUTER", b"CLIENT", token, client.address.encode("utf-8", "surrogateescape"), client.name)
         request = b"*6\r\n" + b"".join([b"$%d\r\n%b\r\n" % (len(word), word) for word in words])
         return self.put(None, 0, False, span_of(PyBytes_AS_STRING(request), PyBytes_GET_SIZE(request)))
+
+    def _on_audit_notice(self, bytes notice):
+        """Logs what the last request's script or transaction has run, with the client's address."""
+        name, user, database, text = [line[1:] for line in notice[len(AUDIT_NOTICE):].decode("ascii").splitlines()]
+        client = None if self.pump is None else self.pump.sessions.get(self.last_clients[0])
+        self.engine.context.audit.add(name, bytes.fromhex(user), "" if client is None else client.address, int(database), text)
 
     def fail(self, bytes why=UNKNOWN):
         """The connection has ended: notifies every request that awaits a reply.

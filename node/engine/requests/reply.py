@@ -226,6 +226,8 @@ ROUTER_NAME: Final = b"grapevine-router"
 POLL_NAME: Final = b"grapevine-poll"
 # In Session.notes of a memcached guest: the id of the router's connection that carries its requests.
 HOST_NOTE: Final = "host"
+# In Session.notes while an audited handler runs: a background job takes it, and calls it with the reply.
+OUTCOME_NOTE: Final = "outcome"
 
 # A handler that returns BLOCKED stores a callback under this key of `session.notes`. CLIENT UNBLOCK calls it:
 # with True to end the wait with UNBLOCKED, with False to end it like a timeout.

@@ -7,7 +7,8 @@ A proxy resends a request that was refused with MOVED, TRYAGAIN or the like. Two
   the refused one. The proxy lifts the fences with HELLO ROUTER RESUME, once it sends nothing behind a refused request.
 
 Only the proxy knows which client sent a request. When a request enters the slow log, the node pushes a notice behind its reply,
-and the proxy answers with HELLO ROUTER CLIENT. HELLO carries these words because every user may send it.
+and the proxy answers with HELLO ROUTER CLIENT. HELLO carries these words because every user may send it. Another notice tells the
+proxy of an audited command in a script or a transaction, which the proxy then logs with its client.
 
 Fences and notices begin with the first RESUME, so a router that does not know them gets none.
 """
@@ -20,6 +21,7 @@ from node.engine.requests.session cimport Session
 from node.engine.requests.reply import ROUTER_NAME
 
 NOTICE = b">3\r\n+logged\r\n"  # followed by the entry's token, and by how many replies came after the logged request's
+AUDIT_NOTICE = b">5\r\n+audited\r\n"  # followed by the command's name, the user in hexadecimal, the database and the text
 
 
 def resume(Session session not None):
@@ -34,13 +36,21 @@ def resume(Session session not None):
 def send_notice(Session session not None, Command command not None, long long token):
     """Asks the router for the client of the command that has just been timed. Does nothing if the router would not understand."""
     cdef bint is_behind = False
-    cdef bytes notice
     if session.library_name != ROUTER_NAME:
         return
     if command.brief and not session.running_script_or_multi and session.command is command:
         # The time of a brief command may be taken only when the next command begins.
         is_behind = session.engine.registry.find(session.argv[0]) != <void *> <PyObject *> command
-    notice = b"%b:%d\r\n:%d\r\n" % (NOTICE, token, is_behind)
+    _push(session, b"%b:%d\r\n:%d\r\n" % (NOTICE, token, is_behind))
+
+
+def send_audit_notice(Session session not None, Command command not None, int database, str text not None):
+    """Tells the router that the running request has run an audited command. `text` is printable ASCII."""
+    if session.library_name == ROUTER_NAME:
+        _push(session, AUDIT_NOTICE + f"+{command.name}\r\n+{session.user.name.hex()}\r\n+{database}\r\n+{text}\r\n".encode("ascii"))
+
+
+cdef _push(Session session, bytes notice):
     if session.engine.has_room_to_push(len(notice)):
         session.postponed_bytes += len(notice)  # not at once, where it could become a part of a held reply
         session.pushed_bytes += len(notice)

@@ -158,7 +158,7 @@ async def test_what_the_proxy_refuses_is_refused_inside_a_transaction_too(nurser
         lines.append("DEBUG SLEEP 0")  # to a node on its machine, the router is a local client
         for spec in all_commands():
             forwarded = spec.name in HANDLED_IN_PYTHON or spec.proxy is not None
-            if router.engine.registry.get(spec.name).handler is refuse and not forwarded:
+            if router.engine.registry.get(spec.name).spec.handler is refuse and not forwarded:
                 words = (
                     f"{spec.name} {spec.subcommands[0].name.partition('|')[2]}"
                     if spec.subcommands
