@@ -19,6 +19,7 @@ from node.config.module_parameters import MODULE_PARAMETERS
 from node.config.parameters import COLLECTION_LIMITS
 from node.config.security_parameters import rename_pairs
 from node.context import ProcessContext
+from node.engine.forecast.forecast import set_forecast
 from node.engine.memory.checkpoints import set_debug_halts
 from node.engine.requests.engine import Engine
 from node.engine.scripts.scripts import scripts_in
@@ -112,6 +113,14 @@ def watch_config(
     config.on_change("import-mode", lambda _: engine.set_import_mode(config.flag("import-mode")))
     watch_setting("close-on-replica-write", engine, "close_on_replica_write")
     watch_setting("cluster-allow-reads-when-down", engine, "reads_when_down")
+
+
+def watch_forecast(config: Config, engine: Engine) -> None:
+    """Applies `hit-ratio-forecast` to a node. Call it after `watch_config`, which sets the evictor."""
+    config.watch(
+        ("hit-ratio-forecast", "maxmemory", "maxmemory-policy"),
+        lambda: set_forecast(engine, config.flag("hit-ratio-forecast")),
+    )
 
 
 def watch_renames(config: Config, engine: Engine) -> None:

@@ -228,6 +228,11 @@ MEMORY_PARAMETERS = (
         " access.",
     ),
     Parameter(
+        "hit-ratio-forecast", _YES_NO, True,
+        doc="Follow a sample of the keys, so that INFO hitratio can show the hit ratio at other memory sizes"
+        " and the reasons for misses.",
+    ),
+    Parameter(
         "lfu-log-factor", Integer(0, INT32_MAX), 10, unit="uses",
         doc="How slowly an LFU counter grows: the next increment takes about (counter - 5) x this many"
         " accesses. With 10 the counter saturates at about a million accesses.",

@@ -12,6 +12,7 @@
     keys whose tags were invalidated      sweep_tag_metadata           tag_metadata.pyx
     building and freeing search indexes   KeyIndexer.work_some         search/indexer.pyx
     linking the vectors of vector sets    link_some                    vector_sets/vector_set.pyx
+    the sample for hit ratio forecasts    Forecast.work_some           forecast.pyx
     compaction, on a quiet node           Compactor.work_some          compaction.pyx
     freeing deleted data and empty pages  Keyspace.free_some           reclaim.pyx, alloc.pyx
 
@@ -89,6 +90,7 @@ class Housekeeping:
             self._sweep_tag_metadata,
             self._index,
             self._work_for_modules,
+            self._work_for_forecast,
         ]
         self._pressure = 0.0
         self._used_bytes = 0
@@ -189,6 +191,10 @@ class Housekeeping:
 
     def _work_for_modules(self) -> bool:
         return sum(work() for work in background_work) > 0
+
+    def _work_for_forecast(self) -> bool:
+        forecast = self._engine.keyspace.forecast
+        return forecast is not None and forecast.work_some()
 
     def _free(self) -> bool:
         return self._engine.keyspace.free_some(SLICE_ELEMENTS)

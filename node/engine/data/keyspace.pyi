@@ -1,5 +1,6 @@
 from collections.abc import Callable
 
+from node.engine.forecast.forecast import Forecast
 from node.engine.namespaces.namespaces import Namespaces
 from node.engine.structures.effects import Effects
 from node.engine.tiering.tier import Tier
@@ -29,6 +30,7 @@ class Keyspace:
     indexer: KeyIndexer | None
     tier: Tier | None
     namespaces: Namespaces | None
+    forecast: Forecast | None
     changes: int
     sweeping: bool
     had_streams: bool

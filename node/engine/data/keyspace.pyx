@@ -573,3 +573,5 @@ cdef class Keyspace(Collections):
         self.reclaim.freed_objects = 0
         if self.namespaces is not None:
             self.namespaces.reset_statistics()
+        if self.forecast is not None:
+            self.forecast.reset_statistics()

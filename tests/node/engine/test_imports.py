@@ -49,7 +49,8 @@ def test_each_module_can_be_imported_first() -> None:
 # Each folder uses itself and those before it; nothing looks up.
 FOLDERS = (
     *("memory", "vectors", "structures", "data", "requests", "commands", "bloom", "json", "vector_sets"),
-    *("search", "memcached", "files", "sockets", "tiering", "proxy", "scripts", "namespaces", "testing"),
+    *("search", "memcached", "files", "sockets", "tiering", "proxy", "scripts", "namespaces", "forecast"),
+    "testing",
 )
 IMPORT = re.compile(r"^\s*from node\.engine(?:\.(\w+))?(?:\.\w+)? c?import", re.MULTILINE)
 

@@ -1,0 +1,1 @@
+"""Forecasts hit ratios at other memory sizes, and finds the reasons for misses."""

@@ -1,0 +1,327 @@
+"""Plays the events of the sampled keys in the miniatures, and counts where their outcomes differ from the real ones.
+
+Clients react to the real cache, so their writes are corrected as for a cache-aside client. A miniature that misses where the real
+cache hits gets the key at once, with its last TTL. One that hits where the real cache misses is spared the write that follows. A
+key therefore has an expiry of its own in each cache.
+
+The rate only falls, since a key that joined the sample later would have no history. It falls to save time while the sample is
+large enough, and to make room for records. A record outlives its key, to tell the reason of a later miss.
+"""
+
+from libc.stdint cimport UINT32_MAX, uint16_t
+from libc.stdlib cimport calloc, free
+
+from node.engine.data.entries cimport EXPIRY_NONE, GONE_EVICTED, GONE_EXPIRED
+from node.engine.data.evictor cimport Evictor
+from node.engine.forecast.records cimport ALL_SIZES, NEVER, REAL, Record, find_record, holds, rank_at, record_at
+from node.engine.memory.entry cimport entry_cold, entry_expiry_ms, is_cold
+
+cdef enum:
+    TICK_SHIFT = 4  # a tick has 16 ms, so NEVER is a year away
+    BUDGET_BYTES_MIN = 1 << 20
+    BUDGET_PARTS = 100  # of maxmemory
+    AMPLE_KEYS = 4096  # with more present keys, the rate falls to CHEAP_BELOW
+    CHEAP_BELOW = 1 << 26
+    HISTORY_PARTS = 24  # the rate falls until present keys have this part of the records; then the oldest records go instead
+    THINNED_PARTS = 16  # the rate falls by this part at a time
+    TOO_THIN_PARTS = 4 * HISTORY_PARTS
+    # A sampled key stands for many. A giant one would fill a miniature alone, so it counts with at most a part of it.
+    GIANT_BYTES_MIN = 1 << 18
+    GIANT_PARTS = 16
+
+# Record.history: what has happened since the real cache got the key.
+cdef enum:
+    WAS_READ
+    NEVER_READ
+    UNKNOWN  # the key is older than its record
+
+
+cdef inline uint32_t _tick_of(KeySample sample, int64_t when_ms) noexcept:
+    return <uint32_t> min(max(when_ms - sample.began_ms, <int64_t> 0) >> TICK_SHIFT, <int64_t> NEVER - 1)
+
+
+cdef inline uint32_t _now(KeySample sample) noexcept:
+    return _tick_of(sample, sample.keyspace.now_ms)
+
+
+cdef inline int _namespace_of(KeySample sample, int database, const Key *key) noexcept:
+    return 0 if sample.namespaces is None else sample.keyspace.namespaces.number_of(database, key)
+
+
+cdef inline uint32_t _size_bytes(KeySample sample, Entry *entry) noexcept:
+    cdef uint64_t size_bytes = sample.keyspace.entry_held_bytes(entry) + sizeof(uint64_t)
+    if is_cold(entry):
+        size_bytes += entry_cold(entry).record_bytes
+    if size_bytes > GIANT_BYTES_MIN:
+        size_bytes = min(size_bytes, GIANT_BYTES_MIN + <uint64_t> (sample.base_bytes() / sample.weight) // GIANT_PARTS, <uint64_t> UINT32_MAX)
+    return <uint32_t> size_bytes
+
+
+cdef inline void _count_present(KeySample sample, const Record *record, int64_t grown_bytes) noexcept:
+    sample.outcomes[record.namespace].present_bytes += grown_bytes
+    if record.history == NEVER_READ:
+        sample.outcomes[record.namespace].unread_bytes += grown_bytes
+
+
+# --- keys that leave ---------------------------------------------------------------------------------------
+
+cdef void _remove_real(KeySample sample, Record *record, int reason) noexcept:
+    _count_present(sample, record, -<int64_t> record.size_bytes)
+    sample.present_count -= 1
+    sample.remove(record, REAL)
+    record.reason, record.spared = reason, 0
+
+
+# Removes the key from the caches where its expiry is below `end`. Returns the earliest expiry that is left.
+cdef uint32_t _remove_before(KeySample sample, Record *record, uint32_t end, int reason) noexcept:
+    cdef uint32_t earliest = NEVER
+    cdef int cache
+    for cache in range(REAL + 1):
+        if not holds(record, cache):
+            continue
+        if record.expiry[cache] >= end:
+            earliest = min(earliest, record.expiry[cache])
+        elif cache == REAL:
+            _remove_real(sample, record, reason)
+        else:
+            sample.remove(record, cache)
+    return earliest
+
+
+# No memory would have kept an evicted key beyond its expiry.
+cdef inline int _reason_of(KeySample sample, const Record *record) noexcept:
+    return <int> MISS_EXPIRED if record.reason == MISS_EVICTED and record.expiry[<int> REAL] < _now(sample) else record.reason
+
+
+cdef void _delete(KeySample sample, Record *record) noexcept:
+    _remove_before(sample, record, UINT32_MAX, MISS_DELETED)
+    if _reason_of(sample, record) == MISS_EVICTED:
+        record.reason = MISS_DELETED
+
+
+cdef void _expire_first(KeySample sample) noexcept:
+    cdef Record *record = record_at(sample, &sample.expiring, 1)
+    cdef uint32_t earliest = _remove_before(sample, record, _now(sample), MISS_EXPIRED)
+    if earliest != NEVER:
+        sample.rank(&sample.expiring, REAL, record, earliest)
+    elif record.holders != 0:
+        sample.unrank(&sample.expiring, REAL, record)
+
+
+cdef inline void _expire_due(KeySample sample) noexcept:
+    while sample.expiring.count > 0 and rank_at(&sample.expiring, 1) < _now(sample):
+        _expire_first(sample)
+
+
+cdef void _forget(KeySample sample, Record *record) noexcept:
+    _delete(sample, record)
+    sample.unrank(&sample.absent, REAL, record)
+    sample.outcomes[record.namespace].record_count -= 1
+    sample.give(record)
+
+
+cdef void _set_rate(KeySample sample, uint64_t sampled_below) noexcept:
+    cdef int number
+    sample.sampled_below = sample.keyspace.forecast.sampled_below = sampled_below
+    sample.weight = (UINT32_MAX + 1.0) / max(sampled_below, <uint64_t> 1)
+    sample.keyspace.choose_reported()
+    for number in range(1, sample.touched_count + 1):
+        if sample.records[number].is_taken and <uint32_t> sample.records[number].hash >= sampled_below:
+            _forget(sample, &sample.records[number])
+
+
+# --- keys that come ----------------------------------------------------------------------------------------
+
+# NULL: the rate has fallen, and the key is not sampled any more.
+cdef Record *_new_record(KeySample sample, int database, const Key *key) noexcept:
+    cdef Record *record
+    while sample.count == sample.count_max or (sample.present_count > AMPLE_KEYS and sample.sampled_below > CHEAP_BELOW):
+        if sample.absent.count > 0 and sample.present_count * HISTORY_PARTS <= sample.count_max:
+            _forget(sample, record_at(sample, &sample.absent, 1))
+        else:
+            _set_rate(sample, sample.sampled_below * (THINNED_PARTS - 1) // THINNED_PARTS)
+    if <uint32_t> key.hash >= sample.sampled_below:
+        return NULL
+    record = sample.take(database, key.hash)
+    record.slot, record.namespace = <uint16_t> key.slot, <uint16_t> _namespace_of(sample, database, key)
+    sample.outcomes[record.namespace].record_count += 1
+    return record
+
+
+# Gives the key to the miniatures that lack it, and lets all of them evict.
+cdef void _fill(KeySample sample, Record *record, uint32_t expiry) noexcept:
+    cdef int cache, lacking = ALL_SIZES & ~record.holders
+    for cache in range(SIZE_COUNT):
+        if lacking >> cache & 1:
+            sample.insert(record, cache, expiry)
+    sample.make_room(record, lacking)
+
+
+# Copies the entry's size and expiry to all caches. `history` is for a key that the real cache has lacked.
+cdef void _store(KeySample sample, Record *record, Entry *entry, int history) noexcept:
+    cdef uint32_t expiry = <uint32_t> NEVER if entry_expiry_ms(entry) == EXPIRY_NONE else _tick_of(sample, entry_expiry_ms(entry))
+    cdef uint32_t size_bytes = _size_bytes(sample, entry)
+    cdef bint is_new = not holds(record, REAL), has_grown = size_bytes > record.size_bytes
+    cdef int cache
+    if is_new:
+        record.history = history
+        sample.present_count += 1
+        sample.insert(record, REAL, expiry)
+        _count_present(sample, record, record.size_bytes)
+    if size_bytes != record.size_bytes:
+        _count_present(sample, record, <int64_t> size_bytes - record.size_bytes)
+        sample.resize(record, size_bytes)
+    if is_new or expiry != record.expiry[<int> REAL]:
+        record.ttl = expiry if expiry == NEVER else expiry - min(expiry, _now(sample))
+        for cache in range(REAL + 1):
+            if (record.holders & ~record.spared) >> cache & 1:
+                sample.set_expiry(record, cache, expiry)
+    if has_grown or ALL_SIZES & ~record.holders:
+        _fill(sample, record, expiry)
+
+
+# The record of a key that the real cache has, or NULL as from `_new_record`.
+cdef Record *_adopt(KeySample sample, int database, const Key *key, Entry *entry) noexcept:
+    cdef Record *record = find_record(sample, database, key.hash)
+    if record == NULL:
+        record = _new_record(sample, database, key)
+    if record != NULL and not holds(record, REAL):
+        record.written_at, record.spared = NEVER, 0
+        sample.touch(record, 0)
+        _store(sample, record, entry, UNKNOWN)
+    return record
+
+
+# --- reads -------------------------------------------------------------------------------------------------
+
+cdef inline void _count_gain(Outcomes *outcomes, int caches, double gain) noexcept:
+    cdef int cache
+    for cache in range(SIZE_COUNT):
+        if caches >> cache & 1:
+            outcomes.gains[cache] += gain
+
+
+cdef void _miss(KeySample sample, Record *record, bint touches) noexcept:
+    cdef Outcomes *outcomes = &sample.outcomes[record.namespace]
+    if holds(record, REAL):  # it has expired within this tick, or a pause hides it
+        if record.expiry[<int> REAL] <= _now(sample):
+            _remove_before(sample, record, record.expiry[<int> REAL] + 1, MISS_EXPIRED)
+        else:
+            _delete(sample, record)
+    outcomes.sampled_reads += 1
+    outcomes.misses[_reason_of(sample, record)] += sample.weight
+    _count_gain(outcomes, record.holders, sample.weight)
+    record.spared = record.holders
+    if touches and not sample.keyspace.heat.only_writes:
+        sample.touch(record, record.holders)
+
+
+cdef inline void _hit(KeySample sample, Record *record, bint touches) noexcept:
+    cdef Outcomes *outcomes = &sample.outcomes[record.namespace]
+    cdef int lacking = ALL_SIZES & ~record.holders
+    if record.history != UNKNOWN:  # else nothing tells which caches would have held it
+        outcomes.sampled_reads += 1
+        if lacking:
+            _count_gain(outcomes, lacking, -sample.weight)
+    if touches:
+        if record.history == NEVER_READ:
+            outcomes.unread_bytes -= record.size_bytes
+        record.history = WAS_READ
+        if not sample.keyspace.heat.only_writes:
+            sample.touch(record, ALL_SIZES)
+    if lacking:
+        _fill(sample, record, record.ttl if record.ttl == NEVER else min(_now(sample) + record.ttl, <uint32_t> NEVER - 1))
+
+
+cdef class KeySample(Miniatures):
+    """It is valid for one policy, one maxmemory and one set of namespaces. `keyspace.forecast` must be set."""
+
+    def __init__(self, Evictor evictor not None):
+        Miniatures.__init__(self, evictor, max(evictor.maxmemory_bytes // BUDGET_PARTS, <int64_t> BUDGET_BYTES_MIN))
+        self.outcomes = <Outcomes *> calloc(self.namespace_count, sizeof(Outcomes))
+        if self.outcomes == NULL:
+            raise MemoryError("no memory for the counts of the hit ratio forecast")
+        self.held_bytes += self.namespace_count * sizeof(Outcomes)
+        self.began_ms = self.keyspace.now_ms
+        _set_rate(self, SAMPLED_BELOW_MAX)
+
+    def __dealloc__(self):
+        free(self.outcomes)
+
+    cdef void read(self, int database, const Key *key, Entry *entry, bint touches) noexcept:
+        cdef Record *record = find_record(self, database, key.hash)
+        cdef Outcomes *outcomes
+        _expire_due(self)
+        if entry != NULL:
+            if record == NULL or not holds(record, REAL):
+                record = _adopt(self, database, key, entry)
+            if record != NULL:
+                _hit(self, record, touches)
+        elif record != NULL:
+            _miss(self, record, touches)
+        else:
+            outcomes = &self.outcomes[_namespace_of(self, database, key)]
+            outcomes.sampled_reads += 1
+            outcomes.misses[<int> MISS_NEW] += self.weight
+
+    cdef void written(self, int database, const Key *key, Entry *entry, uint32_t command) noexcept:
+        cdef Record *record = find_record(self, database, key.hash)
+        _expire_due(self)
+        if record == NULL:
+            record = _new_record(self, database, key)
+            if record == NULL:
+                return
+        if record.command != command or not holds(record, REAL):
+            # An EXPIRE that follows the write after a miss belongs to that write.
+            if record.spared and holds(record, REAL):
+                if record.history != NEVER_READ or record.ttl != NEVER or entry_expiry_ms(entry) == EXPIRY_NONE:
+                    record.spared = 0
+            record.command, record.written_at = command, _now(self)
+            self.touch(record, record.holders & ~record.spared)
+        record.spared &= record.holders
+        _store(self, record, entry, NEVER_READ)
+
+    cdef void removed(self, int database, const Key *key, Entry *entry, int why) noexcept:
+        cdef Record *record = find_record(self, database, key.hash)
+        _expire_due(self)
+        if record == NULL and entry != NULL:
+            record = _adopt(self, database, key, entry)
+        if record == NULL:
+            return
+        if why != GONE_EVICTED and not (why == GONE_EXPIRED and self.keyspace.is_expired(entry)):  # also an invalidated tag
+            _delete(self, record)
+        elif why == GONE_EXPIRED:
+            _remove_before(self, record, record.expiry[<int> REAL] + 1, MISS_EXPIRED)
+        elif holds(record, REAL):
+            _remove_real(self, record, MISS_EVICTED)
+            if record.written_at <= _now(self):
+                self.outcomes[record.namespace].evictions += self.weight
+                self.outcomes[record.namespace].eviction_ages_s += self.weight * (_now(self) - record.written_at) * (1 << TICK_SHIFT) / 1000
+
+    cdef void found(self, int database, const Key *key, Entry *entry) noexcept:
+        if <uint32_t> key.hash < self.sampled_below:
+            _adopt(self, database, key, entry)
+
+    cdef void drop_marked(self, const uint8_t *databases, const uint8_t *slots) noexcept:
+        cdef Record *record
+        cdef int number
+        _expire_due(self)
+        for number in range(1, self.touched_count + 1):
+            record = &self.records[number]
+            if record.is_taken and slots[record.slot]:
+                _forget(self, record)
+            elif record.is_taken and databases[record.database]:
+                _delete(self, record)
+
+    cdef bint is_too_thin(self) noexcept:
+        return 2 * self.sampled_below <= SAMPLED_BELOW_MAX and self.present_count * TOO_THIN_PARTS < self.count_max
+
+    cdef bint is_clock_valid(self) noexcept:
+        return self.began_ms <= self.keyspace.now_ms and _now(self) < NEVER // 2
+
+    def outcomes_of(self, int namespace):
+        """The namespace's Outcomes, as a dict."""
+        if not 0 <= namespace < self.namespace_count:
+            raise IndexError(f"namespace {namespace}: there are {self.namespace_count}")
+        _expire_due(self)
+        return self.outcomes[namespace]
