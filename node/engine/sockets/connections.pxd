@@ -24,6 +24,7 @@ cdef class Connections:
     cdef dict _protocols  # listener fd -> its protocol, if that is not RESP
     cdef object _protocol  # the protocol of the listener that is accepting now; None: RESP
     cdef dict _listeners  # fd -> whether it is watched now; the caller keeps the sockets open
+    cdef dict _inherited_keepalive_s  # listener fd -> the keepalive_s that all its pending connections have inherited
     cdef bint _running  # a turn is running, so waking a session need not wake the poller
     cdef set _newcomers  # sessions whose TLS handshake is not complete
     cdef bint _reads_ahead  # use TLS read-ahead; off in a pump that pauses reading from some clients
@@ -44,7 +45,7 @@ cdef class Connections:
     cdef int _accept(self, int listener) except -1
     cdef bint _makes_room(self) except -1
     cdef int _refuse(self, int fd, bytes text, bint secure) except -1
-    cdef int _begin(self, int fd, TlsContext context) except -1
+    cdef int _begin(self, int fd, str address, TlsContext context) except -1
     cdef int _let_in(self, Session session) except -1
     cdef int _shed_one(self, int listener) except -1
     cdef int _rest(self, int listener) except -1

@@ -12,11 +12,12 @@ from collections import deque
 
 from cpython.object cimport PyObject
 from libc.errno cimport EAGAIN, EMFILE, ENFILE, ENOBUFS, ENOMEM, errno
-from libc.stdint cimport int64_t, uint16_t, uint32_t, uint64_t
+from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t, uint64_t
 from libc.string cimport memset
 
 from node.engine.memory.buf cimport buf_append, buf_free
 from node.engine.memory.checkpoints cimport progress
+from node.engine.memory.span cimport int64_to_bytes
 from node.engine.requests.engine cimport Engine
 from node.engine.sockets.channels cimport Channel, channel_at, is_channel, socket_close, socket_send
 from node.engine.sockets.poller cimport EPOLLIN, LISTENER_TAG, Poller
@@ -27,7 +28,7 @@ from node.engine.sockets.tls cimport TlsContext, TlsStream, tls_end, tls_read_ah
 
 
 cdef extern from "sys/socket.h" nogil:
-    int accept4(int fd, void *address, void *address_len, int flags)
+    int accept4(int fd, void *address, unsigned int *address_len, int flags)
     int setsockopt(int fd, int level, int option, const void *value, unsigned int value_len)
     int getpeername(int fd, void *address, unsigned int *address_len)
     int getsockname(int fd, void *address, unsigned int *address_len)
@@ -69,6 +70,8 @@ cdef extern from "netinet/tcp.h" nogil:
 cdef enum:
     ACCEPTS_PER_TURN = 64
     ACCEPTS_US = 500  # the time per turn for accepting, which delays established clients
+    KEEPALIVE_S_MAX = 32767  # the kernel refuses more
+    KEEPALIVE_PROBES = 3
     UNAUTHENTICATED_TIMEOUT_MS = 10000
     UNAUTHENTICATED_CHECK_MS = 1000
 
@@ -92,6 +95,20 @@ cdef inline bint _is_ordinary(Session session) noexcept:
     return session.command is None or not session.command.flags & FLAG_ADMIN
 
 
+cdef inline void _set_option(int fd, int level, int option, int value) noexcept:
+    setsockopt(fd, level, option, &value, sizeof(int))  # a Unix socket refuses those of TCP
+
+
+cdef void _set_tcp_options(int fd, int keepalive_s) noexcept:
+    _set_option(fd, IPPROTO_TCP, TCP_NODELAY, 1)
+    _set_option(fd, SOL_SOCKET, SO_KEEPALIVE, keepalive_s > 0)
+    if keepalive_s > 0:
+        keepalive_s = min(keepalive_s, <int> KEEPALIVE_S_MAX)
+        _set_option(fd, IPPROTO_TCP, TCP_KEEPIDLE, keepalive_s)
+        _set_option(fd, IPPROTO_TCP, TCP_KEEPINTVL, max(1, keepalive_s // <int> KEEPALIVE_PROBES))
+        _set_option(fd, IPPROTO_TCP, TCP_KEEPCNT, KEEPALIVE_PROBES)
+
+
 cdef class Connections:
     def __cinit__(self, Engine engine not None, *, int max_clients=10000):
         self.engine = engine
@@ -102,6 +119,7 @@ cdef class Connections:
         self.max_clients = max_clients
         self.keepalive_s = 300
         self._listeners = {}
+        self._inherited_keepalive_s = {}
         self._secure = {}
         self._protocols = {}
         self._newcomers = set()
@@ -139,6 +157,7 @@ cdef class Connections:
 
     def unlisten(self, int fd):
         """Stops accepting from this listener."""
+        self._inherited_keepalive_s.pop(fd, None)
         self._secure.pop(fd, None)
         self._protocols.pop(fd, None)
         if self._listeners.pop(fd, None) is not None:
@@ -299,40 +318,49 @@ cdef class Connections:
         return 0
 
     cdef int _accept(self, int listener) except -1:
-        """Accepts some of a listener's pending connections. The rest wait for the next turn."""
+        """Accepts some of a listener's pending connections. The rest wait for the next turn.
+
+        A connection inherits the listener's TCP options, which saves five system calls. Those that were pending when the options
+        were set lack them, so each gets its own until the listener's queue has been empty once."""
         cdef int fd
         cdef int count
-        cdef int one = 1
-        cdef int value
+        cdef sockaddr_storage peer
+        cdef unsigned int peer_bytes
+        cdef bint inherits = self._inherited_keepalive_s.get(listener) == self.keepalive_s
         cdef int64_t deadline_us = clock_us(CLOCK_BOOTTIME) + ACCEPTS_US
         cdef TlsContext context = self._secure.get(listener) if self._secure else None
         self._protocol = self._protocols.get(listener) if self._protocols else None
+        if not inherits:
+            self._inherited_keepalive_s.pop(listener, None)
+            _set_tcp_options(listener, self.keepalive_s)
         for count in range(ACCEPTS_PER_TURN):
             if count > 0 and clock_us(CLOCK_BOOTTIME) >= deadline_us:
                 return 0
-            fd = accept4(listener, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC)
+            peer_bytes = sizeof(peer)
+            fd = accept4(listener, <void *> &peer, &peer_bytes, SOCK_NONBLOCK | SOCK_CLOEXEC)
             if fd < 0:
-                if errno in (EMFILE, ENFILE):
+                if errno == EAGAIN and not inherits:
+                    self._inherited_keepalive_s[listener] = self.keepalive_s
+                elif errno in (EMFILE, ENFILE):
                     self._shed_one(listener)
                 elif errno in (ENOMEM, ENOBUFS):
                     self._rest(listener)
                 return 0
-            refusal = _refusal(self, fd)
+            try:
+                address = _address(fd, True) if peer.ss_family == AF_UNIX else _host_and_port(&peer)
+            except (OSError, MemoryError):
+                self.engine.counters.rejected_connections += 1
+                socket_close(fd)
+                return 0
+            refusal = _refusal(self, address)
             if refusal is not None:
                 self._refuse(fd, refusal, context is not None)
                 continue
-            setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(int))
-            if self.keepalive_s > 0:
-                setsockopt(fd, SOL_SOCKET, SO_KEEPALIVE, &one, sizeof(int))
-                value = self.keepalive_s
-                setsockopt(fd, IPPROTO_TCP, TCP_KEEPIDLE, &value, sizeof(int))
-                value = max(1, self.keepalive_s // 3)
-                setsockopt(fd, IPPROTO_TCP, TCP_KEEPINTVL, &value, sizeof(int))
-                value = 3
-                setsockopt(fd, IPPROTO_TCP, TCP_KEEPCNT, &value, sizeof(int))
+            if not inherits:
+                _set_tcp_options(fd, self.keepalive_s)
             self.engine.counters.connections += 1
             try:
-                self._begin(fd, context)
+                self._begin(fd, address, context)
             except (OSError, MemoryError):  # epoll or this process is out of memory
                 self.engine.counters.rejected_connections += 1
                 return 0
@@ -344,12 +372,15 @@ cdef class Connections:
         Returns:
             False if the listener is closed or would refuse the client. The router then connects to it, and so gets the reason.
         """
-        if not self._listeners.get(listener) or channel_at(fd) == NULL or _refusal(self, fd) is not None:
+        if not self._listeners.get(listener) or channel_at(fd) == NULL:
             return False
         channel_at(fd).local_port = port
         self._protocol = self._protocols.get(listener)
         try:
-            self._begin(fd, self._secure.get(listener))
+            address = _address(fd, True)
+            if _refusal(self, address) is not None:
+                return False
+            self._begin(fd, address, self._secure.get(listener))
         except (OSError, MemoryError):
             return False
         self.engine.counters.connections += 1
@@ -383,11 +414,11 @@ cdef class Connections:
         socket_close(fd)
         return 0
 
-    cdef int _begin(self, int fd, TlsContext context) except -1:
+    cdef int _begin(self, int fd, str address, TlsContext context) except -1:
         """Creates the session for an accepted socket. Closes the socket if that fails."""
         cdef Session session
         try:
-            session = (self._protocol or Session)(self.engine, address=_address(fd, True), local_address=_address(fd, False))
+            session = (self._protocol or Session)(self.engine, address=address, local_address=_address(fd, False))
             session.protocol = self._protocol
             if context is not None:
                 session.tls = context.begin(fd)
@@ -440,13 +471,13 @@ cdef class Connections:
         return 0
 
 
-cdef bytes _refusal(Connections connections, int fd):
+cdef bytes _refusal(Connections connections, str address):
     """The error for a new client that must not be served, or None."""
     if len(connections.sessions) >= connections.max_clients and not connections._makes_room():
         return b"-ERR max number of clients reached\r\n"
-    if connections.protected_mode and not _address(fd, True).startswith(LOCAL):
+    if connections.protected_mode and not address.startswith(LOCAL):
         return DENIED
-    if connections.admits is not None and not connections.admits(_address(fd, True)):
+    if connections.admits is not None and not connections.admits(address):
         return NOT_ALLOWED
     return None
 
@@ -460,7 +491,6 @@ cdef str _address(int fd, bint of_peer):
     """The "host:port" of one end, as Redis writes it. Both ends of a Unix socket have the listener's path."""
     cdef sockaddr_storage name
     cdef unsigned int len_bytes = sizeof(name)
-    cdef char host[64]
     cdef bytes path
     if is_channel(fd) and channel_at(fd) != NULL:
         return _channel_address(channel_at(fd), of_peer)
@@ -472,8 +502,20 @@ cdef str _address(int fd, bint of_peer):
             return _address(fd, False)
         path = (<sockaddr_un *> &name).sun_path
         return f"{os.path.abspath(os.fsdecode(path)) if path else 'unixsocket'}:0"  # a pair has no path
+    return _host_and_port(&name)
+
+
+cdef str _host_and_port(sockaddr_storage *name):
+    cdef char text[64]
+    cdef const uint8_t *octets = <const uint8_t *> &(<sockaddr_in *> name).sin_addr
+    cdef Py_ssize_t len_bytes = 0
+    cdef int index
     if name.ss_family == AF_INET6:
-        inet_ntop(AF_INET6, &(<sockaddr_in6 *> &name).sin6_addr, host, sizeof(host))
-        return f"[{host.decode('ascii')}]:{<int> ntohs((<sockaddr_in6 *> &name).sin6_port)}"
-    inet_ntop(name.ss_family, &(<sockaddr_in *> &name).sin_addr, host, sizeof(host))
-    return f"{host.decode('ascii')}:{<int> ntohs((<sockaddr_in *> &name).sin_port)}"
+        inet_ntop(AF_INET6, &(<sockaddr_in6 *> name).sin6_addr, text, sizeof(text))
+        return f"[{text.decode('ascii')}]:{<int> ntohs((<sockaddr_in6 *> name).sin6_port)}"
+    for index in range(4):  # inet_ntop goes through the slow sprintf
+        len_bytes += int64_to_bytes(octets[index], <uint8_t *> text + len_bytes)
+        text[len_bytes] = c"." if index < 3 else c":"
+        len_bytes += 1
+    len_bytes += int64_to_bytes(ntohs((<sockaddr_in *> name).sin_port), <uint8_t *> text + len_bytes)
+    return text[:len_bytes].decode("ascii")

@@ -98,6 +98,25 @@ async def test_a_request_is_answered(served: Served) -> None:
     assert await receive_exactly(stream, 7) == b"+PONG\r\n"
 
 
+def test_connections_have_the_current_tcp_options_whenever_they_arrived(
+    engine: Engine, listener: socket.socket
+) -> None:
+    pump = Pump(engine)
+    pump.listen(listener.fileno())
+    for keepalive_s in (300, 300, 60, 60, 0, 0, 100_000, 100_000):  # each second client inherits them
+        with socket.create_connection(listener.getsockname()) as client:
+            pump.keepalive_s = keepalive_s
+            pump.run(0, 60_000_000)
+            (session,) = pump.sessions.values()
+            assert session.address == f"127.0.0.1:{client.getsockname()[1]}"
+            with socket.socket(fileno=os.dup(session.fd)) as accepted:
+                assert accepted.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
+                probes = accepted.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+                idle_s = accepted.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE)
+                assert (idle_s if probes else 0) == min(keepalive_s, 32_767)
+            pump.close_all()
+
+
 async def test_half_a_command_waits_and_others_go_on(served: Served) -> None:
     slow, quick = await served.connect(), await served.connect()
     await slow.send_all(b"*2\r\n$4\r\nECHO\r\n$5\r\nhe")
