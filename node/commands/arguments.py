@@ -8,6 +8,7 @@ from typing import Final
 from node.engine.requests.reply import CommandError
 
 _INT64: Final = re.compile(rb"(?:0|-?[1-9][0-9]{0,18})\Z")
+_ZERO: Final = ord("0")
 _LOW, _HIGH = -(1 << 63), (1 << 63) - 1
 
 NOT_AN_INTEGER: Final = "ERR value is not an integer or out of range"
@@ -23,10 +24,9 @@ def integer(
     Raises:
         CommandError: `error` for a malformed word; `range_error`, if given, for one outside low to high.
     """
-    if _INT64.match(word) is None:
-        raise CommandError(error)
-    value = int(word)
-    if not _LOW <= value <= _HIGH:
+    if len(word) < 19 and word.isdigit() and (len(word) == 1 or word[0] != _ZERO):  # faster than the regex
+        value = int(word)
+    elif _INT64.match(word) is None or not _LOW <= (value := int(word)) <= _HIGH:
         raise CommandError(error)
     if not low <= value <= high:
         raise CommandError(range_error or error)

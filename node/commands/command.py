@@ -43,9 +43,13 @@ def info(session: Session, args: list[bytes]) -> Reply:
     """COMMAND INFO: the named rows, with null for an unknown name. Without names, all rows."""
     if len(args) == 2:
         return everything(session, args)
-    found = [_row(session, name) for name in with_checkpoints(args[2:])]
-    rows = {name: describe(spec) for name, spec in _by_name(found).items()}
-    return [None if spec is None else rows[spec.name] for spec in found]
+    found = [_find(session, name) for name in with_checkpoints(args[2:])]
+    return [None if row is None else _description(row) for row in found]
+
+
+@lru_cache(maxsize=1024)  # room for all rows, so that a long request describes none twice
+def _description(row: Command) -> Constant:
+    return Constant(partial(describe, row.spec))
 
 
 def docs(session: Session, args: list[bytes]) -> Reply:
@@ -144,8 +148,12 @@ def _rows(session: Session) -> Sequence[CommandSpec]:
     return [found.spec for found in session.engine.registry.commands()]
 
 
+def _find(session: Session, name: bytes) -> Command | None:
+    return None if name.endswith(b"|") else session.engine.registry.get(name.decode("latin-1"))
+
+
 def _row(session: Session, name: bytes) -> CommandSpec | None:
-    found = None if name.endswith(b"|") else session.engine.registry.get(name.decode("latin-1"))
+    found = _find(session, name)
     return None if found is None else found.spec
 
 

@@ -237,4 +237,7 @@ class Source:
 
     def count_at(self, offset: int) -> int:
         """How many online replicas acknowledged everything before `offset` (WAIT)."""
-        return sum(r.stage is SyncStage.ONLINE and r.ack_offset >= offset for r in self.replicas.values())
+        count = 0
+        for replica in self.replicas.values():  # a generator costs more than the few replicas
+            count += replica.stage is SyncStage.ONLINE and replica.ack_offset >= offset
+        return count
