@@ -26,7 +26,7 @@ from node.engine.data.survey import (
     stale_share,
 )
 from node.engine.memory.checkpoints import is_halted, is_write_halted
-from node.engine.requests.info_lines import info_lines
+from node.engine.requests.info_lines import decimal, info_lines
 from node.engine.requests.pubsub import BY_WORD
 from node.engine.scripts.scripts import scripts_in
 from node.engine.structures.module_types import MODULES
@@ -153,7 +153,7 @@ def human(size_bytes: int) -> str:
         size /= 1024
         if size < 1024 or unit == "P":
             break
-    return f"{size:.2f}{unit}"
+    return decimal(size) + unit
 
 
 def _server(node: ProcessContext) -> Fields:
@@ -244,12 +244,12 @@ def _memory(node: ProcessContext) -> Fields:
         yield name, size
         yield f"{name}_human", human(size)
     yield "used_memory_peak_time", node.meter.peak_s
-    yield "used_memory_peak_perc", f"{100 * ratio(used, memory.peak):.2f}%"
+    yield "used_memory_peak_perc", decimal(100 * ratio(used, memory.peak)) + "%"
     yield "used_memory_overhead", overhead
     yield "used_memory_startup", memory.startup
     yield "used_memory_dataset", used
     beside = overhead - memory.startup
-    yield "used_memory_dataset_perc", f"{100 * ratio(used, used + beside):.2f}%"
+    yield "used_memory_dataset_perc", decimal(100 * ratio(used, used + beside)) + "%"
     yield "used_memory_vm_eval", scripts.used_bytes  # functions share the interpreter
     yield "used_memory_vm_functions", 0
     yield "used_memory_scripts_eval", scripts.cache.text_bytes
@@ -261,13 +261,13 @@ def _memory(node: ProcessContext) -> Fields:
     yield "allocator_allocated", used
     yield "allocator_active", held
     yield "allocator_resident", held
-    yield "allocator_frag_ratio", f"{ratio(held, used) or 1:.2f}"
+    yield "allocator_frag_ratio", decimal(ratio(held, used) or 1)
     yield "allocator_frag_bytes", max(0, held - used)
     yield "allocator_rss_ratio", "1.00"
     yield "allocator_rss_bytes", 0
-    yield "rss_overhead_ratio", f"{ratio(resident, held) or 1:.2f}"
+    yield "rss_overhead_ratio", decimal(ratio(resident, held) or 1)
     yield "rss_overhead_bytes", resident - held
-    yield "mem_fragmentation_ratio", f"{memory.fragmentation:.2f}"
+    yield "mem_fragmentation_ratio", decimal(memory.fragmentation)
     yield "mem_fragmentation_bytes", memory.lost
     yield "mem_not_counted_for_evict", spared_bytes(node.engine.keyspace)
     yield "mem_replication_backlog", memory.backlog
@@ -291,12 +291,9 @@ def budget_fields(node: ProcessContext, resident: int | None = None) -> Fields:
     yield from fields.items()
 
 
-def _persistence(node: ProcessContext) -> Fields:
+def _persistence(node: ProcessContext) -> Iterable[tuple[str, object]]:
     section = node.info_sections.get("persistence")
-    if section is None:
-        yield "loading", node.engine.loading
-    else:
-        yield from section()
+    return [("loading", node.engine.loading)] if section is None else section()
 
 
 def _stats(node: ProcessContext) -> Fields:
@@ -312,15 +309,15 @@ def _stats(node: ProcessContext) -> Fields:
     yield "total_net_output_bytes", counters["net_output_bytes"] + counters["net_repl_output_bytes"]
     yield "total_net_repl_input_bytes", counters["net_repl_input_bytes"] + sync_bytes
     yield "total_net_repl_output_bytes", counters["net_repl_output_bytes"]
-    yield "instantaneous_input_kbps", f"{rates.received_bytes / 1024:.2f}"
-    yield "instantaneous_output_kbps", f"{rates.sent_bytes / 1024:.2f}"
-    yield "instantaneous_input_repl_kbps", f"{rates.received_from_primary_bytes / 1024:.2f}"
-    yield "instantaneous_output_repl_kbps", f"{rates.sent_to_replicas_bytes / 1024:.2f}"
+    yield "instantaneous_input_kbps", decimal(rates.received_bytes / 1024)
+    yield "instantaneous_output_kbps", decimal(rates.sent_bytes / 1024)
+    yield "instantaneous_input_repl_kbps", decimal(rates.received_from_primary_bytes / 1024)
+    yield "instantaneous_output_repl_kbps", decimal(rates.sent_to_replicas_bytes / 1024)
     yield "rejected_connections", counters["rejected_connections"]
     yield from node.info_sections.get("syncs", tuple)()
     yield "expired_keys", keyspace.expired
     yield "expired_subkeys", keyspace.expired_fields
-    yield "expired_stale_perc", f"{100 * stale_share(keyspace):.2f}"
+    yield "expired_stale_perc", decimal(100 * stale_share(keyspace))
     yield "expire_cycle_cpu_milliseconds", events.get("expire_cycle_us", 0) // 1000
     for name in ("expired_keys_active", "expired_subkeys_active", "expired_time_cap_reached_count"):
         yield name, events.get(name, 0)
@@ -351,12 +348,13 @@ def _stats(node: ProcessContext) -> Fields:
     yield "acl_access_denied_key", events.get("acl_access_denied_key", 0)
     yield "acl_access_denied_channel", events.get("acl_access_denied_channel", 0)
     yield "acl_access_denied_db", events.get("acl_access_denied_database", 0)
-    yield "dump_payload_sanitizations", _calls(node, "restore", "restore-asking")  # every payload is checked
+    # Every payload is checked.
+    yield "dump_payload_sanitizations", _calls(node, "restore") + _calls(node, "restore-asking")
     yield "client_query_buffer_limit_disconnections", counters["query_limit_disconnections"]
     yield "client_output_buffer_limit_disconnections", counters["output_limit_disconnections"]
     yield "eventloop_cycles", node.meter.turns
     yield "eventloop_duration_sum", node.meter.turns_us
-    yield "eventloop_duration_cmd_sum", _commands_us(node)
+    yield "eventloop_duration_cmd_sum", node.meter.commands_us()
     yield "instantaneous_eventloop_cycles_per_sec", round(rates.turns)
     yield "instantaneous_eventloop_duration_usec", round(rates.turn_us)
     yield "grapevine_longest_turn_usec", node.meter.longest_turn_us
@@ -367,19 +365,11 @@ def _stats(node: ProcessContext) -> Fields:
     yield "grapevine_looked_usec", node.meter.busy_polled_us
 
 
-def _calls(node: ProcessContext, *names: str) -> int:
-    return sum(row.calls for row in map(node.engine.registry.get, names) if row is not None)
+def _calls(node: ProcessContext, name: str) -> int:
+    row = node.engine.registry.get(name)
+    return 0 if row is None else row.calls
 
 
-def _commands_us(node: ProcessContext) -> int:
-    """Time in commands. EXEC and scripts are left out: the commands that they run count themselves."""
-    ticks = sum(
-        row.ticks for row in node.engine.registry.used() if row.ticks and not row.name.startswith(_RUN_OTHERS)
-    )
-    return int(ticks / node.engine.ticks_per_us) if ticks else 0
-
-
-_RUN_OTHERS: Final = ("exec", "eval", "fcall")
 # No process is forked, and one thread serves all clients.
 _NEVER_HAPPENED: Final = (
     "latest_fork_usec",
@@ -415,13 +405,13 @@ def _replication(node: ProcessContext) -> Fields:
 def _cpu(_node: ProcessContext) -> Fields:
     own = resource.getrusage(resource.RUSAGE_SELF)
     children = resource.getrusage(resource.RUSAGE_CHILDREN)
-    yield "used_cpu_sys", f"{own.ru_stime:.6f}"
-    yield "used_cpu_user", f"{own.ru_utime:.6f}"
-    yield "used_cpu_sys_children", f"{children.ru_stime:.6f}"
-    yield "used_cpu_user_children", f"{children.ru_utime:.6f}"
+    yield "used_cpu_sys", decimal(own.ru_stime, 6)
+    yield "used_cpu_user", decimal(own.ru_utime, 6)
+    yield "used_cpu_sys_children", decimal(children.ru_stime, 6)
+    yield "used_cpu_user_children", decimal(children.ru_utime, 6)
     thread = resource.getrusage(resource.RUSAGE_THREAD)  # commands run in the main one
-    yield "used_cpu_sys_main_thread", f"{thread.ru_stime:.6f}"
-    yield "used_cpu_user_main_thread", f"{thread.ru_utime:.6f}"
+    yield "used_cpu_sys_main_thread", decimal(thread.ru_stime, 6)
+    yield "used_cpu_user_main_thread", decimal(thread.ru_utime, 6)
 
 
 _MODULES: Final = tuple(

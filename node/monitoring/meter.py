@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import os
 import resource
-from functools import cache
+from functools import cache, cached_property
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from node.engine.data.survey import expiring_hashes
+from node.engine.requests.info_lines import total_ticks
 from node.engine.scripts.scripts import scripts_in
 
 if TYPE_CHECKING:
     from node.engine.requests.engine import Engine
+    from node.engine.requests.registry import Command
 
 _PAGE_BYTES: Final = resource.getpagesize()
+_RUN_OTHERS: Final = ("exec", "eval", "fcall")
 _SAMPLES: Final = 16  # at ten a second: rates are means of the last 1.6 s
 
 
@@ -42,6 +45,7 @@ class Meter:
     def __init__(self, engine: Engine, now_ms: int) -> None:
         self._engine = engine
         self._samples: list[tuple[int, Rates]] = []  # the time in ms, and the totals so far
+        self._rates: Rates | None = None  # of these samples, once somebody has asked
         self._starting = _SAMPLES
         self._exceeded_since_ms: int | None = None
         self.started_s = self.peak_s = engine.now_ms // 1000
@@ -84,6 +88,7 @@ class Meter:
         if self._samples and self._samples[-1][0] >= now_ms:
             self._samples.pop()
         self._samples = [*self._samples[-_SAMPLES:], (now_ms, taken)]
+        self._rates = None
         if self._counted_changes != self._engine.keyspace.changes:
             self._counted_changes, self.key_counts = self._engine.keyspace.changes, self.count_keys()
         heap = self._engine.keyspace.memory()
@@ -127,14 +132,30 @@ class Meter:
     def reset_statistics(self) -> None:
         """CONFIG RESETSTAT: counts from zero. The peak stays, as with Redis."""
         self._samples.clear()
+        self._rates = None
         self._exceeded_since_ms = None
         scripts_in(self._engine).cache.evicted = 0
         self.exceeded_ms = 0
         self.turns = self.turns_us = self.longest_turn_us = self.longest_step_us = 0
         self.sleeps = self.busy_polls = self.finds = self.busy_polled_us = 0
 
+    def commands_us(self) -> int:
+        """Time in commands. EXEC and scripts are left out: the commands that they run count themselves."""
+        ticks = total_ticks(self._timed_commands)
+        return int(ticks / self._engine.ticks_per_us) if ticks else 0
+
+    @cached_property
+    def _timed_commands(self) -> tuple[Command, ...]:
+        parents = [row for row in self._engine.registry.commands() if not row.name.startswith(_RUN_OTHERS)]
+        return (*parents, *(child for row in parents for child in (row.children or {}).values()))
+
     def rates(self) -> Rates:
         """The rates per second over the stored samples."""
+        if self._rates is None:
+            self._rates = self._compute_rates()
+        return self._rates
+
+    def _compute_rates(self) -> Rates:
         if not self._samples:
             return Rates()
         (first_ms, first), (last_ms, last) = self._samples[0], self._samples[-1]

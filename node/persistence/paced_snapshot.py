@@ -81,7 +81,7 @@ _open: Final[WeakSet[Paced]] = WeakSet()
 
 def open_snapshots(engine: Engine) -> list[Paced]:
     """The snapshots of this engine that are being written."""
-    return [each for each in _open if each.engine is engine]
+    return [each for each in _open if each.engine is engine] if _open else []  # a WeakSet iterates slowly
 
 
 class Paced:

@@ -5,6 +5,7 @@ import re
 import pytest
 
 from client.topology import parse_fields
+from node.engine.requests.info_lines import decimal
 from node.engine.requests.reply import Verbatim
 from node.monitoring.info import MemoryAccount, human, render
 from node.monitoring.meter import Meter, Rates
@@ -165,3 +166,8 @@ def test_time_above_the_limit_is_told_while_it_lasts_and_after(ours: Ours) -> No
     ours.call(b"DEL", b"k")
     ours.meter.sample(start_ms + 500)
     assert exceeded() == ("0", "400")
+
+
+def test_decimals_are_written_as_by_an_f_string() -> None:
+    for value in (*(each / 1000 for each in range(3000)), 0.000001, 999_999_999.999, 1e30, -1.5):
+        assert (decimal(value), decimal(value, 6)) == (f"{value:.2f}", f"{value:.6f}")
