@@ -33,7 +33,7 @@ from gossip.state import StateDirectory, StateError
 from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms
 from node.acl.cluster_users import ClusterUsers
 from node.acl.users import Users
-from node.apply_config import users_of, watch_config, watch_renames
+from node.apply_config import users_of, watch_config, watch_forecast, watch_renames
 from node.backups.backup_commands import BackupCommands
 from node.backups.manager import Backups
 from node.backups.scheduler import Scheduler
@@ -230,6 +230,7 @@ class Node:
         """Awaited after a stop request, while the process still serves normally."""
         self._loading = trio.CancelScope()
         watch_config(config, self.engine, self.pump, self._member_hosts)
+        watch_forecast(config, self.engine)
         config.watch(["min-replicas-to-write", "min-replicas-max-lag"], self._count_replicas)
         config.watch(["write-durability", "appendonly"], self._check_durability)
         config.watch(["snapshot-retention-limit"], self._check_tcp_port)
