@@ -12,6 +12,7 @@ from typing import Final
 from gossip.votes import MessageError, Plain
 
 SETTINGS_REGISTER: Final = "shard/settings"
+NAMESPACES_ROW: Final = "namespaces-1"  # no parameter: what NAMESPACE SET and DEL have changed, in format 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +37,14 @@ class Settings:
 
     def values(self) -> dict[str, str]:
         """The parameters that are set."""
-        return {name: each.value for name, each in self.by_name.items() if each.value is not None}
+        rows = self.by_name.items()
+        return {name: each.value for name, each in rows if each.value is not None and name != NAMESPACES_ROW}
+
+    @property
+    def namespaces(self) -> str | None:
+        """The text of NAMESPACES_ROW; None if the cluster has never decided on a namespace."""
+        row = self.by_name.get(NAMESPACES_ROW)
+        return None if row is None else row.value
 
     def changed(self, values: Mapping[str, str | None]) -> Settings:
         """The next revision, with these values. None resets a parameter."""

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from node.monitoring.audit_log import AuditLog
     from node.monitoring.meter import Meter
     from node.monitoring.slow_log import SlowCommands
+    from node.namespaces.manager import NamespaceManager
     from node.network.client_ports import ClientPorts
     from node.persistence.manager import Persistence
     from node.replication.manager import ReplicationManager
@@ -147,6 +148,9 @@ class NodeContext(ProcessContext, Protocol):
     def backups(self) -> Backups: ...
 
     @property
+    def namespaces(self) -> NamespaceManager: ...
+
+    @property
     def follow(self) -> FollowManager | None:
         """None for a stand-alone node."""
         ...
@@ -165,3 +169,11 @@ def node_of(session: Session) -> NodeContext:
 def node_with(engine: Engine) -> NodeContext:
     """The node that has this engine, for code that a router never runs."""
     return cast(NodeContext, engine.context)
+
+
+def leads_stream(engine: Engine) -> bool:
+    """Whether the node may add to its replication stream now, outside a client's write."""
+    if engine.paused or engine.loading or engine.context.is_replica:
+        return False
+    cluster = node_with(engine).cluster
+    return cluster is None or bool(cluster.election.leads and cluster.shard_role.has_lease)

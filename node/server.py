@@ -82,6 +82,7 @@ from node.memcached.listener import MemcachedPort
 from node.memory.keeper import MemoryKeeper
 from node.monitoring.audit_log import AuditLog
 from node.monitoring.http_port import serve_pages
+from node.namespaces.manager import NamespaceManager
 from node.network.certificate_expiry import CertificateExpiry
 from node.network.client_networks import guard_bus
 from node.network.client_ports import ClientPorts
@@ -235,6 +236,7 @@ class Node:
         config.watch(["write-durability", "appendonly"], self._check_durability)
         config.watch(["snapshot-retention-limit"], self._check_tcp_port)
         config.before_rewrite(self._check_log_in_file)
+        self.namespaces = NamespaceManager(self)
         self.users: Users = users_of(self)
         watch_renames(config, self.engine)
         self.ports = ClientPorts(config, self.pump)
@@ -396,8 +398,11 @@ class Node:
             service = self._make_service(port) if self.config.is_member else None
             if service is not None:  # the saved settings decide which files hold the data
                 self.settings = ClusterSettings(self.config, service, lambda: self.users.member_login)
+                self.settings.applied.on_namespaces = self.namespaces.take_decision
                 with self.persistence.before_loading():
                     self.settings.apply()
+            else:
+                self.namespaces.read_file()
             self._spool.remove_leftovers()
             found = await self.persistence.find(
                 log_is_switched=self.settings is not None and self.settings.applied.decides("appendonly")
@@ -587,6 +592,7 @@ class Node:
             self.persistence.tick()
             self.memcached.tick()
             self.tiering.tick()
+            self.namespaces.tick()
             if self.cluster is not None:
                 self.cluster.shard_role.note_disk(failed=bool(self.tiering.problem))
             if search := used_service(self.engine):

@@ -18,6 +18,7 @@ from node.engine.data.tag_metadata import invalidated, learn_invalidated, replac
 from node.engine.requests.reply import CommandError
 from node.engine.scripts.functions import flush_libraries, library_codes, load_library
 from node.engine.scripts.scripts import scripts_in
+from node.namespaces.manager import NAMESPACES_FIELD, manager_of
 from node.persistence.paced_snapshot import take_functions
 from node.search_hooks import take_indexes
 
@@ -165,6 +166,12 @@ def _follow_functions(engine: Engine, source: SourceCopy) -> Commands:
     ]
 
 
+def _load_namespaces(engine: Engine, decoder: Decoder, is_own_file: bool) -> list[str]:
+    if NAMESPACES_FIELD in decoder.aux and not is_own_file and (manager := manager_of(engine)) is not None:
+        manager.receive(decoder.aux[NAMESPACES_FIELD])
+    return []
+
+
 _KEPT: Final = Note("unchanged")
 _IN_REGISTER: Final = Note("unchanged: the voters hold it, and gossip spreads it")
 
@@ -234,6 +241,17 @@ KINDS: Final = (
         discard=_KEPT,
         slot_move=_IN_REGISTER,
         follow=Note("copied every second (follow/user_copy.py)"),
+    ),
+    StateKind(
+        name=b"NAMESPACES",  # their definitions (namespaces/manager.py); their figures follow the keys
+        flush=_KEPT,
+        snapshot=Note("written as an aux field"),
+        log_replay=Note("a stand-alone replica replaces them at REPLCONF capa namespaces-1"),
+        load=_load_namespaces,
+        set_aside=_KEPT,
+        discard=Note("unchanged; a restore names those of the backup that the node lacks"),
+        slot_move=_IN_REGISTER,
+        follow=Note("proposed to the voters by one link (follow/source_link.py)"),
     ),
     StateKind(
         name=b"FOLLOW-POSITIONS",

@@ -5,7 +5,7 @@ command is redirected without any change here:
 
     commands with keys                  unchanged: the engine redirects them before they run
     about the connection or process     unchanged
-    FT commands                         redirected to a primary, which answers for all shards
+    FT commands, NAMESPACE but STATS    redirected to a primary, which answers for all shards
     other commands without keys         refused with an error that names where to send them
 
 The last group needs replies from every primary (DBSIZE, SCAN, FLUSHALL). A cluster client asks the primaries
@@ -34,6 +34,12 @@ def router_commands(specs: Iterable[CommandSpec]) -> Iterator[CommandSpec]:
     for spec in specs:
         if spec.group == "search":
             yield _answered_by(redirect, spec)
+        elif spec.name == "namespace":
+            rows = (
+                _answered_by(redirect if each.fan_out == "any_primary" else refuse, each)
+                for each in spec.subcommands
+            )
+            yield replace(spec, subcommands=tuple(rows))
         else:
             yield spec if stays(spec) else _answered_by(refuse, spec)
 

@@ -6,6 +6,7 @@ To cover a new kind, add a class and a row of KINDS.
 from __future__ import annotations
 
 import json
+import re
 import struct
 import time
 from abc import ABC, abstractmethod
@@ -633,13 +634,37 @@ class Setting(Kind):
         return Value(value) if (value := int(replies[0][1])) >= self.LOWEST else None
 
 
+class Namespace(Kind):
+    """It is read from INFO, which shows what the engine enforces. No key of the model reaches its quota."""
+
+    name, scope, count, in_backups = "namespace", "cluster", 2, False
+
+    def items(self) -> list[Item]:
+        return [Item(self.name, name, 0) for name in (Counter.name, HyperLogLog.name)]
+
+    def write(self, rng: Random, item: Item) -> Write:
+        if rng.random() < 0.2:
+            words: Words = ("NAMESPACE", "DEL", item.name)
+            return Write((item,), words, lambda _old: None, idempotent=True, recent=True)
+        quota_bytes = (256 << 10) + rng.getrandbits(16)
+        words = ("NAMESPACE", "SET", item.name, "PREFIX", f"{item.name}:", "MAXMEMORY", quota_bytes)
+        return Write((item,), words, lambda _old: Value(quota_bytes), idempotent=True, recent=True)
+
+    def reads(self, _item: Item) -> list[Words]:
+        return [("INFO", "namespaces")]
+
+    def parse(self, item: Item, replies: list[Any], _model: Model) -> State:
+        found = re.search(rf"namespace_{item.name}:.*maxmemory=(\d+)", replies[0].decode())
+        return Value(int(found[1])) if found else None
+
+
 KINDS: Final[dict[str, Kind]] = {
     kind.name: kind
     for kind in (
         Accounts(),
         String(), Counter(), HyperLogLog(), List(), Set(), SortedSet(), Hash(), ExpiringFields(), Stream(),
         ConsumerGroup(), Json(), BloomFilter(), VectorSet(), MemcachedItem(), Tagged(), Document(), Point(),
-        Index(), Function(), User(), Setting(),
+        Index(), Function(), User(), Setting(), Namespace(),
     )
 }  # fmt: skip
 

@@ -14,6 +14,7 @@ from node.config.backup_parameters import WINDOW_MINUTES_MIN, DailyWindow, S3Pre
 from node.config.config import MUST_EXCEED
 from node.config.message_parameters import EventClasses
 from node.config.module_parameters import Ratio
+from node.config.namespace_definitions import NamespaceLines
 from node.config.parameter_kinds import (
     INT64_MAX,
     Choice,
@@ -79,6 +80,15 @@ def rule_of(kind: Kind) -> dict[str, object]:
             return _rule("0*[0-7]{1,3}", "permissions such as 770")
         case Renames():
             return _rule(_repeated(r"\S+ \S*"), 'a command and its new name, or ""')
+        case NamespaceLines():  # the chart has removed the quotes, so a prefix cannot have blanks there
+            place = r"( prefix \S{1,256}| db [0-9]{1,5})"
+            quota = "[0-9]{1,15}[kmg]?b?|(100|[1-9]?[0-9])%"
+            limit = f"( maxmemory ({quota})| evict (yes|no)| (default|max)-ttl [0-9]{{1,9}})"
+            name = r"(\w|[^ -~])([\w.-]|[^ -~]){0,63}"
+            return _rule(
+                f"({name}{limit}*{place}({place}|{limit})*)?",
+                "the arguments of NAMESPACE SET, such as jobs PREFIX rq: EVICT no",
+            )
         case YesNo():
             return _rule("yes|no", "yes or no")
         case Choice(words=words, same=same):

@@ -120,6 +120,10 @@ def shortages(
                 outcome = "it will refuse slots, and writes"
             elif policy.startswith("volatile-"):
                 outcome += ", or refuse slots and writes if too few keys have a TTL"
+            elif any(
+                "evict=no" in line for name, line in model.info.items() if name.startswith("namespace_")
+            ):
+                outcome += ", or refuse slots and writes if too many keys are in namespaces with EVICT no"
             found.append(
                 f"about {_megabytes(held_bytes)} do not fit into the {_megabytes(model.data_bytes_max)} of"
                 f" {names[target]}, so {outcome}"

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 from node.engine.data.rdb import Decoder, SnapshotError
 from node.engine.requests.engine import Engine
+from node.namespaces.manager import NAMESPACES_FIELD, missing_namespaces
 from node.search_hooks import CATALOG_FIELD
 
 
@@ -105,4 +106,5 @@ class ShardRestore:
         self.functions.update(dict.fromkeys(decoder.functions))
         if catalog := decoder.aux.get(CATALOG_FIELD):
             self.catalogs[catalog] = None
-        self.left_out.update(dict.fromkeys(decoder.left_out))
+        missing = missing_namespaces(self._engine, decoder.aux.get(NAMESPACES_FIELD, b""))
+        self.left_out.update(dict.fromkeys([*decoder.left_out, *missing]))

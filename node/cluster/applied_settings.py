@@ -7,9 +7,9 @@ setting there, until the member restarts or the cluster decides on that paramete
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
-from gossip.settings_register import NO_SETTINGS, Setting, Settings
+from gossip.settings_register import NAMESPACES_ROW, NO_SETTINGS, Setting, Settings
 from gossip.topology import Topology
 from node.config.cluster_parameters import CONFIDENTIAL, why_not_shared
 from node.config.config import Config, HeldValue, SetError
@@ -22,12 +22,14 @@ class AppliedSettings:
     """Attributes:
     decided: the settings that this member has last seen.
     refused: the reason for each of them that it cannot apply. It tries again at the next decision.
+    on_namespaces: gets `Settings.namespaces` at each decision, and may raise ValueError.
     """
 
     def __init__(self, config: Config) -> None:
         self._config = config
         self.decided = NO_SETTINGS
         self.refused: dict[str, str] = {}
+        self.on_namespaces: Callable[[str | None], None] = lambda _text: None  # a router has no keys
         self._applied: dict[str, Setting] = {}
         # What the last decision has replaced, in case the cluster takes it back.
         self._replaced: dict[str, tuple[Setting | None, HeldValue]] = {}
@@ -48,7 +50,7 @@ class AppliedSettings:
     def _apply(self, settings: Settings) -> None:
         self.decided, self.refused = settings, {}
         due: dict[str, Setting | None] = {}
-        for name in sorted({*settings.by_name, *self._applied}):
+        for name in sorted({*settings.by_name, *self._applied} - {NAMESPACES_ROW}):
             setting, parameter = settings.by_name.get(name), BY_ANY_NAME.get(name)
             if parameter is None or why_not_shared(parameter):
                 if setting is not None and setting.value is not None:
@@ -63,6 +65,10 @@ class AppliedSettings:
             waiting = [commands[revision] for revision in sorted(commands)]
             while len(left := [each for each in waiting if not self._take(each)]) < len(waiting):
                 waiting = left
+        try:
+            self.on_namespaces(settings.namespaces)
+        except ValueError as error:
+            self.refused[NAMESPACES_ROW] = str(error)
         for name, reason in self.refused.items():
             log.warning("cannot apply the cluster's setting of %s: %s", name, reason)
 

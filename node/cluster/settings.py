@@ -21,7 +21,7 @@ from client.connection import NoAnswer
 from client.login import acting_as
 from client.resp import ErrorReply
 from gossip.register import ChangeRefused, NoMajority
-from gossip.settings_register import SETTINGS_REGISTER, Settings
+from gossip.settings_register import NAMESPACES_ROW, SETTINGS_REGISTER, Settings
 from node.cluster.applied_settings import AppliedSettings
 from node.cluster.endpoints import member_address
 from node.config.cluster_parameters import compared_values, shared_parameter, shared_values
@@ -101,15 +101,21 @@ class ClusterSettings:
             ChangeRefused, NoMajority: see Service.propose.
         """
         shared_values(pairs, {})  # before a vote begins
-        return await self._change(lambda present: shared_values(pairs, present), take_back=take_back)
+        return await self._change(lambda present: shared_values(pairs, present.values()), take_back=take_back)
 
     async def reset(self, names: Sequence[str]) -> Outcome:
         """Gives these parameters the values of each member's own configuration. Raises as `set`."""
         values = {shared_parameter(name).name: None for name in names}
         return await self._change(lambda _present: values, take_back=True)
 
+    async def change_namespaces(self, edit: Callable[[str], str]) -> Outcome:
+        """Like `set`, for NAMESPACES_ROW. `edit` runs within the vote, so concurrent changes all hold."""
+        return await self._change(
+            lambda present: {NAMESPACES_ROW: edit(present.namespaces or "")}, take_back=False
+        )
+
     async def _change(
-        self, values_for: Callable[[Mapping[str, str]], Mapping[str, str | None]], *, take_back: bool
+        self, values_for: Callable[[Settings], Mapping[str, str | None]], *, take_back: bool
     ) -> Outcome:
         if not self._runs:
             raise ChangeRefused("this member is still starting: try again, or ask another one")
@@ -124,7 +130,7 @@ class ClusterSettings:
                     revision = after.revision
                     return data  # our earlier attempt was decided after all
             try:
-                after = present.changed(values_for(present.values()))
+                after = present.changed(values_for(present))
             except SetError as error:
                 raise ChangeRefused(str(error)) from None
             revision = after.revision

@@ -11,6 +11,7 @@ from node.commands.arguments import SYNTAX_ERROR, integer, shown, timeout
 from node.commands.table import command
 from node.context import node_of
 from node.engine.requests.reply import NO_REPLY, NOTED, OK, CommandError, Failure, Reply, Status
+from node.namespaces.manager import resend_namespaces
 from node.replication.history import Full
 from node.replication.manager import ReplicationManager
 from node.replication.report import role as role_reply
@@ -55,6 +56,7 @@ def psync(session: Session, args: list[bytes]) -> Reply:
         _take_over(session, args)
     _check_serving(session)
     resend_indexes(session.engine)
+    resend_namespaces(session.engine)
     return node_of(session).replication.feeder.ask(session, shown(args[1]), offset - 1)
 
 
@@ -137,6 +139,8 @@ def replconf(session: Session, args: list[bytes]) -> Reply:
                 replicate.note_checkpoint(args)
             case [b"capa", b"search-1"] if len(args) == 5:
                 search_service(session.engine).apply(args[4])
+            case [b"capa", b"namespaces-1"] if len(args) == 5 and not session.engine.loading:
+                node_of(session).namespaces.receive(args[4])
             case [b"getack", *_]:
                 manager.replicator.acknowledge()
             case [b"slots", kind] if len(args) == 5 and node_of(session).cluster is not None:

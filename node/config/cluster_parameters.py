@@ -49,7 +49,9 @@ _HARMLESS: Final = (
     *("look-before-sleep-us", "cluster-slot-stats-enabled", "cluster-replica-no-failover", "tls-session-"),
     *("shutdown-on-", "memcached-nodes"),
 )
-_ALIKE_FROM_START: Final = frozenset({"databases", "cluster-databases", "lease-ms", "probe-interval-ms"})
+_ALIKE_FROM_START: Final = frozenset(
+    {"databases", "cluster-databases", "lease-ms", "probe-interval-ms", "namespace"}
+)
 # INFO and the log have more readers than CONFIG GET, so they do not show these.
 CONFIDENTIAL: Final = frozenset(
     {"rename-commands", "snapshot-target", "client-allow", "http-allow", "cluster-allow"}

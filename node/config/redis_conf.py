@@ -22,6 +22,7 @@ from node.config.backup_parameters import BACKUP_PARAMETERS
 from node.config.compaction_parameters import COMPACTION_PARAMETERS
 from node.config.message_parameters import MESSAGE_PARAMETERS
 from node.config.module_parameters import MODULE_PARAMETERS
+from node.config.namespace_definitions import NAMESPACE_PARAMETERS
 from node.config.parameter_kinds import (
     ANY_MEMORY,
     INT32_MAX,
@@ -330,6 +331,7 @@ BY_TASK: Final[Mapping[str, tuple[Parameter, ...]]] = {
     "Monitor": MONITORING_PARAMETERS,
     "Replicate": REPLICATION_PARAMETERS,
     "Compact memory": COMPACTION_PARAMETERS,
+    "Share a cache": NAMESPACE_PARAMETERS,
     "Keep cold values on disk": TIERING_PARAMETERS,
     "Protect acknowledged writes": DURABILITY_PARAMETERS,
     "Form a cluster": CLUSTER_PARAMETERS,

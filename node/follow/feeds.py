@@ -14,6 +14,7 @@ from node.engine.data.rdb import SnapshotError
 from node.engine.data.snapshot import SnapshotBusy
 from node.engine.requests.reply import CommandError
 from node.follow.frames import FRAME_BYTES, FrameWriter
+from node.namespaces.manager import resend_namespaces
 from node.persistence.paced_snapshot import PacedSnapshot
 from node.replication.actions import Position
 from node.replication.capabilities import GRAPEVINE
@@ -58,6 +59,7 @@ class Feeds:
         if name in self._feeds:
             self._feeds[name].close("its shard has connected again")
         resend_indexes(session.engine)
+        resend_namespaces(session.engine)
         feed = self._feeds[name] = _Feed(self._manager, session, position, compress=compress)
         self._manager.jobs.start_own(partial(self._run, name, feed), urgent=True)
 

@@ -260,7 +260,7 @@ class SourceLink:
         def install() -> Iterator[bool]:
             self._apply(session, staged.shard_state(sole_source=self._installing == follower.ours))
             if contains(self._installing, CLUSTER_WIDE_SLOT):
-                self._apply(session, staged.search_indexes())
+                self._apply(session, staged.search_indexes() + staged.namespaces())
             for commands in staged.commands(lambda: self._installing, on_torn):
                 self._apply(session, commands)
                 follower.checkpoint()

@@ -19,6 +19,7 @@ from node.engine.data.keyspace import Keyspace
 from node.engine.data.rdb import Decoder, SnapshotError
 from node.engine.requests.followed_stream import CannotFollow
 from node.follow.slot_set import SlotSet, members, union
+from node.namespaces.manager import NAMESPACES_COMMAND, NAMESPACES_FIELD
 from node.replication.actions import Load
 from node.search_hooks import CATALOG_COMMAND, CATALOG_FIELD, catalog_fields
 
@@ -98,6 +99,11 @@ class StagedCopy:
         if catalog or (b"grapevine-ver" in self.decoder.aux and catalog_fields(self._engine)):
             return encode_command(*CATALOG_COMMAND, catalog)
         return b""
+
+    def namespaces(self) -> bytes:
+        """The command that copies the source's namespaces. If it has never set one, ours stay."""
+        changes = self.decoder.aux.get(NAMESPACES_FIELD)
+        return b"" if changes is None else encode_command(*NAMESPACES_COMMAND, changes)
 
     def commands(self, slots: Callable[[], SlotSet], on_torn: Callable[[SlotSet], None]) -> Iterator[bytes]:
         """Yields the replacement in short steps. Apply each at once, before asking for the next.

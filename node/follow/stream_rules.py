@@ -16,6 +16,7 @@ from node.engine.requests.followed_stream import CannotFollow, StreamFilter
 from node.engine.structures.foreign_types import is_command_of, type_of_payload
 from node.follow.slot_set import CLUSTER_WIDE_SLOT, SlotSet, contains, from_ranges
 from node.follow.source_map import Report
+from node.namespaces.manager import NAMESPACES_COMMAND
 from node.search_hooks import CATALOG_COMMAND
 
 if TYPE_CHECKING:
@@ -66,7 +67,7 @@ class FollowedStream:
 
     def _rewrite(self, words: list[bytes], database: int) -> Commands:
         name = words[0].lower()
-        if tuple(words[:-1]) == CATALOG_COMMAND:  # each shard sends it
+        if tuple(words[:-1]) in (CATALOG_COMMAND, NAMESPACES_COMMAND):  # each shard sends it
             return [(0, words)] if contains(self.slots, CLUSTER_WIDE_SLOT) else []
         if name.startswith((b"ft.", b"_ft.")) and not name.startswith(b"ft.sug"):
             log.warning("skipped %s: the search indexes of Redis and Valkey are not copied", _shown(name))

@@ -50,6 +50,7 @@ class Usage:
         snapshots: the old values that running snapshots keep.
         scripts: Lua, with the texts of scripts and functions.
         queries: the matches and results of running searches, VSIM and JSON commands.
+        namespaces: their prefixes, and the key sets and ghosts of those that evict.
         process: the rest of the resident memory: interpreter, code, tiering's buffers, malloc's free pages.
         outside: what other processes and the kernel hold in the same cgroup.
     """
@@ -63,6 +64,7 @@ class Usage:
     snapshots: int = 0
     scripts: int = 0
     queries: int = 0
+    namespaces: int = 0
     process: int = 0
     outside: int = 0
 
@@ -76,6 +78,7 @@ class Usage:
             + self.snapshots
             + self.scripts
             + self.queries
+            + self.namespaces
             + self.outside
         )
 

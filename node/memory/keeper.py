@@ -27,6 +27,7 @@ from node.memory.budget import Budget, Limits, Step, Usage
 from node.memory.cgroup import Cgroup, CgroupLimit
 from node.memory.limits import clients_limit_bytes
 from node.memory.usage import measure
+from node.namespaces.statistics import unprotected_bytes
 from node.persistence.paced_snapshot import open_snapshots
 
 if TYPE_CHECKING:
@@ -181,6 +182,8 @@ class MemoryKeeper:
         if policy == "noeviction" or not self._config.integer("maxmemory"):
             return 0
         keys_bytes = self._usage.keys
+        if (outside_bytes := unprotected_bytes(self._engine)) is not None:
+            keys_bytes = min(keys_bytes, outside_bytes)
         if policy.startswith("volatile"):
             databases = range(keyspace.shown_count)
             expiring = sum(map(keyspace.expiring, databases))

@@ -25,7 +25,8 @@ def measure(pump: Pump, resident_bytes: int, outside_bytes: int = 0) -> Usage:
     replication = engine.effects.held_bytes + counts.replica_bytes
     set_aside = sum(each.waiting_bytes for each in open_snapshots(engine))
     lua = scripts.used_bytes + scripts.cache.text_bytes + scripts.library_bytes
-    known = heap.held + buffers + replication + set_aside + lua + QUERIES.used_bytes
+    namespaces = 0 if engine.keyspace.namespaces is None else engine.keyspace.namespaces.held_bytes
+    known = heap.held + namespaces + buffers + replication + set_aside + lua + QUERIES.used_bytes
     return Usage(
         keys=max(0, heap.wanted - heap.indexes - heap.old_copy),
         indexes=heap.indexes,
@@ -36,6 +37,7 @@ def measure(pump: Pump, resident_bytes: int, outside_bytes: int = 0) -> Usage:
         snapshots=set_aside + heap.kept_for_snapshots,
         scripts=lua,
         queries=QUERIES.used_bytes,
+        namespaces=namespaces,
         process=max(0, resident_bytes - known),
         outside=outside_bytes,
     )

@@ -34,6 +34,7 @@ from node.memory.budget import Usage
 from node.memory.usage import measure
 from node.monitoring.meter import resident_bytes
 from node.monitoring.slow_log import percentile_us
+from node.namespaces.statistics import namespace_fields
 from node.search_hooks import search_info
 from node.version import GRAPEVINE_VERSION, REDIS_VERSION, VALKEY_VERSION
 
@@ -138,7 +139,7 @@ def format_sections(sections: Mapping[str, Iterable[tuple[str, object]]]) -> str
     parts = []
     for name, fields in sections.items():
         lines = info_lines(fields)
-        if lines or name not in ("search", "prefixes"):  # Redis lacks these sections
+        if lines or name not in ("search", "namespaces", "prefixes"):  # Redis lacks these sections
             parts.append(f"# {_SECTIONS[name][0]}\r\n{lines}")
     return "\r\n".join(parts)
 
@@ -504,6 +505,7 @@ _SECTIONS: Final[dict[str, tuple[str, Callable[[ProcessContext], Iterable[tuple[
     "latencystats": ("Latencystats", _latencystats),
     "cluster": ("Cluster", _cluster),
     "search": ("Search", lambda node: search_info(node.engine)),
+    "namespaces": ("Namespaces", lambda node: namespace_fields(node.engine)),
     "prefixes": ("Prefixes", _prefixes),
     "keyspace": ("Keyspace", _keyspace),
 }

@@ -17,6 +17,7 @@ from node.engine.requests.engine import Engine
 from node.engine.requests.reply import CommandError
 from node.engine.scripts.functions import flush_libraries, library_codes, load_library
 from node.lifecycle.throttle import Throttle
+from node.namespaces.manager import namespace_facts
 from node.search_hooks import CATALOG_FIELD, GRAPH_FIELD, catalog_fields, graph_fields
 from node.version import GRAPEVINE_VERSION, REDIS_VERSION
 
@@ -232,6 +233,7 @@ class PacedSnapshot(Paced):
             ),
             **facts,
             **catalog_fields(engine),
+            **namespace_facts(engine),
         }
         writer = SnapshotWriter(
             engine.keyspace,

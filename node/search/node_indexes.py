@@ -10,7 +10,7 @@ import msgspec
 
 from client.resp import encode_command
 from gossip.slots import slot_of
-from node.context import node_with
+from node.context import leads_stream
 from node.engine.requests.followed_stream import applying_session
 from node.engine.requests.queries import QUERIES
 from node.engine.requests.reply import CommandError
@@ -86,11 +86,7 @@ class NodeIndexes:
     @property
     def writable(self) -> bool:
         """Whether work outside of a command may add to the replication stream now."""
-        engine = self._engine
-        if engine.paused or engine.loading or engine.context.is_replica:
-            return False
-        cluster = node_with(engine).cluster
-        return cluster is None or bool(cluster.election.leads and cluster.shard_role.has_lease)
+        return leads_stream(self._engine)
 
     def send(self) -> None:
         """Writes the catalog to the replication stream, if that is due and allowed."""

@@ -10,6 +10,7 @@ fan_out                Merges the replies to commands that go to every primary.
 info                   INFO with the primaries' data added up.
 key_events             Collects keyspace notifications from all primaries.
 memcached              The proxy's memcached port and its cluster-wide commands.
+namespaces             Adds up the primaries' figures of each namespace.
 node_connections       Connections to the nodes, shared by clients with the same login and protocol.
 config_set             CONFIG SET at the proxy, which stands for the whole cluster.
 proxy                  The proxy: serves clients without cluster support inside a router.

@@ -12,6 +12,7 @@ from typing import Any, Final, cast
 from client.resp import ReplyParser, encode_array, encode_bulk
 from node.commands import commands_by_name, find_command
 from node.commands.facts import FanOut
+from router.proxy.namespaces import summed_stats
 
 Join = Callable[[Sequence[bytes]], bytes]
 
@@ -87,6 +88,7 @@ JOINS: Final[dict[FanOut, Join | None]] = {
     "all_true": all_true,
     "any_value": any_value,
     "summed_pairs": summed_pairs,
+    "summed_namespaces": lambda replies: first_error(replies) or summed_stats(replies),
 }
 COMMANDS: Final = frozenset(
     name.partition("|")[0] for name, spec in commands_by_name().items() if spec.fan_out

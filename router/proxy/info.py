@@ -15,6 +15,7 @@ import trio
 from client.resp import encode_command
 from client.topology import parse_fields
 from node.monitoring.info import human, ratio
+from router.proxy.namespaces import summed_info
 
 if TYPE_CHECKING:
     from client.topology import Address
@@ -27,7 +28,9 @@ WAIT_S: Final = 0.2
 FRESH_S: Final = 0.1  # limits the load on the primaries: some clients send INFO on each connection
 FORMER_PRIMARIES_MAX: Final = 1_000
 OF_PRIMARIES: Final = ("persistence", "search", "tiering")  # sections about things that a router lacks
-SUMMED_SECTIONS: Final = frozenset({"memory", "stats", "commandstats", "keyspace", *OF_PRIMARIES})
+SUMMED_SECTIONS: Final = frozenset(
+    {"memory", "stats", "commandstats", "keyspace", "namespaces", *OF_PRIMARIES}
+)
 REQUEST: Final = encode_command("INFO", "server", "prefixes", *sorted(SUMMED_SECTIONS))
 
 GAUGES: Final = (
@@ -135,6 +138,9 @@ class PrimaryReports:
             sections["stats"].append(("grapevine_silent_primaries", len(self._silent)))
         if "commandstats" in sections:
             sections["commandstats"] = _commandstats(sections["commandstats"], ever, forwarded)
+        if "namespaces" in sections:
+            former = [self._by_run[run] for run in self._by_run.keys() - self._run_at.values()]
+            sections["namespaces"] = summed_info(present, former)
         if "keyspace" in sections:
             sections["keyspace"] = _keyspace(present, node_databases)
 

@@ -32,7 +32,7 @@ from node.engine.requests.reply import POLL_NAME, CommandError, Failure, Reply, 
 from node.engine.sockets.pump import Pump
 from node.monitoring.info import LOCAL, collect, format_sections, section_names
 from node.network.boundary import boundary
-from router.proxy import client_tracking, config_set, fan_out, info, reports, search
+from router.proxy import client_tracking, config_set, fan_out, info, namespaces, reports, search
 from router.proxy.audit import audited
 from router.proxy.command_routing import OF_A_SLOT, needs_all_shards, routings_of
 from router.proxy.crossslot import CrossSlotErrors
@@ -530,6 +530,8 @@ class Proxy:
             return await split(partial(self._retries.ask_each, links), client, command.spec, words)
         if name not in self._data_commands:
             links = self._for_no_database(links)
+        if name in namespaces.CHANGES:
+            return await search.forward(self._pump, client, links, name, words, self._retries.timeout_ms())
         reply = await self._ask_everybody(links, words)
         if name == "config|set" and reply == b"+OK\r\n":
             await config_set.follow(process_of(client), links.identity, words)

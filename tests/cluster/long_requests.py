@@ -135,7 +135,7 @@ BOUNDED = """
     cluster|countkeysinslot cluster|getkeysinslot cluster|info cluster|keyslot cluster|links cluster|myid
     cluster|myshardid cluster|nodes cluster|shards cluster|slots cluster|slot-stats memcached
     asking readonly readwrite ft.alter ft.aliasadd ft.aliasupdate ft.aliasdel ft.cursor
-    ft.synupdate ft.syndump ft.mget
+    ft.synupdate ft.syndump ft.mget namespace|list namespace|stats
 """
 
 # Only administrators and members may send these. The walk does not try them.
@@ -154,7 +154,7 @@ ADMINISTRATIVE = """
     cluster|meet cluster|recovery cluster|replicas cluster|replicate cluster|reset cluster|saveconfig
     cluster|set-config-epoch cluster|setslot cluster|shape cluster|slaves cluster|cancelslotmigrations
     cluster|flushslot cluster|getslotmigrations cluster|migrateslots cluster|syncslots cluster|migration
-    grapevine backup|salvage
+    grapevine backup|salvage namespace|set namespace|del
 """
 
 

@@ -67,6 +67,7 @@ COVERED_BY = {
     b"TAGS": "tagged",
     b"INDEXES": "index",
     b"USERS": "user",
+    b"NAMESPACES": "namespace",
     b"FOLLOW-POSITIONS": "counter",  # a wrong position loses or repeats increments
 }
 

@@ -14,7 +14,7 @@ ALL = {spec.name: spec for row in ROWS.values() for spec in (row, *row.subcomman
 OWN_COMMANDS = {
     *("cluster|failover-log", "cluster|shape", "cluster|addshard", "cluster|assignslots", "cluster|recovery"),
     *("grapevine", "memcached", "tag", "invalidate", "object|tier"),
-    *(name for name in ALL if name.partition("|")[0] in ("auditlog", "backup")),
+    *(name for name in ALL if name.partition("|")[0] in ("auditlog", "backup", "namespace")),
 }
 # Compared with Redis 7.0 here. test_peer_commands.py compares newer commands and options with newer peers.
 IN_7_0 = {name for name, spec in ALL.items() if float(spec.since.rpartition(".")[0]) <= 7} - OWN_COMMANDS

@@ -41,6 +41,7 @@ from node.engine.tiering.disk import Disk
 from node.engine.tiering.tier import Tier
 from node.engine_factory import assemble_engine, observe
 from node.monitoring.audit_log import AuditLog
+from node.namespaces.manager import NamespaceManager
 from tests.support.halts import Intruders
 from tests.support.held_clock import HeldClock
 from tests.support.old_peer import request_for_old_peer
@@ -368,6 +369,7 @@ class Ours:
         self.active_expiry = True
         self.info_sections: Mapping[str, InfoSection] = {}
         self.stopped: bool | None = None  # or the `now` of the stop
+        self.namespaces = NamespaceManager(self)
         self.users = users_of(self)
         self.session = self.connect()
         self.intruders: Intruders | None = None

@@ -33,6 +33,11 @@ commonAnnotations: {} # for all objects
 # The chart refuses unknown parameters and invalid values. Quote a value as in redis.conf if it has a quote or " #".
 config: {}
 
+# Quotas, TTLs and protection from eviction for groups of keys (docs/use/namespaces.md). For example:
+#   jobs: {prefixes: ["rq:"], evict: false, maxmemory: 10%}
+#   reports: {db: 0, prefixes: ["report:"], maxmemory: 200mb, defaultTtlSeconds: 3600, maxTtlSeconds: 86400}
+namespaces: {}
+
 resources: # of each node. Avoid a CPU limit: a throttled node loses its lease
   requests: {cpu: 500m} # the memory request defaults to the limit
   limits: {memory: 1Gi}

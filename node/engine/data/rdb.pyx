@@ -332,6 +332,8 @@ cdef class Decoder(ValueReader):
                 take_invalidated(self.keyspace, value)
             elif span_is(span_of(self._key.data, self._key.used_bytes), b"SEARCH-INDEXES"):
                 self.aux[b"search-indexes"] = span_bytes(value)
+            elif span_is(span_of(self._key.data, self._key.used_bytes), b"NAMESPACES-1"):
+                self.aux[b"namespaces-1"] = span_bytes(value)
             elif span_is(span_of(self._key.data, self._key.used_bytes), b"SEARCH-GRAPH"):
                 if not self._choosing:  # a reader of some slots has no use for it
                     self.aux[b"search-graph-%d" % len(self.aux)] = span_bytes(value)

@@ -70,7 +70,7 @@ services:
 architecture={{ .Values.architecture | replace "proxy" "cluster" }} auth.enabled={{ .Values.auth.enabled }} tls.enabled={{ .Values.tls.enabled }}
 {{- end }}
 
-{{/* The parameters from config and backups as JSON: for each name, the values of its lines. */}}
+{{/* The parameters from config, backups and namespaces as JSON: for each name, the values of its lines. */}}
 {{- define "grapevine.parameters" -}}
 {{- $given := deepCopy .Values.config }}
 {{- with .Values.backups }}
@@ -88,6 +88,9 @@ architecture={{ .Values.architecture | replace "proxy" "cluster" }} auth.enabled
 {{- end }}
 {{- end }}
 {{- $_ := set $lines $parameter $texts }}
+{{- end }}
+{{- with include "grapevine.namespaceLines" . | fromJsonArray }}
+{{- $_ := set $lines "namespace" (concat ($lines.namespace | default list) .) }}
 {{- end }}
 {{- toJson $lines }}
 {{- end }}

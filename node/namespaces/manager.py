@@ -1,0 +1,220 @@
+"""Makes the changes of NAMESPACE SET and DEL last, and brings them to the other nodes.
+
+    a member              a row of the cluster's settings, which the voters decide (node/cluster/settings.py)
+    a stand-alone node    the file `namespaces.json` in its directory
+
+Both are read before the data is loaded, so nothing is evicted without them.
+
+Stand-alone replicas and following clusters share no voters with their source. They get its changes whole, in
+forms that Redis, Valkey and older versions skip:
+
+    in a snapshot    the aux field `namespaces-1`
+    in the stream    REPLCONF capa namespaces-1 capa <changes>
+
+Nothing reads these from the node's own files, where they may be outdated.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, TypeAlias
+
+from gossip.register import ChangeRefused, NoMajority
+from gossip.state import replace_file
+from node.config.config import StartError
+from node.config.namespace_definitions import Definitions, from_text, to_text
+from node.config.parameter_kinds import BadValue
+from node.context import leads_stream
+from node.namespaces.catalog import Catalog
+from node.version import is_at_least
+
+if TYPE_CHECKING:
+    from node.context import NodeContext
+    from node.engine.requests.engine import Engine
+
+FILE: Final = "namespaces.json"
+FILE_FORMAT: Final = 1
+RETRY_MS: Final = 1_000
+SINCE: Final = (0, 7)
+NAMESPACES_FIELD: Final = b"namespaces-1"
+NAMESPACES_COMMAND: Final = (b"REPLCONF", b"capa", NAMESPACES_FIELD, b"capa")
+
+Edit: TypeAlias = Callable[[Definitions], Definitions]
+"""Makes the new changes from the present ones, or raises BadValue. A vote may call it several times."""
+
+log = logging.getLogger("grapevine.node")
+
+
+class NamespaceManager:
+    """One node's namespaces. Raises StartError as Catalog does.
+
+    Attributes:
+        encoded: the changes as other nodes get them; None if there has never been one.
+    """
+
+    def __init__(self, node: NodeContext) -> None:
+        self._node = node
+        self._path = Path(node.config.text("dir")) / FILE
+        self.catalog = Catalog(node.engine, node.config)
+        self.encoded: bytes | None = None
+        self._is_unsent = False  # the readers of our stream may lack the changes
+        self._followed: Definitions | None = None  # the source's changes, until they are decided here
+        self._is_proposing = False
+
+    def _install(self, changes: Definitions) -> None:
+        self.catalog.install(changes)
+        self.encoded = to_text(changes).encode()
+        self.resend()
+        self._send()
+
+    # --- a stand-alone node -------------------------------------------------------------------------------
+
+    def read_file(self) -> None:
+        """Installs the saved changes. Raises StartError if they cannot be read."""
+        try:
+            saved = json.loads(self._path.read_bytes())
+            if saved["format"] != FILE_FORMAT:
+                raise ValueError(f"it has format {saved['format']}, and this version reads {FILE_FORMAT}")
+            changes = from_text(str(saved["changes"]))
+        except FileNotFoundError:
+            return
+        except (OSError, ValueError, KeyError, TypeError) as error:
+            raise StartError(
+                f"cannot use {self._path} ({error}): restore it, or remove it and define the namespaces again"
+            ) from error
+        self._install(changes)
+
+    def change_here(self, edit: Edit) -> None:
+        """Saves a change, and then installs it. Raises BadValue, also if it cannot be saved."""
+        changes = edit(self.catalog.changes)
+        if changes != self.catalog.changes:
+            self._save(changes)
+            self._install(changes)
+
+    def _save(self, changes: Definitions) -> None:
+        try:
+            replace_file(
+                self._path, json.dumps({"format": FILE_FORMAT, "changes": to_text(changes)}).encode()
+            )
+        except OSError as error:
+            raise BadValue(f"cannot write {self._path}: {error.strerror}") from error
+
+    # --- a member -----------------------------------------------------------------------------------------
+
+    def take_decision(self, text: str | None) -> None:
+        """Installs the cluster's changes. Raises BadValue if this version cannot read them."""
+        if text is None:  # perhaps the node has moved to another cluster
+            self.catalog.install({})
+            self.encoded = None
+        elif text.encode() != self.encoded:
+            self._install(from_text(text or ""))
+
+    def check_members(self) -> None:
+        """Raises BadValue if a member would ignore namespaces. One that is down counts: it may return."""
+        cluster = self._node.cluster
+        for member in cluster.topology.members.values() if cluster else ():
+            if member.status != "left" and not is_at_least(member.version, SINCE):
+                raise BadValue(
+                    f"{member.host}:{member.port} runs version {member.version}, which has no namespaces:"
+                    " upgrade it first"
+                )
+
+    async def change_in_cluster(self, edit: Edit) -> None:
+        """Returns when the change is decided, and the members that answer have installed it.
+
+        Raises:
+            ChangeRefused, NoMajority: see Service.propose.
+        """
+
+        def edit_text(text: str) -> str:
+            try:
+                return to_text(edit(from_text(text)))
+            except BadValue as reason:
+                raise ChangeRefused(str(reason)) from None
+
+        assert self._node.settings is not None
+        outcome = await self._node.settings.change_namespaces(edit_text)
+        if outcome.refusal is not None:
+            raise ChangeRefused(f"the cluster has made the change, but {outcome.refusal.reason}")
+
+    # --- stand-alone replicas and following clusters ------------------------------------------------------
+
+    def resend(self) -> None:
+        """Call it when a reader resumes our stream: an older version of it may have skipped the changes."""
+        self._is_unsent = True
+
+    def tick(self) -> None:
+        """Call it periodically."""
+        self._send()
+        self._start_proposal()
+
+    def _send(self) -> None:
+        engine = self._node.engine
+        if self._is_unsent and self.encoded is not None and engine.effects.active and leads_stream(engine):
+            self._is_unsent = False
+            engine.effects.append(0, [*NAMESPACES_COMMAND, self.encoded])
+            self._node.pump.interrupt()
+
+    def receive(self, encoded: bytes) -> None:
+        """Replaces our changes by those of our primary, or of the source that our cluster follows."""
+        try:
+            if self._node.cluster is None and encoded != self.encoded:
+                self._install(from_text(encoded.decode()))  # first, because a replica cannot refuse
+                self._save(self.catalog.changes)
+            elif self._follows():
+                self._followed = from_text(encoded.decode())
+                self._start_proposal()
+        except ValueError as reason:
+            log.warning("cannot keep the namespaces that have arrived by replication: %s", reason)
+
+    def _follows(self) -> bool:
+        cluster = self._node.cluster
+        return cluster is not None and cluster.topology.follow.mode == "following" and cluster.election.leads
+
+    def _start_proposal(self) -> None:
+        if self._followed is not None and not self._is_proposing:
+            self._is_proposing = self._node.jobs.start_own(self._propose)
+
+    async def _propose(self) -> None:
+        try:
+            while self._followed not in (None, self.catalog.changes):  # newer ones may arrive meanwhile
+                await self.change_in_cluster(lambda _present: self._followed or {})
+            self._followed = None
+        except (ChangeRefused, NoMajority) as error:
+            log.warning("the source's namespaces are not shared with the cluster yet: %s", error)
+            await self._node.jobs.pause(RETRY_MS)
+            if not self._follows():
+                self._followed = None
+        finally:
+            self._is_proposing = False
+
+
+def manager_of(engine: Engine) -> NamespaceManager | None:
+    """None for an engine outside a whole node, as in the simulator."""
+    return getattr(engine.context, "namespaces", None)
+
+
+def namespace_facts(engine: Engine) -> dict[bytes, bytes]:
+    """The aux fields for a snapshot."""
+    manager = manager_of(engine)
+    return {} if manager is None or manager.encoded is None else {NAMESPACES_FIELD: manager.encoded}
+
+
+def resend_namespaces(engine: Engine) -> None:
+    """See `NamespaceManager.resend`."""
+    if (manager := manager_of(engine)) is not None:
+        manager.resend()
+
+
+def missing_namespaces(engine: Engine, encoded: bytes) -> list[str]:
+    """Describes each namespace of a backup whose name this node lacks."""
+    namespaces = engine.keyspace.namespaces
+    ours = set() if namespaces is None else {each.name for each in namespaces.limits}
+    try:
+        theirs = [each for each in from_text(encoded.decode()).values() if each and each.name not in ours]
+    except ValueError as reason:
+        return [f"namespaces that cannot be read: {reason}"]
+    return [f"a namespace, but not its keys. To define it: NAMESPACE SET {each}" for each in theirs]

@@ -1,0 +1,109 @@
+"""Namespaces in a cluster and through its proxy. The lifecycle test takes them through every event."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+import redis
+
+from tests.cluster.local import LocalCluster, grapevine, running_cluster
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.slow
+
+MEMORY_BYTES = 4_000_000
+CONFIGURED = ("namespace=queue DB 1 EVICT no", "namespace=reports PREFIX report: MAXMEMORY 10%")
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
+    settings = ("router-mode=proxy", f"maxmemory={MEMORY_BYTES}", *CONFIGURED)
+    with running_cluster(tmp_path_factory.mktemp("cluster"), shards=2, settings=settings) as running:
+        running.whole()
+        yield running
+
+
+@pytest.fixture
+def proxy(cluster: LocalCluster) -> Iterator[redis.Redis]:
+    client = cluster.node(cluster.router_port, decode_responses=True, protocol=3)
+    yield client
+    client.flushall()
+    for name in namespace(client, "LIST").keys() - {"queue", "reports"}:
+        assert namespace(client, f"DEL {name}") == 1
+
+
+def namespace(client: redis.Redis, line: str):
+    return client.execute_command("NAMESPACE", *line.split())
+
+
+def fill(client: redis.Redis, prefix: str, count: int) -> None:
+    with client.pipeline(transaction=False) as batch:
+        for at in range(count):
+            batch.set(f"{prefix}{at}", bytes(4_000))
+        batch.execute()
+
+
+def test_concurrent_changes_all_hold_and_one_prefix_gets_one_owner(cluster, proxy) -> None:
+    members = [proxy, *(cluster.node(port, decode_responses=True, protocol=3) for port in cluster.ports)]
+
+    def define(at: int) -> str:
+        namespace(members[at], f"SET own{at} PREFIX {at}:")
+        try:
+            return namespace(members[at], f"SET rival{at} PREFIX same:")
+        except redis.ResponseError as error:
+            return str(error)
+
+    with ThreadPoolExecutor(3) as pool:
+        replies = list(pool.map(define, range(3)))
+    assert sum("already belongs" in each for each in replies) == 2
+    names = {"own0", "own1", "own2", f"rival{replies.index('OK')}", "queue", "reports"}
+    for member in members:
+        assert namespace(member, "LIST").keys() == names
+    assert not proxy.execute_command("GRAPEVINE", "CONFIG", "GET")
+
+
+def test_the_proxy_adds_up_the_shards_and_its_databases_have_namespaces(cluster, proxy) -> None:
+    namespace(proxy, "SET first DB 0")
+    namespace(proxy, "SET second DB 2 PREFIX report:")
+    for database in range(4):
+        client = cluster.node(cluster.router_port, db=database)
+        fill(client, "report:", 20)
+        fill(client, "other:", 3)
+    stats = namespace(proxy, "STATS")
+    counts = {"reports": 20, "first": 3, "queue": 23, "second": 20, "default": 26}
+    assert {name: each["keys"] for name, each in stats.items()} == counts
+    assert stats["reports"]["maxmemory"] == 2 * MEMORY_BYTES // 10
+    assert proxy.info("namespaces")["namespace_reports"] == {**stats["reports"], "evict": "yes"}
+    plain = cluster.node(cluster.router_port, decode_responses=True, protocol=2)
+    assert namespace(plain, "STATS queue") == [
+        "queue",
+        [each for pair in stats["queue"].items() for each in pair],
+    ]
+    for line, reason in (
+        ("STATS none", "no such"),
+        ("SET twin PREFIX {db1}:", "belongs to namespace 'queue'"),
+    ):
+        with pytest.raises(redis.ResponseError, match=reason):
+            namespace(proxy, line)
+
+
+def test_a_protected_database_survives_a_flood(cluster, proxy) -> None:
+    queue = cluster.node(cluster.router_port, db=1)
+    fill(queue, "job:", 100)
+    fill(proxy, "flood:", 5_000)
+    assert namespace(proxy, "STATS")["default"]["evictions"] > 2_500
+    assert queue.dbsize() == 100
+
+
+@pytest.mark.long
+def test_a_shard_refuses_slots_whose_protected_keys_do_not_fit(cluster, proxy) -> None:
+    namespace(proxy, "SET kept PREFIX kept: EVICT no")
+    fill(proxy, "kept:", 1_400)
+    done = grapevine("scale", "--dir", str(cluster.directory), "--shards", "1", "--yes")
+    said = " ".join((done.stdout + done.stderr).split())
+    assert done.returncode != 0
+    assert "EVICT no" in said
+    assert "they are full" in said
+    wait_until(lambda: proxy.dbsize() == 1_400, "every key is on one shard")
