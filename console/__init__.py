@@ -9,6 +9,8 @@ survey, clients  key analysis and the client list
 history          keeps the figures of the last hours (pure)
 data_connection  bounded connections to a database or a key, for the next three lines
 key_search       finds keys; key_viewer and json_tree read them; key_changes changes them
+key_deletion     deletes the keys of a search
+audit            logs what browsers do, and lists the cluster's audit log
 indexes          search indexes and trial queries
 users            ACL users and refused requests
 command_box      runs typed commands

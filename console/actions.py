@@ -46,12 +46,14 @@ class ConfirmedAction:
     Attributes:
         long: it may take minutes, so it runs as a background job.
         typed: the text that the user must type to confirm; '' for none.
+        audited: its words in the audit log; empty for the action's name and fields.
     """
 
     text: str
     do: Callable[[Reporter], Awaitable[str]]
     long: bool = False
     typed: str = ""
+    audited: Sequence[bytes] = ()
 
 
 def plan(name: str, fields: Mapping[str, str], members: Views) -> ConfirmedAction:

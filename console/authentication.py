@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import secrets
 from collections.abc import Awaitable, Callable, Collection
+from contextvars import ContextVar
 from typing import Any, Final, TypeAlias
 from urllib.parse import parse_qsl
 
@@ -28,6 +29,9 @@ SAFE: Final = (
 Json: TypeAlias = dict[str, Any]
 Work: TypeAlias = Callable[[LoginSession, Json], Awaitable[Json]]
 """A handler: takes the session and the request's arguments, and returns the response body."""
+
+browser_address: ContextVar[str] = ContextVar("browser_address", default="")
+"""The address that the present request came from."""
 
 
 class HttpRefusal(Exception):
@@ -80,6 +84,7 @@ class Authentication:
                 if changes and not session.knows(request.headers.get("x-token", "")):
                     raise HttpRefusal(403, "this page has expired: reload it")
                 arguments = dict(parse_qsl(request.query)) | (_body(request) if changes else {})
+                browser_address.set(request.client)
                 return answer_json(await work(session, arguments))
             except HttpRefusal as error:
                 return answer_json({"error": str(error)}, error.status)

@@ -13,9 +13,11 @@ import trio
 
 from client.login import Login
 from client.node_view import NodeView, Views
+from client.resp import ErrorReply
 from client.topology import Address
 from console import actions, command_box
 from console.actions import ConfirmedAction
+from console.audit import action_words, list_audit, record
 from console.authentication import HttpRefusal, Json, Work
 from console.clients import clients
 from console.data_connection import database_argument, holders, number_argument
@@ -23,6 +25,7 @@ from console.history import FROM_HISTOGRAM, KEPT_S, History
 from console.indexes import list_indexes, try_query
 from console.jobs import Jobs
 from console.key_changes import plan_change
+from console.key_deletion import plan_deletion
 from console.key_search import search_keys
 from console.key_viewer import view_key
 from console.members import Sample, between, denied_commands, refusals_of, sample_of
@@ -32,13 +35,24 @@ from console.survey import Survey, survey
 from console.text import format_reply
 from console.users import list_users
 from node.commands.table import CommandSpec
+from node.monitoring.audit_log import UNCONFIRMED, AuditLog, result_of
 
 log = logging.getLogger("grapevine.console")
 
 FRESH_S: Final = 0.8  # pages of one user share a poll this recent
 CACHE_IDLE_S: Final = 60.0
 REFUSED_PAUSE_S: Final = 300.0  # between refused polls for the history, which would crowd the ACL log
-GETS: Final = ("state", "clients", "parameters", "backups", "commands", "history", "indexes", "users")
+GETS: Final = (
+    "state",
+    "clients",
+    "parameters",
+    "backups",
+    "commands",
+    "history",
+    "indexes",
+    "users",
+    "audit",
+)
 """The names of the handlers that change nothing."""
 POSTS: Final = ("act", "run", "survey", "keys", "key", "query")
 """The names of the handlers that need the CSRF token. The last three only read, but keys do not fit a URL."""
@@ -75,11 +89,14 @@ class UserView:
 class ClusterPages:
     """The handlers for one cluster. The caller sets the login and the TLS context.
 
+    Args:
+        audit: the log of the router that serves the console. Other consoles have their own.
     Attributes:
         handlers: by the names in GETS and POSTS.
     """
 
-    def __init__(self, cluster: Cluster, jobs: Jobs) -> None:
+    def __init__(self, cluster: Cluster, jobs: Jobs, audit: AuditLog | None = None) -> None:
+        self._audit = audit or AuditLog(lambda: time.time_ns() // 1000)
         self._cluster = cluster
         self._jobs = jobs
         self._user_views: dict[Login, UserView] = {}
@@ -93,6 +110,7 @@ class ClusterPages:
             "indexes": partial(self._read, list_indexes), "users": partial(self._read, list_users),
             "keys": partial(self._read, search_keys), "key": partial(self._read, view_key),
             "query": partial(self._read, try_query),
+            "audit": partial(self._read, partial(list_audit, self._audit)),
         }  # fmt: skip
 
     async def record_history(self) -> float:
@@ -184,17 +202,23 @@ class ClusterPages:
     async def _act(self, session: LoginSession, arguments: Json) -> Json:
         """Runs an action, or only describes it unless `sure` is set."""
         cached = await self._observe(session)
-        name = str(arguments.get("name"))
+        name, database = str(arguments.get("name")), database_argument(arguments)
         fields = {key: value for key, value in arguments.items() if isinstance(value, str)}
         try:
             if name == "key":
                 action = await plan_change(cached.members, arguments)
+            elif name == "deletion":
+                action = await plan_deletion(cached.members, arguments)
             else:
                 fields["name"] = fields.get("parameter", "")
                 action = await self._cluster.plan(name, fields, cached.members)
             if arguments.get("sure") is True and name != "key":
                 cached.at_s -= FRESH_S  # the next poll must show the result
-            return await self._jobs.act(name, action, arguments)
+            body = await self._jobs.act(name, action, arguments)
+            if "done" in body and name != "key":
+                words = action.audited or action_words(name, arguments)
+                record(self._audit, session, words, database, "started" if action.long else "ok")
+            return body
         except actions.ActionFailed as error:
             raise HttpRefusal(409, str(error)) from None
 
@@ -234,13 +258,22 @@ class ClusterPages:
             where = "the node that has its key" if has_key and not node else ", ".join(map(str, chosen))
             return {"ask": f"{why} It goes to {where}.", **echo}
         replies: dict[Address, str] = {}
+        results: set[str] = set()
 
         async def ask(address: Address) -> None:
-            replies[address] = format_reply(await command_box.ask(words, address))
+            reply = await command_box.ask(words, address)
+            replies[address] = format_reply(reply)
+            results.add(
+                result_of(reply.text.encode(errors="replace") if isinstance(reply, ErrorReply) else None)
+            )
 
         async with trio.open_nursery() as nursery:
             for address in chosen:
                 nursery.start_soon(ask, address)
+        if spec is not None and any(results):
+            is_script = spec.console == "script" and bool(spec.key_specs)  # only the node sees what it runs
+            if public := [words[0].upper()] if is_script else spec.audited(words):
+                record(self._audit, session, public, 0, "ok" if results == {"ok"} else UNCONFIRMED)
         return {"replies": [{"node": str(each), "text": replies[each]} for each in chosen], **echo}
 
 

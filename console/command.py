@@ -15,6 +15,7 @@ from client.ports import LOCAL_HOST
 from client.topology import Address
 from console.members import observe_cluster
 from console.pages import Console
+from node.lifecycle.daemon import log_to_stderr
 from node.monitoring.http import serve_http
 
 if TYPE_CHECKING:
@@ -45,6 +46,7 @@ def _show(address: Address, screen: Screen) -> None:
 
 async def _serve(address: Address, screen: Screen) -> None:
     """For this machine only, until interrupted."""
+    log_to_stderr()  # for the audit lines
     console = Console([address])
     async with trio.open_nursery() as nursery:
         await nursery.start(console.run)

@@ -23,6 +23,7 @@ from console.data_connection import (
     open_key,
 )
 from console.text import cell
+from deploy.pattern_deletion import glob_of
 from gossip.slots import slot_of
 from router.proxy.databases import prefix_of
 
@@ -31,16 +32,15 @@ STEP_KEYS: Final = 50
 FILTERED_STEP_KEYS: Final = 250
 SEARCH_S: Final = 1.0  # then the page ends, even without a match
 PATTERN_CHARS_MAX: Final = 1_000
-_ESCAPE: Final = re.compile(rb"\\x([0-9a-fA-F]{2})|\\.", re.DOTALL)
 _WILDCARD: Final = re.compile(rb"[*?\[]")
 
 
-def glob_of(pattern: str) -> bytes:
-    """A typed pattern as SCAN takes it: `\\xff` becomes that byte, without any special meaning."""
-    return _ESCAPE.sub(
-        lambda found: b"\\" + bytes.fromhex(found[1].decode()) if found[1] else found[0],
-        pattern.encode("utf-8", "replace"),
-    )
+def glob_argument(arguments: Json) -> bytes:
+    """The argument `pattern` as SCAN takes it. Raises HttpRefusal if it is too long."""
+    pattern = str(arguments.get("pattern") or "*")
+    if len(pattern) > PATTERN_CHARS_MAX:
+        raise HttpRefusal(400, f"a pattern has at most {PATTERN_CHARS_MAX} characters")
+    return glob_of(pattern.encode("utf-8", "replace"))
 
 
 def literal_of(glob: bytes) -> bytes | None:
@@ -59,10 +59,7 @@ async def search_keys(members: Views, arguments: Json) -> Json:
         HttpRefusal: bad arguments, a refusal by a node, or a primary that has changed since that page.
     """
     database, kind = database_argument(arguments), bytes_argument(arguments, "type", "")
-    pattern = str(arguments.get("pattern") or "*")
-    if len(pattern) > PATTERN_CHARS_MAX:
-        raise HttpRefusal(400, f"a pattern has at most {PATTERN_CHARS_MAX} characters")
-    glob = glob_of(pattern)
+    glob = glob_argument(arguments)
     if (name := literal_of(glob)) is not None:
         return {"keys": await _look_up(members, database, name, kind), "next": ""}
     places = await holders(members, database)

@@ -23,8 +23,9 @@ from console.data_connection import (
     open_key,
 )
 from console.json_tree import JSON_TYPE, json_children
-from console.key_search import describe, glob_of, literal_of
+from console.key_search import describe, literal_of
 from console.text import CELL_BYTES_MAX, cell, escape, plain
+from deploy.pattern_deletion import glob_of
 
 PAGE_ITEMS: Final = 50
 PAGE_BYTES: Final = 256_000  # a key with larger items gets shorter pages
@@ -55,7 +56,7 @@ class OpenKey:
 
     @property
     def glob(self) -> bytes:
-        return glob_of(str(self.arguments.get("match") or "*"))
+        return glob_of(str(self.arguments.get("match") or "*").encode("utf-8", "replace"))
 
     async def scan(self, command: str, count: int, *options: str) -> tuple[list[bytes], str]:
         """Scans until it has `count` names, or for a limited number of steps. Returns the next cursor too."""

@@ -27,6 +27,7 @@ from console.scaling import plan_scale
 from console.sessions import LoginSession, is_here
 from deploy.commands.backups import find_kept
 from node.commands.table import CommandSpec
+from node.monitoring.audit_log import AuditLog
 from node.monitoring.http import HttpRequest, HttpResponse, Page
 from node.network.boundary import boundary
 
@@ -93,6 +94,7 @@ class Console:
         names, admits: see Authentication.
         has_password: whether a user has one. None: the nodes are asked, which adds an entry to ACL LOG.
         own_login: returns the credentials with which the history is recorded.
+        audit: see ClusterPages.
     """
 
     def __init__(
@@ -102,12 +104,13 @@ class Console:
         admits: Callable[[str], bool] = is_here,
         own_login: Callable[[], Login] = present_login,
         has_password: Callable[[str], bool] | None = None,
+        audit: AuditLog | None = None,
     ) -> None:
         self._cluster = RunningCluster(seeds)
         self._authentication = Authentication(self._check, names, admits, proves=self._proves)
         self._has_password = has_password
         self._jobs = Jobs()
-        self._pages = ClusterPages(self._cluster, self._jobs)
+        self._pages = ClusterPages(self._cluster, self._jobs, audit)
         self._own_login = own_login
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:

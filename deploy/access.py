@@ -6,7 +6,7 @@ import argparse
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
-from urllib.parse import unquote, urlsplit
+from urllib.parse import parse_qsl, unquote, urlsplit
 
 if TYPE_CHECKING:
     from client.topology import Address
@@ -18,13 +18,14 @@ PORT_MAX: Final = 65_535
 
 
 class Url(NamedTuple):
-    """A parsed `redis://user:password@host:port`. The scheme `rediss` means TLS."""
+    """A parsed `redis://user:password@host:port/database`. The scheme `rediss` means TLS."""
 
     tls: bool
     user: str
     password: str
     host: str
     port: int
+    database: int = 0
 
 
 def port(text: str) -> int:
@@ -48,12 +49,14 @@ def url(text: str) -> Url:
             "write it as rediss://user:password@host:port, and percent-encode the password: %2F for /, %40"
             " for @, %3F for ?, %23 for #, %25 for %, %5B and %5D for brackets"
         )
+    database = dict(parse_qsl(parts.query)).get("db", parts.path.strip("/"))
     return Url(
         parts.scheme == "rediss",
         unquote(parts.username or ""),
         unquote(parts.password or ""),
         parts.hostname,
         found,
+        int(database) if database.isdecimal() else 0,
     )
 
 

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from client.topology import Address
     from deploy.screen import Screen
     from node.config.s3_url import Location
+    from node.monitoring.audit_log import AuditLog
     from node.monitoring.http import Page
 
 DIRECTORY: Final = Path(".cluster")
@@ -263,6 +264,15 @@ def build_parser() -> Parser:
     )  # fmt: skip
     balance.add_argument("--dry-run", action="store_true", help="print the plan and change nothing")
 
+    _add_delete(
+        commands.add_parser(
+            "delete",
+            help="delete the keys that match a pattern, on all shards",
+            description="Counts the matching keys, shows some, asks, and then deletes them with your user's"
+            " rights, also through failovers and slot moves. See docs/use/deleting-keys.md.",
+        )
+    )
+
     follow = commands.add_parser(
         "follow",
         help="copy another cluster or server live, and take over its writes",
@@ -387,6 +397,24 @@ def _location(text: str) -> Location:
         return parse_location(text)
     except ValueError as error:
         raise argparse.ArgumentTypeError(str(error)) from None
+
+
+def _add_delete(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--match", required=True, metavar="PATTERN",
+        help="a pattern as for SCAN, such as 'user:*'; \\xff stands for a byte",
+    )  # fmt: skip
+    parser.add_argument(
+        "--db", type=_database, metavar="N", help="the database (default: the one in --url, or 0)"
+    )
+    parser.add_argument("--yes", action="store_true", help="delete without asking")
+    add_access(parser)
+
+
+def _database(text: str) -> int:
+    if not text.isdecimal() or int(text) >= 1 << 31:
+        raise argparse.ArgumentTypeError(f"{text!r} is not the number of a database")
+    return int(text)
 
 
 def _add_config(parser: argparse.ArgumentParser) -> None:
@@ -558,12 +586,15 @@ async def _start_console(
     admits: Callable[[bool], bool],
     own_login: Callable[[], Login],
     has_password: Callable[[str], bool],
+    audit: AuditLog,
 ) -> dict[str, Page]:
     """Starts the web console of a router. It is imported only if the router has an `http-port`."""
     from console.pages import Console
     from console.sessions import is_here
 
-    console = Console(seeds, hostnames, lambda address: admits(is_here(address)), own_login, has_password)
+    console = Console(
+        seeds, hostnames, lambda address: admits(is_here(address)), own_login, has_password, audit
+    )
     await nursery.start(console.run)
     return console.pages()
 
@@ -609,6 +640,11 @@ def _command(options: argparse.Namespace, screen: Screen) -> int:
         from deploy.commands.config import config
 
         return config(address, options.action, options.words, screen, as_json=options.json)
+    if options.command == "delete":
+        from deploy.commands.delete import delete
+
+        database = options.db if options.db is not None else options.url.database if options.url else 0
+        return delete(address, options.match, database, screen, agreed=options.yes)
     if options.command == "recover":
         from deploy.commands.recover import recover
 

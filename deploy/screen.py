@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sys
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict
@@ -57,7 +58,7 @@ class Screen:
         """
         self._farewell = farewell
         self._directory = directory
-        self._console = _Console(highlight=False, soft_wrap=True)
+        self._console = _Console(highlight=False, soft_wrap=True, emoji=False)  # a key may contain :smile:
         self._errors = _Console(stderr=True, highlight=False, soft_wrap=True)
         self._status: Status | None = None
         self._bar: Progress | None = None
@@ -119,6 +120,17 @@ class Screen:
     def failed(self, text: str) -> None:
         self.quiet()
         self._errors.say(f"[red]grapevine:[/red] {escape(text)}")
+
+    def confirm(self, verb: str) -> bool:
+        """Asks whether to do something, such as `delete`. Reports a failure unless the user types yes."""
+        try:
+            answer = input(f"{verb.capitalize()}? Type yes: ")
+        except EOFError:
+            answer = ""
+        if answer.strip().lower() == "yes":
+            return True
+        self.failed("nothing was changed" + ("" if sys.stdin.isatty() else f". To {verb}, add --yes"))
+        return False
 
     def quiet(self) -> None:
         """Ends the progress line."""

@@ -19,7 +19,7 @@ from node.commands.table import CommandSpec
 # Administrative commands that show no secret, and change nothing that the manager keeps track of.
 _FOR_CLIENTS: Final = frozenset(
     {
-        "acl|dryrun", "acl|getuser", "acl|list", "acl|log", "acl|users", "client", "commandlog",
+        "acl|dryrun", "acl|getuser", "acl|list", "acl|log", "acl|users", "auditlog", "client", "commandlog",
         "cluster|count-failure-reports", "cluster|failover-log", "cluster|flushslot",
         "cluster|getslotmigrations", "cluster|replicas", "cluster|slaves", "hotkeys",
         "lastsave", "latency", "module", "monitor", "pfdebug", "pfselftest", "replconf", "role", "slowlog",

@@ -87,12 +87,13 @@ StartConsole: TypeAlias = Callable[
         Callable[[bool], bool],
         Callable[[], Login],
         Callable[[str], bool],
+        AuditLog,
     ],
     Awaitable["dict[str, Page]"],
 ]
 """Starts the web console in a nursery and returns its pages. The caller supplies it, because console/ lies
 above router/. It gets the router's addresses, its host names, `admits(is_local)` for browsers, a
-function that returns the router's own login, and `Users.has_password`."""
+function that returns the router's own login, `Users.has_password`, and the router's audit log."""
 
 
 class Router:
@@ -305,7 +306,13 @@ class Router:
 
         hostnames = [self.config.text("cluster-announce-hostname")]
         return await self._start_console(
-            nursery, seeds, hostnames, admits, lambda: self.users.member_login, self.users.has_password
+            nursery,
+            seeds,
+            hostnames,
+            admits,
+            lambda: self.users.member_login,
+            self.users.has_password,
+            self.audit,
         )
 
     def _prefer_endpoint(self, preferred: str) -> None:

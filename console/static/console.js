@@ -415,6 +415,7 @@ function show(data) {
   for (const job of data.jobs) if (job.state !== "running" && awaited.delete(job.id)) {
     notify(job.text, job.state === "done" ? "good" : "bad");
     if (entered === "backups") load("backups");
+    if (entered === "keys") search([""]);
   }
   $("health").hidden = !data.headline || (data.level === "good" && !isFirstScreen);
   $("cluster").hidden = $("places").hidden = !data.members;

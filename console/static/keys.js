@@ -41,6 +41,7 @@ function search(pages) {
       page.next ? "No match so far. The next page continues the search." : pages.length > 1 ? "No more keys." : "No key that you may access matches."),
     page.omitted ? make("p", { class: "dim" }, `${many(page.omitted, "key")} that you may not access omitted. A pattern avoids them.`) : null,
     pager(pages, page.next, search, "keys"),
+    pattern && (page.keys.length || page.next) && may("unlink") ? make("p", {}, small("delete all matching keys", "delete matching", () => act({ name: "deletion", pattern, type, db }))) : null,
   ]).then(markOpenKey);
 }
 

@@ -6,7 +6,6 @@ gossip/recovery_plan.py decides. This module asks the members, asks the operator
 from __future__ import annotations
 
 import secrets
-import sys
 import time
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
@@ -53,7 +52,7 @@ def recover(address: Address, screen: Screen, *, agreed: bool) -> int:
         survey, plan = trio.run(_plan, address, screen)
         _show(plan, screen)
         if not agreed:
-            if not _confirmed(screen):
+            if not screen.confirm("recover"):
                 return 1
             shown, (survey, plan) = plan, trio.run(_plan, address, screen)
             if _outcome(plan) != _outcome(shown):
@@ -114,17 +113,6 @@ def _row(number: int, plan: ShardPlan) -> tuple[str, ...]:
     keys = copy_of(plan.copies[0]).keys if plan.copies else 0
     copies = sum(copy_of(each).offset >= 0 for each in plan.copies)
     return str(number), slot_text(plan.ranges), leader, f"{keys:,}", str(copies), plan.missing
-
-
-def _confirmed(screen: Screen) -> bool:
-    try:
-        answer = input("Recover? Type yes: ")
-    except EOFError:
-        answer = ""
-    if answer.strip().lower() == "yes":
-        return True
-    screen.failed("nothing was changed" + ("" if sys.stdin.isatty() else ". To recover, add --yes"))
-    return False
 
 
 async def _carry_out(survey: Survey, plan: RecoveryPlan, screen: Screen) -> None:

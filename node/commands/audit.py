@@ -32,7 +32,8 @@ def if_word(at: int, *wanted: bytes) -> Audited:
 
 def user_rules(words: Sequence[bytes]) -> list[bytes]:
     """ACL SETUSER with the user's name and the rules that are known to hold no password."""
-    return [*words[:3], *(rule if _is_public(rule) else _REDACTED for rule in words[3:])]
+    name = _REDACTED if words[2].startswith((b">", b"<", b"#", b"!")) else words[2]  # it was left out
+    return [*words[:2], name, *(rule if _is_public(rule) else _REDACTED for rule in words[3:])]
 
 
 def _is_public(rule: bytes) -> bool:

@@ -535,3 +535,21 @@ def test_an_operator_sees_what_is_on_disk(tmp_path: Path, browser: webdriver.Chr
         page.wait("[data-view=keys] table", "on disk")
         assert is_cold(node, cold)
         browser.get("about:blank")  # the page would report the end of the cluster as an error
+
+
+def test_matching_keys_are_deleted_and_the_audit_log_names_the_browser(
+    cluster: LocalCluster, browser: webdriver.Chrome
+) -> None:
+    with cluster.client() as client:
+        client.mset_nonatomic({f"old:{number}{HOSTILE}": 1 for number in range(12)})
+    page = BrowserPage(browser, f"http://127.0.0.1:{cluster.http_port}/console")
+    page.go("keys?pattern=old:*")
+    page.wait("[data-key='delete matching']")
+    page.press("[data-key='delete matching']")
+    page.wait("#ask[open]", "12 keys")
+    page.fill(typed="delete")
+    page.press("#ask .sure")
+    page.wait("#jobs", "deleted 12 keys")
+    page.wait("#found", "No key")
+    page.go("audit")
+    page.wait("#audit-list", "127.0.0.1\t0\tAUDITLOG DELETE-BY-PATTERN old:*")

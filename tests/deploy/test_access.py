@@ -17,6 +17,7 @@ def test_a_url_gives_address_credentials_and_tls() -> None:
         True, "shop", "p@ss", "cache.example", 7000
     )
     assert url("redis://:secret@[::1]") == Url(False, "", "secret", "::1", 6379)
+    assert url("redis://cache/3").database == url("redis://cache?db=3").database == 3
     assert url("rediss://localhost") == Url(True, "", "", "localhost", 6379)
 
 

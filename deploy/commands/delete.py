@@ -1,0 +1,43 @@
+"""`grapevine delete`: deletes the keys that match a pattern."""
+
+from __future__ import annotations
+
+import os
+from typing import TYPE_CHECKING
+
+import trio
+
+from client.errors import Failed
+from client.topology import Address
+from deploy.pattern_deletion import PatternDeletion, glob_of
+from node.monitoring.audit_log import quoted
+
+if TYPE_CHECKING:
+    from deploy.screen import Screen
+
+
+def delete(address: Address, pattern: str, database: int, screen: Screen, *, agreed: bool) -> int:
+    """Counts, asks unless `agreed`, and deletes. Returns 0 if no matching key is left, 130 after Ctrl-C."""
+    deletion = PatternDeletion(glob_of(os.fsencode(pattern)), database, screen.progress)
+    status = 0
+    try:
+        trio.run(deletion.count, address)
+        screen.quiet()
+        found = "1 key matches" if deletion.matches == 1 else f"{deletion.matches:,} keys match"
+        screen.note(f"{found} in database {database}{', such as' if deletion.samples else ''}")
+        for key in deletion.samples:
+            screen.note(f"  {quoted(key)}")
+        if not agreed and not deletion.matches:
+            return 0
+        if not agreed and not screen.confirm("delete"):
+            return 1
+        trio.run(deletion.delete, address)
+        screen.quiet()
+        (screen.failed if deletion.refused else screen.note)(deletion.outcome())
+    except* Failed as errors:
+        screen.failed(f"{errors.exceptions[0]} ({deletion.outcome()})")
+        status = 1
+    except* KeyboardInterrupt:
+        screen.failed(f"interrupted ({deletion.outcome()}). Run it again to delete the rest")
+        status = 130
+    return status or int(deletion.refused > 0)
