@@ -222,7 +222,7 @@ COMMANDS = (
                 summary="Lists the categories, or the commands of one.",
             ),
             _acl(
-                "acl|deluser", -3, _ADMIN, secrets=all_from(2), audit=list,
+                "acl|deluser", -3, _ADMIN, secrets=all_from(2), audit=True, internal_flags="user_names",
                 handler=delete_users, complexity="O(1) for each user, O(N) in the number of connections",
                 tips="request_policy:all_nodes response_policy:all_succeeded",
                 arguments="username:string...", summary="Removes users and ends their connections.",

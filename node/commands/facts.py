@@ -93,6 +93,7 @@ INTERNAL_FLAGS: Final = frozenset(
         "while_halted",  # it touches no data, so it runs while another client's long request is halted
         "stoppable",  # a write that computes its whole result first, so it can be stopped until then
         "sets_primary",  # refused in a replication group, where elections choose the primary
+        "user_names",  # the audit log shows those of its secret arguments that name a user
         "one_channel",  # for ACL: the first argument is a channel
         "channels",  # for ACL: all arguments are channels
         "channel_patterns",  # for ACL: all arguments are channel patterns

@@ -251,15 +251,13 @@ class CommandSpec:
         hidden = set(self.secrets(words))
         return [b"(redacted)" if at in hidden else word for at, word in enumerate(words)]
 
-    def audited(self, words: Sequence[bytes]) -> list[bytes] | None:
+    def audited(self, words: Sequence[bytes]) -> Sequence[bytes] | None:
         """The words of this call for the audit log; None if it is not logged."""
         if not self.audit or not self.accepts(len(words)):
             return None
-        public = self.redacted(words) if self.audit is True else self.audit(words)
-        if public is None:
-            return None
-        named = 1 + self.name.count("|")
-        return [*(word.upper() for word in public[:named]), *public[named:]]
+        name = self.name.upper().encode().split(b"|")  # the client's word may be a secret of rename-command
+        words = [*name, *words[len(name) :]]
+        return self.redacted(words) if self.audit is True else self.audit(words)
 
     def keys_of(self, words: Sequence[bytes]) -> list[tuple[int, str]]:
         """The position of each key in this call, with its access flags (as in `KeySpec.access`).

@@ -164,6 +164,12 @@ class AuditLog:
         words = None if session.apply_stream else command.spec.audited(args)
         if words is None:
             return handler(session, args)
+        if "user_names" in command.spec.internal_flags:  # any other word may be a mistyped password
+            find = session.engine.context.users.engine_user
+            words = [
+                word if find(arg.decode(errors="surrogateescape")) is None else arg
+                for word, arg in zip(words, args, strict=True)
+            ]
         write = self.begin(session, command, words)
 
         def on_outcome(reply: Reply) -> None:

@@ -19,10 +19,10 @@ async def audited(
     client: Session, name: str, words: list[bytes], run: Callable[[], Awaitable[bytes]]
 ) -> bytes:
     """Returns the encoded reply from `run`, and logs the command if its row says so."""
-    if name == "memcached" and words[0] == b"flush_all":
-        name, words = "flushdb", _as_nodes_log(words)
-    command = client.engine.registry.get(name)
-    if command is None or (public := command.spec.audited(words)) is None:
+    is_flush_all = name == "memcached" and words[0] == b"flush_all"
+    command = client.engine.registry.get("flushdb" if is_flush_all else name)
+    public = _as_nodes_log(words) if is_flush_all else command and command.spec.audited(words)
+    if command is None or not public:
         return await run()
     write = process_of(client).audit.begin(client, command, public)
     result = UNCONFIRMED  # if a node's connection breaks, or the client leaves without waiting
@@ -44,4 +44,4 @@ async def audited(
 
 def _as_nodes_log(flush_all: list[bytes]) -> list[bytes]:
     is_delayed = flush_all[1:] and flush_all[1].lstrip(b"0").isdigit()
-    return flush_all[:2] if is_delayed else [b"FLUSHDB"]
+    return [b"FLUSH_ALL", flush_all[1]] if is_delayed else [b"FLUSHDB"]

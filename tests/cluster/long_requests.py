@@ -143,6 +143,7 @@ ADMINISTRATIVE = """
     pfdebug pfselftest restore-asking migrate bf.load bf.loadpart vload monitor module|list acl|deluser
     acl|dryrun acl|getuser acl|list acl|load acl|log acl|save acl|setuser acl|users client|kill
     client|no-evict client|pause client|unblock client|unpause config|resetstat config|rewrite config|set
+    auditlog|get auditlog|delete-by-pattern
     shutdown debug slowlog|get slowlog|len slowlog|reset commandlog|get commandlog|len commandlog|reset
     hotkeys|get hotkeys|reset hotkeys|start hotkeys|stop latency|doctor latency|graph latency|history
     latency|latest latency|reset save bgsave bgrewriteaof replicaof slaveof failover psync sync replconf

@@ -75,6 +75,11 @@ def console(cluster: LocalCluster, user: str) -> Page:
         (0, "GRAPEVINE CONFIG RESET timeout", "GRAPEVINE CONFIG RESET timeout"),
         (0, f"ACL SETUSER bob >{PASSWORD}", "ACL SETUSER bob (redacted)"),
         (0, "CLUSTER SHAPE; GRAPEVINE CLUSTER SHAPE NONE", "CLUSTER SHAPE NONE"),
+        (
+            0,
+            "NAMESPACE SET jobs PREFIX job:; NAMESPACE DEL jobs",
+            "NAMESPACE SET jobs PREFIX job:; NAMESPACE DEL jobs",
+        ),
         (1, "AUDITLOG DELETE-BY-PATTERN a*", "AUDITLOG DELETE-BY-PATTERN a*"),
     ],
 )
@@ -89,7 +94,9 @@ def test_one_line_names_the_client_of_the_proxy(
     for command in commands.split(";"):
         client.execute_command(*command.split())
     client.dbsize()  # its reply follows any notice
-    assert lines_of(cluster, address) == [f"user=ann db={db} result=ok command: {logged}"]
+    assert lines_of(cluster, address) == [
+        f"user=ann db={db} result=ok command: {each}" for each in logged.split("; ")
+    ]
     assert address.encode() in [entry[2] for entry in client.execute_command("AUDITLOG", "GET", -1)]
 
 

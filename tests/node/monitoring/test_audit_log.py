@@ -21,8 +21,8 @@ def logged(ours: Ours, *lines: str) -> list[str]:
         (["config set timeout 5 masterauth secret"], ["CONFIG SET timeout 5 masterauth (redacted)"]),
         (["grapevine config local masterauth secret"], ["GRAPEVINE config local masterauth (redacted)"]),
         (
-            [f"acl setuser ann on >secret #{'a' * 64} <secret ~a:* +get", "acl deluser ann"],
-            ["ACL SETUSER ann on (redacted) (redacted) (redacted) ~a:* +get", "ACL DELUSER ann"],
+            [f"acl setuser ann on >secret #{'a' * 64} <secret ~a:* +get", "acl deluser ann secret"],
+            ["ACL SETUSER ann on (redacted) (redacted) (redacted) ~a:* +get", "ACL DELUSER ann (redacted)"],
         ),
         (["set a 1", "del a", "config get port", "flushall now", "config set masterauht secret"], []),
         (["acl setuser default -flushall", "flushall"], ["ACL SETUSER default -flushall"]),
@@ -49,11 +49,11 @@ def test_a_script_is_logged_with_its_caller(caplog: pytest.LogCaptureFixture) ->
 def test_any_bytes_make_one_short_line() -> None:
     ours = Ours()
     ours.call(b"auditlog", b"delete-by-pattern", b'a\r\nuser=b "\xff\x1b')
-    ours.call(b"acl", b"deluser", *[b"\n" * 10_000] * 100)
+    ours.call(b"acl", b"setuser", b"ann", *[b"~" + b"\x1b" * 10_000] * 100)
     escaped, long = logged(ours)
     assert escaped == r'AUDITLOG DELETE-BY-PATTERN "a\x0d\x0auser=b \x22\xff\x1b"'
     assert len(long) < COMMAND_CHARS_MAX
-    assert long.endswith('\\x0a"... ... (99 more arguments)')
+    assert long.endswith('\\x1b"... ... (99 more arguments)')
 
 
 def test_a_flood_is_bounded_and_hides_nothing_else() -> None:
