@@ -23,6 +23,7 @@ _FOR_CLIENTS: Final = frozenset(
         "cluster|count-failure-reports", "cluster|failover-log", "cluster|flushslot",
         "cluster|getslotmigrations", "cluster|replicas", "cluster|slaves", "hotkeys",
         "lastsave", "latency", "module", "monitor", "pfdebug", "pfselftest", "replconf", "role", "slowlog",
+        "namespace",
     }
 )  # fmt: skip
 # MIGRATE is not `admin`. The others are reserved as a whole, because a router does not know all subcommands.

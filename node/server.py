@@ -469,6 +469,9 @@ class Node:
         if found:
             self.ports.close()
         if self.cluster is not None:
+            # Those decided since our last run. The task of the settings comes later, and reports an error.
+            with contextlib.suppress(ValueError):
+                self.namespaces.take_decision(self.cluster.topology.settings.namespaces)
             self.cluster.shard_role.loaded()
 
     def _make_service(self, port: int) -> Service:

@@ -56,6 +56,25 @@ def test_the_chart_passes_lint_and_has_this_version() -> None:
     assert (chart["version"], chart["appVersion"]) == (GRAPEVINE_VERSION, GRAPEVINE_VERSION)
 
 
+def test_namespaces_become_lines_that_a_node_reads() -> None:
+    def configured(**namespaces: object) -> str:
+        objects = rendered(f"--set-json=namespaces={json.dumps(namespaces)}").values()
+        text = "".join(each.get("data", {}).get("grapevine.conf", "") for each in objects)
+        return Config.load(None, piped=text).text("namespace")
+
+    jobs = {"prefixes": ["rq:", 'a "b'], "evict": False, "maxmemory": "10%"}
+    assert configured(jobs=jobs, old={"db": 1, "defaultTtlSeconds": 60, "maxTtlSeconds": 2_000_000}) == (
+        r'jobs PREFIX rq: PREFIX "a \"b" MAXMEMORY 10% EVICT no ; old DB 1 DEFAULT-TTL 60 MAX-TTL 2000000'
+    )
+    for other, reason in (
+        (jobs, "already belongs to jobs"),
+        ({"db": 16}, "below 16"),
+        ({"db": 1, "maxmemory": "2Gi"}, "arguments of NAMESPACE SET"),
+    ):
+        with pytest.raises(HelmError, match=reason):
+            configured(jobs=jobs, other=other)
+
+
 def test_the_kustomize_resources_are_exported_from_the_chart() -> None:
     files = {str(path.relative_to(MANIFESTS)) for path in MANIFESTS.glob("*/*.yaml")}
     assert files == {*FILES, *(f"{directory}/kustomization.yaml" for directory in VALUES)}

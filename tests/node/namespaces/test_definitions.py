@@ -157,6 +157,21 @@ def test_a_restore_names_the_namespaces_that_the_node_lacks() -> None:
     assert line.endswith("NAMESPACE SET b DB 3 EVICT no")
 
 
+def test_the_commands_of_the_manual_are_accepted(tmp_path: Path) -> None:
+    lines = (Path(__file__).parents[3] / "docs/use/namespaces.md").read_text().splitlines()
+    node = started(tmp_path, *(each.replace(" ", "=", 1) for each in lines if each.startswith("namespace ")))
+    assert list(column(node, "keys")) == ["default", "jobs", "reports"]
+    assert {run(node, each) for each in lines if each.startswith("NAMESPACE ")} == {"OK"}
+
+
+async def test_an_older_member_prevents_a_definition(nursery, tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("node.cluster.announcement.GRAPEVINE_VERSION", "0.6.0")
+    _, address = await start_node(nursery, tmp_path, "cluster-enabled=yes")
+    refusal, listed = await pipeline(address, "NAMESPACE SET a DB 1", "NAMESPACE LIST")
+    assert f"{address.port} runs version 0.6.0" in refusal.text
+    assert listed == []
+
+
 async def test_a_stand_alone_replica_gets_and_saves_the_changes(
     nursery: trio.Nursery, tmp_path: Path
 ) -> None:
