@@ -32,6 +32,7 @@ from node.engine.scripts.scripts import scripts_in
 from node.engine.structures.module_types import MODULES
 from node.memory.budget import Usage
 from node.memory.usage import measure
+from node.monitoring.hit_ratio import node_fields
 from node.monitoring.meter import resident_bytes
 from node.monitoring.slow_log import percentile_us
 from node.namespaces.statistics import namespace_fields
@@ -458,6 +459,11 @@ def _cluster(node: ProcessContext) -> Fields:
     yield from node.info_sections.get("cluster", tuple)()
 
 
+def _hitratio(node: ProcessContext) -> Fields:
+    forecast = node.engine.keyspace.forecast
+    yield from node_fields(None if forecast is None else forecast.report()).items()
+
+
 def _keyspace(node: ProcessContext) -> Fields:
     counts = node.meter.key_counts if is_write_halted() else node.meter.count_keys()
     for number, (keys, expires, hashes) in counts.items():
@@ -506,7 +512,8 @@ _SECTIONS: Final[dict[str, tuple[str, Callable[[ProcessContext], Iterable[tuple[
     "cluster": ("Cluster", _cluster),
     "search": ("Search", lambda node: search_info(node.engine)),
     "namespaces": ("Namespaces", lambda node: namespace_fields(node.engine)),
+    "hitratio": ("Hitratio", _hitratio),
     "prefixes": ("Prefixes", _prefixes),
     "keyspace": ("Keyspace", _keyspace),
 }
-_DEFAULT: Final = frozenset(_SECTIONS) - {"commandstats", "latencystats", "prefixes"}
+_DEFAULT: Final = frozenset(_SECTIONS) - {"commandstats", "latencystats", "hitratio", "prefixes"}

@@ -14,6 +14,7 @@ import trio
 
 from client.resp import encode_command
 from client.topology import parse_fields
+from node.monitoring.hit_ratio import combine
 from node.monitoring.info import human, ratio
 from router.proxy.namespaces import summed_info
 
@@ -32,6 +33,8 @@ SUMMED_SECTIONS: Final = frozenset(
     {"memory", "stats", "commandstats", "keyspace", "namespaces", *OF_PRIMARIES}
 )
 REQUEST: Final = encode_command("INFO", "server", "prefixes", *sorted(SUMMED_SECTIONS))
+# A request of its own, because few clients want this section and it is long with many namespaces.
+FORECAST_REQUEST: Final = encode_command("INFO", "server", "stats", "hitratio")
 
 GAUGES: Final = (
     "used_memory", "used_memory_rss", "used_memory_peak", "used_memory_overhead", "used_memory_startup",
@@ -67,10 +70,12 @@ class PrimaryReports:
 
     Args:
         start: runs a task as long as the router does.
+        request: an INFO with at least the sections `server` and `stats`.
     """
 
-    def __init__(self, start: Callable[..., None]) -> None:
+    def __init__(self, start: Callable[..., None], request: bytes = REQUEST) -> None:
         self._start = start
+        self._request = request
         self._by_run: dict[str, Report] = {}  # by run_id, the newest last; former primaries stay for a while
         self._run_at: dict[Address, str] = {}
         self._asking: dict[Address, trio.Event] = {}
@@ -98,7 +103,7 @@ class PrimaryReports:
         self, address: Address, slot: int, ask: Callable[[int, bytes], Awaitable[bytes]]
     ) -> None:
         try:
-            reply = await ask(slot, REQUEST)
+            reply = await ask(slot, self._request)
         finally:
             self._asking.pop(address).set()
         report = parse_fields(reply)
@@ -115,6 +120,11 @@ class PrimaryReports:
             del self._by_run[former]
         self._answered_s[address] = trio.current_time()
         self._silent.discard(address)
+
+    def forecast(self, routes: SlotOwners) -> list[tuple[str, object]]:
+        """INFO hitratio of the cluster. A primary that has never answered counts as one without it."""
+        runs = {self._run_at.get(address, "") for address in routes.owners}
+        return list(combine(self._by_run.get(run, {}) for run in runs).items())
 
     def add_to(self, sections: Sections, *, node_databases: int, forwarded: Set[str]) -> None:
         """Replaces the router's own figures in `sections` with the sums.

@@ -111,6 +111,7 @@ class Proxy:
         self._databases = max(self._node_databases, config.integer("databases"))
         self._first = self._in_database(Identity(), self._first_database())
         self._reports = info.PrimaryReports(self._begin_task)
+        self._forecasts = info.PrimaryReports(self._begin_task, info.FORECAST_REQUEST)
         self._data_commands = {
             each.name
             for command in engine.registry.commands()
@@ -402,6 +403,10 @@ class Proxy:
         sections = collect(process_of(client), names)
         if summed:
             self._reports.add_to(sections, node_databases=self._node_databases, forwarded=self._data_commands)
+        if "hitratio" in names and LOCAL not in names:
+            links = self._for_no_database(links)
+            await self._forecasts.refresh(links.routes, partial(self._retries.ask, links))
+            sections["hitratio"] = self._forecasts.forecast(links.routes)
         return Verbatim(b"txt", format_sections(sections).encode("utf-8", "surrogateescape"))
 
     async def _report(self, client: Client, links: NodeConnections, name: str, words: list[bytes]) -> Reply:

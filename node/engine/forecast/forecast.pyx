@@ -105,8 +105,8 @@ cdef class Forecast(BaseForecast):
         self.namespaces, self.is_passive = self.keyspace.namespaces, self._is_passive()
         try:
             evictor = self.engine.evictor
-            quotas = [each.quota_bytes for each in self._limits()]
-            settings = (self.is_passive, self.namespaces, quotas, evictor.policy_name, evictor.maxmemory_bytes)
+            have_quotas = [each.quota_bytes > 0 for each in self._limits()]
+            settings = (self.is_passive, self.namespaces, have_quotas, evictor.policy_name, evictor.maxmemory_bytes)
             if settings != self.settings:
                 self.settings = settings
                 self._start_afresh()
@@ -214,7 +214,7 @@ cdef class Forecast(BaseForecast):
 
     @property
     def held_bytes(self):
-        return 0 if self.sample is None else self.sample.held_bytes
+        return 0 if self.sample is None else self.sample.held_bytes + self.window.held_bytes
 
 
 def set_forecast(Engine engine not None, bint is_on):

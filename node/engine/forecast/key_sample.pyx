@@ -103,9 +103,9 @@ cdef void _expire_first(KeySample sample) noexcept:
     cdef Record *record = record_at(sample, &sample.expiring, 1)
     cdef uint32_t earliest = _remove_before(sample, record, _now(sample), MISS_EXPIRED)
     if earliest != NEVER:
-        sample.rank(&sample.expiring, REAL, record, earliest)
+        sample.rank(&sample.expiring, record, earliest)
     elif record.holders != 0:
-        sample.unrank(&sample.expiring, REAL, record)
+        sample.unrank(&sample.expiring, record)
 
 
 cdef inline void _expire_due(KeySample sample) noexcept:
@@ -115,7 +115,7 @@ cdef inline void _expire_due(KeySample sample) noexcept:
 
 cdef void _forget(KeySample sample, Record *record) noexcept:
     _delete(sample, record)
-    sample.unrank(&sample.absent, REAL, record)
+    sample.unrank(&sample.absent, record)
     sample.outcomes[record.namespace].record_count -= 1
     sample.give(record)
 

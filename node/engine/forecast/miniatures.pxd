@@ -4,16 +4,17 @@ from libc.stdint cimport int64_t, uint32_t, uint64_t
 from node.engine.data.keyspace cimport Keyspace
 from node.engine.forecast.records cimport REAL, SIZE_COUNT, Ranking, Record, Records
 
-# The keys that share a quota. Group 0 has those without one.
+# The keys under one limit: all keys of the node, or those of a namespace with a quota. The latter are in both groups.
 cdef struct Group:
-    void *account  # the namespace's Account, borrowed from `Miniatures.namespaces`; NULL in group 0
+    void *account  # the namespace's Account, borrowed from `Miniatures.namespaces`; NULL for the node
+    Group *outer  # the node's group; NULL for that one
     int64_t used_bytes[REAL + 1]
     Ranking queues[SIZE_COUNT][2]  # the evictable keys. Only S3-FIFO uses the second, as its main queue
     uint32_t joins[SIZE_COUNT]  # how often a key has entered a queue
 
 # How the keys of a namespace are evicted.
 cdef struct Rule:
-    Group *group
+    Group *group  # the innermost
     bint evicts
 
 
@@ -22,14 +23,13 @@ cdef class Miniatures(Records):
     cdef object namespaces
     cdef int namespace_count  # with the default one
     cdef Rule *rules  # owned; by namespace
-    cdef Group *groups  # owned
+    cdef Group *groups  # owned; the first is the node's
     cdef int group_count
     cdef int policy
     cdef bint volatile_only
     cdef int64_t maxmemory_bytes
-    cdef int64_t used_bytes[REAL + 1]
     cdef Ranking absent  # the records that no cache holds, the oldest first
-    cdef Ranking expiring  # other records, by a lower bound on their expiries. Both rankings use the place of REAL
+    cdef Ranking expiring  # other records, by a lower bound on their expiries. Both rankings share a column
     cdef uint64_t stamp  # orders events
     cdef uint64_t random_state
 

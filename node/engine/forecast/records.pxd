@@ -23,7 +23,7 @@ cdef struct Record:
     uint8_t reason  # why the real cache lacks it
     uint8_t history
     uint8_t is_taken
-    uint16_t places[SIZE_COUNT + 1]  # in one ranking for each cache; 0: in none
+    uint16_t places[2 * SIZE_COUNT + 1]  # in rankings, of which each uses one column; 0: in none
     uint32_t expiry[SIZE_COUNT + 1]  # a ghost has its group's `joins` at the eviction instead
     uint32_t ttl  # as last given; NEVER: none
     uint32_t written_at
@@ -33,8 +33,9 @@ cdef struct Record:
 # A binary min-heap. An item is rank << 16 | the record's number.
 cdef struct Ranking:
     uint64_t *items  # owned; from index 1
-    uint32_t count
-    uint32_t room
+    uint16_t count
+    uint16_t room
+    int column  # of Record.places
 
 
 cdef class Records:
@@ -50,8 +51,8 @@ cdef class Records:
     cdef Record *take(self, int database, uint64_t hash) noexcept  # a zeroed record. `count` must be below `count_max`
     cdef void give(self, Record *record) noexcept
     # Adds the record, or changes its rank. Without memory it stays out.
-    cdef void rank(self, Ranking *ranking, int cache, Record *record, uint64_t rank) noexcept
-    cdef void unrank(self, Ranking *ranking, int cache, Record *record) noexcept  # does nothing if it has no place
+    cdef void rank(self, Ranking *ranking, Record *record, uint64_t rank) noexcept
+    cdef void unrank(self, Ranking *ranking, Record *record) noexcept  # does nothing if it has no place
 
 
 cdef inline Record *find_record(Records table, int database, uint64_t hash) noexcept:

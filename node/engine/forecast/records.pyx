@@ -8,12 +8,12 @@ from libc.string cimport memset
 
 cdef enum:
     RECORDS_MAX = 32768  # some events visit all records at once, and more would hardly add accuracy
-    RANKED_BYTES = 72  # allowed for each record's bucket and its items in rankings
+    RANKED_BYTES = 64  # allowed for each record's bucket and its items in rankings
     SPARE_ITEMS = 4
 
 
 cdef bint _fit_room(Records table, Ranking *ranking) noexcept:
-    cdef uint32_t room = ranking.count + ranking.count // 4 + SPARE_ITEMS
+    cdef uint16_t room = ranking.count + ranking.count // 4 + SPARE_ITEMS
     cdef uint64_t *items = <uint64_t *> realloc(ranking.items, room * sizeof(uint64_t))
     if items == NULL:
         return False
@@ -23,12 +23,12 @@ cdef bint _fit_room(Records table, Ranking *ranking) noexcept:
 
 
 # Fills the hole at `place` with the item, and restores the heap's order.
-cdef void _sift(Record *records, Ranking *ranking, int cache, size_t place, uint64_t item) noexcept:
+cdef void _sift(Record *records, Ranking *ranking, size_t place, uint64_t item) noexcept:
     cdef uint64_t *items = ranking.items
-    cdef size_t child, count = ranking.count
+    cdef size_t child, count = ranking.count, column = ranking.column
     while place > 1 and item < items[place // 2]:
         items[place] = items[place // 2]
-        records[<uint16_t> items[place]].places[cache] = <uint16_t> place
+        records[<uint16_t> items[place]].places[column] = <uint16_t> place
         place //= 2
     while 2 * place <= count:
         child = 2 * place
@@ -37,10 +37,10 @@ cdef void _sift(Record *records, Ranking *ranking, int cache, size_t place, uint
         if item <= items[child]:
             break
         items[place] = items[child]
-        records[<uint16_t> items[place]].places[cache] = <uint16_t> place
+        records[<uint16_t> items[place]].places[column] = <uint16_t> place
         place = child
     items[place] = item
-    records[<uint16_t> item].places[cache] = <uint16_t> place
+    records[<uint16_t> item].places[column] = <uint16_t> place
 
 
 cdef class Records:
@@ -85,22 +85,22 @@ cdef class Records:
         self.first_free = number
         self.count -= 1
 
-    cdef void rank(self, Ranking *ranking, int cache, Record *record, uint64_t rank) noexcept:
-        cdef uint32_t place = record.places[cache]
+    cdef void rank(self, Ranking *ranking, Record *record, uint64_t rank) noexcept:
+        cdef uint32_t place = record.places[ranking.column]
         if place == 0:
             if ranking.count + 1 >= ranking.room and not _fit_room(self, ranking):
                 return
             ranking.count += 1
             place = ranking.count
-        _sift(self.records, ranking, cache, place, rank << 16 | <uint64_t> (record - self.records))
+        _sift(self.records, ranking, place, rank << 16 | <uint64_t> (record - self.records))
 
-    cdef void unrank(self, Ranking *ranking, int cache, Record *record) noexcept:
-        cdef uint32_t place = record.places[cache]
+    cdef void unrank(self, Ranking *ranking, Record *record) noexcept:
+        cdef uint32_t place = record.places[ranking.column]
         if place == 0:
             return
-        record.places[cache] = 0
+        record.places[ranking.column] = 0
         ranking.count -= 1
         if place <= ranking.count:
-            _sift(self.records, ranking, cache, place, ranking.items[ranking.count + 1])
+            _sift(self.records, ranking, place, ranking.items[ranking.count + 1])
         if ranking.room > ranking.count + ranking.count // 2 + 2 * SPARE_ITEMS:
             _fit_room(self, ranking)

@@ -1,7 +1,8 @@
 """Turns the forecast's running totals into counts over a recent window."""
 
+import struct
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 PERIOD_MS: Final = 120_000
@@ -9,6 +10,7 @@ PERIODS: Final = 5  # in the window, with the one that is running
 # On a quiet node a period goes on until it has this many sampled reads, or has lasted this long.
 PERIOD_READS_MIN: Final = 250
 PERIOD_MS_MAX: Final = 3_600_000
+_PACKED_COUNTS: Final = struct.Struct("3q11d")  # as objects, those of 1,000 namespaces would take megabytes
 
 
 class Counts(NamedTuple):
@@ -65,24 +67,33 @@ class Report(NamedTuple):
     namespaces: Mapping[str, Figures]
 
 
+def _packed(totals: Mapping[str, Figures]) -> bytes:
+    counts = (each.counts for each in totals.values())
+    return b"".join(_PACKED_COUNTS.pack(*each[:5], *each.reasons, *each.gains) for each in counts)
+
+
+def _since(packed: bytes, totals: Mapping[str, Figures]) -> Iterator[Figures]:
+    for now, row in zip(totals.values(), _PACKED_COUNTS.iter_unpack(packed), strict=True):
+        yield now._replace(counts=now.counts.plus(Counts._make((*row[:5], row[5:9], row[9:])), -1))
+
+
 class Window:
-    """Keeps the totals at the beginning of each period. Call `advance` when `due_ms` has come."""
+    """Keeps the totals at the beginning of each period. They always have the same names in the same order."""
 
     def __init__(self, now_ms: int, totals: Mapping[str, Figures]) -> None:
-        self._beginnings = deque([(now_ms, totals)], PERIODS)
+        self._beginnings = deque([(now_ms, _packed(totals))], PERIODS)
         self.due_ms = now_ms + PERIOD_MS
+        self.held_bytes = PERIODS * len(totals) * _PACKED_COUNTS.size
 
     def advance(self, now_ms: int, totals: Mapping[str, Figures]) -> None:
+        """Ends the running period, if it is complete. Call it when `due_ms` has come."""
         began_ms, before = self._beginnings[-1]
-        reads = sum(totals[name].counts.sampled_reads - before[name].counts.sampled_reads for name in totals)
+        reads = sum(each.counts.sampled_reads for each in _since(before, totals))
         if reads >= PERIOD_READS_MIN or now_ms - began_ms >= PERIOD_MS_MAX:
-            self._beginnings.append((now_ms, totals))
+            self._beginnings.append((now_ms, _packed(totals)))
         self.due_ms = now_ms + PERIOD_MS
 
     def report(self, now_ms: int, totals: Mapping[str, Figures], base_bytes: int) -> Report:
         began_ms, before = self._beginnings[0]
-        recent = {
-            name: each._replace(counts=each.counts.plus(before[name].counts, -1))
-            for name, each in totals.items()
-        }
+        recent = dict(zip(totals, _since(before, totals), strict=True))
         return Report(max(now_ms - began_ms, 0), base_bytes, recent)
