@@ -51,6 +51,7 @@ class Usage:
         scripts: Lua, with the texts of scripts and functions.
         queries: the matches and results of running searches, VSIM and JSON commands.
         namespaces: their prefixes, and the key sets and ghosts of those that evict.
+        forecast: the sample of keys for INFO hitratio.
         process: the rest of the resident memory: interpreter, code, tiering's buffers, malloc's free pages.
         outside: what other processes and the kernel hold in the same cgroup.
     """
@@ -65,6 +66,7 @@ class Usage:
     scripts: int = 0
     queries: int = 0
     namespaces: int = 0
+    forecast: int = 0
     process: int = 0
     outside: int = 0
 
@@ -79,6 +81,7 @@ class Usage:
             + self.scripts
             + self.queries
             + self.namespaces
+            + self.forecast
             + self.outside
         )
 

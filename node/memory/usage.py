@@ -26,7 +26,8 @@ def measure(pump: Pump, resident_bytes: int, outside_bytes: int = 0) -> Usage:
     set_aside = sum(each.waiting_bytes for each in open_snapshots(engine))
     lua = scripts.used_bytes + scripts.cache.text_bytes + scripts.library_bytes
     namespaces = 0 if engine.keyspace.namespaces is None else engine.keyspace.namespaces.held_bytes
-    known = heap.held + namespaces + buffers + replication + set_aside + lua + QUERIES.used_bytes
+    forecast = 0 if engine.keyspace.forecast is None else engine.keyspace.forecast.held_bytes
+    known = heap.held + namespaces + forecast + buffers + replication + set_aside + lua + QUERIES.used_bytes
     return Usage(
         keys=max(0, heap.wanted - heap.indexes - heap.old_copy),
         indexes=heap.indexes,
@@ -38,6 +39,7 @@ def measure(pump: Pump, resident_bytes: int, outside_bytes: int = 0) -> Usage:
         scripts=lua,
         queries=QUERIES.used_bytes,
         namespaces=namespaces,
+        forecast=forecast,
         process=max(0, resident_bytes - known),
         outside=outside_bytes,
     )

@@ -19,7 +19,7 @@ from node.engine.structures.recency cimport FREQUENCY_NEW
 
 cdef enum:
     SAMPLES = 16
-    REFUSING_PARTS = 4  # a cache that cannot evict exceeds its limit by at most this part
+    REFUSING_PARTS = 10  # a cache that cannot evict exceeds its limit by at most this part
     SMALL_PARTS = 10  # S3-FIFO's small queue has this part of the keys
     USES_MAX = 3
     PROMOTING_USES = 2

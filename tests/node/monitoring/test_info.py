@@ -14,7 +14,7 @@ from tests.support.oracle import NodeServer, Ours, Wire, decoded
 
 SECTIONS = ["Server", "Clients", "Memory", "Tiering", "Persistence", "Stats", "Replication", "CPU"]
 SECTIONS += ["Modules", "Errorstats", "Cluster", "Keyspace"]
-EVERYTHING = [*SECTIONS[:9], "Commandstats", "Errorstats", "Latencystats", "Cluster", "Keyspace"]
+EVERYTHING = [*SECTIONS[:9], "Commandstats", "Errorstats", "Latencystats", "Cluster", "Hitratio", "Keyspace"]
 
 
 def titles(text: str) -> list[str]:
