@@ -177,6 +177,11 @@ class SlotImports:
     def _can_evict(self) -> bool:
         """Whether the policy allows evicting any key. Hidden keys count: they can go once they are served."""
         evictor, keyspace = self._node.engine.evictor, self._node.engine.keyspace
+        if keyspace.namespaces is not None and keyspace.tier is None:  # with a tier, bytes include the disk
+            used = keyspace.namespaces.statistics()
+            protected = (each.name for each in keyspace.namespaces.limits if not each.evicts)
+            if sum(used[name]["bytes"] for name in protected) > evictor.limit_bytes:
+                return False
         tier_has_room = evictor.load_limit_bytes > evictor.limit_bytes  # values move there without a TTL
         needs_ttl = evictor.policy_name.startswith("volatile-") and not tier_has_room
         return evictor.evicts and (

@@ -9,6 +9,8 @@ import trio
 
 from gossip.register import ChangeRefused
 from gossip.topology import SLOTS_REGISTER
+from node.engine.namespaces.limits import Limits
+from node.engine.namespaces.namespaces import set_namespaces
 from node.engine.requests.reply import BLOCKED, OK, CommandError
 from tests.node.slots.two_shards import AFTER, GIVING, SLOT
 from tests.support.oracle import attach_tier
@@ -251,6 +253,21 @@ async def test_a_full_node_with_a_volatile_policy_takes_slots_only_while_a_key_h
     target.engine.evictor.set_limit(1)
     target.engine.evictor.set_policy("volatile-lru")
     assert target.imports.take(session, "move", SET) == OK  # this removes the TTL
+    with pytest.raises(CommandError, match="OOM"):
+        target.imports.take(session, "move", SET)
+
+
+async def test_a_node_that_is_full_of_protected_keys_takes_no_slots(shards):
+    target = shards.target
+    if target.engine.keyspace.tier is not None:
+        pytest.skip("protected keys can move to disk")
+    session = begin(target)
+    target.engine.keyspace.set(0, b"job", b"v" * 2000)
+    target.engine.evictor.set_limit(1000)
+    target.engine.evictor.set_policy("allkeys-lru")
+    set_namespaces(target.engine, [Limits("jobs", 0, (b"job",))])
+    assert target.imports.take(session, "move", SET) == OK
+    set_namespaces(target.engine, [Limits("jobs", 0, (b"job",), evicts=False)])
     with pytest.raises(CommandError, match="OOM"):
         target.imports.take(session, "move", SET)
 
