@@ -43,12 +43,13 @@ cdef int64_t reader_int64(Span digits) noexcept nogil:
 
 
 # A script that has written runs to its end. So its first write also answers for the other keys that it has declared.
+# For a quota, a write that changed nothing does not count: a rate limiter begins with one, and would add keys without end.
 cdef bytes _first_write_refusal(Frame frame, Command command):
     cdef Session session = frame.session
     cdef bytes refusal
-    if frame.past_limit and command.flags & FLAG_DENYOOM:
+    if frame.past_limit and command.flags & FLAG_DENYOOM and not frame.wrote:
         return memory_refusal(session, command)
-    if session.keyspace.namespaces is None:
+    if session.keyspace.namespaces is None or (frame.wrote and frame.caller.changes_mark != session.keyspace.changes):
         return None
     refusal = session.keyspace.namespaces.refusal(session, command, False)
     if refusal is None and command.flags & FLAG_DENYOOM and command.key_run_count < 2:  # with two, it may only move data
@@ -194,7 +195,7 @@ cdef class Frame:
         refusal = cannot_serve(self.session, command, flags, FROM_SCRIPT)
         if refusal is not None:
             return refusal
-        if flags & FLAG_WRITE and not self.allow_past_limit and not self.wrote:
+        if flags & FLAG_WRITE and not self.allow_past_limit:
             refusal = _first_write_refusal(self, command)
         if refusal is None and engine.cluster:
             refusal = self._slot_refusal(command)
