@@ -110,6 +110,7 @@ cdef class Namespaces(Quotas):
     cdef bint _lacks_memory  # for `_owed`
     cdef uint64_t _written  # the last key and command that were counted as a write
     cdef uint64_t _last_owed
+    cdef int64_t _admitted_keys  # the unprotected keys before the last write
 
     def __dealloc__(self):
         buf_free(&self._owed)
@@ -124,7 +125,9 @@ cdef class Namespaces(Quotas):
             self.count_some(COUNTED_PER_WRITE)
         if self.over_count > 0 and not self.keyspace.keeps_expired:
             growth = 1 + _given_bytes((<Session> session).argv, 1, (<Session> session).argc) // GROWTH_BYTES
+            growth += max(self.unprotected.keys - self._admitted_keys, <int64_t> 0) // self._evictions_min()  # as after an MSET
             self.evict_excess(self._evictions_min() * min(growth, <int64_t> EVICTIONS_GROWTH_MAX))
+        self._admitted_keys = self.unprotected.keys
         return None if self._plainly_fits(<Session> session, <Command> command) else self.refusal(session, command, False)
 
     # The usual case of `refusal`, at a fraction of its cost: one key that stores its arguments, and has room.

@@ -8,6 +8,7 @@ from node.engine.namespaces.accounts cimport Account, Accounts
 cdef class Quotas(Accounts):
     cdef Victims _unprotected_victims
     cdef unsigned int _turn
+    cdef int64_t _walk_count  # steps since `evict_excess` began
 
     cdef bint can_evict(self, Account account) noexcept
     cdef int evict_excess(self, int64_t count) except -1  # evicts at most `count` keys of namespaces above their quota

@@ -28,6 +28,7 @@ cdef enum:
     IDLE_MS = 600_000  # or after this time without an eviction
     PASSED_KEYS_MAX = 2048  # in one sample
     WALK_KEYS = 1024  # in one step
+    WALKS_MAX = 64  # steps for one write
     FAIR_KEYS = 4096  # with fewer known keys, eviction waits for the walk
     WAITS_MAX = 31  # but for at most this many steps
     SHARE_KEYS = 2048  # the small queue's share is the mean over this many sampled keys
@@ -83,6 +84,8 @@ cdef class _SomeVictims(Victims):
             for index in range(taken):
                 self.found[count] = sampled[index]
                 count += self._includes(account_of_name(self.accounts, sampled[index].place, entry_key(word_entry(sampled[index].word))))
+            if count == 0 and self.accounts.uncounted_count == 0:  # few hands may all stand in another's database or slot
+                sampler.restart()
         return count
 
     # Each loop needs the cache lines that the one before has asked for.
@@ -137,7 +140,7 @@ cdef _SomeVictims _new_victims(Accounts accounts, Account account, int first, in
 
 
 # Evicts a key of an account that is counted and has eligible keys, or looks for some. 0: neither is possible.
-cdef bint _evict_from(Accounts accounts, Account account) except -1:
+cdef bint _evict_from(Quotas accounts, Account account) except -1:
     cdef int64_t count = _eligible(accounts, &account.tally), total = _eligible_in(accounts, account.database, account.database + 1)
     cdef KeySet *keys = &account.key_set
     cdef _SomeVictims victims
@@ -149,6 +152,7 @@ cdef bint _evict_from(Accounts accounts, Account account) except -1:
         key_set_resize(keys, 0)
     if keys.locators != NULL and _lacks_keys(accounts, account):
         accounts.list_some(account.database, WALK_KEYS)
+        accounts._walk_count += 1
         if keys.count == 0 or (keys.count < min(count, <int64_t> FAIR_KEYS) and victims.wait_count < WAITS_MAX):
             victims.wait_count += 1
             return True
@@ -187,7 +191,8 @@ cdef class Quotas(Accounts):
         return _eligible(self, &account.tally) > 0 or not is_counted(self, account)
 
     cdef int evict_excess(self, int64_t count) except -1:
-        while count > 0 and _evict_over(self):
+        self._walk_count = 0
+        while count > 0 and self._walk_count < WALKS_MAX and _evict_over(self):
             count -= 1
         return 0
 

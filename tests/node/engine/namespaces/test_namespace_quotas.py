@@ -150,3 +150,40 @@ def test_a_policy_that_evicts_nothing_refuses_at_the_quota(policy):
     assert b"namespace 'flood' is at its quota" in refusal
     ours.engine.evictor.set_policy("allkeys-lru")
     assert write(ours, b"f:", range(2000)) == {OK}
+
+
+def test_a_write_that_changes_nothing_does_not_open_a_full_namespace_to_a_script(full):
+    limiter = b"redis.call('ZREMRANGEBYSCORE', KEYS[1], 0, 1) redis.call('ZADD', KEYS[1], 2, 'm')"
+    assert b"namespace 'jobs' is at its quota" in full.call(b"EVAL", limiter, b"1", b"j:new")
+    assert full.value(b"EXISTS", b"j:new") == 0
+
+
+@pytest.mark.parametrize("by_script", [False, True], ids=["MSET", "EVAL"])
+def test_eviction_keeps_up_with_commands_that_add_many_keys(by_script):
+    ours = shared(FLOOD)
+    script = b"for number = ARGV[1], ARGV[1] + 199 do redis.call('SET', 'f:' .. number, 'v') end"
+    for first in range(0, 20_000, 200):
+        pairs = [word for number in range(first, first + 200) for word in (b"f:%d" % number, b"v")]
+        ours.call(*([b"EVAL", script, b"0", b"%d" % first] if by_script else [b"MSET", *pairs]))
+    assert statistics(ours)["flood"]["bytes"] == pytest.approx(FLOOD.quota_bytes, rel=0.05)
+
+
+@pytest.mark.parametrize("samples", [1, 2])
+def test_few_samples_find_victims_beside_a_protected_database(samples):
+    ours = shared(Limits("queue", 1, (b"",), evicts=False), policy="allkeys-lru", maxmemory=8 << 20)
+    ours.engine.evictor.set_samples(samples)
+    ours.call(b"SELECT", b"1")
+    write(ours, b"j:", range(40_000))
+    ours.call(b"SELECT", b"0")
+    assert write(ours, b"other:", range(50_000)) == {OK}
+
+
+def test_a_large_write_leaves_a_long_search_for_victims_to_the_background():
+    ours = shared(FLOOD)
+    write(ours, b"other:", range(100_000), len_bytes=1)
+    write(ours, b"f:", range(1000))
+    set_namespaces(ours.engine, [FLOOD._replace(quota_bytes=1000)])
+    assert ours.call(b"SET", b"large", b"v" * 300_000) == OK
+    assert statistics(ours)["flood"]["keys"] > 900
+    settle(ours)
+    assert statistics(ours)["flood"]["bytes"] <= 1000
