@@ -150,7 +150,7 @@ cdef int dispatch_command(Session session, Command command, bint has_modes) exce
         )
     # A subscriber's error ranks above those about the state of the data.
     refusal = cannot_serve(session, command, flags | FLAG_STALE | FLAG_LOADING if only_listens else flags, FROM_CLIENT)
-    if has_modes and session.notes is not None and refusal is None:
+    if session.notes is not None and refusal is None:  # no mode: the refusal of any command can set a fence
         refusal = fence_refusal(session)
     if refusal is not None:
         return session._reject(command, refusal) if refusal else STALLED
