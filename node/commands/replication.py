@@ -221,12 +221,14 @@ def wait(session: Session, args: list[bytes]) -> Reply:
     manager = _primary_only(session, "WAIT")
     wanted = integer(args[1])
     timeout_ms = timeout(args[2])
+    if (count := manager.feeder.source.count_at(session.engine.effects.offset)) >= wanted:
+        return count
+    return manager.feeder.wait(session, timeout_ms, partial(_poll_replicas, manager, wanted))
 
-    def poll(offset: int) -> tuple[bool, Reply]:
-        count = manager.feeder.source.count_at(offset)
-        return count >= wanted, count
 
-    return manager.feeder.wait(session, timeout_ms, poll)
+def _poll_replicas(manager: ReplicationManager, wanted: int, offset: int) -> tuple[bool, Reply]:
+    count = manager.feeder.source.count_at(offset)
+    return count >= wanted, count
 
 
 def waitaof(session: Session, args: list[bytes]) -> Reply:
