@@ -16,6 +16,7 @@ class Waiting:
 
     def __init__(self, *, may_block: bool = True) -> None:
         self.may_block = may_block
+        self.notes = None
         self.answered = trio.Event()
         self.reply: Reply = None
 
