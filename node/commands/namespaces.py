@@ -117,7 +117,7 @@ COMMANDS = (
         summary="Container of commands about namespaces: groups of keys with their own limits.",
         subcommands=(
             _namespace(
-                "namespace|del", 3, _CHANGES, audit=True,
+                "namespace|del", 3, _CHANGES, audit=True, internal_flags="all_databases",
                 handler=_delete, complexity=_EACH, arguments="name:string",
                 fan_out="any_primary",
                 summary="Deletes a namespace in the whole cluster. Its keys stay.",
@@ -130,7 +130,7 @@ COMMANDS = (
                 summary="Returns the definition of each namespace.",
             ),
             _namespace(
-                "namespace|set", -3, _CHANGES, audit=True,
+                "namespace|set", -3, _CHANGES, audit=True, internal_flags="all_databases",
                 handler=_set, complexity=_EACH,
                 arguments="name:string [DB db:integer] [PREFIX prefix:string +...] [MAXMEMORY quota:string]"
                 " [EVICT evict=(YES | NO)] [DEFAULT-TTL seconds:integer] [MAX-TTL max-seconds:integer]",

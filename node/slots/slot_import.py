@@ -31,6 +31,7 @@ from gossip.topology import ShardView, shard_register
 from node.engine.data.hidden_databases import ARRIVED, ARRIVING, SERVED
 from node.engine.requests.reply import OK, CommandError, Failure, Reply, Status
 from node.engine.requests.slot_import import arriving_session
+from node.namespaces.statistics import unprotected_bytes
 from node.shard_state import receive_with_slots
 from node.slots.databases import databases_of, filled_slots, shift_slots, used_databases
 from node.slots.move_rules import MIXED_DATABASES, NOT_NOW, check_import, may_import
@@ -161,7 +162,7 @@ class SlotImports:
         engine = self._node.engine
         limit_bytes = engine.evictor.limit_bytes
         used_bytes = engine.keyspace.memory()["used_bytes"]
-        if 0 < engine.evictor.load_limit_bytes < used_bytes and not self._can_evict():
+        if 0 < engine.evictor.load_limit_bytes < used_bytes and not self._can_evict(used_bytes):
             self._end(found, "memory is full")
             raise CommandError(
                 f"OOM this node has {limit_bytes} bytes for its keys (maxmemory), and they are full"
@@ -174,15 +175,13 @@ class SlotImports:
             raise CommandError(f"ERR the slots cannot be taken: {text}")
         return OK
 
-    def _can_evict(self) -> bool:
+    def _can_evict(self, used_bytes: int) -> bool:
         """Whether the policy allows evicting any key. Hidden keys count: they can go once they are served."""
         evictor, keyspace = self._node.engine.evictor, self._node.engine.keyspace
-        if keyspace.namespaces is not None and keyspace.tier is None:  # with a tier, bytes include the disk
-            used = keyspace.namespaces.statistics()
-            protected = (each.name for each in keyspace.namespaces.limits if not each.evicts)
-            if sum(used[name]["bytes"] for name in protected) > evictor.limit_bytes:
-                return False
         tier_has_room = evictor.load_limit_bytes > evictor.limit_bytes  # values move there without a TTL
+        evictable_bytes = None if tier_has_room else unprotected_bytes(self._node.engine)
+        if evictable_bytes is not None and used_bytes - evictable_bytes > evictor.limit_bytes:
+            return False  # any hidden key may belong to a namespace with EVICT no
         needs_ttl = evictor.policy_name.startswith("volatile-") and not tier_has_room
         return evictor.evicts and (
             not needs_ttl or any(map(keyspace.expiring, range(keyspace.database_count)))

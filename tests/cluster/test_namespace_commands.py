@@ -98,10 +98,21 @@ def test_a_protected_database_survives_a_flood(cluster, proxy) -> None:
 
 
 @pytest.mark.long
+def test_the_largest_definitions_reach_every_member(cluster, proxy) -> None:
+    lines = [f"SET n{n}" + "".join(f" PREFIX {n}{at:0255}" for at in range(64)) for n in range(8)]
+    for line in lines[:-1]:
+        namespace(proxy, line)
+    with pytest.raises(redis.ResponseError, match="bytes together"):
+        namespace(proxy, lines[-1])
+    for port in cluster.ports:
+        assert "namespace_n6" in cluster.node(port).info("namespaces")
+
+
+@pytest.mark.long
 def test_a_shard_refuses_slots_whose_protected_keys_do_not_fit(cluster, proxy) -> None:
     namespace(proxy, "SET kept PREFIX kept: EVICT no")
     fill(proxy, "kept:", 1_400)
-    done = grapevine("scale", "--dir", str(cluster.directory), "--shards", "1", "--yes")
+    done = grapevine("scale", "--dir", str(cluster.directory), "--shards", "1")
     said = " ".join((done.stdout + done.stderr).split())
     assert done.returncode != 0
     assert "EVICT no" in said

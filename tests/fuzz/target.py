@@ -6,7 +6,7 @@ import random
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 
-from node.commands import backup, follow, migrate, persistence, replication
+from node.commands import backup, follow, migrate, namespaces, persistence, replication
 from node.commands.table import CommandSpec
 from node.engine.data.keyspace import Keyspace
 from tests.fuzz.grammar import encode
@@ -65,7 +65,7 @@ class Alone(Ours):
         return
 
     def rows(self) -> list[CommandSpec]:
-        others = (replication, persistence, backup, migrate, follow)
+        others = (replication, persistence, backup, migrate, follow, namespaces)
         left_out = [spec for family in others for spec in family.COMMANDS]
         return [spec for spec in super().rows() if spec not in left_out]
 

@@ -29,6 +29,9 @@ def test_only_keyless_commands_on_data_are_refused() -> None:
     for spec in ROWS:
         if spec.group == "search":
             assert answered[spec.name].handler is redirect
+        elif spec.name == "namespace":
+            for each in answered[spec.name].subcommands:
+                assert each.handler is (refuse if each.word == "stats" else redirect)
         elif spec.name not in REFUSED:
             assert answered[spec.name] is spec
 
@@ -80,4 +83,4 @@ def test_a_router_has_the_subcommands_that_rules_name() -> None:
     for ours, theirs in zip(router_commands(ROWS), ROWS, strict=True):
         for each, original in zip(ours.subcommands, theirs.subcommands, strict=True):
             assert (each.name, each.categories) == (original.name, original.categories)
-            assert each is original or each.handler is ours.handler
+            assert each is original or each.handler is ours.handler or ours.name == "namespace"

@@ -20,6 +20,8 @@ STRICTER = {
 }
 # Keyless commands that Valkey lacks. Those for administrators ignore the rules, like its SYNC and MONITOR.
 OWN_WITHOUT_DATABASE = (
+    "auditlog|",
+    "namespace|",
     "backup|",
     "follow|",
     "hotkeys|",
@@ -28,7 +30,7 @@ OWN_WITHOUT_DATABASE = (
     "client|",
     "json.debug|help",
 )
-OWN_WITH_ALL_DATABASES = {"invalidate", "cluster|migration"}
+OWN_WITH_ALL_DATABASES = {"namespace|set", "namespace|del", "invalidate", "cluster|migration"}
 
 
 @pytest.fixture(scope="module")
