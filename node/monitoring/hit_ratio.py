@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from functools import reduce
 from typing import Final
 
+from node.engine.forecast.miniatures import SAMPLED_KEYS_MIN
 from node.engine.forecast.window import Counts, Figures, Report
 
 PERCENTS: Final = (25, 50, 100, 200, 400)
@@ -17,7 +18,6 @@ CURVE: Final = tuple(f"hit_ratio_at_{percent}pct" for percent in PERCENTS)
 REASONS: Final = ("misses_new", "misses_evicted", "misses_expired", "misses_deleted")
 NAMESPACE_PREFIX: Final = "hitratio_"
 SAMPLED_READS_MIN: Final = 500
-SAMPLED_KEYS_MIN: Final = 16
 LUCK_MAX: Final = 1.25  # if real and sampled misses differ by more than this factor, a hot key misses
 COVERED_READS_MIN: Final = 0.75  # a cluster has a curve if shards with this share of its reads have one
 

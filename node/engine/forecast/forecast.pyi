@@ -7,8 +7,6 @@ class Forecast:
     @property
     def held_bytes(self) -> int:
         """Its memory, which is outside the heap of the keys."""
-    def review(self) -> None:
-        """Starts afresh if the role, the policy, maxmemory or the namespaces have changed."""
     def report(self) -> Report | None:
         """The figures of the recent window. None on a replica, and while the node loads."""
     def reset_statistics(self) -> None:

@@ -4,7 +4,6 @@ A replica has no sample: its primary's evictions and expiries all arrive as DEL.
 without a write are found by a walk in the background, because they take room even if no client ever asks for them.
 """
 
-cimport cython
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memset
 
@@ -31,7 +30,6 @@ cdef enum:
 log = logging.getLogger("grapevine.node")
 
 
-@cython.final
 cdef class Forecast(BaseForecast):
     cdef Engine engine
     cdef Keyspace keyspace
@@ -58,13 +56,17 @@ cdef class Forecast(BaseForecast):
     # --- what the keyspace reports -----------------------------------------------------------------------
 
     cdef void read(self, int database, const Key *key, Entry *entry, bint touches) noexcept:
+        if key.hash + database == self.hot_key and self.skipped_hits_left > 0 and entry != NULL:
+            self.skipped_hits_left -= 1
+        else:
+            self._play_read(database, key, entry, touches)
+
+    # A method of its own, so that a skipped hit saves no registers.
+    cdef void _play_read(self, int database, const Key *key, Entry *entry, bint touches) noexcept:
         if key.hash + database != self.hot_key:
             self.hot_votes -= 1
             if self.hot_votes <= 0:
                 self.hot_key, self.hot_votes, self.skipped_hits_left = key.hash + database, 1, 0
-        elif self.skipped_hits_left > 0 and entry != NULL:
-            self.skipped_hits_left -= 1
-            return
         elif self.hot_votes < HOT_VOTES:
             self.hot_votes += 1
         elif entry != NULL and touches:
@@ -101,7 +103,7 @@ cdef class Forecast(BaseForecast):
             self.review()
         return self.sample is not None
 
-    cpdef void review(self) noexcept:
+    cdef void review(self) noexcept:
         self.namespaces, self.is_passive = self.keyspace.namespaces, self._is_passive()
         try:
             evictor = self.engine.evictor

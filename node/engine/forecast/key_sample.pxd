@@ -34,6 +34,9 @@ cdef class KeySample(Miniatures):
     cdef double weight  # the keys that a sampled key stands for
     cdef int present_count  # the records that the real cache holds
     cdef int64_t began_ms
+    cdef int64_t credit_instructions  # what it may spend before the rate falls
+    cdef int64_t credited_ms
+    cdef int64_t credited_accesses
 
     cdef void read(self, int database, const Key *key, Entry *entry, bint touches) noexcept
     cdef void written(self, int database, const Key *key, Entry *entry, uint32_t command) noexcept

@@ -4,8 +4,9 @@ Clients react to the real cache, so their writes are corrected as for a cache-as
 cache hits gets the key at once, with its last TTL. One that hits where the real cache misses is spared the write that follows. A
 key therefore has an expiry of its own in each cache.
 
-The rate only falls, since a key that joined the sample later would have no history. It falls to save time while the sample is
-large enough, and to make room for records. A record outlives its key, to tell the reason of a later miss.
+The rate only falls, since a key that joined the sample later would have no history. It falls when the sample spends more
+instructions than it has earned, when it is larger than needed, and to make room for records. A record outlives its key, to tell the
+reason of a later miss.
 """
 
 from libc.stdint cimport UINT32_MAX, uint16_t
@@ -13,6 +14,7 @@ from libc.stdlib cimport calloc, free
 
 from node.engine.data.entries cimport EXPIRY_NONE, GONE_EVICTED, GONE_EXPIRED
 from node.engine.data.evictor cimport Evictor
+from node.engine.forecast.miniatures cimport SAMPLED_KEYS_MIN
 from node.engine.forecast.records cimport ALL_SIZES, NEVER, REAL, Record, find_record, holds, rank_at, record_at
 from node.engine.memory.entry cimport entry_cold, entry_expiry_ms, is_cold
 
@@ -20,14 +22,23 @@ cdef enum:
     TICK_SHIFT = 4  # a tick has 16 ms, so NEVER is a year away
     BUDGET_BYTES_MIN = 1 << 20
     BUDGET_PARTS = 100  # of maxmemory
-    AMPLE_KEYS = 4096  # with more present keys, the rate falls to CHEAP_BELOW
+    AMPLE_KEYS = 4096  # with more present keys, the rate falls to CHEAP_BELOW, because they overflow the processor's cache
     CHEAP_BELOW = 1 << 26
     HISTORY_PARTS = 24  # the rate falls until present keys have this part of the records; then the oldest records go instead
     THINNED_PARTS = 16  # the rate falls by this part at a time
-    TOO_THIN_PARTS = 4 * HISTORY_PARTS
+    ACCURATE_KEYS = 96  # with maxmemory, the sample keeps this many present keys whatever they cost
+    TOO_THIN_KEYS = 24
     # A sampled key stands for many. A giant one would fill a miniature alone, so it counts with at most a part of it.
     GIANT_BYTES_MIN = 1 << 18
     GIANT_PARTS = 16
+
+# The budget of instructions. Those that are spent were counted with callgrind.
+cdef enum:
+    SPENT_PER_EVENT = 200
+    EARNED_PER_ACCESS = 28  # to any key; 2 % of a pipelined GET without sockets
+    EARNED_PER_MS = 3_000  # about 0.1 % of a core, so that a quiet node keeps a large sample
+    CREDIT_MAX = 32_000_000
+    SETTLED_TOGETHER = 1_000_000
 
 # Record.history: what has happened since the real cache got the key.
 cdef enum:
@@ -130,6 +141,29 @@ cdef void _set_rate(KeySample sample, uint64_t sampled_below) noexcept:
             _forget(sample, &sample.records[number])
 
 
+cdef void _thin(KeySample sample) noexcept:
+    _set_rate(sample, sample.sampled_below * (THINNED_PARTS - 1) // THINNED_PARTS)
+
+
+cdef void _settle_cost(KeySample sample) noexcept:
+    cdef int64_t accesses = sample.keyspace.hits + sample.keyspace.misses + <int64_t> sample.keyspace.changes
+    cdef int64_t earned = max(accesses - sample.credited_accesses, <int64_t> 0) * EARNED_PER_ACCESS  # RESETSTAT lowers the counts
+    earned += max(sample.keyspace.now_ms - sample.credited_ms, <int64_t> 0) * EARNED_PER_MS
+    sample.credit_instructions = min(sample.credit_instructions + earned - sample.spent_instructions, <int64_t> CREDIT_MAX)
+    sample.spent_instructions, sample.credited_accesses, sample.credited_ms = 0, accesses, sample.keyspace.now_ms
+    if sample.credit_instructions < 0:
+        sample.credit_instructions = 0
+        if sample.present_count >= (<int> ACCURATE_KEYS if sample.maxmemory_bytes else <int> SAMPLED_KEYS_MIN):
+            _thin(sample)
+
+
+# The last step of a read or write. It may free any record.
+cdef inline void _pay(KeySample sample) noexcept:
+    sample.spent_instructions += SPENT_PER_EVENT
+    if sample.spent_instructions >= SETTLED_TOGETHER:
+        _settle_cost(sample)
+
+
 # --- keys that come ----------------------------------------------------------------------------------------
 
 # NULL: the rate has fallen, and the key is not sampled any more.
@@ -139,7 +173,7 @@ cdef Record *_new_record(KeySample sample, int database, const Key *key) noexcep
         if sample.absent.count > 0 and sample.present_count * HISTORY_PARTS <= sample.count_max:
             _forget(sample, record_at(sample, &sample.absent, 1))
         else:
-            _set_rate(sample, sample.sampled_below * (THINNED_PARTS - 1) // THINNED_PARTS)
+            _thin(sample)
     if <uint32_t> key.hash >= sample.sampled_below:
         return NULL
     record = sample.take(database, key.hash)
@@ -187,7 +221,7 @@ cdef Record *_adopt(KeySample sample, int database, const Key *key, Entry *entry
         record = _new_record(sample, database, key)
     if record != NULL and not holds(record, REAL):
         record.written_at, record.spared = NEVER, 0
-        sample.touch(record, 0)
+        sample.touch(record, 0)  # dates the LFU counters
         _store(sample, record, entry, UNKNOWN)
     return record
 
@@ -242,7 +276,8 @@ cdef class KeySample(Miniatures):
         if self.outcomes == NULL:
             raise MemoryError("no memory for the counts of the hit ratio forecast")
         self.held_bytes += self.namespace_count * sizeof(Outcomes)
-        self.began_ms = self.keyspace.now_ms
+        self.began_ms = self.credited_ms = self.keyspace.now_ms
+        self.credit_instructions = CREDIT_MAX
         _set_rate(self, SAMPLED_BELOW_MAX)
 
     def __dealloc__(self):
@@ -263,6 +298,7 @@ cdef class KeySample(Miniatures):
             outcomes = &self.outcomes[_namespace_of(self, database, key)]
             outcomes.sampled_reads += 1
             outcomes.misses[<int> MISS_NEW] += self.weight
+        _pay(self)
 
     cdef void written(self, int database, const Key *key, Entry *entry, uint32_t command) noexcept:
         cdef Record *record = find_record(self, database, key.hash)
@@ -280,6 +316,7 @@ cdef class KeySample(Miniatures):
             self.touch(record, record.holders & ~record.spared)
         record.spared &= record.holders
         _store(self, record, entry, NEVER_READ)
+        _pay(self)
 
     cdef void removed(self, int database, const Key *key, Entry *entry, int why) noexcept:
         cdef Record *record = find_record(self, database, key.hash)
@@ -314,7 +351,7 @@ cdef class KeySample(Miniatures):
                 _delete(self, record)
 
     cdef bint is_too_thin(self) noexcept:
-        return 2 * self.sampled_below <= SAMPLED_BELOW_MAX and self.present_count * TOO_THIN_PARTS < self.count_max
+        return 2 * self.sampled_below <= SAMPLED_BELOW_MAX and self.present_count < TOO_THIN_KEYS
 
     cdef bint is_clock_valid(self) noexcept:
         return self.began_ms <= self.keyspace.now_ms and _now(self) < NEVER // 2

@@ -4,6 +4,9 @@ from libc.stdint cimport int64_t, uint32_t, uint64_t
 from node.engine.data.keyspace cimport Keyspace
 from node.engine.forecast.records cimport REAL, SIZE_COUNT, Ranking, Record, Records
 
+cpdef enum:
+    SAMPLED_KEYS_MIN = 32  # fewer records give no forecast, so nothing is evicted among them
+
 # The keys under one limit: all keys of the node, or those of a namespace with a quota. The latter are in both groups.
 cdef struct Group:
     void *account  # the namespace's Account, borrowed from `Miniatures.namespaces`; NULL for the node
@@ -32,6 +35,7 @@ cdef class Miniatures(Records):
     cdef Ranking expiring  # other records, by a lower bound on their expiries. Both rankings share a column
     cdef uint64_t stamp  # orders events
     cdef uint64_t random_state
+    cdef int64_t spent_instructions  # an estimate, which the subclass adds to and resets
 
     cpdef int64_t data_bytes(self) noexcept  # what the node holds
     cpdef int64_t base_bytes(self) noexcept  # maxmemory; without one, or with tiering, what the node holds

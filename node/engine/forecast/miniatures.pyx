@@ -18,6 +18,8 @@ from node.engine.namespaces.accounts cimport Account, Accounts
 from node.engine.structures.recency cimport FREQUENCY_NEW
 
 cdef enum:
+    INSERTION_INSTRUCTIONS = 200
+    EVICTION_INSTRUCTIONS = 550
     SAMPLES = 16
     REFUSING_PARTS = 10  # a cache that cannot evict exceeds its limit by at most this part
     SMALL_PARTS = 10  # S3-FIFO's small queue has this part of the keys
@@ -165,6 +167,7 @@ cdef void _enforce(Miniatures caches, Group *group, double headroom, Record *rec
                     caches.remove(record, cache)
                 break
             caches.remove(victim, cache)
+            caches.spent_instructions += EVICTION_INSTRUCTIONS
         limit_bytes *= 2
 
 
@@ -212,6 +215,7 @@ cdef class Miniatures(Records):
         if record.holders == 0:
             self.unrank(&self.absent, record)
         record.holders |= 1 << cache
+        self.spent_instructions += INSERTION_INSTRUCTIONS
         _count_bytes(self, record, cache, record.size_bytes)
         if cache != REAL:
             record.uses[cache] = FREQUENCY_NEW if self.policy == EVICT_LFU else 0
@@ -266,6 +270,8 @@ cdef class Miniatures(Records):
     cdef void make_room(self, Record *record, int inserted) noexcept:
         cdef Group *group = _group_of(self, record)
         cdef double headroom
+        if self.count < SAMPLED_KEYS_MIN:
+            return
         if group.account != NULL:
             headroom = (<Account> group.account).quota_bytes / ((<Account> group.account).tally.used_bytes + 1.0)
             _enforce(self, group, headroom, record, inserted)

@@ -250,6 +250,7 @@ def test_old_reads_leave_the_window_when_there_are_enough_new_ones():
 def test_the_rate_follows_the_number_of_keys_within_the_budget(quota_bytes):
     engine = started(maxmemory=100 * MB, limits=[Limits("all", 0, (b"",), quota_bytes)])
     for number in range(450_000):
+        advance(engine, 1)
         engine.keyspace.set(0, b"%d" % number, b"", 10**9)
         assert number % 1_000 or engine.keyspace.forecast.held_bytes <= MB
     engine.keyspace.clear(0)
@@ -258,6 +259,16 @@ def test_the_rate_follows_the_number_of_keys_within_the_budget(quota_bytes):
     settle(engine)
     fetch(engine, range(8_000))
     assert figures(engine, "sampled_reads") == pytest.approx([1_000], rel=0.1)
+
+
+@pytest.mark.parametrize(("round_ms", "least", "most"), [(0, 50, 200), (1_000, 900, 1_100)])
+def test_only_a_busy_node_lowers_the_rate_for_the_cost(round_ms, least, most):
+    engine = started(maxmemory=0)
+    for _ in range(90):  # each read misses in two simulations
+        advance(engine, round_ms)
+        engine.keyspace.reset_statistics()
+        fetch(engine, range(8_000))
+    assert least < int(fields(engine)["sampled_reads"]) < most
 
 
 def test_an_endless_scan_keeps_a_useful_sample():

@@ -1,0 +1,1 @@
+SAMPLED_KEYS_MIN: int
