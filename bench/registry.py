@@ -70,6 +70,7 @@ BENCHMARKS: Final = {
     "endpoint": Benchmark("the primary endpoint's share of a node's requests, and why", "bench.endpoint"),
     "fairness": Benchmark("the longest wait of one client beside a greedy one", "bench.fairness"),
     "follow": Benchmark("moving in under load, and a second region behind a slow link", "bench.follow"),
+    "forecast": Benchmark("INFO hitratio against real runs at half and twice the memory", "bench.forecast"),
     "graph_restart": Benchmark("CPU time to restart with an HNSW index", "bench.graph_restart"),
     "instructions": Benchmark("machine instructions of one GET and one SET", "bench.instructions"),
     "interpreters": Benchmark(
