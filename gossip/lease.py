@@ -120,7 +120,7 @@ class LeaseVoter:
         self._silence_ms = silence_ms(lease_ms)
         self._forgot_until_ms = forgot_until_ms
         self._others_until_ms = 0
-        self._asked: dict[str, int] = {}  # by shard: the epoch of its last grant here since the voter set changed
+        self._asked: dict[str, int] = {}  # by shard: the last epoch granted since the voter set changed
         self._grants: dict[str, _Grant] = {}
         self._given_back: dict[str, tuple[Asked, int]] = {}  # member -> (last released request, expiry)
         self._last_requests: dict[
