@@ -42,6 +42,11 @@ class ClusterView:
         """The members that own slots, ordered by their first slot (member ids are random)."""
         return sorted((line for line in self.lines() if line.slots), key=lambda line: line.first_slot)
 
+    def shards(self) -> list[NodeView]:
+        """The views whose figures add up to the whole: of primaries with slots, or of stand-alone nodes."""
+        nodes = [each for each in self.nodes.values() if each.role != "router"]
+        return [each for each in nodes if not each.cluster or (each.role == "primary" and each.owned)]
+
     def replicas_of(self, primary_id: str) -> list[NodeLine]:
         return [line for line in self.lines() if line.primary_id == primary_id]
 

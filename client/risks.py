@@ -11,15 +11,22 @@ from statistics import median_low
 from typing import Final
 from urllib.parse import unquote
 
+from client.cluster_view import ClusterView
 from client.crossslot import REMEDY, recent_crossslot
+from client.namespace_usage import node_usage
 from client.node_view import NodeView, Views
 from client.placement import MACHINE, failure_domains, shared_domains
-from client.problems import CERTIFICATE_FIELDS, DAY_S, WARN_AHEAD_S
+from client.problems import CERTIFICATE_FIELDS, DAY_S, NEARLY_FULL, WARN_AHEAD_S
 from client.settings import has_settings
+from client.units import duration, percent
 
 CLOCKS_APART_S: Final = 2.0
 BACKUP_AGE_MAX_S: Final = 26 * 3600
 MEMBERS_NAMED: Final = 3
+# A hit ratio this far below the simulated one, over this time and sample, is no error of the simulation.
+HIT_RATIO_GAP: Final = 0.1
+GAP_WINDOW_S: Final = 120
+GAP_SAMPLED_READS: Final = 1_000
 # Routers vote and route, so they must agree with the nodes in these. Otherwise each kind has its own needs.
 _OF_ALL_MEMBERS: Final = frozenset({"lease-ms", "probe-interval-ms", "cluster-databases"})
 
@@ -40,6 +47,7 @@ def find_risks(members: Views) -> list[Risk]:
     """All risks that the members' views show."""
     views = [each for each in members.values() if isinstance(each, NodeView)]
     clustered = [each for each in views if each.cluster]
+    shards = ClusterView.of(members).shards()
     return [
         *_logins(clustered),
         *crowded_shards(clustered),
@@ -49,6 +57,8 @@ def find_risks(members: Views) -> list[Risk]:
         *_clocks(clustered),
         *_expiry_clocks(views),
         *_installations(views),
+        *_full_namespaces(shards),
+        *_lost_hits(shards),
         *(risk for view in views for risk in (*_backups(view), *_certificates(view), *_crossslot(view))),
     ]
 
@@ -165,6 +175,50 @@ def _installations(views: Sequence[NodeView]) -> Iterator[Risk]:
         )
     if in_memory := [each for each in views if each.number("tiering_dir_in_memory")]:
         yield Risk(f"tiering-dir of {_named(in_memory)} is in RAM", "It saves no memory. Choose an SSD.")
+
+
+def _full_namespaces(shards: Sequence[NodeView]) -> Iterator[Risk]:
+    """A quota holds on each shard, so one may be full while the sum has room."""
+    full: dict[tuple[str, str], list[tuple[float, NodeView]]] = {}
+    for view in shards:
+        for name, usage in node_usage(view.info):
+            room_bytes = usage.maxmemory or view.data_bytes_max
+            if not usage.evict and usage.bytes >= NEARLY_FULL * room_bytes > 0:
+                limit = "its quota" if usage.maxmemory else "maxmemory"
+                full.setdefault((name, limit), []).append((usage.bytes / room_bytes, view))
+    for (name, limit), places in sorted(full.items()):
+        most = max(part for part, _ in places)
+        yield Risk(
+            f"namespace {name} may not evict, and uses {most:.0%} of {limit} on"
+            f" {_named([view for _, view in places])}",
+            f"Its writes fail when it is full. Raise {limit}, or delete some of its keys.",
+            urgent=most >= 1,
+        )
+
+
+def _lost_hits(shards: Sequence[NodeView]) -> Iterator[Risk]:
+    def ratios(view: NodeView) -> tuple[float, float]:
+        return float(view.info["hit_ratio_actual"]), float(view.info["hit_ratio_at_100pct"])
+
+    behind = [
+        each
+        for each in shards
+        if each.info.get("hit_ratio_status") == "ok"
+        and each.number("hit_ratio_window_seconds") >= GAP_WINDOW_S
+        and each.number("sampled_reads") >= GAP_SAMPLED_READS
+        and ratios(each)[0] + HIT_RATIO_GAP <= ratios(each)[1]
+    ]
+    if behind:
+        first, *others = behind
+        actual, simulated = map(percent, ratios(first))
+        likewise = f" (likewise {_named(others)})" if others else ""
+        yield Risk(
+            f"the hit ratio of {first.address} is {actual} over the last"
+            f" {duration(first.number('hit_ratio_window_seconds'))}, but {simulated} in a simulation of the"
+            f" same size{likewise}",
+            "It evicts keys that its policy should keep. Check maxmemory-samples and MEMORY DOCTOR. If they"
+            " show no cause, send us its INFO.",
+        )
 
 
 def _backups(view: NodeView) -> Iterator[Risk]:

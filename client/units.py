@@ -19,9 +19,9 @@ def duration(seconds: float) -> str:
     for unit, unit_s in (("days", 86_400), ("h", 3600), ("min", 60)):
         if seconds >= 2 * unit_s:
             return f"{seconds / unit_s:.0f} {unit}"
-    return f"{seconds:.0f} s"
+    return f"{round(seconds, 2 if seconds < 1 else 0):g} s"
 
 
 def percent(part: float) -> str:
     """`78%`. Near 0 and 1, where a point matters most, it has a decimal: `99.6%`."""
-    return f"{round(100 * part, 0 if 0.01 <= part <= 0.95 else 1):g}%"
+    return f"{round(100 * part, 0 if 0.01 <= part <= 0.9 else 1):g}%"

@@ -48,6 +48,16 @@ def _bytes(text: str) -> int:
     return int(text)
 
 
+def _hit_ratio(text: str) -> float:
+    try:
+        ratio = float(f"{text[:-1]}e-2" if text.endswith("%") else text)
+    except ValueError:
+        ratio = 0
+    if not 0 < ratio <= 1:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a hit ratio: write it as 0.95 or 95%")
+    return ratio
+
+
 def build_parser() -> Parser:
     parser = Parser(
         prog="grapevine",
@@ -286,6 +296,19 @@ def build_parser() -> Parser:
     add_access(status)
     status.add_argument("--json", action="store_true", help="print JSON")
     status.add_argument("--failovers", action="store_true", help="show the failover history instead")
+
+    advise = commands.add_parser(
+        "advise",
+        help="show why reads miss, and what more or less memory would change",
+        description="Shows the hit ratio that a running cluster or node would have with a quarter to four"
+        " times its memory, and why its reads miss. The nodes simulate that on a sample of the recent"
+        " requests. It changes nothing. See docs/start/sizing.md.",
+    )
+    add_access(advise)
+    advise.add_argument(
+        "--target", type=_hit_ratio, metavar="RATIO", help="name the memory for this hit ratio, such as 0.95"
+    )
+    advise.add_argument("--json", action="store_true", help="print JSON")
 
     _add_config(
         commands.add_parser(
@@ -645,6 +668,10 @@ def _command(options: argparse.Namespace, screen: Screen) -> int:
 
         database = options.db if options.db is not None else options.url.database if options.url else 0
         return delete(address, options.match, database, screen, agreed=options.yes)
+    if options.command == "advise":
+        from deploy.commands.advise import advise
+
+        return advise(address, screen, target=options.target, as_json=options.json)
     if options.command == "recover":
         from deploy.commands.recover import recover
 

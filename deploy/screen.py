@@ -20,6 +20,7 @@ from rich.table import Table
 
 from client.cluster_view import Row
 from client.failover_history import ElectionReport
+from client.namespace_usage import Usage
 from client.node_view import ShapeView
 from client.ports import BUS_OFFSET
 from client.topology import Address, EndpointPorts
@@ -216,6 +217,7 @@ class Screen:
         endpoints: Mapping[Address, EndpointPorts],
         shape: ShapeView | None,
         follow: Sequence[Mapping[str, object]],
+        namespaces: Mapping[str, Usage],
         crashes: Sequence[str] = (),
         warnings: Sequence[str] = (),
     ) -> None:
@@ -229,6 +231,7 @@ class Screen:
             "endpoints": [{"host": where.host, **asdict(each)} for where, each in endpoints.items()],
             "shape": None if shape is None else asdict(shape),
             "follow": follow,
+            "namespaces": {name: each._asdict() for name, each in namespaces.items()},
             "members": [asdict(row) for row in rows],
         }
         print(json.dumps(document, indent=1))

@@ -2,25 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import trio
 
-from client.cluster_view import build_rows
+from client.cluster_view import ClusterView, build_rows
 from client.crashes import recent_crash
 from client.discovery import BUSY_TIMEOUT_MS, discover, explain_no_answer
 from client.errors import Failed
 from client.failover_history import collect
 from client.health import REPORTED, find_troubles, judge, majority_trouble, read_only_state
 from client.login import present_login
+from client.namespace_usage import Usage, total_usage
 from client.node_view import NodeView, observe_all
 from client.problems import ProblemKind
 from client.risks import find_risks
 from client.tls import present_tls
 from client.topology import Address
+from client.units import percent, size
 from deploy.commands.follow import show_progress
 from deploy.following.follower import FollowProgress, read_progress
 from deploy.following.side import Side, survey
@@ -32,6 +34,7 @@ from gossip.shape import Shape
 if TYPE_CHECKING:
     from deploy.screen import Screen
 
+NAMESPACES_SHOWN: Final = 20
 _CANNOT_SAVE: Final = frozenset({ProblemKind.WRITES_REFUSED, ProblemKind.SAVE_FAILED})
 
 
@@ -81,6 +84,7 @@ def status(address: Address, screen: Screen, *, as_json: bool) -> int:
     if lost := majority_trouble(seen):
         troubles.append(lost)
     orphaned = _without_launcher(view) if _is_here(address) else ""
+    namespaces = total_usage(each.info for each in ClusterView.of(seen).shards())
     progress = None
     if (read_only := read_only_state(seen)) and not lost:
         try:
@@ -92,10 +96,12 @@ def status(address: Address, screen: Screen, *, as_json: bool) -> int:
         screen.json(
             rows, troubles, launcher_died=bool(orphaned), plain=plain, endpoints=endpoints, shape=view.shape,
             follow=[{"address": str(at), **asdict(each)} for at, each in shards.items()], crashes=crashes,
-            warnings=warnings,
+            warnings=warnings, namespaces=namespaces,
         )  # fmt: skip
     else:
         screen.table(rows, plain=plain)
+        if namespaces:
+            _show_namespaces(namespaces, screen)
         if progress is not None:
             show_progress(progress, screen)
         if read_only:
@@ -115,6 +121,25 @@ def status(address: Address, screen: Screen, *, as_json: bool) -> int:
                 f" up --dir {orphaned} --detach resumes supervision"
             )
     return 1 if troubles else 0
+
+
+def _show_namespaces(namespaces: Mapping[str, Usage], screen: Screen) -> None:
+    rows = [
+        (
+            name,
+            *(("counting", "") if each.counting else (f"{each.keys:,}", size(each.bytes))),
+            size(each.maxmemory) if each.maxmemory else "none",
+            percent(each.hits / reads) if (reads := each.hits + each.misses) else "",
+            f"{each.evictions:,}" if each.evict else "never",
+            f"{each.refusals:,}",
+        )
+        for name, each in namespaces.items()
+    ]
+    screen.rows(
+        ("namespace", "keys", "memory", "quota", "hits", "evicted", "refused"), rows[:NAMESPACES_SHOWN]
+    )
+    if len(rows) > NAMESPACES_SHOWN:
+        screen.note(f"the {NAMESPACES_SHOWN} largest of {len(rows)} namespaces: --json lists all")
 
 
 def _tiering(views: Iterable[NodeView]) -> str:

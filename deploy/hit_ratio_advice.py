@@ -1,0 +1,242 @@
+"""Turns the shards' `INFO hitratio` into a curve and a few sentences, for `advise` and the console. No I/O.
+
+A sentence names only sizes that the nodes simulate, and only figures whose sample is large enough.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from client.cluster_view import ClusterView
+from client.namespace_usage import total_usage
+from client.node_view import NodeView, Views
+from client.problems import NEARLY_FULL
+from client.units import duration, percent, size
+from gossip.slots import SLOT_COUNT
+from node.monitoring.hit_ratio import CURVE, NAMESPACE_PREFIX, PERCENTS, REASONS, combine, namespace_fields
+
+SAMPLED_MISSES_MIN: Final = 50  # fewer do not tell the shares of the reasons
+NAMESPACES_NAMED: Final = 3  # in each kind of sentence
+NEVER_READ_MIN: Final = 0.05  # of all data: less is not worth a sentence
+
+
+@dataclass(frozen=True, slots=True)
+class Point:
+    """The hit ratio with `percent` of the present memory. `bytes` is the sum over the primaries."""
+
+    percent: int
+    bytes: int
+    hit_ratio: float
+
+
+@dataclass(frozen=True, slots=True)
+class Measured:
+    """The recent window of a cluster or a namespace. What was not measured is None or empty.
+
+    Attributes:
+        misses: the share of each reason, from 0 to 1.
+    """
+
+    reads: int
+    sampled_reads: int
+    window_s: int
+    hit_ratio: float | None
+    curve: list[Point]
+    misses: dict[str, float]
+    data_bytes: int
+    never_read_bytes: int
+    eviction_age_s: float | None
+
+    def at(self, part_percent: int) -> Point:
+        return self.curve[PERCENTS.index(part_percent)]
+
+
+@dataclass(frozen=True, slots=True)
+class HitRatioAdvice:
+    """What `grapevine advise --json` prints.
+
+    Attributes:
+        status: `ok` or `too_few_reads`; without any figures `off` or `incomplete`.
+        target: the smallest simulated size that reaches the wanted hit ratio.
+    """
+
+    status: str
+    sentences: list[str]
+    shards: int = 0
+    total: Measured | None = None
+    namespaces: dict[str, Measured] = field(default_factory=dict)
+    target: Point | None = None
+
+
+def hit_ratio_advice(members: Views, target: float | None = None) -> HitRatioAdvice:
+    """The advice for a cluster or for stand-alone nodes. `target` is a wanted hit ratio, from 0 to 1."""
+    shards = ClusterView.of(members).shards()
+    slots = sum(last - first + 1 for each in shards for first, last in each.owned)
+    if not shards or (shards[0].cluster and slots < SLOT_COUNT):
+        why = "Some slots have no primary that answers, so there is no forecast. See grapevine status."
+        return HitRatioAdvice("incomplete", [why])
+    if why := next(filter(None, map(_why_off, shards)), ""):
+        return HitRatioAdvice("off", [f"There is no forecast: {why}."])
+    fields = combine(each.info for each in shards)
+    total, reaching = _measured(fields), None
+    namespaces = {
+        name.removeprefix(NAMESPACE_PREFIX): _measured(namespace_fields(line))
+        for name, line in fields.items()
+        if name.startswith(NAMESPACE_PREFIX)
+    }
+    if total.curve:
+        sentences = [
+            *_on_memory(total, shards),
+            *_on_quotas(namespaces, shards),
+            *_on_misses(total, namespaces),
+            *_on_unread(total, namespaces),
+        ]
+        if target is not None:
+            reaching = next((each for each in total.curve if each.hit_ratio >= target), None)
+            sentences.append(_on_target(total, target, reaching, shards))
+    else:
+        sentences = [
+            f"Too few reads for a forecast: {total.reads:,} in the last {duration(total.window_s)}, of which"
+            f" {total.sampled_reads:,} were sampled. It needs more reads, of more different keys."
+        ]
+    return HitRatioAdvice(fields["hit_ratio_status"], sentences, len(shards), total, namespaces, reaching)
+
+
+def _why_off(view: NodeView) -> str:
+    if "hit_ratio_status" not in view.info:
+        return f"the version of {view.address} has no INFO hitratio"
+    if view.info["hit_ratio_status"] != "off":
+        return ""
+    if view.role == "replica":
+        return f"{view.address} is a replica. Ask its primary"
+    if view.info.get("grapevine_follow_mode") == "following":
+        return f"{view.address} follows another cluster. Ask that one"
+    return (
+        f"{view.address} is loading its data"
+        if view.loading
+        else f"hit-ratio-forecast is off on {view.address}"
+    )
+
+
+def _measured(fields: Mapping[str, str]) -> Measured:
+    reads, sampled = int(fields["hit_ratio_window_reads"]), int(fields["sampled_reads"])
+    base_bytes = int(fields["hit_ratio_base_bytes"])
+    curve = [
+        Point(part, base_bytes * part // 100, float(fields[name]))
+        for part, name in zip(PERCENTS, CURVE, strict=True)
+        if name in fields
+    ]
+    reasons = {name.removeprefix("misses_"): int(fields[name]) for name in REASONS}
+    misses = sum(reasons.values())
+    are_known = bool(curve) and misses * sampled >= SAMPLED_MISSES_MIN * reads
+    return Measured(
+        reads=reads,
+        sampled_reads=sampled,
+        window_s=int(fields["hit_ratio_window_seconds"]),
+        hit_ratio=float(fields["hit_ratio_actual"]) if reads else None,
+        curve=curve,
+        misses={name: round(count / misses, 4) for name, count in reasons.items()} if are_known else {},
+        data_bytes=int(fields["hit_ratio_data_bytes"]),
+        never_read_bytes=int(fields["never_read_bytes"]),
+        eviction_age_s=float(fields["eviction_age_seconds"]) or None,
+    )
+
+
+def _is_better(ratio: float, than: float) -> bool:
+    """By a point. Near 100%, a tenth of the misses is enough."""
+    return ratio - than >= min(max((1 - than) / 10, 0.002), 0.01)
+
+
+def _gains(measured: Measured) -> list[Point]:
+    """The larger sizes that each hit more often than the one before."""
+    found, best = [], max(measured.hit_ratio or 0, measured.at(100).hit_ratio)
+    for point in measured.at(200), measured.at(400):
+        if _is_better(point.hit_ratio, best):
+            found.append(point)
+            best = point.hit_ratio
+    return found
+
+
+def _on_memory(total: Measured, shards: Sequence[NodeView]) -> Iterator[str]:
+    quarter, half, present = map(total.at, (25, 50, 100))
+    hits = f"Hits are {percent(total.hit_ratio or 0)}."
+    if not any(each.number("maxmemory") for each in shards):
+        yield f"{hits} There is no maxmemory, so the sizes are relative to the {size(present.bytes)} of data."
+    elif gains := _gains(total):
+        first, *others = gains
+        more = "".join(f", and {percent(each.hit_ratio)} with {size(each.bytes)}" for each in others)
+        yield (
+            f"{hits} With {size(first.bytes)} in place of {size(present.bytes)} they would be"
+            f" {percent(first.hit_ratio)}{more}."
+        )
+    else:
+        yield f"{hits} Four times the memory would hit no more often."
+    if _is_better(present.hit_ratio, half.hit_ratio):
+        yield f"With half the memory they would be {percent(half.hit_ratio)}."
+    elif _is_better(present.hit_ratio, quarter.hit_ratio):
+        yield f"Half the memory would hit as often.{_caution(total, half, shards)}"
+    else:
+        yield f"Half the memory would hit as often, and so would a quarter.{_caution(total, quarter, shards)}"
+
+
+def _caution(total: Measured, point: Point, shards: Sequence[NodeView]) -> str:
+    """A hit ratio says nothing about writes, which fail where the data neither fits nor may be evicted."""
+    protects = any(not each.info.get("maxmemory_policy", "").startswith("allkeys") for each in shards) or any(
+        not each.evict for each in total_usage(each.info for each in shards).values()
+    )
+    is_tight = point.percent < 100 and total.data_bytes > point.bytes
+    return " But writes could fail, because not all keys may be evicted." if protects and is_tight else ""
+
+
+def _on_quotas(namespaces: Mapping[str, Measured], shards: Sequence[NodeView]) -> Iterator[str]:
+    """A simulation scales the quotas too, so more `maxmemory` alone may buy nothing."""
+    usages = total_usage(each.info for each in shards)
+    if any(each.maxmemory for each in usages.values()):
+        yield "These figures assume that the quotas grow and shrink with the memory."
+    held_back = [
+        f"`{name}` is at its quota of {size(usage.maxmemory)}, and hits {percent(each.hit_ratio or 0)}. At"
+        f" {'twice' if gains[0].percent == 200 else 'four times'} the size"
+        f" it would hit {percent(gains[0].hit_ratio)}."
+        for name, usage in usages.items()
+        if usage.maxmemory and usage.fullness >= NEARLY_FULL
+        if (each := namespaces.get(name)) and each.curve and (gains := _gains(each))
+    ]
+    yield from held_back[:NAMESPACES_NAMED]
+
+
+def _on_misses(total: Measured, namespaces: Mapping[str, Measured]) -> Iterator[str]:
+    """Names the main reason in the namespaces that miss most, or else in the whole cache."""
+    known = [(f"In `{name}`, ", each) for name, each in namespaces.items() if each.misses]
+    known.sort(key=lambda pair: pair[1].reads * ((pair[1].hit_ratio or 0) - 1))
+    for where, each in known[:NAMESPACES_NAMED] or ([("", total)] if total.misses else []):
+        reason, share = max(each.misses.items(), key=lambda pair: pair[1])
+        text, gains = f"{where}{percent(share)} of the misses are {reason} keys", _gains(each)
+        if reason != "evicted":
+            yield f"{text}: memory will not help{' with those' if gains else ''}."
+        elif each.eviction_age_s is None:
+            yield f"{text}."
+        else:
+            yield f"{text}. Keys are evicted at an average age of {duration(each.eviction_age_s)}."
+
+
+def _on_unread(total: Measured, namespaces: Mapping[str, Measured]) -> Iterator[str]:
+    holders = {f"`{name}`": each for name, each in namespaces.items()} or {"The cache": total}
+    for who, each in sorted(holders.items(), key=lambda pair: -pair[1].never_read_bytes)[:NAMESPACES_NAMED]:
+        if each.never_read_bytes > NEVER_READ_MIN * total.data_bytes:
+            yield f"{who} holds {size(each.never_read_bytes)} that was never read."
+
+
+def _on_target(total: Measured, target: float, reaching: Point | None, shards: Sequence[NodeView]) -> str:
+    wanted = f"{100 * target:g}%"
+    if reaching is None:
+        best = max(each.hit_ratio for each in total.curve)  # shown rounded down, to stay below the target
+        return (
+            f"No memory up to {size(total.at(400).bytes)}, the largest simulated size, reaches {wanted}:"
+            f" the best is {round(best * 10_000) // 10 / 10:g}%."
+        )
+    per_shard = f" ({size(reaching.bytes / len(shards))} for each shard)" if len(shards) > 1 else ""
+    smaller = [each for each in total.curve if each.percent < reaching.percent]
+    short = f", and {size(smaller[-1].bytes)} does not" if smaller else ""
+    return f"{size(reaching.bytes)}{per_shard} reaches {wanted}{short}.{_caution(total, reaching, shards)}"

@@ -1,0 +1,139 @@
+"""What `advise` and `status` say for given figures. tests/console/test_usage.py has real ones."""
+
+from dataclasses import replace
+
+import pytest
+
+from client.risks import find_risks
+from client.topology import Address
+from deploy.cli import build_parser
+from deploy.hit_ratio_advice import hit_ratio_advice
+from node.monitoring.hit_ratio import CURVE, REASONS
+from tests.support.views import node_views
+
+A, B, C, D = ADDRESSES = [Address(f"10.0.0.{host}", 7000) for host in range(1, 5)]  # C copies A, D copies B
+GB = 10**9
+FLAT = (0.78,) * 5
+
+
+def figures(curve=(0.6, 0.7, 0.78, 0.84, 0.845), misses=(0, 0, 0, 0), **others):
+    fields = {
+        "hit_ratio_status": "ok" if curve else "too_few_reads", "sampled_reads": 5_000,
+        "hit_ratio_window_reads": 100_000, "hit_ratio_window_seconds": 600, "hit_ratio_base_bytes": 2 * GB,
+        "hit_ratio_data_bytes": 2 * GB, "hit_ratio_actual": curve[2] if curve else 0, "never_read_bytes": 0,
+        "eviction_age_seconds": 0, "maxmemory": 2 * GB, "maxmemory_policy": "allkeys-lru",
+        **dict(zip(CURVE, curve, strict=False)), **dict(zip(REASONS, misses, strict=True)), **others,
+    }  # fmt: skip
+    return {name: str(value) for name, value in fields.items()}
+
+
+def line(fields):
+    return ",".join(f"{name}={value}" for name, value in fields.items())
+
+
+def usage(**given):
+    names = "keys bytes hits misses writes evictions expirations refusals maxmemory counting"
+    return line(dict.fromkeys(names.split(), 0) | {"evict": "no"} | given)
+
+
+def cluster(first, second=None):
+    infos = {A: first, B: first if second is None else second}
+    return {each.address: replace(each, info=infos.get(each.address, {})) for each in node_views(ADDRESSES)}
+
+
+@pytest.mark.parametrize(
+    ("info", "said"),
+    [
+        (figures(), "Hits are 78%. With 8.0 GB in place of 4.0 GB they would be 84%."),
+        (figures(), "With half the memory they would be 70%."),
+        (figures((0, 0, 0, 0, 0.9)), "Hits are 0%. With 16.0 GB in place of 4.0 GB they would be 90%."),
+        (figures((0.9, 0.98, 0.99, 0.995, 0.999)), "they would be 99.5%, and 99.9% with 16.0 GB."),
+        (figures(FLAT), "Four times the memory would hit no more often."),
+        (figures((0.5, 0.775, 0.78, 0.78, 0.78)), "Half the memory would hit as often."),
+        (figures(FLAT), "and so would a quarter."),
+        (figures(FLAT, maxmemory_policy="noeviction"), "not all keys may be evicted."),
+        (figures(FLAT, namespace_jobs=usage()), "not all keys may be evicted."),
+        (figures(FLAT, maxmemory=0), "relative to the 4.0 GB of data."),
+        (figures(misses=(7000, 3000, 0, 0)), "are new keys: memory will not help with those."),
+        (figures(misses=(0, 9000, 0, 0), eviction_age_seconds=300), "at an average age of 5 min."),
+        (
+            figures(hitratio_reports=line(figures(FLAT, (3000, 0, 7000, 0)))),
+            "In `reports`, 70% of the misses are expired keys: memory will not help.",
+        ),
+        (
+            figures(hitratio_thumbs=line(figures((), never_read_bytes=600_000_000))),
+            "`thumbs` holds 1.2 GB that was never read.",
+        ),
+    ],
+)
+def test_a_sentence_ends_with(info, said):
+    sentences = hit_ratio_advice(cluster(info)).sentences
+    assert any(each.endswith(said) for each in sentences), sentences
+
+
+@pytest.mark.parametrize(
+    ("target", "size_bytes", "said"),
+    [
+        (0.84, 8 * GB, "8.0 GB (4.0 GB for each shard) reaches 84%, and 4.0 GB does not."),
+        (0.5, GB, "1.0 GB (500 MB for each shard) reaches 50%."),
+        (0.95, None, "No memory up to 16.0 GB, the largest simulated size, reaches 95%: the best is 84.5%."),
+    ],
+)
+def test_a_target_gets_a_simulated_size_or_none(target, size_bytes, said):
+    advice = hit_ratio_advice(cluster(figures()), target)
+    assert (advice.target and advice.target.bytes, advice.sentences[-1]) == (size_bytes, said)
+
+
+@pytest.mark.parametrize(
+    ("members", "status", "said"),
+    [
+        (cluster(figures((), (9000, 0, 0, 0))), "too_few_reads", "Too few reads"),
+        (cluster(figures(), {}), "off", f"the version of {B}"),
+        (cluster(figures(), {"hit_ratio_status": "off"}), "off", f"hit-ratio-forecast is off on {B}"),
+        (
+            cluster({"hit_ratio_status": "off", "grapevine_follow_mode": "following"}),
+            "off",
+            "follows another",
+        ),
+        (cluster(figures()) | {B: "refused"}, "incomplete", "no primary that answers"),
+    ],
+)
+def test_what_was_not_measured_is_not_said(members, status, said):
+    advice = hit_ratio_advice(members, 0.5)
+    (sentence,) = advice.sentences
+    assert (advice.status, advice.target) == (status, None)
+    assert said in sentence
+
+
+def test_a_few_misses_get_no_reason():
+    assert hit_ratio_advice(cluster(figures(misses=(100, 0, 0, 0)))).total.misses == {}
+
+
+@pytest.mark.parametrize("text", ["95", "0", "nan", "most", "101%", "%"])
+def test_a_target_is_a_ratio_or_a_percentage(text, capsys):
+    assert build_parser().parse_args(["advise", "--target", "99.9%"]).target == 0.999
+    with pytest.raises(SystemExit):
+        build_parser().parse_args(["advise", "--target", text])
+    assert "write it as 0.95 or 95%" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("info", "warning"),
+    [
+        (
+            figures(hit_ratio_actual=0.4),
+            f"the hit ratio of {A} is 40% over the last 10 min, but 78% in a simulation of the same size",
+        ),
+        (figures(hit_ratio_actual=0.7), ""),
+        (figures(hit_ratio_actual=0.4, hit_ratio_window_seconds=30), ""),
+        (figures(hit_ratio_actual=0.4, sampled_reads=600), ""),
+        (
+            {"namespace_jobs": usage(bytes=95, maxmemory=100)},
+            f"namespace jobs may not evict, and uses 95% of its quota on {A}",
+        ),
+        ({"namespace_jobs": usage(bytes=95, maxmemory=100, evict="yes")}, ""),
+        ({"namespace_jobs": usage(bytes=80, maxmemory=100)}, ""),
+    ],
+)
+def test_one_shard_is_enough_for_a_warning(info, warning):
+    assert "".join(each.what for each in find_risks(cluster(info, figures()))) == warning
