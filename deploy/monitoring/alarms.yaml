@@ -105,6 +105,19 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has reached its memory-limit."
           description: Keys are evicted below maxmemory, or writes are refused. MEMORY DOCTOR shows which account has the memory.
+      - alert: GrapevineNamespaceNearlyFull # one that evicts is meant to stand at its quota
+        expr: grapevine_namespace_bytes / (grapevine_namespace_quota_bytes > 0) > 0.9 and grapevine_namespace_evicts == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Namespace {{ $labels.name }} has nearly filled its quota on {{ $labels.instance }}."
+          description: It may not evict, so its writes fail when it is full. Raise its MAXMEMORY, or delete some of its keys.
+      - alert: GrapevineNamespaceRefusesWrites
+        expr: increase(grapevine_namespace_refusals_total[5m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} refuses writes to namespace {{ $labels.name }}."
+          description: Its quota or the node is full, and nothing may be evicted. `grapevine status` shows who has the memory.
       - alert: GrapevineMissesMostReads
         expr: |
           rate(redis_keyspace_misses_total[15m])
@@ -114,7 +127,7 @@ groups:
         labels: {severity: info}
         annotations:
           summary: "{{ $labels.instance }} evicts keys that clients still read."
-          description: More memory, or shorter times to live, would raise the hit ratio.
+          description: Run `grapevine advise` to see what more memory would change.
       - alert: GrapevineRefusesClients
         expr: increase(redis_rejected_connections_total[5m]) > 0
         labels: {severity: warning}

@@ -23,6 +23,7 @@ from node.monitoring.info import render
 from node.monitoring.prometheus_format import Exposition, Tally
 from node.monitoring.readiness import healthz, readyz
 from node.monitoring.slot_metrics import SlotMetrics
+from node.monitoring.usage_metrics import add_usage
 
 if TYPE_CHECKING:
     from node.context import ProcessContext
@@ -251,6 +252,7 @@ async def metrics(process: ProcessContext, slots: SlotMetrics | None = None) -> 
     _add_tiering(out, info)
     _add_risks(out, process, info)
     await trio.lowlevel.checkpoint()
+    await add_usage(out, info)
     await _add_calls(out, process)
     _add_cluster(out, process)
     if slots is not None:

@@ -39,7 +39,7 @@ class Exposition:
     def __init__(self) -> None:
         self._families: dict[str, _Family] = {}
 
-    def add(self, name: str, value: object, kind: str = "gauge", text: str = "", **labels: str) -> None:
+    def add(self, name: str, value: object, /, kind: str = "gauge", text: str = "", **labels: str) -> None:
         """Adds one sample. `text` is its help text, and defaults to the name."""
         self._family(name, kind, text).samples.append(f"{name}{_labelled(labels)} {value}")
 

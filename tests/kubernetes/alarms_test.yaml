@@ -128,6 +128,29 @@ tests:
       - expr: count by (job) (ALERTS{alertstate="firing"})
         eval_time: 85m
         exp_samples: [{labels: '{job="lasts"}', value: 5}]
+  - name: a full namespace matters only if it may not evict
+    interval: 1m
+    input_series:
+      - {series: 'grapevine_namespace_bytes{name="jobs"}', values: "95x20"}
+      - {series: 'grapevine_namespace_quota_bytes{name="jobs"}', values: "100x20"}
+      - {series: 'grapevine_namespace_evicts{name="jobs"}', values: "0x20"}
+      - {series: 'grapevine_namespace_refusals_total{name="jobs"}', values: "0x17 4x3"}
+      - {series: 'grapevine_namespace_bytes{name="pages"}', values: "100x20"}
+      - {series: 'grapevine_namespace_quota_bytes{name="pages"}', values: "100x20"}
+      - {series: 'grapevine_namespace_evicts{name="pages"}', values: "1x20"}
+      - {series: 'grapevine_namespace_refusals_total{name="pages"}', values: "0x2 4x18"}
+      - {series: 'grapevine_namespace_bytes{name="unlimited"}', values: "95x20"}
+      - {series: 'grapevine_namespace_quota_bytes{name="unlimited"}', values: "0x20"}
+      - {series: 'grapevine_namespace_evicts{name="unlimited"}', values: "0x20"}
+      - {series: 'grapevine_namespace_bytes{name="burst"}', values: "10x17 95x3"}
+      - {series: 'grapevine_namespace_quota_bytes{name="burst"}', values: "100x20"}
+      - {series: 'grapevine_namespace_evicts{name="burst"}', values: "0x20"}
+    promql_expr_test:
+      - expr: count by (alertname, name) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="GrapevineNamespaceNearlyFull",name="jobs"}', value: 1}
+          - {labels: '{alertname="GrapevineNamespaceRefusesWrites",name="jobs"}', value: 1}
   - name: one CROSSSLOT error is enough
     interval: 1m
     input_series:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from itertools import count
 from pathlib import Path
 from string import Template
 
@@ -20,6 +21,19 @@ def follow(cluster, source) -> None:
     node = cluster.node(cluster.port)
     node.execute_command("FOLLOW", "START", f"127.0.0.1:{source.port}", "REPLACE")
     wait_until(lambda: node.info("cluster").get("grapevine_follow_lag_ms", -1) >= 0)
+
+
+def read_until_forecast(node) -> None:
+    """Writes and reads keys of slot 3300 until the node has sampled enough of them."""
+    numbers = count()
+
+    def is_enough() -> bool:
+        keys = [f"{{b}}sampled{next(numbers)}" for _ in range(5_000)]
+        node.mset(dict.fromkeys(keys, ""))
+        node.mget(keys)
+        return node.info("hitratio")["hit_ratio_status"] == "ok"
+
+    wait_until(is_enough)
 
 
 def expand(expression: str, job: str = "cache") -> str:

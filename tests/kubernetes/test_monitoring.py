@@ -13,7 +13,7 @@ import pytest
 
 from client.ports import free_ports
 from tests.cluster.local import running_cluster
-from tests.kubernetes.monitoring import ALARMS, DASHBOARD, HERE, TIERING, expand, follow
+from tests.kubernetes.monitoring import ALARMS, DASHBOARD, HERE, TIERING, expand, follow, read_until_forecast
 from tests.support.certificates import Authority
 from tests.support.oracle import NodeServer
 from tests.support.waiting import wait_until
@@ -30,6 +30,11 @@ def promtool(*words: str, directory: Path) -> None:
         ["promtool", *words], cwd=directory, capture_output=True, text=True, timeout=60, check=False
     )
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+def scrape(port: int) -> str:
+    with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", timeout=10) as answer:
+        return answer.read().decode()
 
 
 def questions() -> list[str]:
@@ -69,10 +74,14 @@ def test_processes_tell_what_alarms_and_dashboard_ask_for(tmp_path: Path) -> Non
     ):
         with source.connect() as wire:
             wire.call(b"SET", b"key", b"value")
+        primary = cluster.node(cluster.port)
+        primary.execute_command("NAMESPACE SET jobs PREFIX job:")
+        read_until_forecast(primary)
+        wait_until(lambda: not primary.info("namespaces")["namespace_jobs"]["counting"])
+        reported = scrape(port)  # a following cluster has no forecast
         follow(cluster, source)
         with cluster.client() as client:
             wait_until(lambda: client.get("key"))
-        primary = cluster.node(cluster.port)
         primary.config_set("snapshot-retention-limit", 1)
         wait_until(lambda: "grapevine_backup_age_seconds" in primary.info("persistence"))
         authority = Authority(tmp_path, "ca")
@@ -81,10 +90,8 @@ def test_processes_tell_what_alarms_and_dashboard_ask_for(tmp_path: Path) -> Non
             *("tls-cert-file", certificate, "tls-key-file", key, "tls-ca-cert-file", authority.file),
             *("tls-client-cert-file", certificate, "tls-client-key-file", key, "tls-port", free_ports(1)[0]),
         )
-        reported = ""
         for number in range(3):  # primary, replica, router
-            with urllib.request.urlopen(f"http://127.0.0.1:{port + number}/metrics", timeout=10) as answer:
-                reported += answer.read().decode()
+            reported += scrape(port + number)
     asked = set(METRIC.findall(ALARMS.read_text() + " ".join(questions())))
     assert asked
     assert asked <= set(METRIC.findall(reported))

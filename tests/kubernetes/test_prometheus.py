@@ -27,7 +27,7 @@ from client.ports import free_ports
 from deploy.local.launcher import KEPT_FOLDER
 from node.tiering.file import FILE_NAME
 from tests.cluster.local import running_cluster
-from tests.kubernetes.monitoring import ALARMS, DASHBOARD, TIERING, expand, follow
+from tests.kubernetes.monitoring import ALARMS, DASHBOARD, TIERING, expand, follow, read_until_forecast
 from tests.support.certificates import Authority
 from tests.support.oracle import NodeServer
 from tests.support.tiering import value_of
@@ -128,8 +128,13 @@ def check_dashboard(cluster, prometheus):
         server = source.enter_context(NodeServer())
         with server.connect() as wire:  # following deletes the keys of the largest slots so far
             wire.call(b"SET", b"key", b"x" * 1000)
+        primary = cluster.node(cluster.primaries()[0].port)
+        primary.execute_command("NAMESPACE SET jobs PREFIX {b}job: EVICT no MAXMEMORY 100kb")
+        prometheus.wait_for("count(grapevine_namespace_misses_total)", [12])  # a rate needs an earlier sample
+        read_until_forecast(primary)
+        check_panels(prometheus, forecast=True)  # a following cluster has none
         follow(cluster, server)
-        check_panels(prometheus)
+        check_panels(prometheus, forecast=False)
         prometheus.wait_for("sum(grapevine_follow_in_sync)", [3])
         with prometheus.expecting("BehindSource"):
             source.close()
@@ -137,10 +142,12 @@ def check_dashboard(cluster, prometheus):
     wait_until(lambda: not prometheus.firing(), describe=prometheus.firing)
 
 
-def check_panels(prometheus):
+def check_panels(prometheus, *, forecast):
     for each in DASHBOARD["panels"]:
         for target in each["targets"]:
             expression = expand(target["expr"])
+            if ("_forecast_" in expression) != forecast:
+                continue
             series = wait_until(lambda: prometheus.query(expression), expression)  # noqa: B023
             print(each["title"], [round(value, 2) for _, value in series])
             assert all(math.isfinite(value) for _, value in series), expression
@@ -186,6 +193,14 @@ def prepare_trouble(cluster, prometheus, spare_port):
 
 def overload(cluster, prometheus, directory):
     primary, router = cluster.node(cluster.primaries()[0].port), cluster.node(cluster.router_port)
+    with (
+        prometheus.expecting("NamespaceNearlyFull", "NamespaceRefusesWrites"),
+        primary.pipeline(transaction=False) as batch,
+    ):
+        for number in range(200):
+            batch.set(f"{{b}}job:{number}", "x" * 1000)
+        batch.execute(raise_on_error=False)
+    primary.execute_command("NAMESPACE DEL jobs")
     with prometheus.expecting("MemoryFull", "MissesMostReads"), primary.pipeline(transaction=False) as batch:
         with prometheus.expecting("TierFull"):  # without eviction, which frees whole blocks
             primary.config_set("maxmemory", "2mb", "maxmemory-policy", "noeviction")
