@@ -12,6 +12,7 @@ key_search       finds keys; key_viewer and json_tree read them; key_changes cha
 key_deletion     deletes the keys of a search
 audit            logs what browsers do, and lists the cluster's audit log
 indexes          search indexes and trial queries
+namespaces       lists namespaces and makes one
 users            ACL users and refused requests
 command_box      runs typed commands
 sessions         login sessions (pure); authentication applies them to HTTP requests

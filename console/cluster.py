@@ -29,6 +29,7 @@ from console.key_deletion import plan_deletion
 from console.key_search import search_keys
 from console.key_viewer import view_key
 from console.members import Sample, between, denied_commands, refusals_of, sample_of
+from console.namespaces import list_namespaces, plan_namespace
 from console.page_state import build_state
 from console.sessions import LoginSession
 from console.survey import Survey, survey
@@ -50,6 +51,7 @@ GETS: Final = (
     "commands",
     "history",
     "indexes",
+    "namespaces",
     "users",
     "audit",
 )
@@ -111,6 +113,7 @@ class ClusterPages:
             "keys": partial(self._read, search_keys), "key": partial(self._read, view_key),
             "query": partial(self._read, try_query),
             "audit": partial(self._read, partial(list_audit, self._audit)),
+            "namespaces": partial(self._read, list_namespaces),
         }  # fmt: skip
 
     async def record_history(self) -> float:
@@ -209,6 +212,8 @@ class ClusterPages:
                 action = await plan_change(cached.members, arguments)
             elif name == "deletion":
                 action = await plan_deletion(cached.members, arguments)
+            elif name == "namespace":
+                action = await plan_namespace(cached.members, arguments)
             else:
                 fields["name"] = fields.get("parameter", "")
                 action = await self._cluster.plan(name, fields, cached.members)

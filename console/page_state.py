@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
+from dataclasses import asdict, replace
 from typing import Any, Final
 
 from client.cluster_view import Row, build_rows, parse_slot_text
@@ -13,6 +14,7 @@ from client.node_view import NodeView, Views
 from console.advice import advise
 from console.members import SampleRates, failovers_of, percentile, slow_log_of
 from console.text import many, plain
+from deploy.hit_ratio_advice import hit_ratio_advice
 from gossip.shape import Shape
 from gossip.slots import SLOT_COUNT
 
@@ -46,6 +48,7 @@ def build_state(members: Views, rates: Mapping[str, SampleRates]) -> Json:
         "shape": _shape(views),
         "slots": not any(each.plain for each in views.values()) and any(row.slots for row in rows),
         "totals": _totals(views, rates),
+        "forecast": asdict(replace(hit_ratio_advice(members), namespaces={})),  # those have their own view
         "members": [_member(row, views.get(row.address), rates.get(row.address)) for row in rows],
         "slow": _slow(views),
         "failovers": _failovers(views, rows),

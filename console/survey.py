@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from heapq import nlargest
 from typing import Any, Final
@@ -32,10 +32,29 @@ AT_ONCE: Final = 100
 KEYS_MAX: Final = 200_000  # of each node
 REST: Final = 4
 ROWS_MAX: Final = 15
-PREFIXES_MAX: Final = 10_000  # beyond this, the smallest are dropped
-PREFIX_ENDS: Final = b":/|{"
+PREFIXES_MAX: Final = 10_000  # of one level; beyond this, the smallest are dropped
+LEVELS: Final = 4
+INNER_ROWS_MAX: Final = 5  # within one prefix
+INNER_PART_MIN: Final = 0.02  # of the outer prefix: smaller ones are mostly ids, such as `user:17:`
+INNER_CANDIDATES: Final = 100  # of one level
+_PART: Final = re.compile(rb".[^:/|{]*[:/|{]", re.DOTALL)
 PATTERN_BYTES_MAX: Final = 200
 NO_PREFIX: Final = b"(no prefix)"
+
+
+@dataclass(slots=True)
+class Level:
+    """The bytes and keys of the prefixes that have the same number of separators."""
+
+    sizes: Counter[bytes] = field(default_factory=Counter)
+    keys: Counter[bytes] = field(default_factory=Counter)
+
+    def add(self, prefix: bytes, size_bytes: int) -> None:
+        self.sizes[prefix] += size_bytes
+        self.keys[prefix] += 1
+        if len(self.sizes) > PREFIXES_MAX:
+            self.sizes = Counter(dict(self.sizes.most_common(PREFIXES_MAX // 2)))
+            self.keys = Counter({each: self.keys[each] for each in self.sizes})
 
 
 @dataclass(slots=True)
@@ -51,8 +70,7 @@ class Survey:
     failures: list[str] = field(default_factory=list)
     largest: list[tuple[int, bytes, str]] = field(default_factory=list)
     used: Counter[tuple[bytes, str]] = field(default_factory=Counter)
-    prefixes: Counter[bytes] = field(default_factory=Counter)  # bytes
-    prefix_keys: Counter[bytes] = field(default_factory=Counter)
+    levels: list[Level] = field(default_factory=lambda: [Level() for _ in range(LEVELS)])
 
     def on_message(self, address: Address, lines: Iterable[Reply]) -> None:
         """Counts the keys in a node's MONITOR output."""
@@ -69,12 +87,8 @@ class Survey:
         self.size_bytes += sum(size for _, size in found)
         self.largest = nlargest(ROWS_MAX, [*self.largest, *((size, key, where) for key, size in found)])
         for key, size in found:
-            prefix = prefix_of(key)
-            self.prefixes[prefix] += size
-            self.prefix_keys[prefix] += 1
-        if len(self.prefixes) > PREFIXES_MAX:
-            self.prefixes = Counter(dict(self.prefixes.most_common(PREFIXES_MAX // 2)))
-            self.prefix_keys = Counter({prefix: self.prefix_keys[prefix] for prefix in self.prefixes})
+            for level, prefix in zip(self.levels, prefixes_of(key), strict=False):
+                level.add(prefix, size)
 
     def to_json(self) -> dict[str, Any]:
         return {
@@ -93,17 +107,30 @@ class Survey:
                 for (key, at), count in self.used.most_common(ROWS_MAX)
                 if count > 1
             ],
-            "prefixes": [
-                {
+            "prefixes": self._prefix_tree(),
+        }
+
+    def _prefix_tree(self) -> list[dict[str, Any]]:
+        """The largest prefixes, each with the largest ones `within` it. Built from the deepest level up."""
+        rows: dict[bytes, dict[str, Any]] = {}
+        for level in reversed(self.levels):
+            inner, rows = {prefix: row for prefix, row in rows.items() if row["keys"] > 1}, {}
+            for prefix, size in level.sizes.most_common(INNER_CANDIDATES):
+                within = [
+                    row
+                    for longer, row in inner.items()
+                    if longer.startswith(prefix) and row["bytes"] >= INNER_PART_MIN * size
+                ]
+                pattern = pattern_of(prefix)
+                rows[prefix] = {
                     "prefix": plain(prefix), "part": size / max(1, self.size_bytes), "bytes": size,
-                    "keys": self.prefix_keys[prefix], "pattern": _pattern_of(prefix),
-                }
-                for prefix, size in self.prefixes.most_common(ROWS_MAX)
-            ],
-        }  # fmt: skip
+                    "keys": level.keys[prefix], "pattern": pattern, "text": pattern and escape(prefix),
+                    "within": within[:INNER_ROWS_MAX],
+                }  # fmt: skip
+        return list(rows.values())[:ROWS_MAX]
 
 
-def _pattern_of(prefix: bytes) -> str:
+def pattern_of(prefix: bytes) -> str:
     """The key browser's pattern for a prefix; '' if there is none."""
     if prefix == NO_PREFIX or len(prefix) > PATTERN_BYTES_MAX:
         return ""
@@ -121,10 +148,14 @@ def keys_in(line: bytes) -> list[bytes]:
     return [words[at] for at in spec.key_positions(words)]
 
 
-def prefix_of(key: bytes) -> bytes:
-    """`user:` for `user:17:name`; `(no prefix)` for a name without a separator."""
-    ends = [at for at in (key.find(end, 1) for end in PREFIX_ENDS) if at > 0]
-    return key[: min(ends) + 1] if ends else NO_PREFIX
+def prefixes_of(key: bytes) -> Iterator[bytes]:
+    """`user:` and `user:17:` for `user:17:name`; `(no prefix)` for a name without a separator."""
+    part = _PART.match(key)
+    if part is None:
+        yield NO_PREFIX
+    while part is not None:
+        yield key[: part.end()]
+        part = _PART.match(key, part.end(), PATTERN_BYTES_MAX)
 
 
 async def survey(primaries: Sequence[Address], found: Survey) -> None:

@@ -125,6 +125,7 @@ views.overview = {
   async poll() {
     const redraw = () => replace($("numbers"), numbers(state.totals));
     redraw();
+    draw($("forecast"), state.forecast, forecast);
     if (await fetchPast({})) redraw();
   },
 };

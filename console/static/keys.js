@@ -246,21 +246,25 @@ $("keys-form").addEventListener("submit", (event) => {
 
 // ------------------------------------------------------------------------------------------ key analysis
 
-function analysis(found) {
+function analysis({ found, owners }) {
   if (!found) return null;
   const db = found.db || undefined;
   const part = `${count(found.keys)} of ${count(found.total_keys)} keys of database ${found.db} scanned${found.done ? "" : ", in progress"}`;
-  const prefix = (each) => each.pattern ? make("a", { href: address("keys", { pattern: each.pattern, db }), "data-key": `prefix ${each.prefix}` }, make("code", {}, each.prefix)) : each.prefix;
   return [
     make("p", { class: "dim" }, [part, ...found.failures].join("; ")),
+    memoryByPrefix(found.prefixes, db, new Map(owners)),
     make("div", { class: "cards" },
-      make("div", { class: "card" }, make("h3", {}, "Memory by prefix"), table(["prefix", "#keys", "#memory", "#share"], found.prefixes.map((each) => [prefix(each), count(each.keys), size(each.bytes), percent(each.part)]), "None.")),
       make("div", { class: "card" }, make("h3", {}, "Largest"), table(["key", "#memory"], found.largest.map((each) => [keyLink(each.name, { db }), size(each.bytes)]), "None.")),
       make("div", { class: "card" }, make("h3", {}, `Most used in ${found.heard} sampled commands`), table(["key", "#share", "node"], found.hottest.map((each) => [keyLink(each.name, { db }), percent(each.part), each.node]), "No key was used twice."))),
   ];
 }
 
-views.memory = { poll: () => draw($("key-lists"), state.survey, analysis) };
+views.memory = {
+  async poll() {
+    const owners = state.survey && await ownersIn(state.survey.db);
+    draw($("key-lists"), { found: state.survey, owners }, analysis);
+  },
+};
 $("memory-form").addEventListener("submit", async (event) => {
   event.preventDefault();
   await ask("survey", formValues(event.target)).catch((error) => notify(error.message, "bad"));

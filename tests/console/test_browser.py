@@ -18,6 +18,7 @@ from redis.cluster import RedisCluster
 from client.ports import free_ports
 from tests.cluster.local import HERE, LocalCluster, running_cluster
 from tests.manage.local import KEY, SECRET, LocalManager, running_manager
+from tests.support.teams import share
 from tests.support.tiering import fill, is_cold
 from tests.support.waiting import wait_until
 
@@ -553,3 +554,36 @@ def test_matching_keys_are_deleted_and_the_audit_log_names_the_browser(
     page.wait("#found", "No key")
     page.go("audit")
     page.wait("#audit-list", "127.0.0.1\t0\tAUDITLOG DELETE-BY-PATTERN old:*")
+
+
+def test_teams_see_what_their_memory_buys_and_make_a_namespace(
+    tmp_path: Path, browser: webdriver.Chrome
+) -> None:
+    port = free_ports(3)[0]
+    settings = f"http-port={port}", "router-mode=proxy", "maxmemory=8mb"
+    with running_cluster(tmp_path, shards=2, replicas=0, settings=settings, secured=False) as shared:
+        page = BrowserPage(browser, f"http://127.0.0.1:{port + 2}/console")
+        page.wait("#forecast", "Too few reads")
+        client = shared.node(shared.router_port)
+        share(client)
+        client.mset({f"shop:cart:{number}": "x" * 500 for number in range(500)})
+        page.wait("#health", "Namespace jobs may not evict")
+        page.wait("#forecast", "With 33.6 MB in place of 16.8 MB")
+        page.colours("light")
+        page.resize(390, 844)
+        page.resize(1180, 760)
+        page.find("#forecast")[0].screenshot(str(SCREENSHOTS / "forecast.png"))
+        page.go("namespaces")
+        page.wait("#namespace-list", "job: · never evicted")
+        page.resize(390, 844)
+        page.screenshot("namespaces", 1180, 860)
+        page.go("memory")
+        page.press("#look-at-keys")
+        page.wait("#prefixes", "shop:cart:")
+        page.press("[data-key='make shop:cart:']")
+        page.fill(maxmemory="10%")
+        page.press("#ask .sure")
+        page.wait("#ask[open]", "NAMESPACE SET shop-cart PREFIX shop:cart: MAXMEMORY 10%")
+        page.press("#ask .sure")
+        page.wait("#prefixes", "namespace shop-cart")
+        browser.get("about:blank")

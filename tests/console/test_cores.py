@@ -17,7 +17,7 @@ from console.clients import add_clients
 from console.command_box import CannotRun, hints, is_for_all_shards, read_line, why_ask
 from console.members import Sample, between, percentile, read_histogram
 from console.sessions import IDLE_S, SESSIONS_MAX, LoginSessions, is_here, is_ours
-from console.survey import Survey, prefix_of
+from console.survey import PREFIXES_MAX, Survey, prefixes_of
 from console.text import REPLY_CHARS_MAX, escape, format_reply, plain, unescape
 
 # -- rates
@@ -222,7 +222,22 @@ def test_a_survey_lists_the_largest_keys_and_prefixes() -> None:
     assert [each["bytes"] for each in result["largest"]] == list(range(99, 84, -1))
     assert result["hottest"] == []
     assert [each["prefix"] for each in result["prefixes"]] == ["user:", "page/"]
-    assert [prefix_of(key) for key in (b"a:b:c", b":a", b"plain")] == [b"a:", b"(no prefix)", b"(no prefix)"]
+    assert [list(prefixes_of(key)) for key in (b"a:b:c", b":1:a/b", b":a", b"plain")] == [
+        [b"a:", b"a:b:"], [b":1:", b":1:a/"], [b"(no prefix)"], [b"(no prefix)"]
+    ]  # fmt: skip
+
+
+def test_a_survey_looks_within_prefixes_and_leaves_out_ids() -> None:
+    def tree(rows: list[dict]) -> dict:
+        return {each["prefix"]: (each["keys"], tree(each["within"])) for each in rows}
+
+    found, users = Survey(), PREFIXES_MAX + 1
+    found.add(Address("a", 1), [(b"tiny:only:one", 1)])
+    for name in (b"app:user:%d:name", b"app:user:%d:mail", b"app:page/en/%d"):
+        found.add(Address("a", 1), [(name % number, 10) for number in range(users)])
+    within = {"app:user:": (2 * users, {}), "app:page/": (users, {"app:page/en/": (users, {})})}
+    assert tree(found.to_json()["prefixes"]) == {"app:": (3 * users, within), "tiny:": (1, {})}
+    assert max(len(each.keys) for each in found.levels) <= PREFIXES_MAX
 
 
 def test_a_survey_lists_the_most_used_keys() -> None:
