@@ -18,6 +18,7 @@ from node.config.parameter_kinds import INT32_MAX, BadValue, Kind, Parameter, Va
 DEFAULT: Final = "default"
 NAMESPACES_MAX: Final = 1_000
 PREFIXES_MAX: Final = 64  # of one namespace
+ALL_PREFIXES_MAX: Final = 4_096  # each change builds their tree anew, while clients wait
 NAME_BYTES_MAX: Final = 64
 PREFIX_BYTES_MAX: Final = 256
 TEXT_BYTES_MAX: Final = 120 << 10  # of all definitions: they must fit into one argument of a command line
@@ -163,6 +164,8 @@ def check_size(count: int, text: str) -> None:
     """Raises BadValue if so many namespaces, or their text, exceed the limits."""
     if count > NAMESPACES_MAX:
         raise BadValue(f"there can be at most {NAMESPACES_MAX} namespaces")
+    if text.count(" PREFIX ") > ALL_PREFIXES_MAX:
+        raise BadValue(f"all namespaces have at most {ALL_PREFIXES_MAX} prefixes together")
     if len(text.encode()) > TEXT_BYTES_MAX:
         raise BadValue(f"the definitions of all namespaces have at most {TEXT_BYTES_MAX} bytes together")
 

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 import redis
 
-from tests.cluster.local import LocalCluster, grapevine, running_cluster
+from tests.cluster.local import LocalCluster, running_cluster
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -108,13 +108,13 @@ def test_the_largest_definitions_reach_every_member(cluster, proxy) -> None:
         assert "namespace_n6" in cluster.node(port).info("namespaces")
 
 
-@pytest.mark.long
 def test_a_shard_refuses_slots_whose_protected_keys_do_not_fit(cluster, proxy) -> None:
     namespace(proxy, "SET kept PREFIX kept: EVICT no")
     fill(proxy, "kept:", 1_400)
-    done = grapevine("scale", "--dir", str(cluster.directory), "--shards", "1")
-    said = " ".join((done.stdout + done.stderr).split())
-    assert done.returncode != 0
-    assert "EVICT no" in said
-    assert "they are full" in said
-    wait_until(lambda: proxy.dbsize() == 1_400, "every key is on one shard")
+    first, second = cluster.whole().primaries()
+    source = cluster.node(first.address.port)
+    source.execute_command("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 8_000, "NODE", second.id)
+    wait_until(
+        lambda: "they are full" in repr(source.execute_command("CLUSTER", "GETSLOTMIGRATIONS")), "a refusal"
+    )
+    assert proxy.dbsize() == 1_400

@@ -105,6 +105,8 @@ def test_the_number_and_the_size_of_namespaces_are_bounded(tmp_path: Path) -> No
     assert "bytes together" in run(node, "NAMESPACE SET more DB 1")
     with pytest.raises(ConfigError, match="at most 1000 namespaces"):
         Config.load(None, [many(10_000, 4)])
+    with pytest.raises(ConfigError, match="prefixes together"):
+        Config.load(None, [many(900, 4).replace(" ; ", " PREFIX a PREFIX b PREFIX c PREFIX d ; ")])
 
 
 @given(
