@@ -23,6 +23,7 @@ from node.engine.requests.blocking cimport Blocking
 from node.engine.requests.call cimport NOTHING_RUNS, Call
 from node.engine.memory.buf cimport buf_append, buf_drop_front, buf_free
 from node.engine.requests.engine cimport Engine
+from node.engine.requests.key_positions cimport KeyPositions, find_keys
 from node.engine.requests.registry cimport Command
 from node.engine.requests.resp cimport (
     PARSE_BROKEN,
@@ -112,6 +113,12 @@ cdef int _stall(Session session, Parsed *batch, int first, int count, Py_ssize_t
             if batch[index].key_index > 0:
                 session.keyspace.tier.read_ahead(session.database, &batch[index].key, <object> batch[index].command)
     return 0
+
+
+# The place of the first key that follows a count, as a script's does; 0: there is none.
+cdef int _first_counted_key(Command command, const Span *argv, int argc) except -1:
+    cdef KeyPositions keys
+    return keys.first if command.key_step < 0 and find_keys(command, argv, argc, &keys) else 0
 
 
 cdef int _serve_waiters(Session session, int *command_budget) except -1:
@@ -410,6 +417,8 @@ cdef class Session(Blocking):
                 if item.command == NULL:
                     continue
                 first_key = (<Command> <PyObject *> item.command).first_key
+                if first_key == 0:
+                    first_key = _first_counted_key(<Command> <PyObject *> item.command, parser.argv + item.argv_base, item.argc)
                 if 0 < first_key < item.argc and (<Command> <PyObject *> item.command).children is None:
                     item.key = self.keyspace.locate(parser.argv[item.argv_base + first_key])
                     item.key_index = first_key
