@@ -23,7 +23,7 @@ MARKS_MAX: Final = 200
 CLUSTER: Final = ""  # in place of a shard's id
 ACCOUNTS: Final = (
     "keys", "indexes", "old_copy", "fragmentation", "clients", "replication", "snapshots", "scripts",
-    "queries", "process",
+    "queries", "namespaces", "forecast", "process",
 )  # fmt: skip
 FROM_HISTOGRAM: Final = ("requests_s", "p50_us", "p99_us")
 FIGURES: Final = (

@@ -4,7 +4,7 @@
 const HISTORY_MS = 10000; // the server adds a point this often
 const CHART_HEIGHT = 170;
 const rate = (value) => value < 10 ? `${Number(value.toFixed(2))}` : count(value);
-const ACCOUNTS = ["keys", "indexes", "fragmentation", "clients", "replication", "snapshots", "scripts", "queries", "old_copy", "process"];
+const ACCOUNTS = ["keys", "indexes", "fragmentation", "clients", "replication", "snapshots", "scripts", "queries", "namespaces", "forecast", "old_copy", "process"];
 const CHARTS = [
   { title: "Requests per second", format: rate, lines: { requests_s: "requests" } },
   { title: "Latency", format: (us) => time(Number(us.toPrecision(3))), lines: { p50_us: "p50", p99_us: "p99" } },
