@@ -193,9 +193,8 @@ cdef class Forecast(BaseForecast):
         totals = {}
         for name, number in numbers.items():
             seen, exact = self.sample.outcomes_of(number), real[name]
-            counts = Counts(
-                exact["hits"], exact["misses"], seen["sampled_reads"], seen["evictions"], seen["eviction_ages_s"], seen["misses"], seen["gains"]
-            )
+            sampled = [seen[field] for field in ("sampled_reads", "evictions", "eviction_ages_s", "misses", "gains")]
+            counts = Counts(exact["hits"], exact["misses"], *sampled)
             unread_bytes = exact["bytes"] * seen["unread_bytes"] // (seen["present_bytes"] or 1)
             totals[name] = Figures(counts, seen["record_count"], exact["bytes"], unread_bytes)
         return totals

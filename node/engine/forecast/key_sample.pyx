@@ -64,8 +64,8 @@ cdef inline uint32_t _size_bytes(KeySample sample, Entry *entry) noexcept:
     if is_cold(entry):
         size_bytes += entry_cold(entry).record_bytes
     if size_bytes > GIANT_BYTES_MIN:
-        size_bytes = min(size_bytes, GIANT_BYTES_MIN + <uint64_t> (sample.base_bytes() / sample.weight) // GIANT_PARTS, <uint64_t> UINT32_MAX)
-    return <uint32_t> size_bytes
+        size_bytes = min(size_bytes, GIANT_BYTES_MIN + <uint64_t> (sample.base_bytes() / sample.weight) // GIANT_PARTS)
+    return <uint32_t> min(size_bytes, <uint64_t> UINT32_MAX)
 
 
 cdef inline void _count_present(KeySample sample, const Record *record, int64_t grown_bytes) noexcept:

@@ -18,6 +18,7 @@ from node.monitoring.hit_ratio import CURVE, REASONS, combine, namespace_fields,
 from tests.support.collections_oracle import Rolled, families, script
 from tests.support.engines import Clocked, answers
 from tests.support.namespace_engine import all_keys, shared, write
+from tests.support.oracle import COLD
 
 MB = 1 << 20
 VALUE = b"v" * 300
@@ -180,6 +181,16 @@ def test_each_way_to_lose_keys_has_its_reason(line, by_ms, reason):
     expire_keys(ours.engine.keyspace, 2_000)
     ours.feed(b"".join(b"GET k%d\r\n" % number for number in range(5_000)))
     assert figures(ours.engine, reason, *CURVE) == [5_000, 0, 0, 0, 0, 0]
+
+
+def test_with_tiering_the_sizes_include_the_disk():
+    ours = shared(maxmemory=100 * MB, settings=COLD)
+    set_forecast(ours.engine, True)
+    write(ours, b"k", range(1_000), len_bytes=1_000)
+    assert ours.engine.keyspace.memory()["used_bytes"] < MB / 2
+    assert figures(ours.engine, "hit_ratio_base_bytes", "never_read_bytes") == pytest.approx(
+        [MB, MB], rel=0.2
+    )
 
 
 def test_unread_memory_and_the_age_of_evicted_keys():
