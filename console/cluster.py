@@ -155,7 +155,9 @@ class ClusterPages:
                     str(at): sample_of(each) for at, each in found.items() if isinstance(each, NodeView)
                 }
                 rates = {at: between(cached.samples.get(each.run_id), each) for at, each in samples.items()}
-                cached.state = build_state(found, rates) | {"denied": await denied_commands(found)}
+                # Many shards times many namespaces take long, and a router must go on voting and forwarding.
+                state = await trio.to_thread.run_sync(build_state, found, rates)
+                cached.state = state | {"denied": await denied_commands(found)}
                 cached.members = found
                 cached.samples = {each.run_id: each for each in samples.values()}
                 cached.at_s = trio.current_time()

@@ -5,8 +5,10 @@ from __future__ import annotations
 from dataclasses import asdict
 from typing import Final
 
+import trio
+
 from client.cluster_view import ClusterView
-from client.namespace_usage import total_usage
+from client.namespace_usage import node_usage, total_usage
 from client.node_view import Views
 from client.resp import ErrorReply, Reply
 from console.actions import ActionFailed, ConfirmedAction
@@ -35,12 +37,17 @@ OPTIONS: Final = ("maxmemory", "evict", "default-ttl", "max-ttl")
 async def list_namespaces(members: Views, _arguments: Json) -> Json:
     """Each namespace's figures from INFO, and its definition if the user may run NAMESPACE LIST."""
     shards = ClusterView.of(members).shards()
-    usages, advice = total_usage(each.info for each in shards), hit_ratio_advice(members)
     definitions: dict[str, Reply] = {}
-    if usages and "namespace|list" not in await denied_commands(members):  # a poll must not crowd the ACL log
+    if shards and "namespace|list" not in await denied_commands(members):  # a poll must not crowd the ACL log
         async with open_database(shards[0].address, 0) as node:
             (reply,) = await node.pipeline([("NAMESPACE", "LIST")])
-        definitions = {} if isinstance(reply, ErrorReply) else as_fields(reply)
+        definitions = {} if isinstance(reply, ErrorReply) else as_fields(reply)  # 0.6.0 lacks the command
+    return await trio.to_thread.run_sync(_table, members, definitions)  # it grows with shards and namespaces
+
+
+def _table(members: Views, definitions: dict[str, Reply]) -> Json:
+    usages = total_usage(each.info for each in ClusterView.of(members).shards())
+    advice = hit_ratio_advice(members)
     return {
         "incomplete": advice.status == "incomplete",
         "namespaces": [
@@ -84,7 +91,7 @@ async def plan_namespace(members: Views, arguments: Json) -> ConfirmedAction:
     except BadValue as error:
         raise ActionFailed(str(error)) from None
     shards, primaries = ClusterView.of(members).shards(), await holders(members, 0)
-    if definition.name in total_usage(each.info for each in shards):
+    if definition.name in dict(node_usage(shards[0].info)):
         raise ActionFailed(f"namespace {definition.name} exists: choose another name, or use NAMESPACE SET")
 
     async def do(_reporter: Reporter) -> str:
