@@ -6,7 +6,7 @@ A sentence names only sizes that the nodes simulate, and only figures whose samp
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from client.cluster_view import ClusterView
@@ -19,6 +19,7 @@ from node.monitoring.hit_ratio import CURVE, NAMESPACE_PREFIX, PERCENTS, REASONS
 
 SAMPLED_MISSES_MIN: Final = 50  # fewer do not tell the shares of the reasons
 NAMESPACES_NAMED: Final = 3  # in each kind of sentence
+SIMULATION_ERROR: Final = 0.03  # a larger gap at the present size is the cache's, and not the sample's
 NEVER_READ_MIN: Final = 0.05  # of all data: less is not worth a sentence
 
 
@@ -51,6 +52,17 @@ class Measured:
 
     def at(self, part_percent: int) -> Point:
         return self.curve[PERCENTS.index(part_percent)]
+
+    @property
+    def falls_short(self) -> bool:
+        """Whether the real cache hits clearly less often than its simulation."""
+        return self.at(100).hit_ratio - (self.hit_ratio or 0) > SIMULATION_ERROR
+
+    def reachable(self) -> list[Point]:
+        """The curve with the real hit ratio at the present size, and no higher one below it."""
+        real = self.hit_ratio or 0
+        smaller = [replace(each, hit_ratio=min(each.hit_ratio, real)) for each in map(self.at, (25, 50))]
+        return [*smaller, replace(self.at(100), hit_ratio=real), self.at(200), self.at(400)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,7 +106,7 @@ def hit_ratio_advice(members: Views, target: float | None = None) -> HitRatioAdv
             *_on_unread(total, namespaces),
         ]
         if target is not None:
-            reaching = next((each for each in total.curve if each.hit_ratio >= target), None)
+            reaching = next((each for each in total.reachable() if each.hit_ratio >= target), None)
             sentences.append(_on_target(total, target, reaching, shards))
     else:
         sentences = [
@@ -151,7 +163,7 @@ def _is_better(ratio: float, than: float) -> bool:
 
 def _gains(measured: Measured) -> list[Point]:
     """The larger sizes that each hit more often than the one before."""
-    found, best = [], max(measured.hit_ratio or 0, measured.at(100).hit_ratio)
+    found, best = [], max(measured.hit_ratio or 0, 0 if measured.falls_short else measured.at(100).hit_ratio)
     for point in measured.at(200), measured.at(400):
         if _is_better(point.hit_ratio, best):
             found.append(point)
@@ -173,7 +185,11 @@ def _on_memory(total: Measured, shards: Sequence[NodeView]) -> Iterator[str]:
         )
     else:
         yield f"{hits} Four times the memory would hit no more often."
-    if _is_better(present.hit_ratio, half.hit_ratio):
+    if any("tiering_state" in each.info for each in shards):
+        yield "With data tiering, these sizes are the data in RAM and on disk together."
+    if total.falls_short:
+        yield f"A simulation hits {percent(present.hit_ratio)} at the present size, so its curve may be too high."
+    elif _is_better(present.hit_ratio, half.hit_ratio):
         yield f"With half the memory they would be {percent(half.hit_ratio)}."
     elif _is_better(present.hit_ratio, quarter.hit_ratio):
         yield f"Half the memory would hit as often.{_caution(total, half, shards)}"
@@ -231,7 +247,7 @@ def _on_unread(total: Measured, namespaces: Mapping[str, Measured]) -> Iterator[
 def _on_target(total: Measured, target: float, reaching: Point | None, shards: Sequence[NodeView]) -> str:
     wanted = f"{100 * target:g}%"
     if reaching is None:
-        best = max(each.hit_ratio for each in total.curve)  # shown rounded down, to stay below the target
+        best = max(each.hit_ratio for each in total.reachable())  # rounded down, to stay below the target
         return (
             f"No memory up to {size(total.at(400).bytes)}, the largest simulated size, reaches {wanted}:"
             f" the best is {round(best * 10_000) // 10 / 10:g}%."

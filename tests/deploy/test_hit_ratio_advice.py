@@ -50,6 +50,9 @@ def cluster(first, second=None):
         (figures((0.9, 0.98, 0.99, 0.995, 0.999)), "they would be 99.5%, and 99.9% with 16.0 GB."),
         (figures(FLAT), "Four times the memory would hit no more often."),
         (figures((0.5, 0.775, 0.78, 0.78, 0.78)), "Half the memory would hit as often."),
+        (figures(FLAT, hit_ratio_actual=0.6), "With 8.0 GB in place of 4.0 GB they would be 78%."),
+        (figures(FLAT, hit_ratio_actual=0.6), "hits 78% at the present size, so its curve may be too high."),
+        (figures(tiering_state="ok"), "in RAM and on disk together."),
         (figures(FLAT), "and so would a quarter."),
         (figures(FLAT, maxmemory_policy="noeviction"), "not all keys may be evicted."),
         (figures(FLAT, namespace_jobs=usage()), "not all keys may be evicted."),
@@ -103,6 +106,11 @@ def test_what_was_not_measured_is_not_said(members, status, said):
     (sentence,) = advice.sentences
     assert (advice.status, advice.target) == (status, None)
     assert said in sentence
+
+
+@pytest.mark.parametrize(("real", "target", "percent"), [(0.6, 0.7, 200), (0.8, 0.79, 100)])
+def test_the_real_hit_ratio_decides_whether_the_present_size_is_enough(real, target, percent):
+    assert hit_ratio_advice(cluster(figures(hit_ratio_actual=real)), target).target.percent == percent
 
 
 def test_a_few_misses_get_no_reason():
