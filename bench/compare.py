@@ -1,8 +1,7 @@
 """`grapevine bench compare`: a stand-alone node beside redis-server, the same load for both, in turns.
 
-Machines are noisy and their noise drifts, so the two servers run at the same time and are measured in pairs,
-the first of a pair in turn; medians of the runs are shown, and ratios are medians of the pairs' ratios. What
-counts for us is server CPU per request: redis-benchmark itself is the limit of throughput in most cases.
+The table has medians of the runs, and the ratios of bench/harness/paired.py. What counts for us is server CPU
+per request: redis-benchmark itself is the limit of throughput in most cases.
 """
 
 import argparse
@@ -13,6 +12,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import asdict, dataclass, replace
+from functools import partial
 from itertools import product
 from pathlib import Path
 from statistics import median
@@ -20,6 +20,7 @@ from typing import Final, NoReturn
 
 from bench.harness.load import PROGRAM, Case, LoadFailed, Sample, run
 from bench.harness.measure import machine, resident_bytes
+from bench.harness.paired import Ratio, alternate, ratio_of
 from bench.harness.result_files import write_figures
 from bench.harness.servers import (
     Server,
@@ -69,10 +70,14 @@ class Comparison:
         pairs = zip(self.samples["grapevine"], self.samples.get(peer, ()), strict=False)
         return sorted(figure(ours) / figure(theirs) for ours, theirs in pairs if figure(theirs))
 
+    def paired(self, figure: Callable[[Sample], float], peer: str = "redis") -> Ratio | None:
+        """Ours to the peer's, with its interval; None without the peer or with figures of zero."""
+        return ratio_of(*([*map(figure, self.samples.get(name, ()))] for name in ("grapevine", peer)))
+
     def ratio(self, figure: Callable[[Sample], float], peer: str = "redis") -> float | None:
-        """The median of the pairs' ratios; None if there are none."""
-        quotients = self.ratios(figure, peer)
-        return median(quotients) if quotients else None
+        """The value of `paired`."""
+        found = self.paired(figure, peer)
+        return found.value if found else None
 
 
 FIGURES: Final[dict[str, Callable[[Sample], float]]] = {
@@ -82,6 +87,7 @@ FIGURES: Final[dict[str, Callable[[Sample], float]]] = {
     "p999_ms": lambda sample: sample.p999_ms,
     "cpu_us_per_request": lambda sample: sample.cpu_us_per_request,
 }
+CPU: Final = FIGURES["cpu_us_per_request"]
 
 
 def compare(
@@ -90,6 +96,7 @@ def compare(
     """Measures case by case.
 
     Args:
+        repeats: the most rounds.
         seconds: about how long one run lasts; the number of requests is the same for all servers.
     Raises:
         LoadFailed: a load did not come about.
@@ -104,11 +111,8 @@ def compare(
         pilot = max(case.connections, min(PILOT_REQUESTS, PILOT_BYTES // case.value_bytes))
         pilots = [run(case, server.port, server.pid, pilot) for server in servers]
         requests = max(pilot, int(min(each.requests_per_s for each in pilots) * seconds))
-        samples: dict[str, list[Sample]] = {server.name: [] for server in servers}
-        for turn in range(repeats):
-            for server in servers if turn % 2 == 0 else reversed(servers):
-                samples[server.name].append(run(case, server.port, server.pid, requests))
-        yield Comparison(case, samples)
+        turns = {server.name: partial(run, case, server.port, server.pid, requests) for server in servers}
+        yield Comparison(case, alternate(turns, CPU, repeats))
 
 
 def title(case: Case) -> str:
@@ -124,7 +128,8 @@ def head(names: Sequence[str]) -> str:
     groups = ("thousand requests/s", "p50 ms", "p99 ms", "p99.9 ms", "server CPU us/request")
     above = " " * (TITLE_WIDTH + 12) + "".join(f"   {group:^{width}.{width}}" for group in groups)
     columns = "".join(f"{name[:9]:>10}" for name in names) + ("  ratio" if "redis" in names else "")
-    return f"{above}\n{'command':{TITLE_WIDTH}}{'conns':>6}{'pipe':>6}" + f"   {columns}" * len(groups)
+    below = f"{'command':{TITLE_WIDTH}}{'conns':>6}{'pipe':>6}" + f"   {columns}" * len(groups)
+    return f"{above}\n{below}" + (f"{'with 95% interval':>20}" if "redis" in names else "")
 
 
 def line(comparison: Comparison) -> str:
@@ -139,7 +144,7 @@ def line(comparison: Comparison) -> str:
         ratio = comparison.ratio(figure)
         if "redis" in comparison.samples:
             text += f"{ratio:6.2f}x" if ratio is not None else "      -"
-    return text
+    return text + (f"{comparison.paired(CPU) or '-'!s:>20}" if "redis" in comparison.samples else "")
 
 
 def as_json(comparisons: Sequence[Comparison]) -> list[dict[str, object]]:
@@ -153,12 +158,14 @@ def as_json(comparisons: Sequence[Comparison]) -> list[dict[str, object]]:
             },
             "ratios": {
                 peer: {
-                    name: {"median": each.ratio(figure, peer), "all": each.ratios(figure, peer)}
+                    name: {"median": median(pairs) if pairs else None, "all": pairs}
                     for name, figure in FIGURES.items()
+                    for pairs in [each.ratios(figure, peer)]
                 }
                 for peer in each.samples
                 if peer != "grapevine"
             },
+            "cpu_to_redis": asdict(ratio) if (ratio := each.paired(CPU)) else None,
             "samples": {server: [asdict(one) for one in runs] for server, runs in each.samples.items()},
         }
         for each in comparisons
@@ -220,10 +227,14 @@ def build_parser() -> Parser:
     )
     parser.add_argument("--value-bytes", type=int, default=64, metavar="N", help="default: %(default)s")
     parser.add_argument(
-        "--repeats", type=int, default=5, metavar="N", help="runs of each case (default: %(default)s)"
+        "--repeats",
+        type=int,
+        default=25,
+        metavar="N",
+        help="the most runs of each case (default: %(default)s)",
     )
     parser.add_argument(
-        "--seconds", type=float, default=1.0, metavar="S", help="length of a run (default: %(default)s)"
+        "--seconds", type=float, default=0.2, metavar="S", help="length of a run (default: %(default)s)"
     )
     parser.add_argument("--quick", action="store_true", help="one short run of each case, too noisy to quote")
     parser.add_argument(

@@ -23,9 +23,9 @@ from bench.harness.client import CommandRefused
 from bench.harness.cluster import grapevine, grapevine_cluster
 from bench.harness.load import LoadFailed
 from bench.harness.result_files import write_figures
-from bench.harness.servers import Kind, ServerFailed, grapevine_kind, newest_kinds, running
+from bench.harness.servers import Kind, ServerFailed, grapevine_kind, in_cluster, newest_kinds, running
 from bench.harness.traces import BadTrace, Trace, exact_lru_ratio, read_trace, zipf_trace
-from bench.slot_migration import in_cluster, redis_cli
+from bench.slot_migration import redis_cli
 from client.resp import encode_command
 
 REQUESTS: Final = 500_000

@@ -11,12 +11,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from statistics import median
 from typing import Final
 
 from bench.harness.cluster import grapevine
 from bench.harness.measure import cpu_ns, resident_bytes
+from bench.harness.paired import alternate
 from bench.harness.probe import Probe
 from bench.harness.servers import Kind, running
 from client.ports import free_port, free_ports
@@ -134,10 +136,8 @@ def measure(servers: Sequence[Cache], probe: Probe, *, quick: bool) -> Iterator[
         count = max(
             PILOT_REQUESTS // 10 if quick else PILOT_REQUESTS, int(min(pace for pace, _ in pilots) * seconds)
         )
-        runs: dict[str, list[tuple[float, float]]] = {server.name: [] for server in servers}
-        for turn in range(turns):
-            for server in servers if turn % 2 == 0 else reversed(servers):
-                runs[server.name].append(_run(server, probe, command, pipeline, count))
+        takers = {server.name: partial(_run, server, probe, command, pipeline, count) for server in servers}
+        runs = alternate(takers, lambda run: run[1], turns)
         yield Row(
             command,
             pipeline,

@@ -13,12 +13,14 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Final
 
-from bench.compare import Comparison
+from bench.compare import CPU, Comparison
 from bench.harness.load import RUN_S_MAX, Case, LoadFailed, Sample, arguments, parse
 from bench.harness.measure import cpu_ns
+from bench.harness.paired import alternate
 from bench.harness.servers import Server, built
 
 SUBSCRIBERS: Final = (1, 50, 1_000)
@@ -81,14 +83,12 @@ def measure(servers: Sequence[Server], directory: Path, *, quick: bool) -> Itera
     """Raises: LoadFailed, ServerFailed."""
     program = built("subscribers.c", directory)
     for scene in scenes(quick=quick):
-        samples: dict[str, list[Sample]] = {server.name: [] for server in servers}
         with ExitStack() as stack:
             for server in servers:
                 stack.enter_context(_hearing(program, server.port, scene.subscribers))
                 _run(scene, server)  # warm
-            for turn in range(1 if quick else REPEATS):
-                for server in servers if turn % 2 == 0 else reversed(servers):
-                    samples[server.name].append(_run(scene, server))
+            turns = {server.name: partial(_run, scene, server) for server in servers}
+            samples = alternate(turns, CPU, 1 if quick else REPEATS)
         yield scene, Comparison(scene.case, samples)
 
 

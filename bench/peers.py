@@ -9,11 +9,13 @@ says more than requests per second. memcached runs with one worker thread, as th
 
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass
+from functools import partial
 from statistics import median
 from typing import Final
 
 from bench.harness.load import LoadFailed
 from bench.harness.measure import cpu_ns
+from bench.harness.paired import alternate
 from bench.harness.probe import Probe
 from bench.harness.servers import Server
 
@@ -63,11 +65,8 @@ def measure(servers: Sequence[Server], probe: Probe, *, repeats: int, seconds: f
         for pipeline in PIPELINES:
             pilots = [_run(server, probe, command, pipeline, PILOT_REQUESTS) for server in servers]
             count = max(PILOT_REQUESTS, int(min(run.requests_per_s for run in pilots) * seconds))
-            runs: dict[str, list[Run]] = {server.name: [] for server in servers}
-            for turn in range(repeats):
-                for server in servers if turn % 2 == 0 else reversed(servers):
-                    runs[server.name].append(_run(server, probe, command, pipeline, count))
-            yield Row(command, pipeline, runs)
+            turns = {each.name: partial(_run, each, probe, command, pipeline, count) for each in servers}
+            yield Row(command, pipeline, alternate(turns, lambda run: run.cpu_us_per_request, repeats))
 
 
 def _protocol(server: Server) -> str:

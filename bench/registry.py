@@ -41,8 +41,8 @@ BENCHMARKS: Final = {
         "GET and SET beside Redis, Valkey and a bare loop", 160, sections.get_and_set, "bench.compare"
     ),
     "shapes": _section(
-        "CPU time with a replica, a log, TLS, eviction, and all of them",
-        130,
+        "CPU time of a full shard and of other shapes, with applications' mixes",
+        540,
         sections.shape_costs,
         "bench.shapes",
     ),
@@ -72,7 +72,7 @@ BENCHMARKS: Final = {
     "follow": Benchmark("moving in under load, and a second region behind a slow link", "bench.follow"),
     "forecast": Benchmark("INFO hitratio against real runs at half and twice the memory", "bench.forecast"),
     "graph_restart": Benchmark("CPU time to restart with an HNSW index", "bench.graph_restart"),
-    "instructions": Benchmark("machine instructions of one GET and one SET", "bench.instructions"),
+    "instructions": Benchmark("machine instructions of GET, SET and an evicting SET", "bench.instructions"),
     "interpreters": Benchmark(
         "long scripts beside redis-server, and Lua beside LuaJIT", "bench.interpreters"
     ),

@@ -2,6 +2,7 @@
 
 DIR is what `grapevine bench all --out DIR` wrote. Its files are copied to docs/reference/results, without the
 single samples. Without DIR, the page is made again from there. A section that DIR lacks keeps its figures.
+The README's table of CPU time is made with the page.
 """
 
 import argparse
@@ -12,10 +13,16 @@ from pathlib import Path
 from statistics import mean
 from typing import Any, Final
 
+from bench import shape_tables
 from bench.harness import plots
+from bench.harness.markdown import table
+from bench.harness.paired import Ratio
 
 PAGE: Final = Path(__file__).resolve().parent.parent / "docs/reference/results.md"
 KEPT: Final = PAGE.with_suffix("")
+README: Final = PAGE.parents[2] / "README.md"
+BEGIN: Final = "<!-- From here on made by python -m bench.results_page -->"
+END: Final = "<!-- End of what bench.results_page makes -->"
 Data = dict[str, Any]
 # Text of a section, and its plots by file name.
 Part = tuple[list[str], dict[str, str]]
@@ -30,23 +37,6 @@ TRACE_CREDITS: Final = {
     ("scarab-recs",): "scarab-recs is by Scarab Research.",
 }
 PERCENTILES: Final = ("50", "75", "90", "95", "99", "99.5", "99.9", "99.95", "99.99", "100")
-
-
-def table(head: Sequence[str], rows: Sequence[Sequence[str]]) -> list[str]:
-    """A table of Markdown."""
-    return [
-        "| " + " | ".join(head) + " |",
-        "|" + "---|" * len(head),
-        *("| " + " | ".join(row) + " |" for row in rows),
-        "",
-    ]
-
-
-def _ratio(found: Data | None) -> str:
-    """A median of ratios with the lowest and the highest."""
-    if not found or found["median"] is None:
-        return "-"
-    return f"{found['median']:.2f} ({found['all'][0]:.2f}-{found['all'][-1]:.2f})"
 
 
 def _size(value_bytes: int) -> str:
@@ -82,7 +72,7 @@ def compare_part(data: Data) -> Part:
             [
                 name, f"{case['connections']}x{case['pipeline']}", _cell(middle, "requests_per_s", 0, 1e-3),
                 _cell(middle, "p99_ms", 2), _cell(middle, "cpu_us_per_request", 1),
-                _ratio(case["ratios"].get("redis", {}).get("cpu_us_per_request")),
+                str(Ratio(**case["cpu_to_redis"])) if case.get("cpu_to_redis") else "-",
             ]
         )  # fmt: skip
         if case["value_bytes"] == 64:
@@ -98,28 +88,10 @@ def compare_part(data: Data) -> Part:
     return text, {"cpu.svg": plots.bars("Server CPU per request, us (64-byte values)", bars)}
 
 
-# The column headings for the loads of the section `shapes`.
-LOADS: Final = {
-    "one": "1 connection",
-    "fifty": "50",
-    "pipelined": "50, pipeline 16",
-    "tenth": "10% load",
-    "half": "50% load",
-}
-
-
 def shapes_part(data: Data) -> Part:
-    cells: dict[str, dict[str, str]] = {}
-    for row in data["rows"]:
-        cell = "/".join(f"{row['cpu_us'][server]:.1f}" for server in SERVERS if server in row["cpu_us"])
-        cells.setdefault(row["shape"], {})[row["load"]] = cell
-    rows = [[shape, *(row.get(load, "-") for load in LOADS)] for shape, row in cells.items()]
-    return [
-        "CPU us of primary and replica per 256-byte SET. *Production* is all, with a restricted user."
-        " A *load* is a fixed rate: that share of the slowest server's capacity.",
-        "",
-        *table(["", *LOADS.values()], rows),
-    ], {}
+    if "costs" not in data:
+        return ["These figures have no single rounds. Measure them again with this version.", ""], {}
+    return shape_tables.page_lines(data), {}
 
 
 def commands_table(data: Data) -> list[str]:
@@ -441,7 +413,7 @@ def outages_part(data: Data) -> Part:
 # The file name of each section, its heading, and the function that writes it.
 PARTS: Final[Sequence[tuple[str, str, Callable[[Data], Part]]]] = (
     ("compare", "GET and SET", compare_part),
-    ("shapes", "With a replica, AOF, TLS and eviction", shapes_part),
+    ("shapes", "CPU time beside Redis and Valkey", shapes_part),
     ("commands", "redis-benchmark's default list", commands_part),
     ("scripts", "Scripts and functions", scripts_part),
     ("messages", "Pub/sub, client tracking and blocking commands", messages_part),
@@ -462,8 +434,8 @@ Each section compares Grapevine with its peers in one run, with clients and serv
 `grapevine bench all NAME` repeats the section NAME, and `results/NAME.json` has its full data and its commit.
 [Benchmarking](../internals/benchmarking.md) has the method.
 
-A cell with three values lists Grapevine/Redis/Valkey. A ratio is followed by its lowest and highest value.
-Runs on two cores are noisy: treat differences below 20% as a tie.
+A cell with three values lists Grapevine/Redis/Valkey.
+Runs on two cores are noisy: where a figure has no interval, treat differences below 20% as a tie.
 """
 
 
@@ -514,6 +486,15 @@ def make(kept: Path, page: Path) -> list[str]:
     return missing
 
 
+def with_figures(readme: str, kept: Path) -> str:
+    """The text of the README, with the table between its marks made from the kept figures."""
+    data = json.loads((kept / "shapes.json").read_text())
+    if "costs" not in data:
+        return readme
+    before, after = readme[: readme.index(BEGIN)], readme[readme.index(END) :]
+    return "\n".join([before + BEGIN, "", *shape_tables.readme_lines(data), after])
+
+
 def main(words: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(
         prog="python -m bench.results_page", description=__doc__.partition("\n")[0]
@@ -531,6 +512,8 @@ def main(words: Sequence[str] | None = None) -> int:
         )
         return 1
     missing = make(kept, options.page)
+    if options.page == PAGE and README.exists():
+        README.write_text(with_figures(README.read_text(), kept))
     print(f"{options.page}" + (f" (no figures: {', '.join(missing)})" if missing else ""))
     return 0
 

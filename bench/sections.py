@@ -23,6 +23,7 @@ from bench import (
     timing,
 )
 from bench.harness.cluster import grapevine_cluster
+from bench.harness.load import LoadFailed
 from bench.harness.probe import Probe
 from bench.harness.servers import (
     Kind,
@@ -33,6 +34,7 @@ from bench.harness.servers import (
     newest_kinds,
     running,
 )
+from bench.shape_rows import PUBLISHED
 
 Figures = dict[str, object]
 SMALL_BYTES: Final = 64  # compared with the bare loop, which knows no larger ones
@@ -68,13 +70,13 @@ def get_and_set(place: Workspace) -> Figures:
     large_cases = [case for case in compare.suite_cases() if case.value_bytes != SMALL_BYTES]
     found: list[compare.Comparison] = []
     for name, cases, used, repeats in (
-        ("small", small_cases, kinds, 5),
-        ("large", large_cases, place.kinds, 3),
+        ("small", small_cases, kinds, 20),
+        ("large", large_cases, place.kinds, 12),
     ):
         with ExitStack() as stack:
             servers = place.servers(stack, used, f"compare-{name}")
             say(compare.head([kind.name for kind in used]))
-            often, seconds = (1, 0.05) if place.quick else (repeats, 0.8)
+            often, seconds = (1, 0.05) if place.quick else (repeats, 0.2)
             for each in compare.compare(cases, servers, repeats=often, seconds=seconds):
                 found.append(each)
                 say(compare.line(each))
@@ -82,13 +84,11 @@ def get_and_set(place: Workspace) -> Figures:
 
 
 def shape_costs(place: Workspace) -> Figures:
-    seconds, rounds = (0.1, 1) if place.quick else (shapes.SECONDS, shapes.ROUNDS)
-    say(shapes.head(place.kinds))
-    rows = []
-    for cost in shapes.measure(place.kinds, place.directory / "shapes", seconds=seconds, rounds=rounds):
-        rows.append(asdict(cost))
-        say(shapes.line(cost))
-    return {"rows": rows}
+    limits = shapes.Limits(rounds=1) if place.quick else shapes.Limits()
+    costs = [*shapes.measure(shapes.compared_kinds(), place.directory / "shapes", PUBLISHED, limits)]
+    if failed := [text for cost in costs for text in shapes.failures(cost)]:
+        raise LoadFailed("; ".join(failed))
+    return {"costs": [asdict(cost) for cost in costs]}
 
 
 def command_list(

@@ -1,261 +1,324 @@
-"""Processor time per SET in the shapes that people run: with a replica, a log, TLS, eviction, or all of them.
+"""Processor time per request beside Redis and Valkey, in the shapes and with the mixes that people run.
 
-    grapevine bench shapes [--seconds 0.25] [--rounds 3] [--loads LOAD,...] [SHAPE ...]
+A row is SHAPE/MIX/LOAD, with /redis-benchmark at its end for that client instead of ours. A SHAPE alone means
+its SETs. A pattern such as 'shard/*/pipelined' chooses among the published rows.
 
-All threads of the primary and of its replica count. The ratio is ours divided by the better peer's. `tenth`
-and `half` send at a fixed rate: that part of what the slowest server answers with 50 connections.
+The ratio is ours divided by the better peer's, with its 95% interval. A question mark follows it if a limit
+ended the row before the interval was within 5%.
 """
 
 import argparse
+import json
 import math
-import subprocess
+import random
 import sys
 import tempfile
 import time
-from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, replace
+from collections.abc import Generator, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
+from dataclasses import asdict, dataclass, replace
 from functools import partial
 from pathlib import Path
-from statistics import median
+from statistics import fmean
 from typing import Final
 
-from bench.harness import load
-from bench.harness.client import Client, CommandRefused
+from bench.harness.client import CommandRefused
+from bench.harness.deployments import SHAPES, SHARDS, Deployment, deployed
 from bench.harness.load import Case, LoadFailed
-from bench.harness.measure import cpu_ns
+from bench.harness.measure import commit, openssl_version
+from bench.harness.mixes import MIXES, write_mix
+from bench.harness.paired import OURS, PEERS, alternate, to_better_peer
 from bench.harness.probe import Probe
-from bench.harness.servers import READY_S, Kind, Server, ServerFailed, newest_kinds, running, with_tls
-from client.ports import BUS_OFFSET
+from bench.harness.result_files import write_figures
+from bench.harness.servers import Kind, ServerFailed, installed_kind, newest_kinds, redis_kind
+from bench.harness.turns import TakeTurn, Turn, access, probe_turns, redis_benchmark_turns
+from bench.shape_rows import LOADS, PUBLISHED, SAME_OPENSSL, Cost, Row, select
 from client.resp import encode_command
 from deploy.local.certificates import make_certificates
-from deploy.local.tls_files import tls_directory
+from deploy.local.tls_files import ca_file
 
-VALUE_BYTES: Final = 256
-KEYS: Final = 1_000_000
-MAXMEMORY_BYTES: Final = 16 << 20
-ENDLESS_REQUESTS: Final = 2_000_000_000
-USER: Final = ("app", "secret")
-SECONDS: Final = 0.25
-ROUNDS: Final = 3
-
-
-@dataclass(frozen=True, slots=True)
-class Shape:
-    replica: bool = False
-    log: bool = False
-    tls: bool = False
-    evicting: bool = False
-    restricted: bool = False  # the clients' user may only read and write some keys
-
-
-SHAPES: Final = {
-    "bare": Shape(),
-    "replica": Shape(replica=True),
-    "aof": Shape(log=True),
-    "tls": Shape(tls=True),
-    "evicting": Shape(evicting=True),
-    "production": Shape(replica=True, log=True, tls=True, evicting=True, restricted=True),
-}
-WAITING: Final = {"one": (1, 1), "fifty": (50, 1), "pipelined": (50, 16)}  # connections, pipeline
-ARRIVING: Final = {"tenth": 0.1, "half": 0.5}
-LOADS: Final = (*WAITING, *ARRIVING)
+SECONDS: Final = 0.05
+ROUNDS: Final = 200
+MINUTES: Final = 9.0
+WARM_TURNS: Final = 3
+SETUP_S: Final = 2.0  # about what a row takes besides its rounds
+SHARES_MAX: Final = 1.15  # a row may take more than its share of the time left, because others end early
+FAILED: Final = "failed: "
+FAILURES: Final = (CommandRefused, LoadFailed, ServerFailed, OSError)
 
 
 @dataclass(frozen=True, slots=True)
-class Cost:
-    """The processor time per SET in one shape under one load.
+class Limits:
+    """The length of the slowest server's turn, the most rounds of a row, and the time for all rows."""
 
-    Attributes:
-        cpu_us: by the server's name.
-        ratio: ours divided by the better peer's; None without a peer.
-    """
+    turn_s: float = SECONDS
+    rounds: int = ROUNDS
+    total_s: float = MINUTES * 60
 
-    shape: str
-    load: str
-    cpu_us: dict[str, float]
-    ratio: float | None
+
+class TurnFailed(LoadFailed):
+    """One server could not do a row."""
+
+    def __init__(self, server: str, error: Exception) -> None:
+        super().__init__(f"{server}: {error}")
+        self.server = server
 
 
 @contextmanager
-def deployed(kind: Kind, shape: Shape, directory: Path, probe: Probe) -> Iterator[list[Server]]:
-    """The primary, and then its replica if it has one.
-
-    Args:
-        directory: has the certificates.
-    """
-    with ExitStack() as stack:
-        home = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=directory)))
-        primary = stack.enter_context(
-            running(with_tls(kind, directory) if shape.tls else kind, home / "first")
-        )
-        servers = [primary]
-        with Client(primary.port) as client:
-            if shape.evicting:
-                limit = ("maxmemory", str(MAXMEMORY_BYTES), "maxmemory-policy", "allkeys-lru")
-                client.ask([encode_command("CONFIG", "SET", *limit)])
-                probe.run(
-                    primary.port, fill=True, keys=MAXMEMORY_BYTES // VALUE_BYTES, value_bytes=VALUE_BYTES
-                )
-            if shape.log:
-                settings = ("appendonly", "yes", "auto-aof-rewrite-percentage", "0")
-                client.ask([encode_command("CONFIG", "SET", *settings)])
-                _await(client, "persistence", aof_rewrite_in_progress="0", aof_rewrite_scheduled="0")
-            if shape.restricted:
-                rules = ("on", f">{USER[1]}", "~key:*", "+@read", "+@write", "+config|get")
-                client.ask([encode_command("ACL", "SETUSER", USER[0], *rules)])
-            if shape.replica:
-                client.ask([encode_command("CONFIG", "SET", "repl-diskless-sync-delay", "0")])
-                servers.append(stack.enter_context(running(kind, home / "second")))
-                with Client(servers[1].port) as follower:
-                    follower.ask([encode_command("REPLICAOF", "127.0.0.1", str(primary.port))])
-                    _await(follower, "replication", master_link_status="up")
-        yield servers
+def _blaming(server: str) -> Iterator[None]:
+    try:
+        yield
+    except FAILURES as error:
+        raise TurnFailed(server, error) from error
 
 
-def _await(client: Client, section: str, **wanted: str) -> None:
-    deadline_s = time.monotonic() + READY_S
-    while not wanted.items() <= client.info(section).items():
-        if time.monotonic() > deadline_s:
-            raise ServerFailed(f"INFO {section} does not show {wanted} within {READY_S:.0f} s")
-        time.sleep(0.02)
+def _take(server: str, take: TakeTurn, requests: int) -> Turn:
+    with _blaming(server):
+        return take(requests)
 
 
-def _cpu_us(servers: Sequence[Server]) -> float:
-    return sum(cpu_ns(server.pid) for server in servers) / 1000
+def _key_count(row: Row) -> int:
+    return MIXES[row.mix].held * (MIXES[row.mix].spread if SHAPES[row.shape].evicting else 1)
 
 
-def _sets(client: Client) -> int:
-    return int(client.info("commandstats").get("cmdstat_set", "calls=0").split(",")[0].removeprefix("calls="))
+class Bench:
+    """Measures rows. It keeps the servers and their data for as long as the next row needs the same."""
 
+    def __init__(self, kinds: Sequence[Kind], directory: Path, limits: Limits) -> None:
+        make_certificates(directory, ())
+        self._kinds, self._directory, self._limits = kinds, directory, limits
+        self._probe, self._commit = Probe(directory), commit()
+        self._fill, self._load = directory / "fill.mix", directory / "load.mix"
+        self._stack = ExitStack()
+        self._servers: list[Deployment] = []
+        self._shape = self._mix = ""
+        self._absent: dict[str, str] = {}
+        self._seeds = random.Random(0)
 
-def _watch(group: Sequence[Server], connections: int, seconds: float) -> tuple[float, float]:
-    """The us per SET and the SETs per second of a running load. Its TLS handshakes do not count."""
-    with Client(group[0].port) as client:
-        deadline_s = time.monotonic() + READY_S
-        while (client.ask([encode_command("CLIENT", "LIST")])[0] or b"").count(b" cmd=set ") < connections:
-            if time.monotonic() > deadline_s:
-                raise LoadFailed(f"the load does not reach {group[0].name} within {READY_S:.0f} s")
-            time.sleep(0.02)
-        sets, began_us, began_s = _sets(client), _cpu_us(group), time.monotonic()
-        time.sleep(seconds)
-        used_us, took_s = _cpu_us(group) - began_us, time.monotonic() - began_s
-        sets = _sets(client) - sets
-    if not sets:
-        raise LoadFailed(f"{group[0].name} ran no SET in {seconds} s: raise --seconds")
-    return used_us / sets, sets / took_s
+    def stop_servers(self) -> None:
+        self._shape = ""
+        self._stack.close()
 
-
-def _waiting(group: Sequence[Server], case: Case, seconds: float) -> tuple[float, float]:
-    """Like `_watch`, for clients that wait for each reply."""
-    words = load.arguments(case, group[0].port + BUS_OFFSET * bool(case.cacert), ENDLESS_REQUESTS)
-    with subprocess.Popen(words, stdout=subprocess.DEVNULL) as clients:
+    def measure(self, row: Row, limit_s: float) -> Cost:
+        """One row, with about `limit_s` for its rounds. A failure is in the result's `absent`."""
         try:
-            found = _watch(group, case.connections, seconds)
-            if clients.poll() is not None:
-                raise LoadFailed(f"{load.PROGRAM} ended early against {group[0].name}")
-            return found
-        finally:
-            clients.kill()
+            self._prepare(row)
+            while True:
+                try:
+                    return self._compare(row, limit_s)
+                except TurnFailed as error:
+                    if error.server in (OURS, *PEERS):
+                        raise
+                    self._absent[error.server] = f"{FAILED}{error}"  # the ratio does not need this server
+        except FAILURES as error:
+            self.stop_servers()
+            return Cost(
+                row.name, self._commit, absent={kind.name: f"{FAILED}{error}" for kind in self._kinds}
+            )
+
+    def _prepare(self, row: Row) -> None:
+        shape, mix = SHAPES[row.shape], MIXES[row.mix]
+        if self._shape != row.shape:
+            self.stop_servers()
+            kinds = [kind for kind in self._kinds if kind.name != SAME_OPENSSL or row.shape == "tls"]
+            self._servers = self._stack.enter_context(deployed(kinds, shape, self._directory))
+            self._shape, self._mix = row.shape, ""
+        if self._mix == row.mix:
+            return
+        self._mix, self._absent = row.mix, {}
+        write_mix(mix, _key_count(row), SHARDS[0] if shape.shard else None, self._fill, self._load)
+        for server in self._servers:
+            with _blaming(server.name):
+                if mix.needs and not server.primary.knows(mix.needs[1]):
+                    self._absent[server.name] = f"no {mix.needs[0]}"
+                    continue
+                if mix.script:
+                    server.primary.ask([encode_command("SCRIPT", "LOAD", mix.script)])
+                fill = partial(self._probe.run, server.port, fill=True, mix=str(self._fill), **access(server))
+                server.refill(partial(fill, connections=4, pipeline=32))
+
+    def _clients(
+        self, row: Row, server: Deployment, seed: int, rate: int
+    ) -> AbstractContextManager[TakeTurn]:
+        mix, load = MIXES[row.mix], LOADS[row.load]
+        if not row.client:
+            return probe_turns(
+                server, self._probe, mix=str(self._load), connections=load.connections,
+                pipeline=load.pipeline, reconnect=mix.reconnects, seed=seed, rate=rate,
+            )  # fmt: skip
+        case = Case(
+            " ".join(mix.words(mix.shares[0][1], random.Random(seed))), load.connections, load.pipeline,
+            keys=_key_count(row), cacert=str(ca_file(self._directory)) if server.shape.tls else "",
+            login=server.shape.login, reconnects=mix.reconnects,
+        )  # fmt: skip
+        return redis_benchmark_turns(server, case, self._limits.turn_s)
+
+    def _connect(
+        self, row: Row, servers: Sequence[Deployment], stack: ExitStack, rate: int = 0
+    ) -> dict[str, TakeTurn]:
+        seed = self._seeds.getrandbits(32)  # a repeated sequence would find the keys that it has just written
+        clients = {}
+        for server in servers:
+            with _blaming(server.name):
+                clients[server.name] = stack.enter_context(self._clients(row, server, seed, rate))
+        return clients
+
+    def _warm_up(self, row: Row, clients: Mapping[str, TakeTurn]) -> tuple[int, float]:
+        """How many requests make a turn, and how many the slowest server answers in a second."""
+        load = LOADS[row.load]
+        requests = fewest = 2 * load.connections * load.pipeline
+        for _ in range(WARM_TURNS):
+            turns = [_take(name, take, requests) for name, take in clients.items()]
+            capacity = min(turn.requests / turn.seconds for turn in turns)
+            requests = fewest * math.ceil(capacity * self._limits.turn_s / fewest)
+        return requests, capacity
+
+    def _compare(self, row: Row, limit_s: float) -> Cost:
+        servers = [server for server in self._servers if server.name not in self._absent]
+        with ExitStack() as stack:
+            clients = self._connect(row, servers, stack)
+            requests, capacity = self._warm_up(row, clients)
+            if share := LOADS[row.load].share:
+                stack.close()
+                clients = self._connect(row, servers, stack, math.ceil(share * capacity))
+                requests, _ = self._warm_up(row, clients)
+            for server in servers if SHAPES[row.shape].evicting else ():
+                with _blaming(server.name):
+                    server.tighten()
+                    clients[server.name](requests)
+            before = [server.counters() for server in servers]
+            turns = {name: partial(_take, name, take, requests) for name, take in clients.items()}
+            found = alternate(turns, lambda turn: turn.cpu_us, self._limits.rounds, limit_s)
+        cost = Cost(row.name, self._commit, absent=dict(self._absent))
+        for server, counters in zip(servers, before, strict=True):
+            with _blaming(server.name):
+                _note(cost, server, found[server.name], server.counters() - counters)
+        return cost
 
 
-def _arriving(
-    group: Sequence[Server], case: Case, seconds: float, rate: int, probe: Probe
-) -> tuple[float, float]:
-    """Like `_watch`, for `rate` requests per second that do not wait for replies."""
-    options: dict[str, int | str | bool] = {"tls": True} if case.cacert else {}
-    if case.login:
-        options["user"], options["password"] = case.login
-    port = group[0].port + BUS_OFFSET * bool(case.cacert)
-    with probe.start(port, rate=rate, sets=100, keys=KEYS, value_bytes=VALUE_BYTES, **options) as arrivals:
-        found = _watch(group, case.connections, seconds)
-        arrivals.end_phase("all")  # it raises if a request was refused
-        return found
+def _note(cost: Cost, server: Deployment, turns: Sequence[Turn], counted: Mapping[str, int]) -> None:
+    for counter in ("total_error_replies", "sync_full"):
+        if counted[counter]:
+            raise LoadFailed(f"{counter} of INFO rose by {counted[counter]} under the load")
+    name, requests = server.name, sum(turn.requests for turn in turns)
+    cost.cpu_us[name] = [round(turn.cpu_us, 3) for turn in turns]
+    cost.requests_per_s[name] = round(requests / sum(turn.seconds for turn in turns))
+    if server.shape.evicting:
+        cost.evictions[name] = round(counted["evicted_keys"] / requests, 5)
+        if reads := counted["keyspace_hits"] + counted["keyspace_misses"]:
+            cost.hit_ratio[name] = round(counted["keyspace_hits"] / reads, 3)
+    if server.shape.tls:
+        cost.openssl[name] = openssl_version(server.pids[0])
 
 
-def _ratio(costs_us: Sequence[dict[str, float]]) -> float | None:
-    """The median of the rounds' ratios to the better peer."""
-    peers = costs_us[0].keys() - {"grapevine"}
-    ratios = [median(each["grapevine"] / each[peer] for each in costs_us) for peer in peers]
-    return max(ratios, default=None)
+def compared_kinds() -> list[Kind]:
+    """Grapevine and the newest peers; for TLS also `redis-server`, if that is another version."""
+    kinds, system = newest_kinds(), redis_kind()
+    if system and system.version not in {kind.version for kind in kinds}:
+        kinds.append(replace(system, name=SAME_OPENSSL))
+    return kinds
 
 
 def measure(
-    kinds: Sequence[Kind],
-    directory: Path,
-    *,
-    shapes: Sequence[str] = tuple(SHAPES),
-    loads: Sequence[str] = LOADS,
-    seconds: float = SECONDS,
-    rounds: int = ROUNDS,
-) -> Iterator[Cost]:
-    """Loads the servers in turn, `rounds` times for `seconds` each, and yields the medians.
+    kinds: Sequence[Kind], directory: Path, rows: Sequence[Row], limits: Limits
+) -> Generator[Cost, None, None]:
+    """Measures and prints row after row. One that fails does not end the others: see `failures`.
 
     Raises:
-        CommandRefused, LoadFailed, ServerFailed: a server or a load did not work.
+        ServerFailed: the probe does not compile.
     """
-    make_certificates(directory, ())
-    probe, ca = Probe(directory), str(tls_directory(directory) / "ca.crt")
-    for title in shapes:
-        shape = SHAPES[title]
-        fifty = Case(
-            "set", *WAITING["fifty"], VALUE_BYTES, KEYS,
-            cacert=ca if shape.tls else "", login=USER if shape.restricted else None,
-        )  # fmt: skip
-        with ExitStack() as stack:
-            groups = {
-                kind.name: stack.enter_context(deployed(kind, shape, directory, probe)) for kind in kinds
-            }
-            capacity = 0.0
-            for name in loads:
-                if name in WAITING:
-                    case = replace(fifty, connections=WAITING[name][0], pipeline=WAITING[name][1])
-                    run = partial(_waiting, case=case, seconds=seconds)
-                else:
-                    capacity = capacity or min(_waiting(each, fifty, seconds)[1] for each in groups.values())
-                    rate = math.ceil(ARRIVING[name] * capacity)
-                    run = partial(_arriving, case=fifty, seconds=seconds, rate=rate, probe=probe)
-                found = [{server: run(group) for server, group in groups.items()} for _ in range(rounds)]
-                if name == "fifty":
-                    capacity = min(median(each[server][1] for each in found) for server in groups)
-                costs_us = [{server: each[server][0] for server in groups} for each in found]
-                medians = {server: median(each[server] for each in costs_us) for server in groups}
-                yield Cost(title, name, medians, _ratio(costs_us))
+    end_s = time.monotonic() + limits.total_s
+    least_s = limits.total_s / len(rows) / 3  # slow starts must not leave the last rows without rounds
+    bench = Bench(kinds, directory, limits)
+    print("us per request", *(f"{each.name} {each.version}" for each in kinds), "rounds", "ratio", sep=" | ")
+    try:
+        for done, row in enumerate(rows):
+            share_s = (end_s - time.monotonic()) / (len(rows) - done + 1)
+            cost = bench.measure(row, max((share_s - SETUP_S) * SHARES_MAX, least_s))
+            print(line(cost, kinds), flush=True)
+            yield cost
+    finally:
+        bench.stop_servers()
 
 
-def head(kinds: Sequence[Kind]) -> str:
-    return " | ".join(["us per SET", *(f"{each.name} {each.version}" for each in kinds), "ratio"])
+def failures(cost: Cost) -> list[str]:
+    """What went wrong in a row. A server that lacks a feature has not failed."""
+    return [f"{cost.name} {text}" for text in dict.fromkeys(cost.absent.values()) if text.startswith(FAILED)]
 
 
-def line(cost: Cost) -> str:
-    ratio = "-" if cost.ratio is None else f"{cost.ratio:.2f}"
-    return " | ".join([f"{cost.shape}, {cost.load}", *(f"{us:.1f}" for us in cost.cpu_us.values()), ratio])
+def line(cost: Cost, kinds: Sequence[Kind]) -> str:
+    cells = {name: text.partition(":")[0] for name, text in cost.absent.items()}
+    cells |= {name: f"{fmean(rounds):.2f}" for name, rounds in cost.cpu_us.items()}
+    ends = str(len(cost.cpu_us.get(OURS, ()))), str(to_better_peer(cost.cpu_us) or "-")
+    return " | ".join([cost.name, *(cells.get(kind.name, "-") for kind in kinds), *ends])
+
+
+def save(path: Path, cost: Cost, kinds: Sequence[Kind]) -> None:
+    """Adds a row to a result file, or replaces it there. The file's other rows stay."""
+    kept = json.loads(path.read_text()) if path.exists() else {}
+    costs = {each["name"]: each for each in kept.get("costs", ())} | {cost.name: asdict(cost)}
+    versions = kept.get("versions", {}) | {kind.name: kind.version for kind in kinds}
+    write_figures(path, {"versions": versions, "costs": [*costs.values()]}, kinds)
+
+
+def build_parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(
+        prog="grapevine bench shapes",
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+        description=__doc__,
+        epilog=f"shapes: {', '.join(SHAPES)}\nmixes: {', '.join(MIXES)}\nloads: {', '.join(LOADS)}",
+    )
+    add = parser.add_argument
+    add("rows", nargs="*", metavar="ROW", help=f"default: the {len(PUBLISHED)} published rows")
+    add("--list", action="store_true", help="only print the names of the rows")
+    add("--loads", default="", metavar="LOAD,...", help="for a SHAPE alone (default: all)")
+    add("--seconds", type=float, default=SECONDS, help="of one turn (default: %(default)s)")
+    add("--rounds", type=int, default=ROUNDS, help="the most of one row (default: %(default)s)")
+    add("--minutes", type=float, default=MINUTES, help="the rows share this time (default: %(default)s)")
+    add(
+        "--also", metavar="PROGRAM", help="the grapevine command of another installation, as a further server"
+    )
+    add("--alone", action="store_true", help="without the peers, as for a profile")
+    add("--out", type=Path, metavar="DIR", help="add each row to DIR/shapes.json as soon as it is measured")
+    return parser
 
 
 def main(words: Sequence[str] | None = None) -> int:
-    parser = argparse.ArgumentParser(prog="grapevine bench shapes", description=__doc__.partition("\n")[0])
-    parser.add_argument("shapes", nargs="*", metavar="SHAPE", help=f"of {', '.join(SHAPES)} (default: all)")
-    parser.add_argument("--loads", default=",".join(LOADS), help="some of %(default)s (default: all)")
-    parser.add_argument("--seconds", type=float, default=SECONDS, help="of one round (default: %(default)s)")
-    parser.add_argument(
-        "--rounds", type=int, default=ROUNDS, help="the median of so many (default: %(default)s)"
-    )
+    """Returns the exit status: 1 if a row failed on any server."""
+    parser = build_parser()
     options = parser.parse_args(words)
-    shapes, loads = options.shapes or [*SHAPES], options.loads.split(",")
-    if unknown := (set(shapes) - SHAPES.keys()) | (set(loads) - set(LOADS)):
-        parser.error(f"unknown: {', '.join(sorted(unknown))}")
+    if not all(0 < each < math.inf for each in (options.seconds, options.rounds, options.minutes)):
+        parser.error("--seconds, --rounds and --minutes must be above 0")
     try:
-        with tempfile.TemporaryDirectory() as place:
-            kinds = newest_kinds()
-            print(head(kinds))
-            for cost in measure(
-                kinds, Path(place), shapes=shapes, loads=loads, seconds=options.seconds, rounds=options.rounds
-            ):
-                print(line(cost), flush=True)
-    except (CommandRefused, LoadFailed, ServerFailed) as error:
-        print(f"grapevine bench shapes: {error}", file=sys.stderr)
-        return 1
-    return 0
+        rows = select(options.rows, options.loads.split(",") if options.loads else ())
+    except ValueError as error:
+        parser.error(str(error))
+    if options.list:
+        print(*(row.name for row in rows), sep="\n")
+        return 0
+    status, limits = 0, Limits(options.seconds, options.rounds, options.minutes * 60)
+    try:
+        kinds = [kind for kind in compared_kinds() if kind.ours or not options.alone]
+        kinds += [installed_kind(options.also)] if options.also else []
+        with (
+            tempfile.TemporaryDirectory() as place,
+            closing(measure(kinds, Path(place), rows, limits)) as costs,
+        ):
+            for cost in costs:
+                for text in failures(cost):
+                    status = _failed(text)
+                if options.out:
+                    save(options.out / "shapes.json", cost, kinds)
+    except FAILURES as error:
+        return _failed(str(error))
+    except KeyboardInterrupt:
+        return 130
+    return status
+
+
+def _failed(text: str) -> int:
+    print(f"grapevine bench shapes: {text}", file=sys.stderr)
+    return 1
 
 
 if __name__ == "__main__":

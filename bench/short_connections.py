@@ -1,6 +1,6 @@
 """Processor time of a connection that asks once and closes, as PHP and serverless functions make them.
 
-grapevine bench short_connections [--count 300] [--rounds 3] [NAME ...]
+grapevine bench short_connections [--count 300] [--rounds 30] [NAME ...]
 """
 
 import argparse
@@ -11,12 +11,14 @@ import tempfile
 from collections.abc import Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
-from statistics import median
+from statistics import fmean
 from typing import Final
 
 from bench.harness.client import REPLY_S, Client, CommandRefused
-from bench.harness.measure import cpu_ns
+from bench.harness.measure import resting_cpu_ns
+from bench.harness.paired import alternate, to_better_peer
 from bench.harness.servers import Server, ServerFailed, newest_kinds, running, with_tls
 from client.ports import BUS_OFFSET
 from client.resp import encode_command
@@ -57,7 +59,7 @@ def measure(server: Server, visit: Visit, count: int) -> float:
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # only the server's work counts
     requests = [encode_command(*command.split()) for command in visit.commands]
     session: ssl.SSLSession | None = None
-    before_ns = cpu_ns(server.pid)
+    before_ns = resting_cpu_ns([server.pid])
     for _ in range(count):
         link = socket.create_connection(("127.0.0.1", server.port + BUS_OFFSET * visit.tls), REPLY_S)
         link.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -71,7 +73,7 @@ def measure(server: Server, visit: Visit, count: int) -> float:
                 if session is not None and not link.session_reused:
                     raise CommandRefused(f"{server.name} did not resume the TLS session")
                 session = link.session
-    return (cpu_ns(server.pid) - before_ns) / 1000 / count
+    return (resting_cpu_ns([server.pid]) - before_ns) / 1000 / count
 
 
 def main(words: Sequence[str] | None = None) -> int:
@@ -80,7 +82,7 @@ def main(words: Sequence[str] | None = None) -> int:
     )
     parser.add_argument("names", nargs="*", metavar="NAME", help=f"of {', '.join(VISITS)} (default: all)")
     parser.add_argument("--count", type=int, default=300, help="connections in a round (default: 300)")
-    parser.add_argument("--rounds", type=int, default=3, help="the median of so many (default: 3)")
+    parser.add_argument("--rounds", type=int, default=30, help="the most rounds (default: 30)")
     options = parser.parse_args(words)
     if unknown := set(options.names) - VISITS.keys():
         parser.error(f"unknown: {', '.join(sorted(unknown))}")
@@ -98,13 +100,10 @@ def main(words: Sequence[str] | None = None) -> int:
                     client.ask([encode_command("ACL", "SETUSER", "page", "on", ">secret", "~*", "+@all")])
             print("us per connection", *(f"{each.name} {each.version}" for each in kinds), "ratio", sep=" | ")
             for name in options.names or VISITS:
-                rounds = [
-                    [measure(server, VISITS[name], options.count) for server in servers]
-                    for _ in range(options.rounds)
-                ]
-                costs_us = [median(each) for each in zip(*rounds, strict=True)]
-                ratio = f"{costs_us[0] / min(costs_us[1:]):.2f}" if costs_us[1:] else "-"
-                print(name, *(f"{each:.1f}" for each in costs_us), ratio, sep=" | ", flush=True)
+                turns = {each.name: partial(measure, each, VISITS[name], options.count) for each in servers}
+                costs_us = alternate(turns, float, options.rounds)
+                means = (f"{fmean(each):.1f}" for each in costs_us.values())
+                print(name, *means, to_better_peer(costs_us) or "-", sep=" | ", flush=True)
     except (CommandRefused, ServerFailed) as error:
         print(f"grapevine bench short_connections: {error}", file=sys.stderr)
         return 1

@@ -25,7 +25,7 @@ import trio
 
 from bench.harness.client import Client, CommandRefused
 from bench.harness.load import LoadFailed
-from bench.harness.servers import Kind, Server, ServerFailed, running
+from bench.harness.servers import Kind, Server, ServerFailed, in_cluster, running
 from bench.harness.writer import Writer
 from client.resp import encode_command
 from client.slot_moves import move_group
@@ -130,12 +130,6 @@ def pair(kind: Kind, directory: Path) -> Iterator[tuple[Server, Server]]:
             one.ask([encode_command(b"CLUSTER", b"MEET", b"127.0.0.1", b"%d" % second.port)])
             _until_whole((one, other), 2)
         yield first, second
-
-
-def in_cluster(kind: Kind) -> Kind:
-    """The same server as a member of a cluster."""
-    more = ["--cluster-enabled", "yes"] if kind.name != "grapevine" else ["--cluster"]
-    return replace(kind, argv=lambda port, directory: [*kind.argv(port, directory), *more])
 
 
 def _until_whole(clients: Sequence[Client], members: int) -> None:

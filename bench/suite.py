@@ -29,6 +29,7 @@ from bench.harness.servers import (
 from bench.harness.traces import BadTrace
 from bench.registry import SECTIONS
 from bench.sections import Workspace, say
+from bench.shapes import compared_kinds
 
 WITHOUT_VALKEY: Final = ("memcached", "timing", "proxies", "outages")
 
@@ -88,6 +89,8 @@ def main(words: Sequence[str] | None = None) -> int:
                 used = [kind for kind in kinds if kind.name != "valkey" or chosen not in WITHOUT_VALKEY]
                 if chosen == "eviction":
                     used = newest_kinds()
+                if chosen == "shapes":
+                    used = compared_kinds()
                 if chosen in ("peers", "memcached"):
                     used += filter(None, [memcached_kind()])
                 write_figures(options.out / f"{chosen}.json", {"quick": options.quick, **figures}, used)

@@ -2,35 +2,49 @@
 
 import os
 import platform
+import re
 import subprocess
+import time
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
 PROC: Final = Path("/proc")
-TICKS_PER_S: Final = os.sysconf("SC_CLK_TCK")
+REST_POLL_S: Final = 0.0005
+REST_S_MAX: Final = 0.1
 PAGE_BYTES: Final = os.sysconf("SC_PAGE_SIZE")
 
 
 def cpu_ns(pid: int) -> int:
-    """CPU time that the living threads of a process have used, user and system, in ns.
+    """CPU time of all threads that a process has or had, user and system, in ns.
 
-    The scheduler's own account (schedstat) is exact; where the kernel keeps none, the ticks of /proc/PID/stat
-    have to do, and a measurement should last a second or more.
+    Raises:
+        OSError: there is no such process.
     """
-    total = 0
-    for task in (PROC / str(pid) / "task").iterdir():
-        try:
-            total += int((task / "schedstat").read_text().split()[0])
-        except FileNotFoundError:
-            if (PROC / "self/schedstat").exists():
-                continue  # this thread has just ended
-            return _cpu_ticks(pid) * 1_000_000_000 // TICKS_PER_S
-    return total
+    return time.clock_gettime_ns(~pid << 3 | 2)  # the clock that clock_getcpuclockid(3) returns
 
 
-def _cpu_ticks(pid: int) -> int:
-    fields = (PROC / str(pid) / "stat").read_text().rpartition(")")[2].split()
-    return int(fields[11]) + int(fields[12])
+def resting_cpu_ns(pids: Sequence[int]) -> int:
+    """The CPU time of processes, once their main threads sleep, or after REST_S_MAX.
+
+    The kernel adds a thread's time when it goes to sleep, and otherwise only every few milliseconds.
+    """
+    end_s = time.monotonic() + REST_S_MAX
+    while any(map(_is_running, pids)) and time.monotonic() < end_s:
+        time.sleep(REST_POLL_S)
+    return sum(map(cpu_ns, pids))
+
+
+def _is_running(pid: int) -> bool:
+    return (PROC / str(pid) / "stat").read_text().rpartition(")")[2].split()[0] == "R"
+
+
+def openssl_version(pid: int) -> str:
+    """The version of the OpenSSL that a process has loaded or was linked with; else "unknown"."""
+    library = re.search(r"/.*/libcrypto\.so[.\d]*$", (PROC / str(pid) / "maps").read_text(), re.MULTILINE)
+    code = Path(library[0]) if library else PROC / str(pid) / "exe"
+    found = re.search(rb"OpenSSL (\d+\.\d+\.\w+) +\d+ \w+ \d{4}", code.read_bytes())
+    return found[1].decode() if found else "unknown"
 
 
 def voluntary_switches(pid: int) -> int:

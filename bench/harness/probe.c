@@ -14,9 +14,14 @@
    had taken the processor away. Such standstills are printed with the phase, and so is each request that waited for a
    millisecond or longer, both with their beginning on the monotonic clock.
 
+   With --turns it rests until a line gives a number, sends so many requests, and prints their phase when all are answered.
+
+   With --mix it draws each request, and the number that replaces __rand_int__ in it, from a file of native 32-bit integers: the
+   count of numbers, the count of requests, the numbers, and then each request in RESP after its length. All count as "gets".
+
    usage: probe --port N [--protocol resp|memcached|memcached-get] [--connections N] [--pipeline N] [--rate PER_S] [--keys N]
                 [--first-key N] [--value-bytes N] [--sets PERCENT] [--count N] [--fill] [--expire-at-ms UNIX_MS] [--seed N]
-                [--witness-us N] [--tls] [--user NAME --password TEXT]
+                [--witness-us N] [--tls] [--user NAME --password TEXT] [--turns] [--mix FILE] [--reconnect]
 
    Keys are first-key ... first-key + keys - 1. --fill sets each once, in order, instead of drawing them at random. */
 #define _GNU_SOURCE
@@ -50,6 +55,8 @@ enum {
     SPANS_MAX = 1 << 16, /* of each kind in a phase; more are not noted but counted */
     WITNESSES_MAX = 64,
     WITNESS_PRIORITY = 50,
+    NUMBER_DIGITS = 12,
+    SILENT_S_MAX = 30, /* a turn fails after so long without a reply */
 };
 
 typedef struct {
@@ -69,7 +76,18 @@ typedef struct {
     size_t line_len;
     uint64_t skip_bytes; /* of a value */
     int hit; /* of a `get`, whose END is still to come */
+    uint64_t elements; /* of an array and the arrays in it, that are to come after the present one */
 } Connection;
+
+typedef struct {
+    char *text, *number; /* number: within text, or NULL */
+    uint32_t len;
+} Request;
+
+static struct {
+    uint32_t number_count, request_count, *numbers;
+    Request *requests;
+} mix;
 
 typedef struct {
     uint64_t count, total_ns, highest_ns, misses;
@@ -86,7 +104,7 @@ typedef struct {
 } Spans;
 
 static struct {
-    int port, memcached, plain_get, connections, pipeline, sets, fill, tls;
+    int port, memcached, plain_get, connections, pipeline, sets, fill, tls, turns, reconnect;
     const char *user, *password;
     uint64_t keys, first_key, value_bytes, count, seed;
     int64_t expire_at_ms;
@@ -98,7 +116,7 @@ static Connection connection[CONNECTIONS_MAX];
 static Histogram gets, sets;
 static Spans slow, still;
 static pthread_mutex_t still_lock = PTHREAD_MUTEX_INITIALIZER;
-static uint64_t sent, answered, errors, next_key, began_ns, phase_ns;
+static uint64_t sent, answered, errors, next_key, paced, began_ns, phase_ns;
 static char first_error[128];
 static char *random_bytes, *input;
 static int epoll_fd;
@@ -249,6 +267,7 @@ static struct {
     void *(*create)(void *);
     int (*set_fd)(void *, int), (*connect)(void *), (*read)(void *, void *, int), (*write)(void *, const void *, int);
     int (*error)(const void *, int);
+    void (*release)(void *);
 } openssl;
 
 static void *openssl_function(const char *name) {
@@ -263,6 +282,7 @@ static void load_openssl(void) {
     if (!(openssl.context = create(method()))) complain("no memory for TLS");
     control(openssl.context, TLS_CTRL_MODE, TLS_PARTIAL_AND_MOVING_WRITES, NULL);
     openssl.create = openssl_function("SSL_new");
+    openssl.release = openssl_function("SSL_free");
     openssl.set_fd = openssl_function("SSL_set_fd");
     openssl.connect = openssl_function("SSL_connect");
     openssl.read = openssl_function("SSL_read");
@@ -298,12 +318,40 @@ static void append(Connection *c, const char *data, size_t len) {
     c->out_len += len;
 }
 
-static void ask(Connection *c, uint64_t now) {
+static void *read_part(FILE *file, void *into, size_t len) {
+    if (!into) fail("memory");
+    if (fread(into, len, 1, file) != 1) complain("the file of --mix is incomplete");
+    return into;
+}
+
+static void read_mix(const char *path) {
+    FILE *file = fopen(path, "rb");
+    if (!file) fail(path);
+    read_part(file, &mix.number_count, sizeof mix.number_count);
+    read_part(file, &mix.request_count, sizeof mix.request_count);
+    mix.numbers = read_part(file, calloc(mix.number_count, sizeof *mix.numbers), mix.number_count * sizeof *mix.numbers);
+    if (!(mix.requests = calloc(mix.request_count, sizeof *mix.requests))) fail("memory");
+    for (Request *request = mix.requests; request < mix.requests + mix.request_count; request++) {
+        read_part(file, &request->len, sizeof request->len);
+        request->text = read_part(file, malloc(request->len), request->len);
+        request->number = memmem(request->text, request->len, "__rand_int__", NUMBER_DIGITS);
+    }
+    fclose(file);
+}
+
+static void append_from_mix(Connection *c) {
+    const Request *request = &mix.requests[draw() % mix.request_count];
+    uint32_t number = mix.numbers[(options.fill ? next_key++ : draw()) % mix.number_count];
+    if (request->number)
+        for (int at = NUMBER_DIGITS; at--; number /= 10) request->number[at] = (char)('0' + number % 10);
+    append(c, request->text, request->len);
+}
+
+/* Returns whether it is a SET. */
+static int append_get_or_set(Connection *c) {
     char text[256], expiry[64] = "";
     int is_set = options.fill || draw() % 100 < (uint64_t)options.sets, len;
     uint64_t key = options.first_key + (options.fill ? next_key++ : draw() % options.keys);
-    Asked *asked = &c->asked[(c->first + c->count) % QUEUE];
-    if (c->count == QUEUE) complain("the server owes a connection 65536 replies");
     if (!is_set && options.plain_get)
         len = sprintf(text, "get key:%012llu\r\n", (unsigned long long)key);
     else if (!is_set && options.memcached)
@@ -326,8 +374,15 @@ static void ask(Connection *c, uint64_t now) {
         append(c, "\r\n", 2);
         append(c, expiry, strlen(expiry));
     }
+    return is_set;
+}
+
+static void ask(Connection *c, uint64_t now) {
+    Asked *asked = &c->asked[(c->first + c->count) % QUEUE];
+    if (c->count == QUEUE) complain("the server owes a connection 65536 replies");
+    if (mix.request_count) append_from_mix(c);
+    else asked->is_set = (uint8_t)append_get_or_set(c);
     asked->sent_ns = now;
-    asked->is_set = (uint8_t)is_set;
     c->count++;
     sent++;
 }
@@ -358,6 +413,10 @@ static void one_reply(Connection *c, uint64_t now, int missed) {
     Asked *asked = &c->asked[c->first];
     Histogram *histogram = asked->is_set ? &sets : &gets;
     if (c->count == 0) complain("the server answers what was not asked");
+    if (c->elements) {
+        c->elements--;
+        return;
+    }
     note(histogram, now - asked->sent_ns);
     if (options.witness_us && now - asked->sent_ns >= SLOW_US * 1000) note_span(&slow, asked->sent_ns, now - asked->sent_ns);
     histogram->misses += (uint64_t)missed;
@@ -397,7 +456,9 @@ static void one_line(Connection *c, uint64_t now) {
         one_reply(c, now, 1);
     else if (*line == '$')
         c->skip_bytes = strtoull(line + 1, NULL, 10) + 2;
-    else if (*line == '+')
+    else if (*line == '*' && atoll(line + 1) > 0)
+        c->elements += (uint64_t)atoll(line + 1) - 1;
+    else if (*line == '+' || *line == ':' || *line == '*')
         one_reply(c, now, 0);
     else
         one_error(c, now);
@@ -453,28 +514,32 @@ static void open_connection(Connection *c) {
     fcntl(c->fd, F_SETFL, O_NONBLOCK);
     if (epoll_ctl(epoll_fd, EPOLL_CTL_ADD, c->fd, &event) < 0) fail("epoll_ctl");
     c->events = EPOLLIN;
-    if (!(c->asked = calloc(QUEUE, sizeof *c->asked))) fail("memory");
+    if (!c->asked && !(c->asked = calloc(QUEUE, sizeof *c->asked))) fail("memory");
 }
 
 static int more_to_ask(void) { return !options.count || sent < options.count; }
 
 static void ask_batch(Connection *c) {
     uint64_t now = now_ns();
+    if (options.reconnect && more_to_ask()) {
+        if (c->tls) openssl.release(c->tls);
+        close(c->fd);
+        open_connection(c);
+    }
     for (int number = 0; number < options.pipeline && more_to_ask(); number++) ask(c, now);
     flush_out(c);
 }
 
 /* Sends what is due; returns how long until the next, in ns. */
 static uint64_t keep_rate(void) {
-    static uint64_t number;
     for (;;) {
-        uint64_t due = began_ns + (uint64_t)((double)number / options.rate * 1e9), now = now_ns();
-        Connection *c = &connection[number % (uint64_t)options.connections];
+        uint64_t due = began_ns + (uint64_t)((double)paced / options.rate * 1e9), now = now_ns();
+        Connection *c = &connection[paced % (uint64_t)options.connections];
         if (!more_to_ask()) return 1000000;
         if (now < due) return due - now;
         ask(c, now);
         flush_out(c);
-        number++;
+        paced++;
     }
 }
 
@@ -497,12 +562,13 @@ static void control(void) {
 static void read_options(int argc, char **argv) {
     for (int at = 1; at < argc; at++) {
         const char *name = argv[at];
-        if (!strcmp(name, "--fill")) {
-            options.fill = 1;
-            continue;
-        }
-        if (!strcmp(name, "--tls")) {
-            options.tls = 1;
+        int *flag = !strcmp(name, "--fill")        ? &options.fill
+                    : !strcmp(name, "--tls")       ? &options.tls
+                    : !strcmp(name, "--turns")     ? &options.turns
+                    : !strcmp(name, "--reconnect") ? &options.reconnect
+                                                   : NULL;
+        if (flag) {
+            *flag = 1;
             continue;
         }
         if (++at == argc) complain("an option lacks its value");
@@ -524,32 +590,20 @@ static void read_options(int argc, char **argv) {
         else if (!strcmp(name, "--seed")) options.seed = strtoull(argv[at], NULL, 10);
         else if (!strcmp(name, "--user")) options.user = argv[at];
         else if (!strcmp(name, "--password")) options.password = argv[at];
+        else if (!strcmp(name, "--mix")) read_mix(argv[at]);
         else complain("an unknown option");
     }
-    if (options.fill) options.count = options.keys;
+    if (options.fill) options.count = mix.request_count ? mix.number_count : options.keys;
     if (options.port <= 0 || options.keys == 0 || options.pipeline < 1 || options.pipeline > QUEUE)
         complain("--port, --keys or --pipeline is out of range");
     if (options.connections < 1 || options.connections > CONNECTIONS_MAX) complain("--connections is out of range");
 }
 
-int main(int argc, char **argv) {
+/* Until options.count requests are answered, or without a count until the input ends. */
+static void run(void) {
     struct epoll_event events[256];
-    read_options(argc, argv);
-    prctl(PR_SET_TIMERSLACK, 1ul, 0ul, 0ul, 0ul); /* sleep as long as asked, not 50 us more */
-    random_bytes = malloc(RANDOM_BYTES + options.value_bytes);
-    input = malloc(READ_BYTES);
-    if (!random_bytes || !input) fail("memory");
-    for (size_t at = 0; at < RANDOM_BYTES + options.value_bytes; at++)
-        random_bytes[at] = (char)('+' + draw() % 84); /* no '*': baseline_server.c counts commands by it */
-    if ((epoll_fd = epoll_create1(0)) < 0) fail("epoll_create1");
-    if (options.tls) load_openssl();
-    for (int number = 0; number < options.connections; number++) open_connection(&connection[number]);
-    if (!options.count) {
-        struct epoll_event event = {.events = EPOLLIN, .data.ptr = NULL};
-        if (epoll_ctl(epoll_fd, EPOLL_CTL_ADD, 0, &event) < 0) fail("standard input");
-    }
-    if (options.witness_us) start_witnesses();
-    began_ns = phase_ns = now_ns();
+    uint64_t heard_ns = began_ns = phase_ns = now_ns();
+    paced = 0;
     if (options.rate <= 0)
         for (int number = 0; number < options.connections; number++) ask_batch(&connection[number]);
     while (!options.count || answered < options.count) {
@@ -557,6 +611,8 @@ int main(int argc, char **argv) {
         struct timespec wait = {.tv_sec = (time_t)(wait_ns / 1000000000), .tv_nsec = (long)(wait_ns % 1000000000)};
         int count = epoll_pwait2(epoll_fd, events, 256, &wait, NULL);
         if (count < 0 && errno != EINTR) fail("epoll_pwait2");
+        if (count > 0) heard_ns = now_ns();
+        else if (options.turns && (now_ns() - heard_ns) / 1000000000 >= SILENT_S_MAX) complain("the server does not answer");
         for (int number = 0; number < count; number++) {
             Connection *c = events[number].data.ptr;
             if (!c) {
@@ -569,5 +625,29 @@ int main(int argc, char **argv) {
         }
     }
     end_phase("all");
+}
+
+int main(int argc, char **argv) {
+    unsigned long long turn;
+    read_options(argc, argv);
+    prctl(PR_SET_TIMERSLACK, 1ul, 0ul, 0ul, 0ul); /* sleep as long as asked, not 50 us more */
+    random_bytes = malloc(RANDOM_BYTES + options.value_bytes);
+    input = malloc(READ_BYTES);
+    if (!random_bytes || !input) fail("memory");
+    for (size_t at = 0; at < RANDOM_BYTES + options.value_bytes; at++)
+        random_bytes[at] = (char)('+' + draw() % 84); /* no '*': baseline_server.c counts commands by it */
+    if ((epoll_fd = epoll_create1(0)) < 0) fail("epoll_create1");
+    if (options.tls) load_openssl();
+    for (int number = 0; number < options.connections; number++) open_connection(&connection[number]);
+    if (!options.count && !options.turns) {
+        struct epoll_event event = {.events = EPOLLIN, .data.ptr = NULL};
+        if (epoll_ctl(epoll_fd, EPOLL_CTL_ADD, 0, &event) < 0) fail("standard input");
+    }
+    if (options.witness_us) start_witnesses();
+    if (!options.turns) run();
+    while (options.turns && scanf("%llu", &turn) == 1 && turn) {
+        options.count += turn;
+        run();
+    }
     return 0;
 }

@@ -77,7 +77,7 @@ class Probe:
         for name, value in options.items():
             if value is True:
                 words.append(f"--{name.replace('_', '-')}")
-            else:
+            elif value is not False:
                 words += [f"--{name.replace('_', '-')}", str(value)]
         return words
 
@@ -110,6 +110,10 @@ class Running:
         if not line:
             raise LoadFailed(self._process.stderr.read().strip() or "the probe ended")
         return _phase(line)
+
+    def take_turn(self, requests: int) -> Phase:
+        """With the option `turns`: sends so many requests, at least one. Raises like `end_phase`."""
+        return self.end_phase(str(requests))
 
     @property
     def process_id(self) -> int:

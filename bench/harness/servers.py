@@ -7,7 +7,7 @@ import shutil
 import socket
 import subprocess
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -20,6 +20,7 @@ from node.version import GRAPEVINE_VERSION
 
 READY_S: Final = 60.0
 END_S: Final = 10.0
+OTHER_INSTALLATION: Final = "grapevine-other"
 
 
 class ServerFailed(Exception):
@@ -39,6 +40,10 @@ class Kind:
     greeting: bytes = b"*1\r\n$4\r\nPING\r\n"
     welcome: bytes = b"+"
 
+    @property
+    def ours(self) -> bool:
+        return self.name in ("grapevine", OTHER_INSTALLATION)
+
 
 @dataclass(frozen=True, slots=True)
 class Server:
@@ -53,6 +58,23 @@ def grapevine_kind() -> Kind:
         "grapevine",
         GRAPEVINE_VERSION,
         lambda port, directory: grapevine_argv(["node", "--port", str(port), "--dir", str(directory)]),
+    )
+
+
+def installed_kind(program: str) -> Kind:
+    """A stand-alone node of another installation, by the path of its `grapevine` command.
+
+    Raises:
+        OSError, ServerFailed: the program does not run, or tells no version.
+    """
+    output = subprocess.run([program, "--version"], capture_output=True, text=True, check=False).stdout
+    found = re.match(r"(?i)grapevine (\d[\w.]*)", output)
+    if found is None:
+        raise ServerFailed(f"{program} --version names no Grapevine: give the path of a grapevine command")
+    return Kind(
+        OTHER_INSTALLATION,
+        found[1],
+        lambda port, directory: [program, "node", "--port", str(port), "--dir", str(directory)],
     )
 
 
@@ -88,8 +110,22 @@ def _peer_kind(name: str, wanted: str) -> Kind | None:
     )  # fmt: skip
 
 
-def with_tls(kind: Kind, directory: Path) -> Kind:
-    """The same, with a tls-port beside its port, BUS_OFFSET above it.
+def with_settings(kind: Kind, settings: Mapping[str, object]) -> Kind:
+    """The same server with these parameters."""
+    more: list[str] = []
+    for name, value in settings.items():
+        more += ["--set", f"{name}={value}"] if kind.ours else [f"--{name}", str(value)]
+    return replace(kind, argv=lambda port, directory: [*kind.argv(port, directory), *more])
+
+
+def in_cluster(kind: Kind) -> Kind:
+    """The same server as a member of a cluster."""
+    more = ["--cluster"] if kind.ours else ["--cluster-enabled", "yes"]
+    return replace(kind, argv=lambda port, directory: [*kind.argv(port, directory), *more])
+
+
+def with_tls(kind: Kind, directory: Path, tls_port: int = 0) -> Kind:
+    """The same, with a tls-port beside its port: by default BUS_OFFSET above it.
 
     Args:
         directory: of a cluster's certificates (deploy/local/certificates.py).
@@ -103,10 +139,7 @@ def with_tls(kind: Kind, directory: Path) -> Kind:
     }
 
     def argv(port: int, home: Path) -> list[str]:
-        words = kind.argv(port, home)
-        for name, value in {**settings, "tls-port": port + BUS_OFFSET}.items():
-            words += [f"--{name}", str(value)] if kind.name != "grapevine" else ["--set", f"{name}={value}"]
-        return words
+        return with_settings(kind, {**settings, "tls-port": tls_port or port + BUS_OFFSET}).argv(port, home)
 
     return replace(kind, argv=argv)
 
@@ -139,8 +172,8 @@ def floor_kind(directory: Path) -> Kind:
     return Kind("floor", "", lambda port, _directory: [str(program), str(port)])
 
 
-def built(name: str, directory: Path) -> Path:
-    """The program that one C file of this folder makes.
+def built(name: str, directory: Path, *flags: str) -> Path:
+    """The program that one C file of this folder makes, with these further flags of the compiler.
 
     Raises:
         ServerFailed: no C compiler, or it refuses.
@@ -149,7 +182,7 @@ def built(name: str, directory: Path) -> Path:
     program = directory / f"bench-{source.stem}"
     words = [*shlex.split(os.environ.get("CC", "cc")), "-O2", "-pthread", str(source), "-o", str(program)]
     try:
-        done = subprocess.run(words, capture_output=True, text=True, check=False)
+        done = subprocess.run([*words, *flags], capture_output=True, text=True, check=False)
     except FileNotFoundError:
         raise ServerFailed(f"{name} needs a C compiler and there is no {words[0]}") from None
     if done.returncode:

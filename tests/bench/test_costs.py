@@ -1,12 +1,17 @@
 """The benchmarks of processor time run from end to end, with next to no load."""
 
+import json
 import shutil
-from dataclasses import asdict
+import sys
+from dataclasses import asdict, replace
+from pathlib import Path
 
 import pytest
 
-from bench import results_page, shapes
+from bench import shape_tables
+from bench.harness.mixes import APPLICATIONS, MIXES
 from bench.registry import main
+from bench.shape_rows import PUBLISHED, Cost, select
 
 pytestmark = pytest.mark.skipif(
     not (shutil.which("redis-server") and shutil.which("redis-benchmark")), reason="needs Redis's programs"
@@ -15,7 +20,7 @@ pytestmark = pytest.mark.skipif(
 
 def costs(output: str) -> dict[str, list[float]]:
     rows = [line.split(" | ") for line in output.splitlines()[1:] if " | " in line]
-    return {name: [float(each) for each in figures] for name, *figures in rows}
+    return {name: [float(each.rstrip("?")) for each in figures] for name, *figures in rows}
 
 
 def test_the_sweep_measures_a_command_or_says_why_not(capsys):
@@ -33,16 +38,86 @@ def test_short_connections_log_in_and_resume_their_tls_session(capsys):
     assert all(figures[0] > 0 for figures in found.values())
 
 
+def measured(directory: Path, *words: str, status: int = 0) -> dict[str, Cost]:
+    assert main(["shapes", "--seconds", "0.01", "--rounds", "2", "--out", str(directory), *words]) == status
+    return {
+        each["name"]: Cost(**each) for each in json.loads((directory / "shapes.json").read_text())["costs"]
+    }
+
+
 @pytest.mark.long
-def test_the_production_shape_runs_on_every_server(capsys):
-    assert main(["shapes", "--seconds", "0.3", "--rounds", "1", "--loads", "one,half", "production"]) == 0
-    found = costs(capsys.readouterr().out)
-    assert found.keys() == {"production, one", "production, half"}
-    assert all(min(figures) > 0 for figures in found.values())
+def test_the_production_shape_runs_on_every_server(tmp_path):
+    also = str(Path(sys.executable).with_name("grapevine"))
+    found = measured(tmp_path, "--also", also, "--loads", "one,half", "production")
+    assert found.keys() == {"production/set/one", "production/set/half"}
+    for cost in found.values():
+        assert cost.cpu_us.keys() >= {"grapevine", "redis", "grapevine-other"}
+        assert all(
+            min(rounds) > 0 and cost.openssl[name][0].isdigit() for name, rounds in cost.cpu_us.items()
+        )
 
 
-def test_the_page_has_a_row_for_each_shape_and_a_column_for_each_load():
-    assert (*results_page.LOADS,) == shapes.LOADS
-    found = [shapes.Cost("aof", load, {"redis": 12.0, "grapevine": 9.04}, 0.75) for load in ("one", "half")]
-    lines, _ = results_page.shapes_part({"rows": [asdict(each) for each in found]})
-    assert "| aof | 9.0/12.0 | - | - | - | 9.0/12.0 |" in lines
+@pytest.mark.long
+def test_every_shard_evicts_and_a_peer_without_json_is_named(tmp_path):
+    sets, documents = measured(tmp_path, "shard/set/pipelined", "shard/json/fifty").values()
+    assert min(sets.evictions.values()) > 0
+    assert documents.absent["redis"] == "no JSON"
+    assert documents.hit_ratio["grapevine"] > 0.5
+
+
+@pytest.mark.slow
+def test_a_node_answers_every_mix_and_both_clients(tmp_path, monkeypatch):
+    monkeypatch.setattr("bench.harness.mixes.DRAWS", 1_000)
+    for name, mix in MIXES.items():
+        monkeypatch.setitem(MIXES, name, replace(mix, held=100))
+    rows = [f"bare/{name}/batch" for name in APPLICATIONS]
+    rows += ["bare/connect/one", "bare/info/one/redis-benchmark"]
+    found = measured(tmp_path, "--alone", *rows)
+    assert [*found] == rows
+    assert all(min(cost.cpu_us["grapevine"]) > 0 for cost in found.values())
+
+
+@pytest.mark.slow
+def test_an_error_reply_fails_its_row_and_the_run(tmp_path, monkeypatch, capsys):
+    nested = ["EVAL", "return {1, {'a', redis.error_reply('MOVED 1 elsewhere')}, 2}", "0"]
+    for name, words in (("get", nested), ("set", ["INCR", "KEY"])):
+        monkeypatch.setitem(
+            MIXES, name, replace(MIXES[name], held=1, shares=[(100, lambda _, words=words: words)])
+        )
+    rows = "bare/get/one", "bare/set/one/redis-benchmark", "bare/wait/one"
+    found = measured(tmp_path, "--alone", *rows, status=1)
+    assert [bool(found[row].cpu_us) for row in rows] == [False, False, True]
+    said = capsys.readouterr().err
+    assert "MOVED 1 elsewhere" in said
+    assert "not an integer" in said
+
+
+def test_rows_are_chosen_by_shape_name_or_pattern():
+    assert select([]) == [*PUBLISHED]
+    rows = select(["aof", "shard/lim*", "aof/get/half"], ["one"])
+    assert [row.name for row in rows] == [
+        "aof/set/one",
+        "aof/get/half",
+        "shard/limiter/fifty",
+        "shard/limiter/pipelined",
+    ]
+    for wrong in ("fast", "bare/set/slow", "shard/set/one/redis-benchmark", "bare/connect/half"):
+        with pytest.raises(ValueError, match=wrong):
+            select([wrong])
+
+
+def test_the_readme_shows_every_loss_and_what_is_not_known():
+    found = [
+        Cost("shard/set/fifty", "", {"grapevine": [1, 1], "redis": [2, 2]}),
+        Cost("shard/set/pipelined", "", absent={"grapevine": "failed: a reason"}),
+        Cost("shard/json/fifty", "", {"grapevine": [3]}, absent={"redis": "no JSON"}),
+        Cost("bare/info/one", "", {"grapevine": [1], "redis": [2]}),
+        Cost("bare/info/one/redis-benchmark", "", {"grapevine": [3], "redis": [2]}),
+    ]
+    data = {"costs": [*map(asdict, found)], "versions": {"redis": "8"}, "machine": {"cpu": "", "cores": 2}}
+    assert {
+        "| SET 256 B | 0.50 (0.50-0.50) | failed |",
+        "| sessions as JSON | 3.0 us; no JSON in this build of Redis | - |",
+        "| INFO on a bare node | 1 | **1.50?** |",
+    } <= set(shape_tables.readme_lines(data))
+    assert "| INFO on a bare node | 1 | 0.50? | **1.50?** | 1.0/2.0/- | - |" in shape_tables.page_lines(data)

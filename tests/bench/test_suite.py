@@ -20,7 +20,7 @@ NEEDED = ("redis-server", "redis-benchmark", "cc")
 
 def test_every_section_has_a_part_of_the_page() -> None:
     assert [name for name, _, _ in results_page.PARTS] == [*SECTIONS]
-    assert sum(section.about_s for section in SECTIONS.values()) <= 2_100
+    assert sum(section.about_s for section in SECTIONS.values()) <= 2_600
 
 
 def test_the_list_is_redis_benchmarks() -> None:
@@ -108,6 +108,12 @@ def test_the_page_is_what_the_kept_figures_say(tmp_path: Path) -> None:
     shutil.copytree(results_page.KEPT, tmp_path / "results")
     assert results_page.main(["--page", str(tmp_path / "results.md")]) == 0
     assert (tmp_path / "results.md").read_text() == results_page.PAGE.read_text()
+
+
+def test_the_readme_is_what_the_kept_figures_say() -> None:
+    readme = results_page.README.read_text()
+    assert "| SET 256 B |" in readme
+    assert results_page.with_figures(readme.replace("| SET 256 B |", "|"), results_page.KEPT) == readme
 
 
 def test_bars_are_as_long_as_their_figures() -> None:
