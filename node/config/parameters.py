@@ -118,7 +118,8 @@ PROCESS_PARAMETERS = (
     ),
     Parameter(
         "loglevel", Choice(tuple(LOG_LEVELS)), "notice",
-        doc="Lowest severity that is logged. `verbose` is the same as `notice`.",
+        doc="Lowest severity that is logged. `verbose` is the same as `notice`."
+        " `warning` keeps the audit lines.",
     ),
     Parameter(
         "log-format", Choice(("legacy", "json", "logfmt")), "legacy",

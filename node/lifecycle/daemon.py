@@ -98,6 +98,9 @@ def _watch_log_config(config: Config) -> None:
 
     def level(_value: object) -> None:
         root.setLevel(LOG_LEVELS[config.text("loglevel")])
+        # `warning` is usual in production, where the audit lines are needed most.
+        is_quiet = root.level == logging.WARNING
+        logging.getLogger("grapevine.audit").setLevel(logging.INFO if is_quiet else logging.NOTSET)
 
     # If `loglevel` has its default, the level from --log-level stays.
     config.on_change("loglevel", level, now=config.text("loglevel") != _DEFAULT_LEVEL)
