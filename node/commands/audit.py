@@ -30,6 +30,11 @@ def if_word(at: int, *wanted: bytes) -> Audited:
     return lambda words: words if at < len(words) and (not wanted or words[at].lower() in wanted) else None
 
 
+def flushing_restore(words: Sequence[bytes]) -> list[bytes] | None:
+    """FUNCTION RESTORE with the policy FLUSH, without the code."""
+    return [*words[:2], _REDACTED, words[3]] if words[3:] and words[3].lower() == b"flush" else None
+
+
 def user_rules(words: Sequence[bytes]) -> list[bytes]:
     """ACL SETUSER with the user's name and the rules that are known to hold no password."""
     name = _REDACTED if words[2].startswith((b">", b"<", b"#", b"!")) else words[2]  # it was left out

@@ -6,6 +6,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from node.commands.arguments import shown, wrong_subcommand
+from node.commands.audit import flushing_restore
 from node.commands.help import help_row
 from node.commands.table import KeySpec, command
 from node.engine.memory.checkpoints import with_checkpoints
@@ -339,7 +340,7 @@ COMMANDS = (
             _scripting(
                 "function|restore", -3, "write denyoom noscript",
                 handler=restore_functions, categories="scripting", since="7.0.0", complexity=_PER_LIBRARY,
-                tips=_ALL_SHARDS,
+                tips=_ALL_SHARDS, audit=flushing_restore,
                 arguments="serialized-value:string [policy=(FLUSH | APPEND | REPLACE)]",
                 fan_out="all_succeeded",
                 summary="Loads what FUNCTION DUMP gave.",

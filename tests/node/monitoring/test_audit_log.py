@@ -46,6 +46,14 @@ def test_a_script_is_logged_with_its_caller(caplog: pytest.LogCaptureFixture) ->
     assert fields == [b"ann", b"127.0.0.1:1", 3, b"ok", b"FLUSHDB"]
 
 
+def test_a_restore_that_flushes_the_functions_is_logged_without_its_payload() -> None:
+    ours = Ours()
+    dump = ours.value(b"function", b"dump")
+    for policy in ([], [b"append"], [b"flush"]):
+        ours.call(b"function", b"restore", dump, *policy)
+    assert logged(ours) == ["FUNCTION RESTORE (redacted) flush"]
+
+
 def test_any_bytes_make_one_short_line() -> None:
     ours = Ours()
     ours.call(b"auditlog", b"delete-by-pattern", b'a\r\nuser=b "\xff\x1b')
