@@ -62,7 +62,8 @@ class _Primary:
         sharded: cluster mode is enabled.
         line: its own line of CLUSTER NODES, which has its role and its epoch.
         moving: the slots that it imports or exports key by key.
-        hidden: the user may not ask for its cluster, so it may be a proxy.
+        hidden: it is a proxy, or may be one because the user may not ask for its cluster.
+        behind: a proxy's lines of CLUSTER NODES for the primaries.
     """
 
     address: Address
@@ -71,6 +72,7 @@ class _Primary:
     slots: Sequence[int] = range(SLOT_COUNT)
     moving: frozenset[int] = frozenset()
     hidden: bool = False
+    behind: frozenset[NodeFields] = frozenset()
 
 
 class PatternDeletion:
@@ -78,7 +80,7 @@ class PatternDeletion:
 
     Args:
         glob: as SCAN takes it.
-        database: beyond the nodes' own databases, a prefix database of the proxy.
+        database: as SELECT means it at the seed. Beyond a cluster's own databases, a prefix database.
         progress: gets a line for the user, and the part that is done, 0 to 1.
         kind: only keys of this type; empty for all.
     Attributes:
@@ -198,10 +200,16 @@ class PatternDeletion:
                 raise Failed(f"{seed} is a replica: use the address of its primary")
             return [_Primary(seed, hidden=reply.code == "NOPERM")]
         lines = parse_nodes(_accepted(seed, reply), seed)
-        self._seeds = list(dict.fromkeys([*self._seeds, *(line.address for line in lines)]))
         leading = [line for line in lines if line.slots or ("master" in line.flags and not line.failed)]
         followed = [line.primary_id for line in lines if not line.failed]
         self._replicas = {line.address: followed.count(line.id) for line in leading}
+        is_router = any({"myself", "slave"} <= line.flags and not line.primary_id for line in lines)
+        if self._database and is_router and hello[b"mode"] == b"standalone":
+            # Only the proxy knows whether it keeps this database under a prefix.
+            self._replicas = {seed: min(self._replicas.values(), default=0)}
+            listed = map(split_node_line, cast("bytes", reply).decode().splitlines())
+            return [_Primary(seed, hidden=True, behind=frozenset(each for each in listed if each.slots))]
+        self._seeds = list(dict.fromkeys([*self._seeds, *(line.address for line in lines)]))
         primaries: list[_Primary] = []
 
         async def describe(primary: _Primary) -> None:
@@ -243,8 +251,8 @@ class PatternDeletion:
         cursor = int(following)
         passed = bisect_left(primary.slots, cursor >> SLOT_BITS)
         self._parts[primary.address] = passed / max(1, len(primary.slots)) if cursor else 1.0
-        # The nodes keep the proxy's prefix databases in database 0.
-        if (primary.sharded or primary.hidden) and not self._database and not self._glob.startswith(b"{db"):
+        # The nodes keep the proxy's prefix databases in database 0, also those of a replication group.
+        if (primary.line or primary.hidden) and not self._database and not self._glob.startswith(b"{db"):
             keys = [key for key in keys if not _OF_PREFIX_DATABASE.match(key)]
         return cursor, keys
 

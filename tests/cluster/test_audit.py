@@ -6,6 +6,7 @@ import os
 import signal
 import socket
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -20,6 +21,7 @@ from deploy.local.tls_files import ca_file
 from deploy.pattern_deletion import PatternDeletion
 from gossip.slots import slot_of
 from tests.cluster.access import PASSWORD, logged_in
+from tests.cluster.group import running_group
 from tests.cluster.local import LocalCluster, grapevine, process, running_cluster
 from tests.console.visit import Page
 from tests.support.waiting import wait_until
@@ -164,7 +166,9 @@ def test_the_command_asks_and_obeys_the_users_rules(cluster: LocalCluster) -> No
     ]
 
 
-def delete(cluster: LocalCluster, db: int = 0, *events: tuple[float, Callable[[], object]]) -> None:
+def delete(
+    cluster: LocalCluster, db: int = 0, *events: tuple[float, Callable[[], object]], port: int = 0
+) -> None:
     """Deletes all keys. Each event happens as soon as its part of the work is done."""
     waiting = list(events)
 
@@ -173,17 +177,29 @@ def delete(cluster: LocalCluster, db: int = 0, *events: tuple[float, Callable[[]
             waiting.pop(0)[1]()
 
     with logged_in(cluster.port):
-        trio.run(PatternDeletion(b"*", db, progress).delete, Address("127.0.0.1", cluster.port))
+        trio.run(PatternDeletion(b"*", db, progress).delete, Address("127.0.0.1", port or cluster.port))
     assert not waiting
 
 
 @pytest.mark.parametrize("db", [0, 1, 5])
-def test_other_databases_keep_their_keys(cluster: LocalCluster, db: int) -> None:
+@pytest.mark.parametrize("proxied", [False, True])
+def test_other_databases_keep_their_keys(cluster: LocalCluster, db: int, proxied: bool) -> None:
     clients = {number: proxy(cluster, db=number) for number in (0, 1, 5, 6)}
     for client in clients.values():
         client.mset({"a": 1, "b": 1})
-    delete(cluster, db)
+    delete(cluster, db, port=cluster.router_port if proxied else 0)
     assert [each.exists("a", "b") for each in clients.values()] == [2 * (number != db) for number in clients]
+
+
+def test_a_group_and_its_proxy_have_different_databases_of_one_number(tmp_path: Path) -> None:
+    with running_group(tmp_path, "--router-mode", "proxy", replicas=0) as group, ExitStack() as stack:
+        places = [(group.router, 0), (group.router, 5), (group.primary, 5)]
+        clients = [stack.enter_context(group.client(port, db=db)) for port, db in places]
+        for port, db in places:
+            for client in clients:
+                client.set("a", 1)
+            trio.run(PatternDeletion(b"*", db, lambda *_: None).delete, Address("127.0.0.1", port))
+            assert [each.exists("a") for each in clients] == [place != (port, db) for place in places]
 
 
 @pytest.fixture
@@ -208,6 +224,7 @@ def move_slot(key: str, source: redis.Redis, target: redis.Redis) -> None:
 
 
 @pytest.mark.parametrize("returns", [False, True])
+@pytest.mark.long
 def test_no_key_survives_in_a_slot_that_moves_behind_the_cursor(
     cluster: LocalCluster, filled: redis.Redis, returns: bool
 ) -> None:
@@ -217,6 +234,7 @@ def test_no_key_survives_in_a_slot_that_moves_behind_the_cursor(
     assert filled.dbsize() == 0
 
 
+@pytest.mark.long
 def test_no_key_survives_in_a_slot_that_moves_key_by_key(cluster: LocalCluster, filled: redis.Redis) -> None:
     key, first, second = late_key_and_ends(cluster)
     slot, port = slot_of(key.encode()), cluster.primaries()[1].port
@@ -228,6 +246,7 @@ def test_no_key_survives_in_a_slot_that_moves_key_by_key(cluster: LocalCluster, 
         each.execute_command("CLUSTER", "SETSLOT", slot, "STABLE")
 
 
+@pytest.mark.long
 def test_no_key_survives_a_failover(cluster: LocalCluster, filled: redis.Redis) -> None:
     replica = cluster.node(min(set(cluster.ports) - {each.port for each in cluster.primaries()}))
 
@@ -240,13 +259,18 @@ def test_no_key_survives_a_failover(cluster: LocalCluster, filled: redis.Redis) 
 
 
 @pytest.mark.long
-def test_no_key_survives_a_killed_primary(cluster: LocalCluster, filled: redis.Redis) -> None:
-    pid = cluster.pid(cluster.primaries()[0].port)
-    delete(cluster, 0, (0.3, lambda: os.kill(pid, signal.SIGKILL)))
+@pytest.mark.usefixtures("filled")
+@pytest.mark.parametrize("db", [0, 1])
+def test_no_key_survives_a_killed_primary(cluster: LocalCluster, db: int) -> None:
+    client, pid = proxy(cluster, db=db), cluster.pid(cluster.primaries()[0].port)
+    client.mset({f"key:{number}": 1 for number in range(2_000)})
+    port = cluster.router_port if db else 0  # the sweep then goes through the proxy
+    delete(cluster, db, (0.3, lambda: os.kill(pid, signal.SIGKILL)), port=port)
     cluster.whole()
-    assert filled.dbsize() == 0
+    assert client.dbsize() == 0
 
 
+@pytest.mark.long
 def test_a_stand_alone_node(tmp_path: Path) -> None:
     port, log = free_ports(1)[0], tmp_path / "log"
     with (
@@ -254,9 +278,12 @@ def test_a_stand_alone_node(tmp_path: Path) -> None:
         redis.Redis(port=port, db=3) as client,
     ):
         wait_until(lambda: "ready" in log.read_text(), "the node is ready")
+        client.config_set("loglevel", "warning")
         client.mset({b"\xffa": 1, "a": 1})
         done = grapevine("delete", "--match", r"\xff*", "--yes", "-u", f"redis://127.0.0.1:{port}/3")
         assert (done.returncode, client.keys()) == (0, [b"a"]), done.stderr
         client.config_set("loglevel", "nothing")
+        client.flushall()
+    assert "FLUSHALL" not in log.read_text()
     assert "db=3 result=ok command: AUDITLOG DELETE-BY-PATTERN" in log.read_text()
     assert "command: CONFIG SET loglevel nothing" in log.read_text()
