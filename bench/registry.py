@@ -88,6 +88,7 @@ BENCHMARKS: Final = {
     "memory_limit": Benchmark(
         "peak memory with stalled clients, and survival in a cgroup", "bench.memory_limit"
     ),
+    "namespaces": Benchmark("a flood beside Celery, and what namespaces cost", "bench.namespaces"),
     "patterns": Benchmark("the examples, tags and the console", "bench.patterns"),
     "stalls": Benchmark(
         "how long each command's long requests delay the lease", "tests.cluster.stall_figures"

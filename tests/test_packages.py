@@ -31,6 +31,7 @@ EXTRAS = {
     "node/backups/object_store.py": ("s3",),
     "deploy/site.py": ("site",),
     "bench/cluster_size.py": ("examples",),
+    "bench/namespace_flood.py": ("examples",),
 }
 
 

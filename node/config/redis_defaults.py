@@ -69,7 +69,7 @@ GRAPEVINE_ONLY: Final = frozenset({
     "router-prefix-databases", "router-primary-port", "router-reader-port", "router-timeout-ms",
     "router-tunnels", "script-memory-limit", "sentinel-master-name", "sentinel-port",
     "snapshot-retention-limit", "snapshot-target", "snapshot-window", "syslog-socket", "write-durability",
-    "write-quorum", "write-quorum-timeout-ms", "zone", "namespace",
+    "write-quorum", "write-quorum-timeout-ms", "zone", "namespace", "hit-ratio-forecast",
     "debug-tiering", "debug-tiering-delay-ms", "tiering-dir", "tiering-max-bytes",
 })  # fmt: skip
 

@@ -64,7 +64,7 @@ class NamespaceManager:
         self._is_unsent = False  # the readers of our stream may lack the changes
         self._followed: Definitions | None = None  # the source's changes, until they are decided here
         self._is_proposing = False
-        if node.config.is_member and os.path.exists(self._path):  # noqa: PTH110  Path.exists can raise
+        if node.config.is_member and os.path.exists(self._path):  # Path.exists can raise
             log.warning("a member ignores %s: set those namespaces again, and remove the file", self._path)
 
     def _install(self, changes: Definitions) -> None:
