@@ -216,8 +216,8 @@ def _lost_hits(shards: Sequence[NodeView]) -> Iterator[Risk]:
             f"the hit ratio of {first.address} is {actual} over the last"
             f" {duration(first.number('hit_ratio_window_seconds'))}, but {simulated} in a simulation of the"
             f" same size{likewise}",
-            "It evicts keys that its policy should keep. Check maxmemory-samples and MEMORY DOCTOR. If they"
-            " show no cause, send us its INFO.",
+            "It evicts the wrong keys, or memory-limit keeps it below maxmemory. Check maxmemory-samples and"
+            " MEMORY DOCTOR.",
         )
 
 

@@ -20,6 +20,7 @@ from node.monitoring.hit_ratio import CURVE, NAMESPACE_PREFIX, PERCENTS, REASONS
 SAMPLED_MISSES_MIN: Final = 50  # fewer do not tell the shares of the reasons
 NAMESPACES_NAMED: Final = 3  # in each kind of sentence
 SIMULATION_ERROR: Final = 0.03  # a larger gap at the present size is the cache's, and not the sample's
+YOUNG_S: Final = 300  # only a forecast that has just begun has a shorter window
 NEVER_READ_MIN: Final = 0.05  # of all data: less is not worth a sentence
 
 
@@ -101,6 +102,7 @@ def hit_ratio_advice(members: Views, target: float | None = None) -> HitRatioAdv
     if total.curve:
         sentences = [
             *_on_memory(total, shards),
+            *_on_limits(shards),
             *_on_quotas(namespaces, shards),
             *_on_misses(total, namespaces),
             *_on_unread(total, namespaces),
@@ -183,12 +185,13 @@ def _on_memory(total: Measured, shards: Sequence[NodeView]) -> Iterator[str]:
             f"{hits} With {size(first.bytes)} in place of {size(present.bytes)} they would be"
             f" {percent(first.hit_ratio)}{more}."
         )
+    elif any(each.info.get("maxmemory_policy") == "noeviction" for each in shards):
+        yield f"{hits} With noeviction the effect of more memory is unknown: refused writes are not simulated."
     else:
         yield f"{hits} Four times the memory would hit no more often."
-    if any("tiering_state" in each.info for each in shards):
-        yield "With data tiering, these sizes are the data in RAM and on disk together."
     if total.falls_short:
-        yield f"A simulation hits {percent(present.hit_ratio)} at the present size, so its curve may be too high."
+        simulated = percent(present.hit_ratio)
+        yield f"A simulation hits {simulated} at the present size, so its curve may be too high."
     elif _is_better(present.hit_ratio, half.hit_ratio):
         yield f"With half the memory they would be {percent(half.hit_ratio)}."
     elif _is_better(present.hit_ratio, quarter.hit_ratio):
@@ -204,6 +207,13 @@ def _caution(total: Measured, point: Point, shards: Sequence[NodeView]) -> str:
     )
     is_tight = point.percent < 100 and total.data_bytes > point.bytes
     return " But writes could fail, because not all keys may be evicted." if protects and is_tight else ""
+
+
+def _on_limits(shards: Sequence[NodeView]) -> Iterator[str]:
+    if any("tiering_state" in each.info for each in shards):
+        yield "With data tiering, these sizes are the data in RAM and on disk together."
+    if (window_s := min(each.number("hit_ratio_window_seconds") for each in shards)) < YOUNG_S:
+        yield f"The measurement began only {duration(window_s)} ago, so the curve may still be too flat."
 
 
 def _on_quotas(namespaces: Mapping[str, Measured], shards: Sequence[NodeView]) -> Iterator[str]:
@@ -229,9 +239,9 @@ def _on_misses(total: Measured, namespaces: Mapping[str, Measured]) -> Iterator[
     for where, each in known[:NAMESPACES_NAMED] or ([("", total)] if total.misses else []):
         reason, share = max(each.misses.items(), key=lambda pair: pair[1])
         text, gains = f"{where}{percent(share)} of the misses are {reason} keys", _gains(each)
-        if reason != "evicted":
+        if reason in ("expired", "deleted"):
             yield f"{text}: memory will not help{' with those' if gains else ''}."
-        elif each.eviction_age_s is None:
+        elif reason == "new" or each.eviction_age_s is None:  # a refused or forgotten key is "new" too
             yield f"{text}."
         else:
             yield f"{text}. Keys are evicted at an average age of {duration(each.eviction_age_s)}."

@@ -57,7 +57,10 @@ def cluster(first, second=None):
         (figures(FLAT, maxmemory_policy="noeviction"), "not all keys may be evicted."),
         (figures(FLAT, namespace_jobs=usage()), "not all keys may be evicted."),
         (figures(FLAT, maxmemory=0), "relative to the 4.0 GB of data."),
-        (figures(misses=(7000, 3000, 0, 0)), "are new keys: memory will not help with those."),
+        (figures(misses=(7000, 3000, 0, 0)), "70% of the misses are new keys."),
+        (figures(misses=(0, 3000, 0, 7000)), "are deleted keys: memory will not help with those."),
+        (figures(FLAT, maxmemory_policy="noeviction"), "refused writes are not simulated."),
+        (figures(hit_ratio_window_seconds=40), "only 40 s ago, so the curve may still be too flat."),
         (figures(misses=(0, 9000, 0, 0), eviction_age_seconds=300), "at an average age of 5 min."),
         (
             figures(hitratio_reports=line(figures(FLAT, (3000, 0, 7000, 0)))),
