@@ -186,7 +186,7 @@ def _on_memory(total: Measured, shards: Sequence[NodeView]) -> Iterator[str]:
             f" {percent(first.hit_ratio)}{more}."
         )
     elif any(each.info.get("maxmemory_policy") == "noeviction" for each in shards):
-        yield f"{hits} With noeviction the effect of more memory is unknown: refused writes are not simulated."
+        yield f"{hits} With noeviction the gain of more memory is unknown: refused writes are not simulated."
     else:
         yield f"{hits} Four times the memory would hit no more often."
     if total.falls_short:
