@@ -10,6 +10,7 @@ from gossip.recovery_register import generation
 from node.commands.arguments import SYNTAX_ERROR, integer, shown, timeout
 from node.commands.table import command
 from node.context import node_of
+from node.engine.requests.basics import refusal_at_replica
 from node.engine.requests.reply import NO_REPLY, NOTED, OK, CommandError, Failure, Reply, Status
 from node.namespaces.manager import resend_namespaces
 from node.replication.history import Full
@@ -216,24 +217,11 @@ def role(session: Session, _args: list[bytes]) -> Reply:
     return role_reply(node_of(session).replication)
 
 
-def wait(session: Session, args: list[bytes]) -> Reply:
-    """WAIT replicas timeout-ms."""
-    manager = _primary_only(session, "WAIT")
-    wanted = integer(args[1])
-    timeout_ms = timeout(args[2])
-    if (count := manager.feeder.source.count_at(session.engine.effects.offset)) >= wanted:
-        return count
-    return manager.feeder.wait(session, timeout_ms, partial(_poll_replicas, manager, wanted))
-
-
-def _poll_replicas(manager: ReplicationManager, wanted: int, offset: int) -> tuple[bool, Reply]:
-    count = manager.feeder.source.count_at(offset)
-    return count >= wanted, count
-
-
 def waitaof(session: Session, args: list[bytes]) -> Reply:
     """WAITAOF local replicas timeout-ms."""
-    manager = _primary_only(session, "WAITAOF")
+    manager = node_of(session).replication
+    if manager.is_replica:
+        return refusal_at_replica(b"WAITAOF")
     local = integer(args[1], low=0, high=1, range_error="ERR value is out of range, must be between 0 and 1")
     wanted = integer(args[2], low=0, range_error="ERR value is out of range, must be positive")
     timeout_ms = timeout(args[3])
@@ -246,16 +234,6 @@ def waitaof(session: Session, args: list[bytes]) -> Reply:
         return here >= local and elsewhere >= wanted, [here, elsewhere]
 
     return manager.feeder.wait(session, timeout_ms, poll, for_disk=bool(local))
-
-
-def _primary_only(session: Session, name: str) -> ReplicationManager:
-    manager = node_of(session).replication
-    if manager.is_replica:
-        raise CommandError(
-            f"ERR {name} cannot be used with replica instances. Please also note that writes to replicas are "
-            "just local and are not propagated."
-        )
-    return manager
 
 
 _server = partial(command, group="server")
@@ -309,7 +287,7 @@ COMMANDS = (
     command(
         "wait", 3, "",
         internal_flags="no_deadline",
-        group="generic", handler=wait, since="3.0.0", categories="connection",
+        group="generic", since="3.0.0", categories="connection",
         arguments="numreplicas:integer timeout:integer",
         tips="request_policy:all_shards response_policy:agg_min",
         summary="Waits until a number of replicas have all earlier writes.",

@@ -254,6 +254,15 @@ class Feeder:
         self._wake()
         return NO_REPLY
 
+    def wait_for_replicas(self, session: Session, wanted: int, timeout_ms: int) -> Reply:
+        """WAIT, once the engine has found fewer than `wanted` replicas up to date. See `wait`."""
+
+        def poll(offset: int) -> tuple[bool, Reply]:
+            count = self.source.count_at(offset)
+            return count >= wanted, count
+
+        return self.wait(session, timeout_ms, poll)
+
     def wait(
         self,
         session: Session,

@@ -1,4 +1,4 @@
-"""PING, ECHO, SELECT, TIME and the transaction commands, compiled for speed."""
+"""PING, ECHO, SELECT, TIME, WAIT and the transaction commands, compiled for speed."""
 
 from libc.limits cimport INT_MAX, INT_MIN
 from libc.stdint cimport int64_t, uint8_t
@@ -7,10 +7,10 @@ from node.engine.requests.hot_keys cimport HotKeys
 from node.engine.requests.registry cimport Registry
 from node.engine.requests.session cimport Session
 from node.engine.data.tag_metadata cimport is_word, take_invalidated
-from node.engine.memory.span cimport Span, int64_to_bytes, span_bytes, span_of
+from node.engine.memory.span cimport Span, int64_to_bytes, span_bytes, span_of, span_to_int64
 
 from node.engine.data.hidden_databases import own_database
-from node.engine.requests.reply import NO_REPLY, CommandError
+from node.engine.requests.reply import BLOCKED, NO_REPLY, CommandError, Failure
 
 
 cdef int _ping(Session s) except -1:
@@ -40,6 +40,34 @@ cdef int _time(Session s) except -1:
     s.reply_array(2)
     s.reply_bulk(span_of(digits, int64_to_bytes(now_us // 1000000, digits)))
     return s.reply_bulk(span_of(digits, int64_to_bytes(now_us % 1000000, digits)))
+
+
+def refusal_at_replica(bytes name not None):
+    """A replica's reply to WAIT or WAITAOF."""
+    return Failure(
+        b"ERR %b cannot be used with replica instances. Please also note that writes to replicas are just local and are not "
+        b"propagated." % name
+    )
+
+
+cdef int _wait(Session s) except -1:
+    cdef int64_t wanted = 0, timeout_ms = 0, count
+    manager = s.engine.context.replication
+    if manager.is_replica:
+        return s.reply_value(refusal_at_replica(b"WAIT"))
+    if not s.int64_at(1, &wanted):
+        return 0
+    if not span_to_int64(s.argv[2], &timeout_ms):
+        return s.reply_error("ERR timeout is not an integer or out of range")
+    if timeout_ms < 0:
+        return s.reply_error("ERR timeout is negative")
+    source = manager.feeder.source
+    count = source.count_at(s.engine.effects.offset) if source.replicas else 0
+    reply = count if count >= wanted else manager.feeder.wait_for_replicas(s, wanted, timeout_ms)
+    if reply is BLOCKED:
+        s.blocked = True
+        return 0
+    return s.reply_value(reply)
 
 
 cdef int _select(Session s) except -1:
@@ -104,6 +132,7 @@ def install(Registry registry not None):
     registry.add_compiled(b"ping", <void *> _ping)
     registry.add_compiled(b"echo", <void *> _echo)
     registry.add_compiled(b"time", <void *> _time)
+    registry.add_compiled(b"wait", <void *> _wait)
     registry.add_compiled(b"select", <void *> _select)
     registry.add_compiled(b"multi", <void *> _multi)
     registry.add_compiled(b"exec", <void *> _exec)
