@@ -46,6 +46,9 @@ class ClusterMember:
         self.background_jobs = background_jobs
         self.preferred_endpoint = "ip"
         self.tags: TagInvalidator | None = None
+        self._described: Topology | None = None  # the source of the next two
+        self._about_routers: list[tuple[str, object]] = []
+        self._about_nodes: list[tuple[str, object]] = []
 
     def prefer_endpoint(self, preferred: str) -> None:
         """Sets cluster-preferred-endpoint-type: how replies to clients name members."""
@@ -73,6 +76,17 @@ class ClusterMember:
         yield "grapevine_gossip_sealed", int(statistics.sealed)
         yield "grapevine_gossip_awareness", statistics.awareness
         yield "grapevine_gossip_bytes_sent", statistics.bytes_out
+        if (topology := self.topology) is not self._described:  # these fields walk all members
+            self._about_routers = list(self._router_fields())
+            self._about_nodes = [*self._voter_fields(), *self._placement_fields()]
+            self._described = topology
+        yield from self._about_routers
+        yield "grapevine_reaches_majority", int(self.health.reaches_majority)
+        yield from self._about_nodes
+        dropped = sorted(statistics.dropped.items())
+        yield "grapevine_gossip_dropped", ",".join(f"{reason}={count}" for reason, count in dropped)
+
+    def _router_fields(self) -> Iterator[tuple[str, object]]:
         # Only here does a node list routers: operators need their addresses, and clients never read this.
         routers = [member for member in self.topology.members.values() if member.kind == "router"]
         there = [router for router in routers if router.usable]
@@ -82,10 +96,6 @@ class ClusterMember:
             yield "grapevine_routers_tls", ",".join(named)
         down = sorted(f"{each.id}@{each.host}:{each.port}" for each in routers if each.status == "dead")
         yield "grapevine_routers_down", ",".join(down)
-        yield from self._voter_fields()
-        yield from self._placement_fields()
-        dropped = sorted(statistics.dropped.items())
-        yield "grapevine_gossip_dropped", ",".join(f"{reason}={count}" for reason, count in dropped)
 
     def _placement_fields(self) -> Iterator[tuple[str, object]]:
         """At a primary with slots: whether one machine or zone has all copies of its shard."""
@@ -100,7 +110,6 @@ class ClusterMember:
 
     def _voter_fields(self) -> Iterator[tuple[str, object]]:
         topology = self.topology
-        yield "grapevine_reaches_majority", int(self.health.reaches_majority)
         yield "grapevine_voters", len(topology.voters)
         voters = (topology.members.get(each) for each in topology.voters)
         down = (f"{each.host}:{each.port}" for each in voters if each is not None and each.status != "alive")

@@ -89,7 +89,7 @@ class ClusterSettings:
         yield "grapevine_settings_revision", self.applied.decided.revision
         yield "grapevine_settings_count", len(self.applied.decided.values())
         yield "grapevine_settings_refused", ",".join(sorted(self.applied.refused))
-        yield "grapevine_parameters", compared_values(self._config)
+        yield "grapevine_parameters", self._config.rendered(compared_values)
 
     async def set(self, pairs: Sequence[tuple[str, str]], *, take_back: bool = True) -> Outcome:
         """Sets parameters for all members, and returns when those that answer have applied them.

@@ -13,9 +13,10 @@ from node.commands.help import help_row
 from node.commands.table import KeySpec, command
 from node.context import ProcessContext, process_of
 from node.engine.memory.checkpoints import with_checkpoints
+from node.engine.requests.info_lines import human
 from node.engine.requests.reply import OK, CommandError, Reply, Verbatim
 from node.engine.scripts.scripts import scripts_in
-from node.monitoring.info import MemoryAccount, budget_fields, human, ratio
+from node.monitoring.info import MemoryAccount, budget_fields, ratio
 from node.monitoring.meter import resident_bytes
 
 if TYPE_CHECKING:

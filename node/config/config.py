@@ -116,6 +116,7 @@ class Config:
         """
         self.file: Path | None = file
         self._values: dict[str, Value] = {parameter.name: parameter.default for parameter in EVERY_PARAMETER}
+        self._rendered: dict[Callable[[Config], str], str] = {}
         self.given: set[str] = set()  # names set by the file or the command line
         self.on_command_line: set[str] = set()
         self._changed: set[str] = set()  # names changed since the file was read or rewritten
@@ -238,6 +239,12 @@ class Config:
         if parameter is None or parameter.hidden:
             return None
         return parameter.kind.show(self._values[parameter.name])
+
+    def rendered(self, render: Callable[[Config], str]) -> str:
+        """`render(self)`, kept until a value changes. Pass a module's function that reads only parameters."""
+        if render not in self._rendered:
+            self._rendered[render] = render(self)
+        return self._rendered[render]
 
     def shown(self) -> dict[str, str]:
         """Every name (aliases too) and its value as text, except for hidden parameters."""
@@ -395,7 +402,7 @@ class Config:
         wanted = {name: each.value for name, each in values.items()}
         before = {name: self._values[name] for name in wanted}
         acted: list[tuple[str, Apply]] = []
-        self._values.update(wanted)  # before any callback: a certificate and its key change together
+        self._store(wanted)  # before any callback: a certificate and its key change together
         for name, value in wanted.items():
             for apply in self._appliers.get(name, ()):
                 try:
@@ -422,12 +429,12 @@ class Config:
     def record(self, name: str, value: Value) -> None:
         """Records a change made by a command other than CONFIG SET, for CONFIG GET and CONFIG REWRITE."""
         if value != self._values[name] or name in self.on_command_line:
-            self._values[name] = value
+            self._store({name: value})
             self._changed.add(name)
 
     def settle(self, name: str, value: Value) -> None:
         """Stores a value chosen at startup, such as a free port. CONFIG REWRITE does not write it."""
-        self._values[name] = value
+        self._store({name: value})
 
     def keep_users(self, lines: list[str]) -> None:
         """Sets the `user` lines that CONFIG REWRITE will write."""
@@ -501,12 +508,16 @@ class Config:
 
     # --- inside --------------------------------------------------------------------------------------
 
+    def _store(self, values: Mapping[str, Value]) -> None:
+        self._values.update(values)
+        self._rendered.clear()
+
     def _take_back(self, before: Mapping[str, Value], acted: Sequence[tuple[str, Apply]]) -> None:
         """Restores the old values, and passes them to the callbacks that already got the new ones.
 
         They run in the same order as for a change, because one may read what an earlier one has built.
         """
-        self._values.update(before)
+        self._store(before)
         for name, apply in acted:
             try:
                 apply(before[name])
@@ -589,7 +600,7 @@ class Config:
             if isinstance(reason, BadSize):
                 problems[where] = f"{problems[where].removesuffix('.')}; {size_advice(text)}"
         else:
-            self._values[parameter.name] = value
+            self._store({parameter.name: value})
             self.given.add(parameter.name)
             if not in_file:
                 self.on_command_line.add(parameter.name)

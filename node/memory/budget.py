@@ -25,7 +25,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import dataclass
 from enum import Enum
-from typing import Final
+from typing import Final, NamedTuple
 
 PARTS: Final = 16  # the reserve and each share are 1 / PARTS of the limit
 SHARE_BYTES_MIN: Final = 4 << 20
@@ -36,8 +36,7 @@ STEP_BYTES_MIN: Final = 256 << 10
 STEP_BYTES_MAX: Final = 64 << 20
 
 
-@dataclass(frozen=True, slots=True)
-class Usage:
+class Usage(NamedTuple):
     """The accounts of a process, in bytes. They add up to what counts against its limit.
 
     Attributes:

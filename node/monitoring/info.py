@@ -1,7 +1,8 @@
 """The INFO reply. It uses Redis's sections and field names, so that existing monitoring can read it.
 
 All values are true. For a mechanism that Grapevine lacks, such as forks, a field has the value of a Redis
-that never used it. A field that is not measured is left out.
+that never used it. A field that is not measured is left out. The sections of counters and sizes are
+compiled (node/engine/sockets/info_sections.pyx).
 
 Reads /proc and resource usage, so it is a shell: nothing in the cores depends on it.
 """
@@ -10,25 +11,17 @@ from __future__ import annotations
 
 import os
 import platform
-import resource
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from functools import lru_cache
-from operator import attrgetter
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
-from node.engine.data.survey import (
-    average_ttl_ms,
-    lazyfreed_objects,
-    pending_objects,
-    spared_bytes,
-    stale_share,
-)
+from node.engine.data.survey import average_ttl_ms
 from node.engine.memory.checkpoints import is_halted, is_write_halted
-from node.engine.requests.info_lines import decimal, info_lines
-from node.engine.requests.pubsub import BY_WORD
+from node.engine.requests.info_lines import Lines, split_lines
 from node.engine.scripts.scripts import scripts_in
+from node.engine.sockets.info_sections import clients_lines, cpu_lines, memory_lines, stats_lines
 from node.engine.structures.module_types import MODULES
 from node.memory.budget import Usage
 from node.memory.usage import measure
@@ -40,15 +33,21 @@ from node.search_hooks import search_info
 from node.version import GRAPEVINE_VERSION, REDIS_VERSION, VALKEY_VERSION
 
 if TYPE_CHECKING:
+    from node.config.config import Config
     from node.context import ProcessContext
 
 Fields: TypeAlias = Iterator[tuple[str, object]]
+Section: TypeAlias = str | Iterable[tuple[str, object]]  # finished lines, or fields
 
 LOCAL: Final = "local"  # as an argument of INFO: a proxy leaves out the primaries' figures
-_ACCOUNT_FIELDS: Final = tuple(f"mem_account_{name}" for name in Usage.__dataclass_fields__)
-_account_sizes: Final = attrgetter(*Usage.__dataclass_fields__)
-_OS: Final = f"{platform.system()} {platform.release()} {platform.machine()}"
-_PYTHON_VERSION: Final = platform.python_version()
+_ACCOUNT_FIELDS: Final = tuple(f"mem_account_{name}" for name in Usage._fields)
+_PLATFORM: Final = (
+    f"os:{platform.system()} {platform.release()} {platform.machine()}\r\n"
+    f"arch_bits:{64 if sys.maxsize > (1 << 32) else 32}\r\n"
+    "monotonic_clock:POSIX clock_gettime\r\n"
+    "multiplexing_api:epoll\r\n"
+    f"python_version:{platform.python_version()}\r\n"
+)
 
 
 class MemoryAccount(NamedTuple):
@@ -111,8 +110,12 @@ def ratio(part: int, whole: int) -> float:
 
 def render(node: ProcessContext, wanted: Sequence[str] = ()) -> str:
     """The text of INFO. See `section_names` for `wanted`."""
-    names = section_names(wanted)
-    return format_sections({name: fields(node) for name, (_, fields) in _SECTIONS.items() if name in names})
+    names = section_names(wanted) if wanted else _DEFAULT
+    lines = Lines()
+    for name, (title, section) in _SECTIONS.items():
+        if name in names:
+            lines.add_section(title, section(node), name in _OPTIONAL)
+    return str(lines)
 
 
 def section_names(wanted: Sequence[str]) -> set[str]:
@@ -131,65 +134,57 @@ def section_names(wanted: Sequence[str]) -> set[str]:
 
 
 def collect(node: ProcessContext, names: Set[str]) -> dict[str, list[tuple[str, object]]]:
-    """The fields of these sections, in the order of INFO."""
-    return {name: list(fields(node)) for name, (_, fields) in _SECTIONS.items() if name in names}
+    """The fields of these sections, in the order of INFO. A number may come as its text."""
+    return {name: _as_fields(section(node)) for name, (_, section) in _SECTIONS.items() if name in names}
 
 
 def format_sections(sections: Mapping[str, Iterable[tuple[str, object]]]) -> str:
     """The text of INFO for these sections and their fields."""
-    parts = []
+    lines = Lines()
     for name, fields in sections.items():
-        lines = info_lines(fields)
-        if lines or name not in ("search", "namespaces", "prefixes"):  # Redis lacks these sections
-            parts.append(f"# {_SECTIONS[name][0]}\r\n{lines}")
-    return "\r\n".join(parts)
+        lines.add_section(_SECTIONS[name][0], fields, name in _OPTIONAL)
+    return str(lines)
 
 
-@lru_cache(maxsize=32)  # most sizes of one INFO are those of the last one
-def human(size_bytes: int) -> str:
-    """Bytes for people, as Redis writes them: `1.61M`."""
-    if size_bytes < 1024:
-        return f"{size_bytes}B"
-    size = float(size_bytes)
-    for unit in "KMGTP":
-        size /= 1024
-        if size < 1024 or unit == "P":
-            break
-    return decimal(size) + unit
+def _as_fields(section: Section) -> list[tuple[str, object]]:
+    return split_lines(section) if isinstance(section, str) else list(section)
 
 
-def _server(node: ProcessContext) -> Fields:
-    now_us = node.clock_us()
+def _as_lines(fields: Iterable[tuple[str, object]]) -> str:
+    lines = Lines()
+    lines.add(fields)
+    return str(lines)
+
+
+def _server(node: ProcessContext) -> str:
+    config, now_us, stops_in_ms = node.config, node.clock_us(), node.stops_in_ms
     up_s = max(0, node.engine.monotonic_now_ms - node.started_ms) // 1000
-    yield "redis_version", REDIS_VERSION
-    yield "valkey_version", VALKEY_VERSION
-    yield "grapevine_version", GRAPEVINE_VERSION
-    yield "redis_mode", "cluster" if node.engine.cluster else "standalone"
-    yield "os", _OS
-    yield "arch_bits", 64 if sys.maxsize > (1 << 32) else 32
-    yield "monotonic_clock", "POSIX clock_gettime"
-    yield "multiplexing_api", "epoll"
-    yield "python_version", _PYTHON_VERSION
-    yield "grapevine_python_blocks", sys.getallocatedblocks()
-    yield "process_id", os.getpid()
-    yield "process_supervised", node.config.text("supervised")
-    yield "run_id", node.run_id
-    yield "tcp_port", node.config.integer("port")
-    yield "server_time_usec", now_us
-    yield "uptime_in_seconds", up_s
-    yield "uptime_in_days", up_s // 86400
-    yield "hz", node.config.integer("hz")
-    yield "configured_hz", node.config.integer("hz")
-    yield "lru_clock", now_us // 1_000_000 % (1 << 24)  # as Redis defines it
-    yield "executable", sys.executable
-    yield "io_threads_active", 0
-    if (stops_in_ms := node.stops_in_ms) is not None:
-        yield "shutdown_in_milliseconds", stops_in_ms
-    yield "config_file", "" if node.config.file is None else _real_path(node.config.file)
-    yield from _listeners(node)
-    yield "zone", node.config.text("zone")
-    yield "availability_zone", node.config.text("zone")
-    yield from node.info_sections.get("server", tuple)()
+    hz = config.integer("hz")
+    stopping = "" if stops_in_ms is None else f"shutdown_in_milliseconds:{stops_in_ms}\r\n"
+    return (
+        f"redis_version:{REDIS_VERSION}\r\n"
+        f"valkey_version:{VALKEY_VERSION}\r\n"
+        f"grapevine_version:{GRAPEVINE_VERSION}\r\n"
+        f"redis_mode:{'cluster' if node.engine.cluster else 'standalone'}\r\n"
+        f"{_PLATFORM}"
+        f"grapevine_python_blocks:{node.meter.process().python_blocks}\r\n"
+        f"process_id:{os.getpid()}\r\n"
+        f"process_supervised:{config.text('supervised')}\r\n"
+        f"run_id:{node.run_id}\r\n"
+        f"tcp_port:{config.integer('port')}\r\n"
+        f"server_time_usec:{now_us}\r\n"
+        f"uptime_in_seconds:{up_s}\r\n"
+        f"uptime_in_days:{up_s // 86400}\r\n"
+        f"hz:{hz}\r\n"
+        f"configured_hz:{hz}\r\n"
+        f"lru_clock:{now_us // 1_000_000 % (1 << 24)}\r\n"  # as Redis defines it
+        f"executable:{sys.executable}\r\n"
+        "io_threads_active:0\r\n"
+        f"{stopping}"
+        f"config_file:{'' if config.file is None else _real_path(config.file)}\r\n"
+        f"{config.rendered(_location)}"
+        f"{_as_lines(node.info_sections.get('server', tuple)())}"
+    )
 
 
 def _real_path(file: Path) -> Path:
@@ -206,181 +201,35 @@ def _resolved(file: Path, *_identity: int) -> Path:
     return file.resolve()
 
 
-def _listeners(node: ProcessContext) -> Fields:
-    binds = ",bind=".join(["", *node.config.text("bind").split()])
+def _location(config: Config) -> str:
+    zone = config.text("zone")
+    return _as_lines([*_listeners(config), ("zone", zone), ("availability_zone", zone)])
+
+
+def _listeners(config: Config) -> Fields:
+    binds = ",bind=".join(["", *config.text("bind").split()])
     for number, kind, parameter in ((0, "tcp", "port"), (2, "tls", "tls-port")):  # Redis's numbers
-        if port := node.config.integer(parameter):
+        if port := config.integer(parameter):
             yield f"listener{number}", f"name={kind}{binds},port={port}"
 
 
-def _clients(node: ProcessContext) -> Fields:
-    counts = node.pump.census.count()
-    yield "connected_clients", len(node.pump.sessions) - counts.replication_links
-    yield "maxclients", node.pump.max_clients  # below the parameter if the system lacks descriptors
-    yield "client_recent_max_input_buffer", counts.largest_input_bytes
-    yield "client_recent_max_output_buffer", counts.largest_output_bytes
-    yield "blocked_clients", counts.blocked
-    yield "tracking_clients", len(node.engine.observer.tracking.trackers)
-    yield "pubsub_clients", counts.subscribed
-    yield "watching_clients", counts.watching
-    yield "clients_in_timeout_table", node.engine.waiters.deadline_count
-    yield "total_watched_keys", len(node.engine.watched)
-    yield "total_blocking_keys", node.engine.waiters.key_count
-    yield "total_blocking_keys_on_nokey", node.engine.waiters.gone_key_count
-
-
-def _memory(node: ProcessContext) -> Fields:
+def _memory(node: ProcessContext) -> str:
     memory = MemoryAccount.of(node)
-    scripts = scripts_in(node.engine)
-    used, held, resident, overhead = memory.used, memory.held, memory.resident, memory.overhead
-    for name, size in (
-        ("used_memory", used),
-        ("used_memory_rss", resident),
-        ("used_memory_peak", memory.peak),
-        ("total_system_memory", os.sysconf("SC_PHYS_PAGES") * resource.getpagesize()),
-        ("maxmemory", node.config.integer("maxmemory")),
-        ("used_memory_lua", scripts.used_bytes),
-        ("used_memory_vm_total", scripts.used_bytes),
-        ("used_memory_scripts", scripts.cache.text_bytes + scripts.library_bytes),
-    ):
-        yield name, size
-        yield f"{name}_human", human(size)
-    yield "used_memory_peak_time", node.meter.peak_s
-    yield "used_memory_peak_perc", decimal(100 * ratio(used, memory.peak)) + "%"
-    yield "used_memory_overhead", overhead
-    yield "used_memory_startup", memory.startup
-    yield "used_memory_dataset", used
-    beside = overhead - memory.startup
-    yield "used_memory_dataset_perc", decimal(100 * ratio(used, used + beside)) + "%"
-    yield "used_memory_vm_eval", scripts.used_bytes  # functions share the interpreter
-    yield "used_memory_vm_functions", 0
-    yield "used_memory_scripts_eval", scripts.cache.text_bytes
-    yield "used_memory_functions", scripts.library_bytes
-    yield "number_of_cached_scripts", len(scripts.cache)
-    yield "number_of_functions", len(scripts.functions)
-    yield "number_of_libraries", len(scripts.libraries)
-    yield "maxmemory_policy", node.config.text("maxmemory-policy")
-    yield "allocator_allocated", used
-    yield "allocator_active", held
-    yield "allocator_resident", held
-    yield "allocator_frag_ratio", decimal(ratio(held, used) or 1)
-    yield "allocator_frag_bytes", max(0, held - used)
-    yield "allocator_rss_ratio", "1.00"
-    yield "allocator_rss_bytes", 0
-    yield "rss_overhead_ratio", decimal(ratio(resident, held) or 1)
-    yield "rss_overhead_bytes", resident - held
-    yield "mem_fragmentation_ratio", decimal(memory.fragmentation)
-    yield "mem_fragmentation_bytes", memory.lost
-    yield "mem_not_counted_for_evict", spared_bytes(node.engine.keyspace)
-    yield "mem_replication_backlog", memory.backlog
-    yield "mem_total_replication_buffers", memory.backlog + memory.replicas
-    yield "mem_clients_slaves", memory.replicas
-    yield "mem_clients_normal", memory.clients
-    yield "mem_aof_buffer", 0
-    yield "mem_allocator", "grapevine"
-    yield "active_defrag_running", node.engine.compactor.running_percent
-    yield "lazyfree_pending_objects", pending_objects(node.engine.keyspace)
-    yield "lazyfreed_objects", lazyfreed_objects(node.engine.keyspace)
-    yield from budget_fields(node, resident)
+    return memory_lines(node, scripts_in(node.engine), memory, budget_fields(node, memory.resident))
 
 
-def budget_fields(node: ProcessContext, resident: int | None = None) -> Fields:
+def budget_fields(node: ProcessContext, resident: int | None = None) -> Iterable[tuple[str, object]]:
     """The memory budget: its accounts as `mem_account_*`, its limits, and the counts of its steps."""
     usage = measure(node.pump, resident or resident_bytes())
-    yield "maxmemory_clients", node.pump.clients_limit_bytes
-    fields: dict[str, object] = dict(zip(_ACCOUNT_FIELDS, _account_sizes(usage), strict=True))
+    fields: dict[str, object] = {"maxmemory_clients": node.pump.clients_limit_bytes}
+    fields.update(zip(_ACCOUNT_FIELDS, usage, strict=True))
     fields.update(node.info_sections.get("memory", tuple)())
-    yield from fields.items()
+    return fields.items()
 
 
 def _persistence(node: ProcessContext) -> Iterable[tuple[str, object]]:
     section = node.info_sections.get("persistence")
     return [("loading", node.engine.loading)] if section is None else section()
-
-
-def _stats(node: ProcessContext) -> Fields:
-    counters = node.engine.statistics()
-    keyspace = node.engine.keyspace
-    rates = node.meter.rates()
-    events = node.engine.event_counts  # read with `get`: a Counter's default for a missing name is slow
-    yield "total_connections_received", counters["connections"]
-    yield "total_commands_processed", counters["commands"]
-    yield "instantaneous_ops_per_sec", round(rates.commands)
-    sync_bytes = events.get("sync_input_bytes", 0)
-    yield "total_net_input_bytes", counters["net_input_bytes"] + sync_bytes
-    yield "total_net_output_bytes", counters["net_output_bytes"] + counters["net_repl_output_bytes"]
-    yield "total_net_repl_input_bytes", counters["net_repl_input_bytes"] + sync_bytes
-    yield "total_net_repl_output_bytes", counters["net_repl_output_bytes"]
-    yield "instantaneous_input_kbps", decimal(rates.received_bytes / 1024)
-    yield "instantaneous_output_kbps", decimal(rates.sent_bytes / 1024)
-    yield "instantaneous_input_repl_kbps", decimal(rates.received_from_primary_bytes / 1024)
-    yield "instantaneous_output_repl_kbps", decimal(rates.sent_to_replicas_bytes / 1024)
-    yield "rejected_connections", counters["rejected_connections"]
-    yield from node.info_sections.get("syncs", tuple)()
-    yield "expired_keys", keyspace.expired
-    yield "expired_subkeys", keyspace.expired_fields
-    yield "expired_stale_perc", decimal(100 * stale_share(keyspace))
-    yield "expire_cycle_cpu_milliseconds", events.get("expire_cycle_us", 0) // 1000
-    for name in ("expired_keys_active", "expired_subkeys_active", "expired_time_cap_reached_count"):
-        yield name, events.get(name, 0)
-    yield "evicted_keys", keyspace.evicted
-    yield "evicted_clients", events.get("evicted_clients", 0)
-    yield "evicted_scripts", scripts_in(node.engine).cache.evicted
-    exceeding_ms = node.meter.exceeding_ms()
-    yield "total_eviction_exceeded_time", node.meter.exceeded_ms + exceeding_ms
-    yield "current_eviction_exceeded_time", exceeding_ms
-    yield "keyspace_hits", keyspace.hits
-    yield "keyspace_misses", keyspace.misses
-    yield from node.engine.compactor.statistics().items()
-    for name in _NEVER_HAPPENED:
-        yield name, 0
-    pubsub, tracking = node.engine.observer.pubsub, node.engine.observer.tracking
-    yield "pubsub_channels", pubsub.name_count(BY_WORD["channels"])
-    yield "pubsub_patterns", pubsub.name_count(BY_WORD["patterns"])
-    yield "pubsubshard_channels", pubsub.name_count(BY_WORD["shard channels"])
-    yield "tracking_total_keys", tracking.key_count
-    yield "tracking_total_items", tracking.item_count
-    yield "tracking_total_prefixes", tracking.prefix_count
-    yield "unexpected_error_replies", counters["unexpected_errors"]
-    yield "total_error_replies", counters["errors"]
-    yield "total_reads_processed", counters["socket_reads"]
-    yield "total_writes_processed", counters["socket_writes"]
-    yield "acl_access_denied_auth", events.get("acl_access_denied_auth", 0)
-    yield "acl_access_denied_cmd", events.get("acl_access_denied_command", 0)
-    yield "acl_access_denied_key", events.get("acl_access_denied_key", 0)
-    yield "acl_access_denied_channel", events.get("acl_access_denied_channel", 0)
-    yield "acl_access_denied_db", events.get("acl_access_denied_database", 0)
-    # Every payload is checked.
-    yield "dump_payload_sanitizations", _calls(node, "restore") + _calls(node, "restore-asking")
-    yield "client_query_buffer_limit_disconnections", counters["query_limit_disconnections"]
-    yield "client_output_buffer_limit_disconnections", counters["output_limit_disconnections"]
-    yield "eventloop_cycles", node.meter.turns
-    yield "eventloop_duration_sum", node.meter.turns_us
-    yield "eventloop_duration_cmd_sum", node.meter.commands_us()
-    yield "instantaneous_eventloop_cycles_per_sec", round(rates.turns)
-    yield "instantaneous_eventloop_duration_usec", round(rates.turn_us)
-    yield "grapevine_longest_turn_usec", node.meter.longest_turn_us
-    yield "grapevine_longest_step_usec", node.meter.longest_step_us
-    yield "grapevine_sleeps", node.meter.sleeps
-    yield "grapevine_looks_before_sleep", node.meter.busy_polls
-    yield "grapevine_looks_that_found", node.meter.finds
-    yield "grapevine_looked_usec", node.meter.busy_polled_us
-
-
-def _calls(node: ProcessContext, name: str) -> int:
-    row = node.engine.registry.get(name)
-    return 0 if row is None else row.calls
-
-
-# No process is forked, and one thread serves all clients.
-_NEVER_HAPPENED: Final = (
-    "latest_fork_usec",
-    "total_forks",
-    "migrate_cached_sockets",
-    "slave_expires_tracked_keys",
-    "io_threaded_reads_processed",
-    "io_threaded_writes_processed",
-)
 
 
 def _replication(node: ProcessContext) -> Fields:
@@ -404,19 +253,7 @@ def _replication(node: ProcessContext) -> Fields:
     yield "repl_backlog_histlen", effects.offset - effects.start
 
 
-def _cpu(_node: ProcessContext) -> Fields:
-    own = resource.getrusage(resource.RUSAGE_SELF)
-    children = resource.getrusage(resource.RUSAGE_CHILDREN)
-    yield "used_cpu_sys", decimal(own.ru_stime, 6)
-    yield "used_cpu_user", decimal(own.ru_utime, 6)
-    yield "used_cpu_sys_children", decimal(children.ru_stime, 6)
-    yield "used_cpu_user_children", decimal(children.ru_utime, 6)
-    thread = resource.getrusage(resource.RUSAGE_THREAD)  # commands run in the main one
-    yield "used_cpu_sys_main_thread", decimal(thread.ru_stime, 6)
-    yield "used_cpu_user_main_thread", decimal(thread.ru_utime, 6)
-
-
-_MODULES: Final = tuple(
+_MODULES: Final = _as_lines(
     ("module", f"name={module.name},ver={module.version},api=1,filters=0,usedby=[],using=[],options=[]")
     for module in MODULES
 )
@@ -496,15 +333,15 @@ def _prefixes(node: ProcessContext) -> Fields:
 
 
 _SAMPLED_KEYS: Final = 4_096  # for all prefix databases together
-_SECTIONS: Final[dict[str, tuple[str, Callable[[ProcessContext], Iterable[tuple[str, object]]]]]] = {
+_SECTIONS: Final[dict[str, tuple[str, Callable[[ProcessContext], Section]]]] = {
     "server": ("Server", _server),
-    "clients": ("Clients", _clients),
+    "clients": ("Clients", clients_lines),
     "memory": ("Memory", _memory),
     "tiering": ("Tiering", lambda node: node.info_sections.get("tiering", tuple)()),
     "persistence": ("Persistence", _persistence),
-    "stats": ("Stats", _stats),
+    "stats": ("Stats", lambda node: stats_lines(node, scripts_in(node.engine))),
     "replication": ("Replication", _replication),
-    "cpu": ("CPU", _cpu),
+    "cpu": ("CPU", cpu_lines),
     "modules": ("Modules", lambda _: _MODULES),
     "commandstats": ("Commandstats", _commandstats),
     "errorstats": ("Errorstats", _errorstats),
@@ -516,4 +353,5 @@ _SECTIONS: Final[dict[str, tuple[str, Callable[[ProcessContext], Iterable[tuple[
     "prefixes": ("Prefixes", _prefixes),
     "keyspace": ("Keyspace", _keyspace),
 }
+_OPTIONAL: Final = frozenset({"search", "namespaces", "prefixes"})  # Redis lacks these sections
 _DEFAULT: Final = frozenset(_SECTIONS) - {"commandstats", "latencystats", "hitratio", "prefixes"}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import resource
+import sys
 from functools import cache, cached_property
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -32,6 +33,13 @@ class Rates(NamedTuple):
     turn_us: float = 0.0  # the mean duration of one turn
 
 
+class ProcessSample(NamedTuple):
+    """Figures that are slow to read and slow to change."""
+
+    python_blocks: int
+    system_bytes: int
+
+
 class Meter:
     """Rates, peaks and times, from samples taken about ten times a second.
 
@@ -46,6 +54,7 @@ class Meter:
         self._engine = engine
         self._samples: list[tuple[int, Rates]] = []  # the time in ms, and the totals so far
         self._rates: Rates | None = None  # of these samples, once somebody has asked
+        self._process: ProcessSample | None = None
         self._starting = _SAMPLES
         self._exceeded_since_ms: int | None = None
         self.started_s = self.peak_s = engine.now_ms // 1000
@@ -88,7 +97,7 @@ class Meter:
         if self._samples and self._samples[-1][0] >= now_ms:
             self._samples.pop()
         self._samples = [*self._samples[-_SAMPLES:], (now_ms, taken)]
-        self._rates = None
+        self._rates = self._process = None
         if self._counted_changes != self._engine.keyspace.changes:
             self._counted_changes, self.key_counts = self._engine.keyspace.changes, self.count_keys()
         heap = self._engine.keyspace.memory()
@@ -148,6 +157,12 @@ class Meter:
     def _timed_commands(self) -> tuple[Command, ...]:
         parents = [row for row in self._engine.registry.commands() if not row.name.startswith(_RUN_OTHERS)]
         return (*parents, *(child for row in parents for child in (row.children or {}).values()))
+
+    def process(self) -> ProcessSample:
+        """Read at most once between two samples."""
+        if self._process is None:
+            self._process = ProcessSample(sys.getallocatedblocks(), os.sysconf("SC_PHYS_PAGES") * _PAGE_BYTES)
+        return self._process
 
     def rates(self) -> Rates:
         """The rates per second over the stored samples."""

@@ -14,8 +14,9 @@ import trio
 
 from client.resp import encode_command
 from client.topology import parse_fields
+from node.engine.requests.info_lines import human
 from node.monitoring.hit_ratio import combine
-from node.monitoring.info import human, ratio
+from node.monitoring.info import ratio
 from router.proxy.namespaces import summed_info
 
 if TYPE_CHECKING:

@@ -1,5 +1,6 @@
 """The inner loops of INFO. They are compiled because many clients ask for all 200 lines on each new connection."""
 
+cimport cython
 from cpython.long cimport PyLong_AsLongLongAndOverflow
 from cpython.unicode cimport PyUnicode_DATA, PyUnicode_DecodeUTF8, PyUnicode_GET_LENGTH
 from libc.math cimport llrintl
@@ -13,7 +14,7 @@ cdef extern from "Python.h":
     bint PyUnicode_IS_ASCII(object text)
 
 cdef enum:
-    SECTION_BYTES = 4096  # room for the largest usual section
+    USUAL_BYTES = 8192  # room for the default sections
     DIGITS_MAX = 24
 
 
@@ -25,48 +26,140 @@ cdef inline int _append_text(Buf *lines, str text) except -1:
     return buf_append(lines, <const char *> encoded, len(encoded))
 
 
+cdef inline int _append_number(Buf *lines, int64_t number) except -1:
+    if number == 0:  # as most fields are
+        return buf_append(lines, b"0", 1)
+    buf_reserve(lines, DIGITS_MAX)
+    lines.used_bytes += int64_to_bytes(number, lines.data + lines.used_bytes)
+    return 0
+
+
 cdef int _append_value(Buf *lines, object value) except -1:
     cdef int overflow = 0
     cdef int64_t number
     if type(value) is int or type(value) is bool:
         number = PyLong_AsLongLongAndOverflow(value, &overflow)
         if not overflow:
-            buf_reserve(lines, DIGITS_MAX)
-            lines.used_bytes += int64_to_bytes(number, lines.data + lines.used_bytes)
-            return 0
+            return _append_number(lines, number)
     return _append_text(lines, value if type(value) is str else f"{value}")
 
 
-def info_lines(fields):
-    """Returns a line `name:value` for each pair of `fields`. A bool is written as 1 or 0, any other value as in an f-string."""
-    cdef Buf lines = Buf(NULL, 0, 0)
-    try:
-        buf_reserve(&lines, SECTION_BYTES)
-        for name, value in fields:
-            _append_value(&lines, name)
-            buf_append(&lines, b":", 1)
-            _append_value(&lines, value)
-            buf_append(&lines, b"\r\n", 2)
-        return PyUnicode_DecodeUTF8(<const char *> lines.data, lines.used_bytes, "surrogatepass")
-    finally:
-        buf_free(&lines)
-
-
-def decimal(double value, int places=2):
-    """A number with so many decimal places. An f-string gives the same, but computes it with big integers."""
-    cdef uint8_t text[2 * DIGITS_MAX]
+cdef int _append_decimal(Buf *lines, double value, int places) except -1:
+    """An f-string gives the same, but computes it with big integers."""
+    cdef uint8_t *point
     cdef int64_t scale = 1, scaled
-    cdef Py_ssize_t point
     cdef int _place
     if not (0 <= value < 1e9 and 1 <= places <= 6):
-        return format(value, f".{places}f")
+        return _append_text(lines, format(value, f".{places}f"))
     for _place in range(places):
         scale *= 10
     scaled = llrintl(<long double> value * scale)
-    point = int64_to_bytes(scaled // scale, text)
-    int64_to_bytes(scale + scaled % scale, text + point)  # the leading 1 keeps the zeros, and makes way for the point
-    text[point] = c"."
-    return PyUnicode_DecodeUTF8(<const char *> text, point + 1 + places, NULL)
+    _append_number(lines, scaled // scale)
+    _append_number(lines, scale + scaled % scale)  # the leading 1 keeps the zeros, and makes way for the point
+    point = lines.data + lines.used_bytes - places - 1
+    point[0] = c"."
+    return 0
+
+
+cdef int _append_human(Buf *lines, double size) except -1:
+    cdef const char *unit = b"BKMGTP"
+    while size >= 1024 and unit[1]:
+        size /= 1024
+        unit += 1
+    if unit[0] == c"B":
+        _append_number(lines, <int64_t> size)
+    else:
+        _append_decimal(lines, size, 2)
+    return buf_append(lines, unit, 1)
+
+
+cdef inline int _append_name(Buf *lines, str name) except -1:
+    _append_text(lines, name)
+    return buf_append(lines, b":", 1)
+
+
+@cython.final
+cdef class Lines:
+    """Collects the lines of INFO. `str` returns them."""
+
+    def __cinit__(self):
+        buf_reserve(&self._text, USUAL_BYTES)
+
+    def __dealloc__(self):
+        buf_free(&self._text)
+
+    def __str__(self):
+        return PyUnicode_DecodeUTF8(<const char *> self._text.data, self._text.used_bytes, "surrogatepass")
+
+    cdef int number(self, str name, int64_t value) except -1:
+        _append_name(&self._text, name)
+        _append_number(&self._text, value)
+        return buf_append(&self._text, b"\r\n", 2)
+
+    cdef int decimal(self, str name, double value, int places=2) except -1:
+        _append_name(&self._text, name)
+        _append_decimal(&self._text, value, places)
+        return buf_append(&self._text, b"\r\n", 2)
+
+    cdef int percent(self, str name, double share) except -1:
+        _append_name(&self._text, name)
+        _append_decimal(&self._text, 100 * share, 2)
+        return buf_append(&self._text, b"%\r\n", 3)
+
+    cdef int size(self, str name, int64_t size_bytes) except -1:
+        self.number(name, size_bytes)
+        _append_text(&self._text, name)
+        _append_name(&self._text, "_human")
+        _append_human(&self._text, <double> size_bytes)
+        return buf_append(&self._text, b"\r\n", 2)
+
+    cdef int field(self, str name, object value) except -1:
+        _append_name(&self._text, name)
+        _append_value(&self._text, value)
+        return buf_append(&self._text, b"\r\n", 2)
+
+    cpdef add(self, object fields):
+        """Adds finished lines, or a line for each pair of name and value. A bool is 1 or 0, other values are as in an f-string."""
+        if type(fields) is str:
+            _append_text(&self._text, fields)
+        else:
+            for name, value in fields:
+                self.field(<str?> name, value)
+
+    def add_section(self, str title not None, object fields, bint optional):
+        """Like `add`, below a title. An `optional` section without fields is left out."""
+        cdef Py_ssize_t begin = self._text.used_bytes, body
+        _append_text(&self._text, "\r\n# " if begin else "# ")
+        _append_text(&self._text, title)
+        buf_append(&self._text, b"\r\n", 2)
+        body = self._text.used_bytes
+        self.add(fields)
+        if optional and self._text.used_bytes == body:
+            self._text.used_bytes = begin
+
+
+def split_lines(str text not None):
+    """The name and the value of each of these finished lines."""
+    cdef Py_ssize_t begin = 0, colon, end
+    cdef list fields = []
+    while (colon := text.find(":", begin)) >= 0 and (end := text.find("\r\n", colon)) >= 0:
+        fields.append((text[begin:colon], text[colon + 1 : end]))
+        begin = end + 2
+    return fields
+
+
+def decimal(double value, int places=2):
+    """A number with so many decimal places."""
+    cdef Lines lines = Lines()
+    _append_decimal(&lines._text, value, places)
+    return str(lines)
+
+
+def human(double size_bytes):
+    """Bytes for people, as Redis writes them: `1.61M`."""
+    cdef Lines lines = Lines()
+    _append_human(&lines._text, size_bytes)
+    return str(lines)
 
 
 def total_ticks(tuple commands not None):

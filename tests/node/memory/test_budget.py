@@ -1,7 +1,5 @@
 """The order of giving way, and the limits that follow from the accounts."""
 
-from dataclasses import fields, replace
-
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -9,7 +7,7 @@ from node.memory.budget import Budget, Step, Usage
 
 MB = 1 << 20
 LIMIT, SHARE = 512 * MB, 32 * MB
-USAGES = st.builds(Usage, **{each.name: st.integers(0, 150 * MB) for each in fields(Usage)})
+USAGES = st.builds(Usage, **{each: st.integers(0, 150 * MB) for each in Usage._fields})
 
 
 def steps(budget, usage, loading=False):
@@ -21,20 +19,20 @@ def steps(budget, usage, loading=False):
 
 
 def test_everything_gives_way_in_the_stated_order():
-    usage = Usage(**{each.name: 60 * MB for each in fields(Usage)})
+    usage = Usage(**dict.fromkeys(Usage._fields, 60 * MB))
     assert steps(Budget(LIMIT, has_maxmemory=True), usage, loading=True) == list(Step)
 
 
 def test_any_account_may_use_free_memory():
-    for each in fields(Usage):
-        assert steps(Budget(LIMIT, has_maxmemory=False), Usage(**{each.name: 200 * MB}), loading=True) == []
+    for each in Usage._fields:
+        assert steps(Budget(LIMIT, has_maxmemory=False), Usage(**{each: 200 * MB}), loading=True) == []
 
 
 def test_clients_give_way_before_keys_and_only_down_to_their_share():
     budget = Budget(LIMIT, has_maxmemory=True)
     usage = Usage(keys=470 * MB, clients=SHARE + 10 * MB)
     assert budget.next_step(usage, []) == (Step.CLOSE_CLIENTS, 10 * MB)
-    usage = replace(usage, clients=SHARE)
+    usage = usage._replace(clients=SHARE)
     assert budget.next_step(usage, []) is None
     assert budget.limits(usage).data == LIMIT - 2 * SHARE
 
@@ -107,9 +105,9 @@ def test_a_little_waste_at_the_ceiling_costs_neither_a_compaction_nor_keys():
     budget = Budget(LIMIT, has_maxmemory=True)
     usage = Usage(keys=470 * MB, fragmentation=10 * MB)
     budget.tidied(usage)
-    usage = replace(usage, fragmentation=12 * MB)
+    usage = usage._replace(fragmentation=12 * MB)
     assert budget.next_step(usage, [Step.RETURN_PAGES]) is None
     assert budget.limits(usage).data == 470 * MB
-    assert budget.next_step(replace(usage, fragmentation=15 * MB), [Step.RETURN_PAGES])[0] is Step.COMPACT
+    assert budget.next_step(usage._replace(fragmentation=15 * MB), [Step.RETURN_PAGES])[0] is Step.COMPACT
     with_clients = Usage(keys=436 * MB, fragmentation=12 * MB, clients=SHARE + 2 * MB)
     assert budget.next_step(with_clients, [Step.RETURN_PAGES])[0] is Step.COMPACT

@@ -5,9 +5,10 @@ import re
 import pytest
 
 from client.topology import parse_fields
-from node.engine.requests.info_lines import decimal
+from node.config.cluster_parameters import compared_values
+from node.engine.requests.info_lines import decimal, human
 from node.engine.requests.reply import Verbatim
-from node.monitoring.info import MemoryAccount, human, render
+from node.monitoring.info import MemoryAccount, render
 from node.monitoring.meter import Meter, Rates
 from node.version import REDIS_VERSION
 from tests.support.oracle import NodeServer, Ours, Wire, decoded
@@ -171,3 +172,24 @@ def test_time_above_the_limit_is_told_while_it_lasts_and_after(ours: Ours) -> No
 def test_decimals_are_written_as_by_an_f_string() -> None:
     for value in (*(each / 1000 for each in range(3000)), 0.000001, 999_999_999.999, 1e30, -1.5):
         assert (decimal(value), decimal(value, 6)) == (f"{value:.2f}", f"{value:.6f}")
+
+
+def test_lines_from_the_configuration_follow_each_change(ours: Ours) -> None:
+    for zone, change in (("a", ours.config.settle), ("b", ours.config.record)):
+        change("zone", zone)
+        assert parse_fields(render(ours))["availability_zone"] == zone
+    for policy in ("allkeys-lfu", "volatile-ttl"):
+        ours.call(b"CONFIG", b"SET", b"maxmemory-policy", policy.encode())
+        assert f"maxmemory-policy={policy}" in ours.config.rendered(compared_values)
+
+
+def test_the_largest_limit_is_shown(ours: Ours) -> None:
+    ours.call(b"CONFIG", b"SET", b"maxmemory", b"%d" % (2**64 - 1))
+    assert int(parse_fields(render(ours))["maxmemory"]) == ours.config.integer("maxmemory") > 0
+
+
+def test_figures_of_the_process_are_read_again_after_each_sample(ours: Ours) -> None:
+    first = ours.meter.process()
+    assert ours.meter.process() is first
+    ours.meter.sample(ours.started_ms + 100)
+    assert ours.meter.process() is not first

@@ -1,0 +1,17 @@
+# The text of INFO while it is written. Each method that takes a name adds the line `name:value`.
+cimport cython
+from libc.stdint cimport int64_t
+
+from node.engine.memory.buf cimport Buf
+
+
+@cython.final
+cdef class Lines:
+    cdef Buf _text
+
+    cdef int number(self, str name, int64_t value) except -1
+    cdef int decimal(self, str name, double value, int places=*) except -1
+    cdef int percent(self, str name, double share) except -1
+    cdef int size(self, str name, int64_t size_bytes) except -1  # and the line `name_human`
+    cdef int field(self, str name, object value) except -1
+    cpdef add(self, object fields)
