@@ -2,7 +2,7 @@
 
 cimport cython
 from cpython.long cimport PyLong_AsLongLongAndOverflow
-from cpython.unicode cimport PyUnicode_DATA, PyUnicode_DecodeUTF8, PyUnicode_GET_LENGTH
+from cpython.unicode cimport PyUnicode_DATA, PyUnicode_DecodeUTF8, PyUnicode_FindChar, PyUnicode_GET_LENGTH
 from libc.math cimport llrintl
 from libc.stdint cimport int64_t, uint8_t, uint64_t
 
@@ -142,8 +142,10 @@ def split_lines(str text not None):
     """The name and the value of each of these finished lines."""
     cdef Py_ssize_t begin = 0, colon, end
     cdef list fields = []
-    while (colon := text.find(":", begin)) >= 0 and (end := text.find("\r\n", colon)) >= 0:
-        fields.append((text[begin:colon], text[colon + 1 : end]))
+    while (end := PyUnicode_FindChar(text, "\r", begin, len(text), 1)) >= 0:
+        colon = PyUnicode_FindChar(text, ":", begin, end, 1)
+        if colon >= 0:
+            fields.append((text[begin:colon], text[colon + 1 : end]))
         begin = end + 2
     return fields
 
