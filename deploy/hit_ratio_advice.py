@@ -39,10 +39,12 @@ class Measured:
 
     Attributes:
         misses: the share of each reason, from 0 to 1.
+        refused_writes: those that may have caused misses. No simulation sees them.
     """
 
     reads: int
     sampled_reads: int
+    refused_writes: int
     window_s: int
     hit_ratio: float | None
     curve: list[Point]
@@ -55,6 +57,10 @@ class Measured:
         return self.curve[PERCENTS.index(part_percent)]
 
     @property
+    def larger(self) -> list[Point]:
+        return [each for each in self.curve if each.percent > 100]
+
+    @property
     def falls_short(self) -> bool:
         """Whether the real cache hits clearly less often than its simulation."""
         return self.at(100).hit_ratio - (self.hit_ratio or 0) > SIMULATION_ERROR
@@ -63,7 +69,7 @@ class Measured:
         """The curve with the real hit ratio at the present size, and no higher one below it."""
         real = self.hit_ratio or 0
         smaller = [replace(each, hit_ratio=min(each.hit_ratio, real)) for each in map(self.at, (25, 50))]
-        return [*smaller, replace(self.at(100), hit_ratio=real), self.at(200), self.at(400)]
+        return [*smaller, replace(self.at(100), hit_ratio=real), *self.larger]
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,12 +99,12 @@ def hit_ratio_advice(members: Views, target: float | None = None) -> HitRatioAdv
     if why := next(filter(None, map(_why_off, shards)), ""):
         return HitRatioAdvice("off", [f"There is no forecast: {why}."])
     fields = combine(each.info for each in shards)
-    total, reaching = _measured(fields), None
     namespaces = {
         name.removeprefix(NAMESPACE_PREFIX): _measured(namespace_fields(line))
         for name, line in fields.items()
         if name.startswith(NAMESPACE_PREFIX)
     }
+    total, reaching = _measured(fields, list(namespaces.values())), None
     if total.curve:
         sentences = [
             *_on_memory(total, shards),
@@ -134,7 +140,7 @@ def _why_off(view: NodeView) -> str:
     )
 
 
-def _measured(fields: Mapping[str, str]) -> Measured:
+def _measured(fields: Mapping[str, str], parts: Sequence[Measured] = ()) -> Measured:
     reads, sampled = int(fields["hit_ratio_window_reads"]), int(fields["sampled_reads"])
     base_bytes = int(fields["hit_ratio_base_bytes"])
     curve = [
@@ -145,9 +151,11 @@ def _measured(fields: Mapping[str, str]) -> Measured:
     reasons = {name.removeprefix("misses_"): int(fields[name]) for name in REASONS}
     misses = sum(reasons.values())
     are_known = bool(curve) and misses * sampled >= SAMPLED_MISSES_MIN * reads
-    return Measured(
+    refused = sum(each.refused_writes for each in parts) if parts else int(fields["hit_ratio_refused_writes"])
+    measured = Measured(
         reads=reads,
         sampled_reads=sampled,
+        refused_writes=refused if misses else 0,
         window_s=int(fields["hit_ratio_window_seconds"]),
         hit_ratio=float(fields["hit_ratio_actual"]) if reads else None,
         curve=curve,
@@ -156,6 +164,9 @@ def _measured(fields: Mapping[str, str]) -> Measured:
         never_read_bytes=int(fields["never_read_bytes"]),
         eviction_age_s=float(fields["eviction_age_seconds"]) or None,
     )
+    if curve and measured.refused_writes and not _gains(measured):  # it is flat for want of those writes
+        return replace(measured, curve=[each for each in curve if each.percent <= 100])
+    return measured
 
 
 def _is_better(ratio: float, than: float) -> bool:
@@ -166,7 +177,7 @@ def _is_better(ratio: float, than: float) -> bool:
 def _gains(measured: Measured) -> list[Point]:
     """The larger sizes that each hit more often than the one before."""
     found, best = [], max(measured.hit_ratio or 0, 0 if measured.falls_short else measured.at(100).hit_ratio)
-    for point in measured.at(200), measured.at(400):
+    for point in measured.larger:
         if _is_better(point.hit_ratio, best):
             found.append(point)
             best = point.hit_ratio
@@ -185,10 +196,15 @@ def _on_memory(total: Measured, shards: Sequence[NodeView]) -> Iterator[str]:
             f"{hits} With {size(first.bytes)} in place of {size(present.bytes)} they would be"
             f" {percent(first.hit_ratio)}{more}."
         )
-    elif any(each.info.get("maxmemory_policy") == "noeviction" for each in shards):
-        yield f"{hits} With noeviction the gain of more memory is unknown: refused writes are not simulated."
-    else:
+    elif total.larger:
         yield f"{hits} Four times the memory would hit no more often."
+    else:
+        yield hits
+    if total.refused_writes:
+        yield (
+            f"Writes were refused for lack of memory ({total.refused_writes:,}). What more memory would"
+            " gain for their keys is measured only where keys may be evicted: see maxmemory-policy."
+        )
     if total.falls_short:
         simulated = percent(present.hit_ratio)
         yield f"A simulation hits {simulated} at the present size, so its curve may be too high."
@@ -239,7 +255,9 @@ def _on_misses(total: Measured, namespaces: Mapping[str, Measured]) -> Iterator[
     for where, each in known[:NAMESPACES_NAMED] or ([("", total)] if total.misses else []):
         reason, share = max(each.misses.items(), key=lambda pair: pair[1])
         text, gains = f"{where}{percent(share)} of the misses are {reason} keys", _gains(each)
-        if reason in ("expired", "deleted"):
+        if reason != "evicted" and each.refused_writes:
+            yield f"{text}, or keys whose write was refused."
+        elif reason in ("expired", "deleted"):
             yield f"{text}: memory will not help{' with those' if gains else ''}."
         elif reason == "new" or each.eviction_age_s is None:  # a refused or forgotten key is "new" too
             yield f"{text}."
@@ -256,6 +274,8 @@ def _on_unread(total: Measured, namespaces: Mapping[str, Measured]) -> Iterator[
 
 def _on_target(total: Measured, target: float, reaching: Point | None, shards: Sequence[NodeView]) -> str:
     wanted = f"{100 * target:g}%"
+    if reaching is None and total.refused_writes:
+        return f"The memory for {wanted} is unknown, because writes were refused."
     if reaching is None:
         best = max(each.hit_ratio for each in total.reachable())  # rounded down, to stay below the target
         return (

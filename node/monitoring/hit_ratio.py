@@ -23,6 +23,7 @@ COVERED_READS_MIN: Final = 0.75  # a cluster has a curve if shards with this sha
 
 _STATUS: Final = "hit_ratio_status"
 _READS: Final = "hit_ratio_window_reads"
+_REFUSED: Final = "hit_ratio_refused_writes"
 _ACTUAL: Final = "hit_ratio_actual"
 _AGE: Final = "eviction_age_seconds"
 
@@ -90,6 +91,7 @@ def _fields(report: Report, figures: Figures) -> dict[str, str]:
         _STATUS: "ok" if is_enough else "too_few_reads",
         "sampled_reads": str(counts.sampled_reads),
         _READS: str(reads),
+        _REFUSED: str(counts.refused_writes),
         "hit_ratio_window_seconds": str(report.window_ms // 1000),
         "hit_ratio_base_bytes": str(report.base_bytes),
         "hit_ratio_data_bytes": str(figures.data_bytes),
@@ -116,7 +118,7 @@ def _combined(shards: Sequence[Mapping[str, str]]) -> dict[str, str]:
     ages_s = [age_s for each in shards if (age_s := float(each[_AGE]))]
     return {
         _STATUS: "ok" if is_enough else "too_few_reads",
-        **{name: str(total(name)) for name in ("sampled_reads", _READS)},
+        **{name: str(total(name)) for name in ("sampled_reads", _READS, _REFUSED)},
         "hit_ratio_window_seconds": str(max(int(each["hit_ratio_window_seconds"]) for each in shards)),
         **{name: str(total(name)) for name in ("hit_ratio_base_bytes", "hit_ratio_data_bytes")},
         **{name: hit_ratio(name) for name in (_ACTUAL, *(CURVE if is_enough else ()))},

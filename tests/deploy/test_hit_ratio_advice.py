@@ -22,6 +22,7 @@ def figures(curve=(0.6, 0.7, 0.78, 0.84, 0.845), misses=(0, 0, 0, 0), **others):
         "hit_ratio_window_reads": 100_000, "hit_ratio_window_seconds": 600, "hit_ratio_base_bytes": 2 * GB,
         "hit_ratio_data_bytes": 2 * GB, "hit_ratio_actual": curve[2] if curve else 0, "never_read_bytes": 0,
         "eviction_age_seconds": 0, "maxmemory": 2 * GB, "maxmemory_policy": "allkeys-lru",
+        "hit_ratio_refused_writes": 0,
         **dict(zip(CURVE, curve, strict=False)), **dict(zip(REASONS, misses, strict=True)), **others,
     }  # fmt: skip
     return {name: str(value) for name, value in fields.items()}
@@ -114,6 +115,23 @@ def test_what_was_not_measured_is_not_said(members, status, said):
 @pytest.mark.parametrize(("real", "target", "percent"), [(0.6, 0.7, 200), (0.8, 0.79, 100)])
 def test_the_real_hit_ratio_decides_whether_the_present_size_is_enough(real, target, percent):
     assert hit_ratio_advice(cluster(figures(hit_ratio_actual=real)), target).target.percent == percent
+
+
+REFUSING = figures(FLAT, (22_000, 0, 0, 0), hit_ratio_refused_writes=9)
+
+
+@pytest.mark.parametrize("namespaces", [{}, {"hitratio_jobs": line(REFUSING)}])
+def test_memory_is_not_called_useless_where_writes_were_refused(namespaces):
+    advice = hit_ratio_advice(cluster(REFUSING | namespaces), 0.9)
+    said = " ".join(advice.sentences)
+    assert said.startswith("Hits are 78%. Writes were refused for lack of memory (18)")
+    assert said.endswith("write was refused. The memory for 90% is unknown, because writes were refused.")
+    assert [each.percent for each in advice.total.curve] == [25, 50, 100]
+
+
+def test_refusals_in_a_namespace_without_misses_change_no_advice():
+    info = REFUSING | {"hitratio_jobs": line(figures((), hit_ratio_refused_writes=9))}
+    assert hit_ratio_advice(cluster(info)).sentences[0].endswith("would hit no more often.")
 
 
 def test_a_few_misses_get_no_reason():

@@ -187,6 +187,7 @@ cdef class Forecast(BaseForecast):
     cdef dict _totals(self):
         if self.namespaces is None:
             real = {DEFAULT: {"hits": self.keyspace.hits, "misses": self.keyspace.misses, "bytes": self.sample.data_bytes()}}
+            real[DEFAULT]["refusals"] = self.engine.errors_by_code.get(b"OOM", 0)
         else:
             real = self.namespaces.statistics()
         numbers = {each.name: number for number, each in enumerate(self._limits(), 1)} | {DEFAULT: 0}
@@ -194,7 +195,7 @@ cdef class Forecast(BaseForecast):
         for name, number in numbers.items():
             seen, exact = self.sample.outcomes_of(number), real[name]
             sampled = [seen[field] for field in ("sampled_reads", "evictions", "eviction_ages_s", "misses", "gains")]
-            counts = Counts(exact["hits"], exact["misses"], *sampled)
+            counts = Counts(exact["hits"], exact["misses"], exact["refusals"], *sampled)
             unread_bytes = exact["bytes"] * seen["unread_bytes"] // (seen["present_bytes"] or 1)
             totals[name] = Figures(counts, seen["record_count"], exact["bytes"], unread_bytes)
         return totals

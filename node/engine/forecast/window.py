@@ -10,7 +10,7 @@ PERIODS: Final = 5  # in the window, with the one that is running
 # On a quiet node a period goes on until it has this many sampled reads, or has lasted this long.
 PERIOD_READS_MIN: Final = 250
 PERIOD_MS_MAX: Final = 3_600_000
-_PACKED_COUNTS: Final = struct.Struct("3q11d")  # as objects, those of 1,000 namespaces would take megabytes
+_PACKED_COUNTS: Final = struct.Struct("4q11d")  # as objects, those of 1,000 namespaces would take megabytes
 
 
 class Counts(NamedTuple):
@@ -24,6 +24,7 @@ class Counts(NamedTuple):
 
     hits: int
     misses: int
+    refused_writes: int
     sampled_reads: int
     evictions: float
     eviction_ages_s: float
@@ -34,6 +35,7 @@ class Counts(NamedTuple):
         return Counts(
             self.hits + sign * other.hits,
             self.misses + sign * other.misses,
+            self.refused_writes + sign * other.refused_writes,
             self.sampled_reads + sign * other.sampled_reads,
             self.evictions + sign * other.evictions,
             self.eviction_ages_s + sign * other.eviction_ages_s,
@@ -69,12 +71,12 @@ class Report(NamedTuple):
 
 def _packed(totals: Mapping[str, Figures]) -> bytes:
     counts = (each.counts for each in totals.values())
-    return b"".join(_PACKED_COUNTS.pack(*each[:5], *each.reasons, *each.gains) for each in counts)
+    return b"".join(_PACKED_COUNTS.pack(*each[:6], *each.reasons, *each.gains) for each in counts)
 
 
 def _since(packed: bytes, totals: Mapping[str, Figures]) -> Iterator[Figures]:
     for now, row in zip(totals.values(), _PACKED_COUNTS.iter_unpack(packed), strict=True):
-        yield now._replace(counts=now.counts.plus(Counts._make((*row[:5], row[5:9], row[9:])), -1))
+        yield now._replace(counts=now.counts.plus(Counts._make((*row[:6], row[6:10], row[10:])), -1))
 
 
 class Window:

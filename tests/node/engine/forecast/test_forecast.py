@@ -183,6 +183,16 @@ def test_each_way_to_lose_keys_has_its_reason(line, by_ms, reason):
     assert figures(ours.engine, reason, *CURVE) == [5_000, 0, 0, 0, 0, 0]
 
 
+@pytest.mark.parametrize("limits", [[], [Limits("k", 0, (b"k",))], [Limits("k", 0, (b"k",), MB // 2)]])
+def test_the_window_counts_refused_writes(limits):
+    ours = shared(*limits, policy="noeviction", maxmemory=MB)
+    set_forecast(ours.engine, True)
+    write(ours, b"k", range(2_000), len_bytes=1_000)
+    assert figures(ours.engine, "hit_ratio_refused_writes")[0] == 2_000 - ours.engine.keyspace.size(0) > 0
+    ours.engine.evictor.set_limit(4 * MB)
+    assert figures(ours.engine, "hit_ratio_refused_writes") == [0]
+
+
 def test_with_tiering_the_sizes_include_the_disk():
     ours = shared(maxmemory=100 * MB, settings=COLD)
     set_forecast(ours.engine, True)
