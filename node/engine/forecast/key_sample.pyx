@@ -27,7 +27,6 @@ cdef enum:
     HISTORY_PARTS = 24  # the rate falls until present keys have this part of the records; then the oldest records go instead
     THINNED_PARTS = 16  # the rate falls by this part at a time
     ACCURATE_KEYS = 96  # with maxmemory, the sample keeps this many present keys whatever they cost
-    TOO_THIN_KEYS = 24
     # A sampled key stands for many. A giant one would fill a miniature alone, so it counts with at most a part of it.
     GIANT_BYTES_MIN = 1 << 18
     GIANT_PARTS = 16
@@ -351,7 +350,7 @@ cdef class KeySample(Miniatures):
                 _delete(self, record)
 
     cdef bint is_too_thin(self) noexcept:
-        return 2 * self.sampled_below <= SAMPLED_BELOW_MAX and self.present_count < TOO_THIN_KEYS
+        return self.sampled_below < SAMPLED_BELOW_MAX and self.present_count < SAMPLED_KEYS_MIN
 
     cdef bint is_clock_valid(self) noexcept:
         return self.began_ms <= self.keyspace.now_ms and _now(self) < NEVER // 2

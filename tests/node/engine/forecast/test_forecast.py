@@ -292,6 +292,17 @@ def test_only_a_busy_node_lowers_the_rate_for_the_cost(round_ms, least, most):
     assert least < int(fields(engine)["sampled_reads"]) < most
 
 
+@pytest.mark.parametrize("count", [400, 600])
+def test_a_sample_that_a_burst_has_made_too_small_is_replaced(count):
+    engine = started(maxmemory=0)
+    fetch(engine, [*range(count)] * 1_200)
+    assert fields(engine)["hit_ratio_status"] == "too_few_reads"
+    advance(engine, 601_000)
+    settle(engine)
+    fetch(engine, [*range(count)] * 20)
+    assert fields(engine)["hit_ratio_status"] == "ok"
+
+
 def test_an_endless_scan_keeps_a_useful_sample():
     engine = started()
     fetch(engine, range(200_000))
