@@ -60,7 +60,7 @@ def cluster(first, second=None):
         (figures(FLAT, maxmemory=0), "relative to the 4.0 GB of data."),
         (figures(misses=(7000, 3000, 0, 0)), "70% of the misses are new keys."),
         (figures(misses=(0, 3000, 0, 7000)), "are deleted keys: memory will not help with those."),
-        (figures(FLAT, maxmemory_policy="noeviction"), "refused writes are not simulated."),
+        (figures(FLAT, maxmemory_policy="noeviction"), "would hit no more often."),  # nothing was refused
         (figures(hit_ratio_window_seconds=40), "only 40 s ago, so the curve may still be too flat."),
         (figures(misses=(0, 9000, 0, 0), eviction_age_seconds=300), "at an average age of 5 min."),
         (

@@ -187,7 +187,7 @@ cdef class Forecast(BaseForecast):
     cdef dict _totals(self):
         if self.namespaces is None:
             real = {DEFAULT: {"hits": self.keyspace.hits, "misses": self.keyspace.misses, "bytes": self.sample.data_bytes()}}
-            real[DEFAULT]["refusals"] = self.engine.errors_by_code.get(b"OOM", 0)
+            real[DEFAULT]["refusals"] = self.engine.errors_by_code.get(b"OOM", 0) + self.engine.event_counts["memcached_refusals"]
         else:
             real = self.namespaces.statistics()
         numbers = {each.name: number for number, each in enumerate(self._limits(), 1)} | {DEFAULT: 0}

@@ -166,6 +166,7 @@ cdef class MemcachedSession(Session):
         self.engine.count_error(text.split(b" ", 1)[0])
         if text is NO_ROOM:
             self.shared.counters.store_no_memory += 1
+            self.engine.event_counts["memcached_refusals"] += 1  # for the forecast: `stats reset` must not clear it
         return self.write_either(text)
 
     def end_held(self, bytes wrote_text not None, bytes read_text not None):

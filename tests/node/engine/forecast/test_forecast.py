@@ -14,6 +14,7 @@ from node.engine.forecast.window import PERIOD_MS, PERIODS
 from node.engine.namespaces.limits import Limits
 from node.engine.namespaces.namespaces import set_namespaces
 from node.engine.requests.engine import Engine
+from node.memcached.listener import make_memcached
 from node.monitoring.hit_ratio import CURVE, REASONS, combine, namespace_fields, node_fields
 from tests.support.collections_oracle import Rolled, families, script
 from tests.support.engines import Clocked, answers
@@ -187,7 +188,8 @@ def test_each_way_to_lose_keys_has_its_reason(line, by_ms, reason):
 def test_the_window_counts_refused_writes(limits):
     ours = shared(*limits, policy="noeviction", maxmemory=MB)
     set_forecast(ours.engine, True)
-    write(ours, b"k", range(2_000), len_bytes=1_000)
+    write(ours, b"k", range(1_999), len_bytes=1_000)
+    make_memcached(ours.engine)(ours.engine).feed(b"set k 0 0 1000\r\n%b\r\n" % bytes(1_000))
     assert figures(ours.engine, "hit_ratio_refused_writes")[0] == 2_000 - ours.engine.keyspace.size(0) > 0
     ours.engine.evictor.set_limit(4 * MB)
     assert figures(ours.engine, "hit_ratio_refused_writes") == [0]
