@@ -4,6 +4,7 @@ A replica has no sample: its primary's evictions and expiries all arrive as DEL.
 without a write are found by a walk in the background, because they take room even if no client ever asks for them.
 """
 
+from cpython.bytearray cimport PyByteArray_AS_STRING
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memset
 
@@ -84,7 +85,7 @@ cdef class Forecast(BaseForecast):
 
     cdef void database_changes(self, int number) noexcept:
         self.has_marks = True
-        (<uint8_t *> self.changed_databases)[number] = True
+        PyByteArray_AS_STRING(self.changed_databases)[number] = True
 
     cdef int slot_shifted(self, int source, int target, uint32_t slot) except -1:
         if source < self.keyspace.shown_count:
@@ -115,12 +116,12 @@ cdef class Forecast(BaseForecast):
             if self.has_marks and self.sample is not None:
                 self.sample.drop_marked(self.changed_databases, self.departed_slots)
                 self._walk_later([number for number, changed in enumerate(self.changed_databases) if changed])
-        except MemoryError as error:  # it must not fail the client's command
+        except Exception:  # it must not fail the client's command
             self.sample = None
-            log.warning("%s: it is off until hit-ratio-forecast is set to no and to yes again", error)
+            log.exception("the hit ratio forecast has failed: it is off until hit-ratio-forecast is set to no and to yes again")
         if self.has_marks:
             self.has_marks = False
-            memset(<uint8_t *> self.changed_databases, 0, self.keyspace.shown_count)
+            memset(PyByteArray_AS_STRING(self.changed_databases), 0, self.keyspace.shown_count)
             memset(self.departed_slots, 0, SLOT_COUNT)
 
     cdef tuple _limits(self):

@@ -37,8 +37,8 @@ cdef class Miniatures(Records):
     cdef uint64_t random_state
     cdef int64_t spent_instructions  # an estimate, which the subclass adds to and resets
 
-    cpdef int64_t data_bytes(self) noexcept  # what the node holds
-    cpdef int64_t base_bytes(self) noexcept  # maxmemory; without one, or with tiering, what the node holds
+    cdef int64_t data_bytes(self) noexcept  # what the node holds
+    cdef int64_t base_bytes(self) noexcept  # maxmemory; without one, or with tiering, what the node holds
     # These three also serve REAL, which only counts bytes and expires.
     cdef void insert(self, Record *record, int cache, uint32_t expiry) noexcept
     cdef void remove(self, Record *record, int cache) noexcept

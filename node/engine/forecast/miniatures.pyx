@@ -203,11 +203,11 @@ cdef class Miniatures(Records):
         free(self.absent.items)
         free(self.expiring.items)
 
-    cpdef int64_t data_bytes(self) noexcept:
+    cdef int64_t data_bytes(self) noexcept:
         cdef uint64_t disk_bytes = 0 if self.keyspace.reclaim.tier_space == NULL else self.keyspace.reclaim.tier_space.live_bytes
         return <int64_t> (self.keyspace.wanted_bytes() + disk_bytes)
 
-    cpdef int64_t base_bytes(self) noexcept:
+    cdef int64_t base_bytes(self) noexcept:
         return self.maxmemory_bytes if self.maxmemory_bytes > 0 and self.keyspace.tier is None else self.data_bytes()
 
     cdef void insert(self, Record *record, int cache, uint32_t expiry) noexcept:

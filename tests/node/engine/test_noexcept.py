@@ -20,6 +20,8 @@ TELL_THEMSELVES = {
     "node.engine.structures.stream_idempotency.idempotency_copy",
     "node.engine.structures.zset._append_copied",
     "node.engine.vector_sets.vector_set.set_copy",
+    # It logs the error and turns itself off, because it must not change a reply.
+    "node.engine.forecast.forecast.Forecast.review",
     # These pass the error to a snapshot, so that a client's write succeeds.
     "node.engine.bloom.value_type._Saver.note",
     "node.engine.structures.module_type.finish_savers",
