@@ -41,7 +41,11 @@ SECONDS: Final = 0.05
 ROUNDS: Final = 200
 MINUTES: Final = 9.0
 WARM_TURNS: Final = 3
-SETUP_S: Final = 2.0  # about what a row takes besides its rounds
+# The peers shrink the buffers of new clients within this time. Under a limit that is set earlier, they gain
+# room for thousands of keys and evict nothing.
+SHRINK_S: Final = 2.0
+MAKE_ROOM_S: Final = 1.0  # under a new limit, the peers first evict many keys to hold their replies
+SETUP_S: Final = 3.0  # about what a row takes besides its rounds
 SHARES_MAX: Final = 1.15  # a row may take more than its share of the time left, because others end early
 FAILED: Final = "failed: "
 FAILURES: Final = (CommandRefused, LoadFailed, ServerFailed, OSError)
@@ -182,12 +186,14 @@ class Bench:
                 stack.close()
                 clients = self._connect(row, servers, stack, math.ceil(share * capacity))
                 requests, _ = self._warm_up(row, clients)
-            for server in servers if SHAPES[row.shape].evicting else ():
-                with _blaming(server.name):
-                    server.tighten()
-                    clients[server.name](requests)
-            before = [server.counters() for server in servers]
             turns = {name: partial(_take, name, take, requests) for name, take in clients.items()}
+            if SHAPES[row.shape].evicting:
+                alternate(turns, lambda turn: turn.cpu_us, self._limits.rounds, SHRINK_S)
+                for server in servers:
+                    with _blaming(server.name):
+                        server.tighten()
+                alternate(turns, lambda turn: turn.cpu_us, self._limits.rounds, MAKE_ROOM_S)
+            before = [server.counters() for server in servers]
             found = alternate(turns, lambda turn: turn.cpu_us, self._limits.rounds, limit_s)
         cost = Cost(row.name, self._commit, absent=dict(self._absent))
         for server, counters in zip(servers, before, strict=True):
