@@ -238,7 +238,7 @@ static void start_witnesses(void) {
 
 static void end_phase(const char *name) {
     uint64_t now = now_ns();
-    printf("{\"phase\": \"%s\", \"seconds\": %.4f, \"errors\": %llu, \"error\": \"%s\"", name,
+    printf("{\"phase\": \"%s\", \"seconds\": %.9f, \"errors\": %llu, \"error\": \"%s\"", name,
            (double)(now - phase_ns) / 1e9, (unsigned long long)errors, first_error);
     print_histogram("gets", &gets);
     print_histogram("sets", &sets);
