@@ -16,7 +16,7 @@ from bench.shape_rows import LOADS, SAME_OPENSSL, Cost, Row
 Costs = Mapping[Row, Cost]
 Versions = Mapping[str, str]
 LEGEND: Final = (
-    "Each ratio has its 95% interval. It is **bold** where Grapevine costs more, and has a"
+    "Parentheses hold the 95% interval; one that includes 1 is a tie. A ratio is **bold** above 1, and has a"
     f" `{NOT_SETTLED}` where the rounds ended before the interval was within {PRECISION:.0%}."
 )
 SHARD: Final = "one of three shards, full and evicting, with a replica and a password"
@@ -123,8 +123,9 @@ def page_lines(data: Mapping[str, Any]) -> list[str]:
         "### A full shard",
         "",
         f"The load goes to {SHARD}. Redis and Valkey run in cluster mode and evict by LRU, and Grapevine by"
-        " its default policy. All four processes count. Each server's `maxmemory` is what it needs for the"
-        " same keys. The peers count their clients' buffers against it, so hits and evictions differ."
+        " its default policy. All four processes count, but only while the load runs."
+        " Each server's `maxmemory` is what it needs for about the same keys. Hits and evictions"
+        " differ with the policy, and because the peers count their clients' buffers against that limit."
         " TLS is for clients only.",
         "",
         *_table(costs, versions, shards=True),
@@ -167,5 +168,5 @@ def readme_lines(data: Mapping[str, Any]) -> list[str]:
         LEGEND,
         "",
         *table(["50 connections", "no pipeline", "pipeline of 16"], rows),
-        *(table(["other work that costs more", "connections", "ratio"], losses) if losses else ()),
+        *(table(["other work with a ratio above 1", "connections", "ratio"], losses) if losses else ()),
     ]
