@@ -225,8 +225,7 @@ MEMORY_PARAMETERS = (
     ),
     Parameter(
         "maxmemory-samples", Integer(1, 64), 16,
-        doc="Number of keys sampled for each eviction. More samples find colder keys; each costs a memory"
-        " access.",
+        doc="Number of keys in a sample for eviction. More find colder keys; each costs a memory access.",
     ),
     Parameter(
         "hit-ratio-forecast", _YES_NO, True,
