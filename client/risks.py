@@ -105,6 +105,11 @@ def _settings(views: Sequence[NodeView]) -> Iterator[Risk]:
             f"the cluster has settings, which the older version of {_named(older)} does not take over",
             "Finish the upgrade.",
         )
+    if older and any(any(node_usage(each.info)) for each in views):
+        yield Risk(
+            f"the cluster has namespaces, which the older version of {_named(older)} ignores",
+            "As a primary, that version evicts keys with EVICT no. Upgrade it.",
+        )
 
 
 def _differences(views: Sequence[NodeView]) -> Iterator[Risk]:
@@ -122,7 +127,7 @@ def _differences(views: Sequence[NodeView]) -> Iterator[Risk]:
                     f"members differ in {name}: "
                     + "; ".join(f"{value} on {_named(members)}" for value, members in places.items()),
                     f"A failover changes what clients get. Run grapevine config set {name} VALUE."
-                    if name not in _OF_ALL_MEMBERS and name != "databases"
+                    if name not in _OF_ALL_MEMBERS and name not in ("databases", "namespace")
                     else "Give all the same configuration, and run grapevine restart.",
                 )
 

@@ -16,6 +16,10 @@ from tests.support.wrong_clock import AHEAD_S, NodeAhead
 
 A, B, C, D = ADDRESSES = [Address(f"10.0.0.{host}", 7000) for host in range(1, 5)]  # C copies A, D copies B
 INFO = {"grapevine_settings_revision": "0", "grapevine_parameters": "maxmemory=100,save=60%201"}
+USAGE = (
+    "keys=0,bytes=0,hits=0,misses=0,writes=0,evictions=0,expirations=0,refusals=0,maxmemory=0,"
+    "evict=no,counting=0"
+)
 ON_TIME = ClockReading(3600, 0.1)  # our own clock is an hour late
 SAFE = {view.address: replace(view, info=INFO, clock=ON_TIME) for view in node_views(ADDRESSES)}
 
@@ -59,6 +63,8 @@ def on_hosts(hosts):
         (telling(C, grapevine_settings_refused="a,b"), "10.0.0.3:7000 cannot apply .* a, b"),
         ({**SAFE, C: replace(SAFE[C], info={})}, ""),
         (telling(A, {**SAFE, C: replace(SAFE[C], info={})}, grapevine_settings_count="1"), "older version"),
+        (telling(A, namespace_jobs=USAGE), ""),
+        (telling(A, {**SAFE, C: replace(SAFE[C], info={})}, namespace_jobs=USAGE), "10.0.0.3:7000 ignores"),
         (telling(C, grapevine_login_problem="why"), "login of 10.0.0.3:7000 .* fail: why"),
         (on_hosts("1213"), "shard of 10.0.0.1:7000 are on the machine 10.0.0.1"),
         (on_hosts("1111"), ""),
@@ -92,3 +98,8 @@ def test_a_view_tells_how_far_the_members_clock_is_ahead():
     with NodeAhead() as node:
         clock = trio.run(observe, Address("127.0.0.1", node.port), 30_000).clock
     assert abs(clock.ahead_s - AHEAD_S) <= clock.error_s + 0.01
+
+
+def test_differing_namespace_lines_need_a_restart():
+    (risk,) = find_risks(telling(C, grapevine_parameters=INFO["grapevine_parameters"] + ",namespace=a"))
+    assert "grapevine restart" in risk.do
