@@ -115,15 +115,18 @@ async def is_moving(address: Address) -> bool:
     return any(migration["state"] not in FINAL_STATES for migration in _migrations(reply))
 
 
-async def repeated_failure(address: Address) -> str:
-    """Why this node's last two exports failed; '' if one did not, or the node does not answer."""
+async def repeated_failure(address: Address, since_s: float = 0) -> str:
+    """Why this node's last two exports failed; '' if one did not, or the node does not answer.
+
+    Args:
+        since_s: exports that began before this Unix time are ignored.
+    """
     try:
         reply = await call(address, "CLUSTER", "GETSLOTMIGRATIONS", timeout_ms=MIGRATION_TIMEOUT_MS)
     except NoAnswer:
         return ""
-    ended = [
-        each for each in _migrations(reply) if each["operation"] == "EXPORT" and each["state"] in FINAL_STATES
-    ]
+    recent = (each for each in _migrations(reply) if int(each.get("create_time", 0)) >= since_s)
+    ended = [each for each in recent if each["operation"] == "EXPORT" and each["state"] in FINAL_STATES]
     return ended[0]["message"] if [each["state"] for each in ended[:2]] == ["failed"] * 2 else ""
 
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import contextlib
 import fcntl
+import time
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -59,6 +60,7 @@ if TYPE_CHECKING:
 ORDER_MS: Final = 15_000  # timeout of a command that needs a vote
 POLL_INTERVAL_S: Final = 0.2
 STALL_TIMEOUT_S: Final = 60.0  # the longest wait without progress; a replica's full sync has no limit
+FULL_TIMEOUT_S: Final = 10.0  # the same while a full shard refuses slots
 LAUNCHER_S: Final = 45.0  # time for the launcher to stop nodes, which flush their data first
 
 
@@ -323,10 +325,12 @@ class _Scaling:
                 view.loading or (_has_to_save(view) and view.number("rdb_bgsave_in_progress"))
                 for view in views.values()
             )
-            if waiting and not busy and trio.current_time() - since > STALL_TIMEOUT_S:
-                sources = [
-                    view.address for view in views.values() if view.id in {m.source for m in step.moves}
-                ]
+            stalled_s = trio.current_time() - since if waiting and not busy else 0.0
+            sources = [view.address for view in views.values() if view.id in {m.source for m in step.moves}]
+            for source in sources if stalled_s > FULL_TIMEOUT_S else ():
+                if "OOM " in (why := await repeated_failure(source, time.time() - stalled_s)):
+                    raise Failed(f"slots cannot be moved: {why}")
+            if stalled_s > STALL_TIMEOUT_S:
                 if why := next(filter(None, [await repeated_failure(each) for each in sources]), ""):
                     raise Failed(f"slots cannot be moved: {why}")
                 if step.moves and await self._any_moving(plan):
