@@ -167,8 +167,12 @@ def _follow_functions(engine: Engine, source: SourceCopy) -> Commands:
 
 
 def _load_namespaces(engine: Engine, decoder: Decoder, is_own_file: bool) -> list[str]:
-    if NAMESPACES_FIELD in decoder.aux and not is_own_file and (manager := manager_of(engine)) is not None:
-        manager.receive(decoder.aux[NAMESPACES_FIELD])
+    if (encoded := decoder.aux.get(NAMESPACES_FIELD)) is None or (manager := manager_of(engine)) is None:
+        return []
+    if not is_own_file:
+        manager.receive(encoded)
+    elif encoded and manager.encoded is None:  # the file was copied from another node
+        return [f"namespaces, but not their keys. Use NAMESPACE SET for: {encoded.decode(errors='replace')}"]
     return []
 
 
@@ -249,7 +253,7 @@ KINDS: Final = (
         log_replay=Note("a stand-alone replica replaces them at REPLCONF capa namespaces-1"),
         load=_load_namespaces,
         set_aside=_KEPT,
-        discard=Note("unchanged; a restore names those of the backup that the node lacks"),
+        discard=Note("unchanged; a restore defines those of the backup that the node lacks"),
         slot_move=_IN_REGISTER,
         follow=Note("proposed to the voters by one link (follow/source_link.py)"),
     ),

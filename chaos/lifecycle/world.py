@@ -9,7 +9,7 @@ from typing import Final
 
 from chaos.lifecycle.check import BALLAST, check
 from chaos.lifecycle.clients import Writers
-from chaos.lifecycle.kinds import HOURS_MS, KINDS, TAGS, Index, Tagged, items_of
+from chaos.lifecycle.kinds import HOURS_MS, KINDS, TAGS, Index, Namespace, Tagged, items_of
 from chaos.lifecycle.model import Failure, Model, States
 from chaos.lifecycle.region import Region, owns
 from client.resp import encode_command
@@ -128,3 +128,6 @@ class World:
             "restore", *self.region.access, "--from", *sources, after_failure=empty_again
         )
         self.model.states.update({item: each for item, each in states.items() if KINDS[item.kind].in_backups})
+        for item in states.keys() & Namespace().items():  # a restore defines only those that are missing
+            if None in (present := self.model.states[item]):
+                self.model.states[item] = present - {None} | states[item]

@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from client.connection import ConnectionLost
+from client.connection import TIMEOUT_MS, ConnectionLost
 from client.discovery import discover
 from client.errors import Failed, NotYet
 from client.health import SPARES_ALLOWED, find_troubles
 from client.node_view import NodeView
-from client.resp import encode_command
+from client.resp import as_bytes, encode_command
 from client.topology import Address
 from deploy.backups.backup_files import BackupSource, SnapshotFile
 from deploy.backups.log_source import PartlyRestored, open_source
@@ -25,6 +25,7 @@ from deploy.commands.backup import Members, find_primaries
 from deploy.commands.verify import read_source
 from node.backups.manifest import slot_set
 from node.backups.primaries import Primary, all_learn, check_slots, close_all, first_failure
+from node.config.config_file import split_words
 from node.config.s3_url import Location
 
 if TYPE_CHECKING:
@@ -124,13 +125,13 @@ async def _fill(
                 for primary in primaries:
                     nursery.start_soon(_feed, primary, source, progress)
         _check_counts(primaries, source)
+        await _define_namespaces(primaries, reporter)
         await _commit(primaries)
     except NotYet as error:
         raise Failed(f"{error}. The cluster is empty again: retry the restore") from None
     finally:
         close_all(primaries)
-    left_out = (str(primary.facts.get("left-out", "")) for primary in primaries)
-    for what in dict.fromkeys(line for text in left_out for line in text.splitlines()):
+    for what in _lines_of(primaries, "left-out"):
         reporter.note(f"left out {what}")
     expired = sum(primary.number("expired") for primary in primaries)
     keys = sum(primary.number("keys") for primary in primaries)
@@ -214,22 +215,41 @@ def _check_counts(primaries: Sequence[Primary], source: BackupSource) -> None:
         )
 
 
+def _lines_of(primaries: Sequence[Primary], fact: str) -> list[str]:
+    texts = (str(primary.facts.get(fact, "")) for primary in primaries)
+    return list(dict.fromkeys(line for text in texts for line in text.splitlines()))
+
+
+async def _define_namespaces(primaries: Sequence[Primary], reporter: Reporter) -> None:
+    """Defines those of the backup that the cluster lacks. After the commit, their keys could be evicted."""
+    for line in _lines_of(primaries, "namespaces"):
+        words = split_words(line)
+        try:
+            await _insist(primaries[0], "NAMESPACE", "SET", *map(as_bytes, words), timeout_ms=WRITE_MS)
+        except NotYet:
+            raise
+        except Failed as error:
+            reporter.note(f"left out a namespace, but not its keys: NAMESPACE SET {line} fails at {error}")
+        else:
+            reporter.note(f"defined the namespace {words[0]}")
+
+
 async def _commit(primaries: Sequence[Primary]) -> None:
     try:
         with first_failure():
             async with trio.open_nursery() as nursery:
                 for primary in primaries:
-                    nursery.start_soon(_commit_one, primary)
+                    nursery.start_soon(_insist, primary, "BACKUP", "COMMIT")
     except Failed as error:
         raise PartlyRestored(f"{error}. Other shards may have their part already: {RETRY}") from None
 
 
-async def _commit_one(primary: Primary) -> None:
-    """Commits one primary, with retries. A primary without a lease refuses, but keeps its data."""
+async def _insist(primary: Primary, *words: bytes | str, timeout_ms: float = TIMEOUT_MS) -> None:
+    """Sends a command, with retries. A primary without a lease refuses, but keeps its data."""
     until = trio.current_time() + TRY_FOR_S
     while True:
         try:
-            await primary.ask("BACKUP", "COMMIT")
+            await primary.ask(*words, timeout_ms=timeout_ms)
         except NotYet:
             if trio.current_time() > until or not primary.connection.usable:
                 raise

@@ -231,7 +231,8 @@ class Backups:
         counts = {b"keys": restored.keys, b"expired": restored.expired, b"others": restored.others}
         left_out = [*incoming.left_out, *take_functions(self._engine, [*incoming.functions])]
         flush_libraries(self._engine)  # that was a trial: the restore may still be called off
-        return {**counts, b"left-out": "\n".join(left_out).encode()} if left_out else counts
+        texts = {b"left-out": "\n".join(left_out), b"namespaces": "\n".join(incoming.namespaces)}
+        return {**counts, **{name: text.encode() for name, text in texts.items() if text}}
 
     def commit(self, session: Session) -> Reply:
         """BACKUP COMMIT: clients are served from now on.

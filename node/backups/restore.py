@@ -38,6 +38,7 @@ class ShardRestore:
     Attributes:
         functions: the code of each library that was in a file.
         catalogs: the encoded search indexes of each file that has some.
+        namespaces: the arguments of NAMESPACE SET for those of the files that this node lacks.
         left_out: descriptions of the skipped data.
     """
 
@@ -46,6 +47,7 @@ class ShardRestore:
         self.restored = Restored()
         self.functions: dict[bytes, None] = {}
         self.catalogs: dict[bytes, None] = {}
+        self.namespaces: dict[str, None] = {}
         self.left_out: dict[str, None] = {}
         self._engine = engine
         self._slots = slots
@@ -106,5 +108,9 @@ class ShardRestore:
         self.functions.update(dict.fromkeys(decoder.functions))
         if catalog := decoder.aux.get(CATALOG_FIELD):
             self.catalogs[catalog] = None
-        missing = missing_namespaces(self._engine, decoder.aux.get(NAMESPACES_FIELD, b""))
-        self.left_out.update(dict.fromkeys([*decoder.left_out, *missing]))
+        self.left_out.update(dict.fromkeys(decoder.left_out))
+        try:
+            missing = missing_namespaces(self._engine, decoder.aux.get(NAMESPACES_FIELD, b""))
+            self.namespaces.update(dict.fromkeys(map(str, missing)))
+        except ValueError as reason:
+            self.left_out[f"namespaces that cannot be read: {reason}"] = None

@@ -107,7 +107,7 @@ def _stats(session: Session, args: list[bytes]) -> Reply:
 
 
 _namespace = partial(command, group="server", since="7.0.0")
-_CHANGES = "admin noscript stale no_multi"
+_CHANGES = "admin noscript loading stale no_multi"  # a restore defines them while it loads
 _EACH = "O(N) in the number of namespaces"
 
 COMMANDS = (

@@ -11,7 +11,7 @@ forms that Redis, Valkey and older versions skip:
     in a snapshot    the aux field `namespaces-1`
     in the stream    REPLCONF capa namespaces-1 capa <changes>
 
-Nothing reads these from the node's own files, where they may be outdated.
+Nothing installs these from the node's own files, where they may be outdated.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 from gossip.register import ChangeRefused, NoMajority
 from gossip.state import replace_file
 from node.config.config import StartError
-from node.config.namespace_definitions import Definitions, from_text, to_text
+from node.config.namespace_definitions import Definition, Definitions, from_text, to_text
 from node.config.parameter_kinds import BadValue
 from node.context import leads_stream
 from node.namespaces.catalog import Catalog
@@ -113,7 +113,7 @@ class NamespaceManager:
             self.catalog.install({})
             self.encoded = None
         elif text.encode() != self.encoded:
-            self._install(from_text(text or ""))
+            self._install(from_text(text))
 
     def check_members(self) -> None:
         """Raises BadValue if a member would ignore namespaces. One that is down counts: it may return."""
@@ -212,12 +212,8 @@ def resend_namespaces(engine: Engine) -> None:
         manager.resend()
 
 
-def missing_namespaces(engine: Engine, encoded: bytes) -> list[str]:
-    """Describes each namespace of a backup whose name this node lacks."""
+def missing_namespaces(engine: Engine, encoded: bytes) -> list[Definition]:
+    """The namespaces of a snapshot whose names this node lacks. Raises ValueError if they cannot be read."""
     namespaces = engine.keyspace.namespaces
     ours = set() if namespaces is None else {each.name for each in namespaces.limits}
-    try:
-        theirs = [each for each in from_text(encoded.decode()).values() if each and each.name not in ours]
-    except ValueError as reason:
-        return [f"namespaces that cannot be read: {reason}"]
-    return [f"a namespace, but not its keys. To define it: NAMESPACE SET {each}" for each in theirs]
+    return [each for each in from_text(encoded.decode()).values() if each and each.name not in ours]

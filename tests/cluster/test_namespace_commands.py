@@ -8,7 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 import redis
 
-from tests.cluster.local import LocalCluster, running_cluster
+from deploy.cli import main
+from tests.cluster.local import LocalCluster, grapevine, running_cluster
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -97,6 +98,18 @@ def test_a_protected_database_survives_a_flood(cluster, proxy) -> None:
     assert queue.dbsize() == 100
 
 
+def test_restored_keys_are_protected_as_in_the_backup(cluster, proxy, tmp_path) -> None:
+    namespace(proxy, "SET jobs PREFIX job: EVICT no")
+    fill(proxy, "job:", 100)
+    assert grapevine("backup", "--port", str(cluster.port), "--to", str(tmp_path / "backup")).returncode == 0
+    proxy.flushall()
+    namespace(proxy, "DEL jobs")
+    done = grapevine("restore", "--port", str(cluster.port), "--from", str(tmp_path / "backup"))
+    assert done.returncode == 0, done.stdout + done.stderr
+    fill(proxy, "flood:", 3_000)
+    assert namespace(proxy, "STATS")["jobs"]["keys"] == 100
+
+
 @pytest.mark.long
 def test_the_largest_definitions_reach_every_member(cluster, proxy) -> None:
     lines = [f"SET n{n}" + "".join(f" PREFIX {n}{at:0255}" for at in range(64)) for n in range(8)]
@@ -118,3 +131,14 @@ def test_a_shard_refuses_slots_whose_protected_keys_do_not_fit(cluster, proxy) -
         lambda: "they are full" in repr(source.execute_command("CLUSTER", "GETSLOTMIGRATIONS")), "a refusal"
     )
     assert proxy.dbsize() == 1_400
+
+
+@pytest.mark.long
+def test_a_scale_in_does_not_wait_out_a_full_shard(tmp_path, monkeypatch, capsys) -> None:
+    monkeypatch.setattr("deploy.commands.scale.STALL_TIMEOUT_S", 3_600)
+    settings = ("router-mode=proxy", f"maxmemory={MEMORY_BYTES}", "namespace=kept DB 0 EVICT no")
+    with running_cluster(tmp_path, shards=2, settings=settings, secured=False) as full:
+        fill(full.node(full.router_port), "kept:", 1_400)
+        assert main(["scale", "--shards", "1", "--dir", str(tmp_path)]) == 1
+        assert "they are full" in capsys.readouterr().err
+        assert full.node(full.router_port).dbsize() == 1_400

@@ -52,6 +52,18 @@ async def test_a_backup_goes_into_an_empty_node_only(emptied, tmp_path, monkeypa
     assert await pipeline(emptied, "GET a", "SELECT 1", "GET b") == [b"newer", b"OK", b"2"]
 
 
+async def test_a_restore_defines_the_namespaces_that_are_missing(nursery, tmp_path):
+    _, source = await start_node(nursery, tmp_path)
+    lines = ("jobs PREFIX ü;' EVICT no", "kept DB 1", "large DB 2 MAXMEMORY 1gb")
+    await pipeline(source, *(f"NAMESPACE SET {each}" for each in lines))
+    await save(source, tmp_path / "backup", Mock())
+    _, target = await start_node(nursery, tmp_path, "maxmemory=10mb", "namespace=kept DB 3")
+    kept = await call(target, "NAMESPACE LIST")
+    await fill(target, find_source([tmp_path / "backup"]), reporter := Mock())
+    assert await call(target, "NAMESPACE LIST") == (await call(source, "NAMESPACE LIST"))[:2] + kept
+    assert f"NAMESPACE SET {lines[2]} fails" in reporter.note.call_args_list[1].args[0]
+
+
 async def test_keys_that_expired_since_the_backup_are_not_missing(nursery, tmp_path):
     _, address = await start_node(nursery, tmp_path)
     for ttl_ms in (100, 1_000, 10_000):  # a busy machine takes longer to begin the backup

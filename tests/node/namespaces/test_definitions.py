@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from client.resp import ErrorReply
 from node.config.config import Config, ConfigError, StartError
 from node.config.namespace_definitions import Definition, from_text, to_text
-from node.namespaces.manager import FILE, missing_namespaces
+from node.namespaces.manager import FILE
 from node.namespaces.statistics import statistics
 from tests.support.in_process import call, pipeline, start_node
 from tests.support.oracle import Ours
@@ -154,9 +154,12 @@ def test_a_percentage_follows_maxmemory_and_a_size_stays() -> None:
         assert column(node, "maxmemory") == {"default": 0, "share": memory_bytes // 10, "size": 20_000_000}
 
 
-def test_a_restore_names_the_namespaces_that_the_node_lacks() -> None:
-    (line,) = missing_namespaces(Ours("namespace=a DB 1").engine, b"a DB 2 ; gone ; b DB 3 EVICT no")
-    assert line.endswith("NAMESPACE SET b DB 3 EVICT no")
+async def test_a_copied_snapshot_names_the_namespaces_that_stay_behind(nursery, tmp_path, caplog) -> None:
+    _, address = await start_node(nursery, tmp_path)
+    await pipeline(address, "NAMESPACE SET jobs DB 1 EVICT no", "SAVE")
+    (tmp_path / str(address.port) / "dump.rdb").rename(tmp_path / "dump.rdb")
+    await start_node(nursery, tmp_path, f"dir={tmp_path}")
+    assert "NAMESPACE SET for: jobs DB 1 EVICT no" in caplog.text
 
 
 def test_the_commands_of_the_manual_are_accepted(tmp_path: Path) -> None:
