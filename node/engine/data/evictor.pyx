@@ -111,6 +111,7 @@ cdef class Evictor:
 
     def set_has_quotas(self, bint has_quotas):
         """Says whether a namespace has a quota, so that the policy is needed without maxmemory too."""
+        require_open()
         self.has_quotas = has_quotas
         self._choose_heat()
 
