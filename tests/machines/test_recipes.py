@@ -11,6 +11,7 @@ ELSEWHERE = {
     ("elasticache-api", "In Kubernetes"): NEEDS_KUBERNETES,
     ("monitoring", "Alarms"): "it needs a Kubernetes with the Prometheus Operator",
     ("one-machine", "systemd and containers"): "it compiles the engine; test_page.py starts the same units",
+    ("hit-ratio", "Accuracy"): "it needs others' traces; test_forecast_bench.py runs the benchmark",
     ("monitoring", "Status"): "a synopsis",
     ("one-machine", "A cluster"): "a synopsis",
     ("one-machine", "Single processes"): "a synopsis",
