@@ -139,6 +139,7 @@ cdef Py_ssize_t run_count(Span run) noexcept nogil:
 cdef const uint8_t *run_find(Span run, const Item *wanted, Py_ssize_t from_index, Py_ssize_t step, Py_ssize_t *index) noexcept nogil:
     # Encode the wanted element once and compare bytes, because equal texts have equal encodings.
     cdef uint8_t head[RUN_HEAD_BYTES_MAX]
+    cdef uint8_t last_byte
     cdef Item bare = wanted[0]
     cdef Py_ssize_t head_bytes, text_bytes = 0, at_index = 0, index_of_byte, _skipped
     cdef const uint8_t *at = run.at
@@ -157,6 +158,7 @@ cdef const uint8_t *run_find(Span run, const Item *wanted, Py_ssize_t from_index
                 head[1 + index_of_byte] = <uint8_t> (text_bytes >> (8 * index_of_byte))
     else:
         head_bytes = item_write(head, &bare) - head
+    last_byte = wanted.text.at[text_bytes - 1] if text_bytes > 0 else head[head_bytes - 1]
     for _skipped in range(from_index):
         if at == end:
             return NULL
@@ -166,7 +168,8 @@ cdef const uint8_t *run_find(Span run, const Item *wanted, Py_ssize_t from_index
         if (
             at[0] == head[0]
             and end - at >= head_bytes + text_bytes
-            and memcmp(at, head, head_bytes) == 0
+            and at[head_bytes + text_bytes - 1] == last_byte  # members often have one length and prefix
+            and (head_bytes == 1 or memcmp(at, head, head_bytes) == 0)
             and (text_bytes == 0 or memcmp(at + head_bytes, wanted.text.at, text_bytes) == 0)
         ):
             index[0] = at_index
