@@ -125,7 +125,7 @@ async def _fill(
                 for primary in primaries:
                     nursery.start_soon(_feed, primary, source, progress)
         _check_counts(primaries, source)
-        await _define_namespaces(primaries, reporter)
+        await _define_namespaces(primaries, source, reporter)
         await _commit(primaries)
     except NotYet as error:
         raise Failed(f"{error}. The cluster is empty again: retry the restore") from None
@@ -220,7 +220,7 @@ def _lines_of(primaries: Sequence[Primary], fact: str) -> list[str]:
     return list(dict.fromkeys(line for text in texts for line in text.splitlines()))
 
 
-async def _define_namespaces(primaries: Sequence[Primary], reporter: Reporter) -> None:
+async def _define_namespaces(primaries: Sequence[Primary], source: BackupSource, reporter: Reporter) -> None:
     """Defines those of the backup that the cluster lacks. After the commit, their keys could be evicted."""
     for line in _lines_of(primaries, "namespaces"):
         words = split_words(line)
@@ -232,6 +232,11 @@ async def _define_namespaces(primaries: Sequence[Primary], reporter: Reporter) -
             reporter.note(f"left out a namespace, but not its keys: NAMESPACE SET {line} fails at {error}")
         else:
             reporter.note(f"defined the namespace {words[0]}")
+            if "MAXMEMORY" in words and len(primaries) < len(source.parts):
+                reporter.note(
+                    f"the quota of {words[0]} holds on each shard, and there are fewer than in the backup: if"
+                    " its keys do not fit, define a larger quota and restore again"
+                )
 
 
 async def _commit(primaries: Sequence[Primary]) -> None:

@@ -111,6 +111,17 @@ def test_restored_keys_are_protected_as_in_the_backup(cluster, proxy, tmp_path) 
 
 
 @pytest.mark.long
+def test_a_restore_into_fewer_shards_warns_of_quotas(cluster, proxy, tmp_path) -> None:
+    namespace(proxy, "SET pages PREFIX page: MAXMEMORY 1mb")
+    fill(proxy, "page:", 10)
+    assert grapevine("backup", "--port", str(cluster.port), "--to", str(tmp_path / "backup")).returncode == 0
+    with running_cluster(tmp_path / "smaller", shards=1) as smaller:
+        done = grapevine("restore", "--port", str(smaller.port), "--from", str(tmp_path / "backup"))
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "the quota of pages holds on each shard" in done.stdout + done.stderr
+
+
+@pytest.mark.long
 def test_the_largest_definitions_reach_every_member(cluster, proxy) -> None:
     lines = [f"SET n{n}" + "".join(f" PREFIX {n}{at:0255}" for at in range(64)) for n in range(8)]
     for line in lines[:-1]:
