@@ -39,7 +39,7 @@ class Measured:
 
     Attributes:
         misses: the share of each reason, from 0 to 1.
-        refused_writes: those that may have caused misses. No simulation sees them.
+        refused_writes: 0 unless they may have caused a hundredth of the misses. No simulation sees them.
     """
 
     reads: int
@@ -155,7 +155,7 @@ def _measured(fields: Mapping[str, str], parts: Sequence[Measured] = ()) -> Meas
     measured = Measured(
         reads=reads,
         sampled_reads=sampled,
-        refused_writes=refused if misses else 0,
+        refused_writes=refused if 100 * (refused + reasons["new"]) > misses > 0 else 0,
         window_s=int(fields["hit_ratio_window_seconds"]),
         hit_ratio=float(fields["hit_ratio_actual"]) if reads else None,
         curve=curve,
@@ -203,7 +203,7 @@ def _on_memory(total: Measured, shards: Sequence[NodeView]) -> Iterator[str]:
     if total.refused_writes:
         yield (
             f"Writes were refused for lack of memory ({total.refused_writes:,}). What more memory would"
-            " gain for their keys is measured only where keys may be evicted: see maxmemory-policy."
+            " gain for their keys is measured only where keys may be evicted: see maxmemory-policy and EVICT."
         )
     if total.falls_short:
         simulated = percent(present.hit_ratio)

@@ -134,6 +134,11 @@ def test_refusals_in_a_namespace_without_misses_change_no_advice():
     assert hit_ratio_advice(cluster(info)).sentences[0].endswith("would hit no more often.")
 
 
+def test_a_stray_refusal_changes_no_advice():
+    said = [cluster(figures(FLAT, (0, 0, 22_000, 0), hit_ratio_refused_writes=count)) for count in (0, 1)]
+    assert hit_ratio_advice(said[0]) == hit_ratio_advice(said[1])
+
+
 def test_a_few_misses_get_no_reason():
     assert hit_ratio_advice(cluster(figures(misses=(100, 0, 0, 0)))).total.misses == {}
 
