@@ -38,7 +38,7 @@ def _of_whole_node(engine: Engine) -> dict[str, int]:
         "writes": sum(row.calls - row.failed for row in engine.registry.used() if "write" in row.spec.flags),
         "evictions": keyspace.evicted,
         "expirations": keyspace.expired,
-        "refusals": engine.errors_by_code.get(b"OOM", 0),
+        "refusals": engine.errors_by_code.get(b"OOM", 0) + engine.event_counts["memcached_refusals"],
         "maxmemory": 0,
         "counting": 0,
     }
