@@ -415,6 +415,7 @@ def _taken_over(options: UpOptions, running: Mapping[str, ProcessKey]) -> str:
         text += ". --set applies when a process next starts (use CONFIG SET to apply it now)"
     if options.auth or options.encrypts:
         text += ". A new --auth or --at-rest-encryption protects them only after grapevine down and up"
+        text += ": run both now, because a process that restarts before then gets it alone"
     return text
 
 
