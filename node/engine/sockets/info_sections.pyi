@@ -1,12 +1,12 @@
 from collections.abc import Iterable
+from typing import NamedTuple
 
 from node.context import ProcessContext
 from node.engine.scripts.scripts import Scripts
-from node.monitoring.info import MemoryAccount
 
 def clients_lines(node: ProcessContext) -> str: ...
 def memory_lines(
-    node: ProcessContext, scripts: Scripts, memory: MemoryAccount, budget_fields: Iterable[tuple[str, object]]
+    node: ProcessContext, scripts: Scripts, memory: NamedTuple, budget_fields: Iterable[tuple[str, object]]
 ) -> str: ...
 def stats_lines(node: ProcessContext, scripts: Scripts) -> str: ...
 def cpu_lines(_node: ProcessContext) -> str: ...
