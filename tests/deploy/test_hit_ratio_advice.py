@@ -39,7 +39,11 @@ def usage(**given):
 
 def cluster(first, second=None):
     infos = {A: first, B: first if second is None else second}
-    return {each.address: replace(each, info=infos.get(each.address, {})) for each in node_views(ADDRESSES)}
+    current = {"grapevine_settings_revision": "0"}  # without it, a member counts as one of 0.6
+    return {
+        each.address: replace(each, info=current | infos.get(each.address, {}))
+        for each in node_views(ADDRESSES)
+    }
 
 
 @pytest.mark.parametrize(
