@@ -20,6 +20,7 @@ LEGEND: Final = (
     f" `{NOT_SETTLED}` where the rounds ended before the interval was within {PRECISION:.0%}."
 )
 SHARD: Final = "one of three shards, full and evicting, with a replica and a password"
+README_LOSSES: Final = 4
 CREDITS: Final = (
     "The applications are written for this benchmark after the descriptions of the *playbook* suites in"
     " [redis-benchmarks-specification](https://github.com/redis/redis-benchmarks-specification), with fewer"
@@ -152,21 +153,21 @@ def _losses(costs: Costs, shown: Sequence[Row]) -> list[list[str]]:
 
 
 def readme_lines(data: Mapping[str, Any]) -> list[str]:
-    """The headline, and every other row that Grapevine loses."""
+    """GET and SET on a full shard, and the other rows that Grapevine loses by most."""
     costs, versions, machine = _costs(data), data["versions"], data["machine"]
     peers = " and ".join(_named(peer, versions) for peer in PEERS if peer in versions)
-    pairs = [
-        (row, replace(row, load="pipelined"))
+    headline = [
+        row
         for row in costs
-        if SHAPES[row.shape].shard and row.load == "fifty"
+        if row.shape == "shard" and row.mix in ("set", "get") and row.load in ("fifty", "pipelined")
     ]
-    rows = [[_title(pair[0]), *(_ratio(costs.get(row)) for row in pair)] for pair in pairs]
-    losses = _losses(costs, [row for pair in pairs for row in pair])
+    rows = [[f"{_title(row)} on a full shard", LOADS[row.load].title, _ratio(costs[row])] for row in headline]
+    losses = _losses(costs, headline)
+    left_out = len(losses[README_LOSSES:])
     return [
-        f"CPU time for a request, divided by that of the better of {peers} in cluster mode. The load goes to"
-        f" {SHARD} (`grapevine bench shapes`; {machine['cpu']}, {machine['cores']} cores).",
-        LEGEND,
+        f"CPU time per request, divided by that of the better of {peers}, with its 95% interval"
+        f" ({machine['cpu']}, {machine['cores']} cores). **Bold** is where Grapevine loses."
+        + (f" {left_out} more rows of the results lose by less." if left_out else ""),
         "",
-        *table(["50 connections", "no pipeline", "pipeline of 16"], rows),
-        *(table(["other work with a ratio above 1", "connections", "ratio"], losses) if losses else ()),
+        *table(["work", "connections", "ratio"], rows + losses[:README_LOSSES]),
     ]

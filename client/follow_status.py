@@ -1,4 +1,4 @@
-"""The replies of FOLLOW STATUS and FOLLOW STOP (docs/operate/regions.md), and their JSON form."""
+"""The replies of FOLLOW STATUS and FOLLOW STOP (docs/reference/following.md), and their JSON form."""
 
 from __future__ import annotations
 

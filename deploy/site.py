@@ -1,6 +1,6 @@
 """`make site`: the documents with a search, in build/site, readable without a server.
 
-README.md is the first page, and its tables of documents are the menu.
+README.md is the first page, and the tables of documents in docs/README.md are the menu.
 """
 
 from __future__ import annotations
@@ -13,8 +13,9 @@ from pathlib import Path
 from typing import Final
 
 ROOT: Final = Path(__file__).resolve().parent.parent
+INDEX: Final = ROOT / "docs" / "README.md"
 TABLE: Final = re.compile(r"^\| (to [a-z ]+) \| \|\n(.*?)\n\n", re.MULTILINE | re.DOTALL)
-ROW: Final = re.compile(r"\[([^]]+)\]\(docs/([^)#]+\.md)\)")
+ROW: Final = re.compile(r"\[([^]]+)\]\(([^)#]+\.md)\)")
 LINK: Final = re.compile(r"\]\(docs/([^)]+)\)")
 ELSEWHERE: Final = re.compile(r"\[([^]]+)\]\((?!https?:|#)((?:\.\./)?(?!docs/)[^)]+)\)")
 SETTINGS: Final = {
@@ -29,9 +30,9 @@ SETTINGS: Final = {
 }
 
 
-def menu(readme: str) -> Iterator[tuple[str, list[tuple[str, str]]]]:
-    """The tables of documents in the README: a caption, then a title and a file for each."""
-    for caption, rows in TABLE.findall(readme):
+def menu(index: str) -> Iterator[tuple[str, list[tuple[str, str]]]]:
+    """The tables of documents in the manual's index: a caption, then a title and a file for each."""
+    for caption, rows in TABLE.findall(index):
         yield caption.capitalize(), [(name[0].upper() + name[1:], file) for name, file in ROW.findall(rows)]
 
 
@@ -47,9 +48,9 @@ def main() -> int:
     source, site = ROOT / "build" / "documents", ROOT / "build" / "site"
     shutil.rmtree(source, ignore_errors=True)
     shutil.copytree(ROOT / "docs", source, ignore=shutil.ignore_patterns("*.json"))
-    readme = (ROOT / "README.md").read_text()
-    text = first_page(readme)
-    for caption, entries in menu(readme):
+    text = first_page((ROOT / "README.md").read_text())
+    text += f"\n```{{toctree}}\n:hidden:\n\n{INDEX.name}\n```\n"
+    for caption, entries in menu(INDEX.read_text()):
         listed = "\n".join(f"{title} <{file}>" for title, file in entries)
         text += f"\n```{{toctree}}\n:caption: {caption}\n:hidden:\n\n{listed}\n```\n"
     (source / "index").with_suffix(".md").write_text(text)

@@ -8,12 +8,13 @@ from pathlib import Path
 import pytest
 
 from deploy.cli import main
-from deploy.site import first_page, menu
+from deploy.site import INDEX, first_page, menu
 from node.config.redis_conf import FIRST_WORDS
 from node.monitoring.metrics import BUDGET_GAUGES
 
 ROOT = Path(__file__).resolve().parents[1]
 DOCUMENTS = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
+PAGES = [path for path in DOCUMENTS if path.name != "README.md"]
 SOURCES = (
     "client/",
     "gossip/",
@@ -65,7 +66,7 @@ def test_files_that_a_document_names_exist(document: Path, existing: tuple[set[s
 
 
 def test_files_that_a_source_names_exist(existing: tuple[set[str], set[str]]) -> None:
-    """A bare name is one in the same folder, or the only one of that name."""
+    """A bare name is one in the same folder or at the root, or the only one of that name."""
     paths, _names = existing
     homes: dict[str, set[Path]] = {}
     for path in paths:
@@ -82,7 +83,7 @@ def test_files_that_a_source_names_exist(existing: tuple[set[str], set[str]]) ->
                     str(home / Path(name).name).endswith(f"/{name}") for home in found
                 )
             else:
-                there = len(found) == 1 or Path(path).parent in found
+                there = len(found) == 1 or Path(path).parent in found or name in paths
             if not there:
                 lost.append(f"{path}: {name}")
     assert lost == []
@@ -119,7 +120,8 @@ def anchors(document: Path, name: str) -> set[str]:
 
 
 def test_an_operator_can_look_up_every_alert_and_grapevine_metric() -> None:
-    page = (ROOT / "docs" / "operate" / "monitoring.md").read_text()
+    page = (ROOT / "docs/operate/monitoring.md").read_text()
+    page += (ROOT / "docs/reference/metrics.md").read_text()
     rules = (ROOT / "deploy" / "monitoring" / "alarms.yaml").read_text()
     code = "".join(path.read_text() for path in (ROOT / "node" / "monitoring").glob("*metrics.py"))
     names = re.findall(r"alert: (\w+)", rules) + re.findall(r'out\.\w+\(\s*"(grapevine_\w+)"', code)
@@ -134,18 +136,30 @@ def test_a_newcomer_finds_every_folder_of_a_node_and_of_deploy_in_the_architectu
         assert {each.parent.name for each in (ROOT / parent).glob("*/__init__.py")} <= named, parent
 
 
-def test_the_readme_leads_to_every_document() -> None:
-    linked = {Path(link).name for link in LINK.findall((ROOT / "README.md").read_text())}
-    assert {path.name for path in (ROOT / "docs").rglob("*.md")} <= linked
+def test_the_readme_leads_to_the_index_and_that_to_every_page() -> None:
+    assert "docs/README.md" in LINK.findall((ROOT / "README.md").read_text())
+    assert set(PAGES) <= {INDEX.parent / link for link in LINK.findall(INDEX.read_text())}
+
+
+def test_the_index_names_every_command(capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit):
+        main(["--help"])
+    commands = set(re.findall(r"^ {4}([a-z][a-z-]+)(?: {2}|$)", capsys.readouterr().out, re.MULTILINE))
+    assert {"up", "config"} <= commands
+    assert commands <= set(re.findall(r"`(?:grapevine )?([a-z-]+)`", INDEX.read_text()))
+
+
+def test_every_picture_is_on_a_page() -> None:
+    shown = {(page.parent / link).resolve() for page in DOCUMENTS for link in LINK.findall(page.read_text())}
+    assert {path for path in (ROOT / "docs").rglob("*") if path.suffix in (".png", ".svg")} <= shown
 
 
 def test_a_page_is_named_after_its_title() -> None:
     def letters(text: str) -> str:
         return re.sub("[^a-z]", "", text.lower())
 
-    pages = DOCUMENTS[1:]
     assert [
-        page for page in pages if letters(page.stem) not in letters(HEADING.findall(page.read_text())[0])
+        page for page in PAGES if letters(page.stem) not in letters(HEADING.findall(page.read_text())[0])
     ] == []
 
 
@@ -159,10 +173,8 @@ def test_a_users_page_names_no_commit_and_no_source_of_a_node() -> None:
 def test_the_site_has_every_document() -> None:
     """`make site` says the rest, where its generator is installed."""
     readme = (ROOT / "README.md").read_text()
-    named = [file for _, entries in menu(readme) for _, file in entries]
-    assert sorted(named) == sorted(
-        str(path.relative_to(ROOT / "docs")) for path in (ROOT / "docs").rglob("*.md")
-    )
+    named = [file for _, entries in menu(INDEX.read_text()) for _, file in entries]
+    assert sorted(named) == sorted(str(path.relative_to(INDEX.parent)) for path in PAGES)
     links = LINK.findall(first_page(readme))
     assert links
     assert [link for link in links if not (ROOT / "docs" / link).exists()] == []

@@ -1,4 +1,4 @@
-"""Sends FOLLOW to a Grapevine cluster (docs/operate/regions.md), and sums up the status of its
+"""Sends FOLLOW to a Grapevine cluster (docs/reference/following.md), and sums up the status of its
 primaries.
 """
 

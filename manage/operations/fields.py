@@ -1,6 +1,6 @@
 """Each field of a request is obeyed, refused with a reason, or listed here as one that changes nothing.
 
-A pattern is `Operation.Field.Subfield` with shell wildcards. docs/operate/elasticache-api.md shows both
+A pattern is `Operation.Field.Subfield` with shell wildcards. docs/reference/aws-compatibility.md shows both
 tables:
 
     python -m tests.manage.test_fields

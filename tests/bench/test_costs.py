@@ -106,7 +106,7 @@ def test_rows_are_chosen_by_shape_name_or_pattern():
             select([wrong])
 
 
-def test_the_readme_shows_every_loss_and_what_is_not_known():
+def test_the_tables_show_losses_and_what_is_not_known():
     found = [
         Cost("shard/set/fifty", "", {"grapevine": [1, 1], "redis": [2, 2]}),
         Cost("shard/set/pipelined", "", absent={"grapevine": "failed: a reason"}),
@@ -116,8 +116,9 @@ def test_the_readme_shows_every_loss_and_what_is_not_known():
     ]
     data = {"costs": [*map(asdict, found)], "versions": {"redis": "8"}, "machine": {"cpu": "", "cores": 2}}
     assert {
-        "| SET 256 B | 0.50 (0.50-0.50) | failed |",
-        "| sessions as JSON | 3.0 us; no JSON in this build of Redis | - |",
+        "| SET 256 B on a full shard | 50 | 0.50 (0.50-0.50) |",
+        "| SET 256 B on a full shard | 50, pipeline 16 | failed |",
         "| INFO on a bare node | 1 | **1.50?** |",
     } <= set(shape_tables.readme_lines(data))
+    assert "| 3.0 us; no JSON in this build of Redis |" in "".join(shape_tables.page_lines(data))
     assert "| INFO on a bare node | 1 | 0.50? | **1.50?** | 1.0/2.0/- | - |" in shape_tables.page_lines(data)

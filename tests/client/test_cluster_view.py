@@ -143,7 +143,7 @@ def test_a_silent_member_wraps_no_row_at_80_columns(monkeypatch, capsys) -> None
 def test_the_manual_names_every_field_of_the_json(capsys) -> None:
     more = {"endpoints": {A: EndpointPorts()}, "shape": ShapeView(1, 1, ""), "follow": []}
     Screen().json(build_rows({A: view(A)}), [], launcher_died=False, plain=False, namespaces={}, **more)
-    manual = (Path(__file__).parents[2] / "docs/operate/monitoring.md").read_text()
+    manual = (Path(__file__).parents[2] / "docs/reference/json-output.md").read_text()
     fields = re.findall(r'"(\w+)":', capsys.readouterr().out)
     assert fields
     assert [each for each in fields if f"`{each}`" not in manual] == []

@@ -1,6 +1,6 @@
 """Every field of botocore's model is read by its operation, refused, or listed as one without effect.
 
-As a program it prints the tables for docs/operate/elasticache-api.md, and the counts by operation.
+As a program it prints the tables for docs/reference/aws-compatibility.md, and the counts by operation.
 """
 
 from collections import Counter
@@ -203,7 +203,7 @@ def test_no_field_is_ignored():
 
 
 def test_the_manual_shows_the_tables():
-    assert tables() in (Path(__file__).parents[2] / "docs/operate/elasticache-api.md").read_text()
+    assert tables() in (Path(__file__).parents[2] / "docs/reference/aws-compatibility.md").read_text()
 
 
 @pytest.mark.parametrize(

@@ -63,5 +63,5 @@ async def test_a_missing_permission_is_logged_once(autojump_clock, caplog, uid, 
 
 
 def test_the_manual_lists_every_reason():
-    manual = (Path(__file__).parents[3] / "docs/operate/monitoring.md").read_text()
+    manual = (Path(__file__).parents[3] / "docs/reference/metrics.md").read_text()
     assert [each for each in events.REASONS.items() if "| `{}` | {} |".format(*each) not in manual] == []
