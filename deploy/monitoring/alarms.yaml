@@ -1,4 +1,4 @@
-# Prometheus alerting rules. The metrics are described in docs/operate/monitoring.md.
+# Prometheus alerting rules. The metrics are described in docs/reference/metrics.md.
 groups:
   - name: grapevine
     rules:

@@ -1,3 +1,3 @@
-"""Lets a cluster or replication group follow another cluster or server. docs/operate/regions.md has the
+"""Lets a cluster or replication group follow another cluster or server. docs/reference/following.md has the
 design.
 """
