@@ -105,7 +105,7 @@ def test_nobody_is_sent_to_a_package_that_is_not_ours(existing: tuple[set[str], 
     assert found == []
 
 
-@pytest.mark.parametrize("document", DOCUMENTS, ids=lambda path: path.name)
+@pytest.mark.parametrize("document", sorted({*DOCUMENTS, *ROOT.glob("*.md")}), ids=lambda path: path.name)
 def test_headings_that_a_document_links_to_exist(document: Path) -> None:
     linked = ANCHOR.findall(document.read_text())
     lost = [f"{name}#{anchor}" for name, anchor in linked if anchor not in anchors(document, name)]
