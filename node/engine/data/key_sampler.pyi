@@ -1,5 +1,8 @@
+from typing import final
+
 from node.engine.data.keyspace import Keyspace
 
+@final
 class KeySampler:
     @property
     def searched_buckets(self) -> int: ...

@@ -1,4 +1,5 @@
 from collections.abc import Callable
+from typing import type_check_only
 
 from node.engine.forecast.forecast import Forecast
 from node.engine.namespaces.namespaces import Namespaces
@@ -7,6 +8,7 @@ from node.engine.tiering.tier import Tier
 
 TYPE_NUMBERS: dict[bytes, int]
 
+@type_check_only
 class KeyIndexer:
     def work_some(self) -> bool: ...
     def is_behind(self) -> bool:

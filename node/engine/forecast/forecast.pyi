@@ -4,6 +4,7 @@ from node.engine.requests.engine import Engine
 class Forecast:
     """What `Keyspace.forecast` is while it is on."""
 
+    def __init__(self, engine: Engine) -> None: ...
     @property
     def held_bytes(self) -> int:
         """Its memory, which is outside the heap of the keys."""

@@ -1,8 +1,10 @@
 from collections.abc import Iterable
+from typing import final
 
 from node.engine.namespaces.limits import Limits
 from node.engine.requests.engine import Engine
 
+@final
 class Namespaces:
     """What `Keyspace.namespaces` is while there are any."""
 

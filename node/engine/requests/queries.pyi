@@ -1,8 +1,9 @@
 from collections.abc import Callable
-from typing import TypeVar
+from typing import TypeVar, final
 
 _T = TypeVar("_T")
 
+@final
 class QueryAccount:
     limit_bytes: int
     on_shortage: Callable[[int], None] | None
@@ -11,12 +12,14 @@ class QueryAccount:
 
 QUERIES: QueryAccount
 
+@final
 class QueryMemory:
     @property
     def held_bytes(self) -> int: ...
     def add(self, more_bytes: int) -> int:
         """Raises CommandError if memory-limit has no room for it."""
 
+@final
 class CountedList(list[_T]):
     @property
     def memory(self) -> QueryMemory: ...

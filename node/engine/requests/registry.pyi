@@ -18,6 +18,10 @@ class Command:
     rejected: int
     failed: int
     ticks: int
+
+    def __init__(
+        self, spec: Any, compiled: dict[bytes, int], parent: str = "", inherit: Command | None = None
+    ) -> None: ...
     @property
     def is_compiled(self) -> bool: ...
     def latencies(self) -> list[tuple[int, int]]: ...

@@ -1,6 +1,9 @@
+from typing import type_check_only
+
 from node.engine.requests.engine import Engine
 from node.engine.requests.registry import Registry
 
+@type_check_only
 class Function:
     name: bytes
     description: bytes | None
@@ -10,6 +13,8 @@ class Library:
     name: bytes
     code: bytes
     functions: list[Function]
+
+    def __init__(self, name: bytes, code: bytes, functions: list[Function]) -> None: ...
 
 def load_library(engine: Engine, code: bytes, replace: bool, limited: bool = True) -> bytes: ...
 def delete_library(engine: Engine, name: bytes) -> None: ...

@@ -1,5 +1,8 @@
+from typing import final
+
 from node.engine.sockets.pump import Pump
 
+@final
 class LongWork:
     """Runs the pump on a stack of its own, so that long commands and scripts can halt. See long_work.pyx."""
 

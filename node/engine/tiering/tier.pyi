@@ -1,9 +1,12 @@
 """Data tiering. See tier.pyx."""
 
+from typing import final, type_check_only
+
 from node.engine.data.keyspace import Keyspace
 from node.engine.requests.engine import Engine
 from node.engine.tiering.disk import Disk
 
+@type_check_only
 class ValueLog:
     def set_encrypted(self, encrypted: bool) -> None:
         """Whether new records are encrypted.
@@ -12,6 +15,7 @@ class ValueLog:
             OSError: there is no OpenSSL.
         """
 
+@final
 class Tier:
     """Keeps an engine's cold values on disk, from now on.
 
