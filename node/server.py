@@ -772,6 +772,7 @@ def _is_redis_form(arguments: argparse.Namespace) -> bool:
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Runs one node. Returns the exit status: 0 after a requested stop, 1 if it could not start."""
+    gc.freeze()  # the collection in `serve` would otherwise scan every imported module
     arguments = build_parser().parse_args(argv)
     log_to_stderr(arguments.log_level or "info")
     keep_pages()
