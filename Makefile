@@ -7,6 +7,8 @@ BIN := .venv/bin
 export PATH := $(PATH):$(CURDIR)/.venv/peers/bin
 # Everything that exercises the engine and starts no other server.
 SANITIZED := tests/node/engine tests/fuzz
+# The markers of the tests that `make long` runs and `make test` does not.
+LONG := extended or long or alone or failure_detection
 PREPARE := @PYTHON='$(PYTHON)' sh deploy/prepare.sh
 
 help: ## this list
@@ -25,17 +27,17 @@ manage: ## build, and serve the Amazon ElastiCache API with clusters on this mac
 	@$(BIN)/grapevine manage $(ARGS)
 
 # Four workers suit two cores: the cluster tests mostly wait for timeouts.
-test: ## build and run the tests, in four processes (ARGS="-n 0": in one)
+test: ## build and run the short tests, in four processes (ARGS="-n 0": in one)
 	$(PREPARE) test
-	@$(BIN)/python -m pytest -n 4 --dist loadfile --no-loadscope-reorder -m "not long" $(ARGS)
+	@$(BIN)/python -m pytest -n 4 --dist loadfile --no-loadscope-reorder -m "not ($(LONG))" $(ARGS)
 
-long: ## run the tests that take ten seconds or more, which make test leaves out
+long: ## run the tests that make test leaves out: the costly ones, and those that depend on time
 	$(PREPARE) test
-	@$(BIN)/python -m pytest -n 4 --dist loadfile --no-loadscope-reorder -m long $(ARGS)
+	@$(BIN)/python -m pytest -n 4 --dist loadfile --no-loadscope-reorder -m "$(LONG)" $(ARGS)
 
 quick: ## build and run only the fast tests
 	$(PREPARE) test
-	@$(BIN)/python -m pytest -q -n 2 -m "not slow and not long and not oracle" $(ARGS)
+	@$(BIN)/python -m pytest -q -n 2 -m "not (slow or oracle or $(LONG))" $(ARGS)
 
 peers: ## install Redis 7.4, Redis 8, Valkey 9 and Helm for the tests that use them (needs micromamba)
 	@sh tests/install_peers.sh

@@ -11,7 +11,7 @@ from hypothesis.internal.conjecture import providers
 
 from client.ports import use_port_share
 
-pytest_plugins = ["tests.plugins.alone", "tests.plugins.long_share", "tests.plugins.skips"]
+pytest_plugins = [f"tests.plugins.{name}" for name in ("alone", "file_times", "long_share", "skips")]
 
 # A failed assert in a shared helper shows its values, as one in a test does.
 pytest.register_assert_rewrite("tests.support")
@@ -56,6 +56,14 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             items=[each for each in items if each.get_closest_marker("aws_clients")]
         )
         items[:] = [each for each in items if not each.get_closest_marker("aws_clients")]
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Chooses the timings before a fixture starts a cluster. Mark a file that shares one as a whole."""
+    from tests.support import timings
+
+    timings.is_patient = item.get_closest_marker("failure_detection") is None
 
 
 @pytest.fixture(autouse=True, scope="module")

@@ -65,6 +65,7 @@ def test_files_that_a_document_names_exist(document: Path, existing: tuple[set[s
     assert {link for link in LINK.findall(text) if not (document.parent / link).exists()} == set()
 
 
+@pytest.mark.extended
 def test_files_that_a_source_names_exist(existing: tuple[set[str], set[str]]) -> None:
     """A bare name is one in the same folder or at the root, or the only one of that name."""
     paths, _names = existing
@@ -89,6 +90,7 @@ def test_files_that_a_source_names_exist(existing: tuple[set[str], set[str]]) ->
     assert lost == []
 
 
+@pytest.mark.extended
 def test_nobody_is_sent_to_a_package_that_is_not_ours(existing: tuple[set[str], set[str]]) -> None:
     """What is printed stands in a source. A checkout is installed by its path, a wheel by its file."""
     for wrong in ("pip install -U grapevine", "pipx install 'grapevine==0.4'", "grapevine[manage]"):

@@ -30,6 +30,7 @@ def upward(pairs) -> list[str]:
     ]
 
 
+@pytest.mark.extended
 def test_no_folder_imports_one_above_it() -> None:
     pairs = list(imports())
     assert {level_of(one) for one, _ in pairs} == set(range(len(ORDER)))

@@ -143,7 +143,7 @@ def run(installed: Path, *words: str) -> str:
     return done.stdout
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_the_wheel_takes_no_name_from_other_projects(installed: Path) -> None:
     (metadata,) = installed.glob("lib/*/site-packages/grapevine_cache-*.dist-info")
     assert set(os.listdir(metadata.parent)) == {
@@ -162,20 +162,20 @@ def test_the_wheel_takes_no_name_from_other_projects(installed: Path) -> None:
     )
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("command", ["grapevine bench all", "grapevine -m node"])
 def test_commands_start_without_a_checkout(installed: Path, command: str) -> None:
     assert "usage:" in run(installed, *command.split(), "--help")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("command", ["grapevine", "python -m grapevine"])
 def test_workers_of_a_simulation_campaign_start_without_a_checkout(installed: Path, command: str) -> None:
     campaign = "chaos sim campaign --scenario group --seeds 1 --safety-ms 1 --code installed"
     assert "| `group` | 1 | 0 |" in run(installed, *command.split(), *campaign.split())
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_the_installed_plugin_runs_a_node(installed: Path, tmp_path: Path) -> None:
     (tmp_path / "test_app.py").write_text(
         "import pytest_grapevine, redis\n"

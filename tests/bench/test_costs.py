@@ -31,6 +31,7 @@ def test_the_sweep_measures_a_command_or_says_why_not(capsys):
     assert "refuses the call: client|prefix" in output
 
 
+@pytest.mark.extended
 def test_short_connections_log_in_and_resume_their_tls_session(capsys):
     assert main(["short_connections", "--count", "3", "--rounds", "1", "hello", "tls-resumed"]) == 0
     found = costs(capsys.readouterr().out)
@@ -65,7 +66,7 @@ def test_every_shard_evicts_and_a_peer_without_json_is_named(tmp_path):
     assert documents.hit_ratio["grapevine"] > 0.5
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_node_answers_every_mix_and_both_clients(tmp_path, monkeypatch):
     monkeypatch.setattr("bench.harness.mixes.DRAWS", 1_000)
     for name, mix in MIXES.items():
@@ -77,7 +78,7 @@ def test_a_node_answers_every_mix_and_both_clients(tmp_path, monkeypatch):
     assert all(min(cost.cpu_us["grapevine"]) > 0 for cost in found.values())
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_an_error_reply_fails_its_row_and_the_run(tmp_path, monkeypatch, capsys):
     nested = ["EVAL", "return {1, {'a', redis.error_reply('MOVED 1 elsewhere')}, 2}", "0"]
     for name, words in (("get", nested), ("set", ["INCR", "KEY"])):

@@ -32,6 +32,7 @@ def test_a_busy_client_does_not_hold_up_another(servers, workload):
     assert rounds[-1].count > 0
 
 
+@pytest.mark.extended
 def test_the_measurement_sees_a_wait_that_exists(servers):
     script = next(each for each in WORKLOADS if each.atomic and "script" in each.name)
     assert measure(replace(script, count=5), servers["plain"]).processor_ms > WAIT_MS_MAX

@@ -68,7 +68,7 @@ def _may_hurry() -> bool:
     return subprocess.run(words, capture_output=True, check=False).returncode == 0
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.skipif(shutil.which("cc") is None, reason="no C compiler")
 @pytest.mark.skipif(not _may_hurry(), reason="no real-time priority")
 def test_a_phase_tells_what_its_witnesses_saw(tmp_path: Path) -> None:

@@ -36,14 +36,14 @@ def test_members_are_all_different() -> None:
     assert len({shape.words(number)[2] for number in range(5_000)}) == 5_000
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_an_entry_costs_what_it_must_and_not_much_more(tmp_path: Path) -> None:
     # 40,000 entries in 16,384 slots: tables of two or three, far from their best.
     slopes = slope_bytes([grapevine_kind()], SHAPES[0], tmp_path, 40_000)
     assert 48 <= slopes["grapevine"] <= 130
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_shape_that_a_server_does_not_know_is_left_out(tmp_path: Path) -> None:
     shape = Shape("unheard of", 1, lambda number: (b"NOSUCHCOMMAND", b"%d" % number))
     assert slope_bytes([grapevine_kind()], shape, tmp_path, 1_000) == {}

@@ -25,6 +25,7 @@ def probe(tmp_path_factory: pytest.TempPathFactory) -> Probe:
     return Probe(tmp_path_factory.mktemp("probe"))
 
 
+@pytest.mark.extended
 def test_a_node_is_filled_asked_and_timed(probe: Probe, tmp_path: Path) -> None:
     with running(grapevine_kind(), tmp_path) as server, Client(server.port) as client:
         filled = probe.run(server.port, fill=True, keys=500, first_key=100, value_bytes=33, connections=3)
@@ -52,6 +53,7 @@ def test_a_node_is_filled_asked_and_timed(probe: Probe, tmp_path: Path) -> None:
         assert 0 < client.integer(b"PTTL", b"key:%012d" % 9) <= 50_000
 
 
+@pytest.mark.extended
 def test_phases_are_counted_apart(probe: Probe, tmp_path: Path) -> None:
     """Phase after phase, ended as soon as the one before is told: together they are what the server saw."""
     with running(grapevine_kind(), tmp_path) as server, Client(server.port) as client:
@@ -68,6 +70,7 @@ def test_phases_are_counted_apart(probe: Probe, tmp_path: Path) -> None:
         assert counted <= seen < counted + 1_000
 
 
+@pytest.mark.extended
 def test_a_refusal_is_told(probe: Probe, tmp_path: Path) -> None:
     with running(grapevine_kind(), tmp_path) as server, Client(server.port) as client:
         client.ask([encode_command(b"CONFIG", b"SET", b"maxmemory", b"1")])
@@ -91,6 +94,7 @@ def test_memcached_is_asked_alike(probe: Probe, tmp_path: Path) -> None:
         assert 1_000 < asked.gets.misses < 2_000
 
 
+@pytest.mark.extended
 def test_a_full_sync_can_be_thrown_away(tmp_path: Path) -> None:
     with running(grapevine_kind(), tmp_path) as server, Client(server.port) as client:
         client.ask([encode_command(b"SET", b"k%d" % number, b"v" * 100) for number in range(1_000)])

@@ -8,7 +8,7 @@ import pytest
 from bench.text_search import main
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_the_ranking_is_timed_and_equals_an_exact_computation(tmp_path: Path) -> None:
     pytest.importorskip("numpy")
     out = tmp_path / "text.json"

@@ -40,6 +40,7 @@ def owner(cluster, key: str) -> int:
         return client.get_node_from_key(key).port
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("fault", ["kill_primary", "failover"])
 def test_the_replica_of_the_named_key_takes_over_with_all_writes(grapevine_cluster, fault):
     with plain(grapevine_cluster) as client:
@@ -51,6 +52,7 @@ def test_the_replica_of_the_named_key_takes_over_with_all_writes(grapevine_clust
         assert client.mget(list(KEYS)) == list(KEYS.values())
 
 
+@pytest.mark.extended
 def test_a_frozen_primary_is_silent_and_is_replaced(grapevine_cluster):
     with plain(grapevine_cluster) as client:
         client.set("b", "kept")  # of the first shard
@@ -64,6 +66,7 @@ def test_a_frozen_primary_is_silent_and_is_replaced(grapevine_cluster):
         assert client.get("b") == b"kept"  # it stays frozen: the next test must not notice
 
 
+@pytest.mark.extended
 def test_the_same_cluster_is_whole_and_empty_after_a_fault(grapevine_cluster):
     port = grapevine_cluster.port
     grapevine_cluster.failover()
@@ -76,6 +79,7 @@ def test_the_same_cluster_is_whole_and_empty_after_a_fault(grapevine_cluster):
         assert [client.dbsize(target_nodes=node) for node in client.get_nodes()] == [0] * 6
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("fixture", ["grapevine_node", "grapevine_cluster"])
 def test_waiting_clients_do_not_reach_the_next_test(request, fixture):
     server = request.getfixturevalue(fixture)
@@ -102,6 +106,7 @@ def test_the_teardown_of_a_tests_own_fixture_finds_the_server_thawed(request, gr
         impatient.ping()
 
 
+@pytest.mark.extended
 def test_a_node_restarts_empty_thaws_by_itself_and_has_no_replica(grapevine_node):
     with redis.Redis.from_url(grapevine_node.url) as client:
         client.set("a", 1)
@@ -127,6 +132,7 @@ LEFTOVERS = {
 }
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("left", LEFTOVERS)
 def test_nothing_that_a_test_leaves_reaches_the_next(grapevine_node, left):
     def state(server):
@@ -145,6 +151,7 @@ def test_nothing_that_a_test_leaves_reaches_the_next(grapevine_node, left):
     assert state(grapevine_node) == fresh
 
 
+@pytest.mark.extended
 def test_a_cluster_forgets_what_outlives_a_flush(grapevine_cluster):
     with plain(grapevine_cluster) as client:
         script = client.script_load("return 1")
@@ -188,6 +195,7 @@ def processes_of(project: Path) -> list:
     return [each for each in found if each is not None and is_alive(each)]
 
 
+@pytest.mark.extended
 def test_the_page_works_under_xdist_and_imports_nothing_of_grapevine(tmp_path):
     page = (Path(__file__).resolve().parents[2] / "docs/use/testing.md").read_text()
     source = page.partition("```python\n")[2].partition("```")[0]
@@ -205,6 +213,7 @@ def test_own_modules(grapevine_node):
     assert list((tmp_path / "tmp").glob("grapevine-*")) == []
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("number", "moment"),
     [

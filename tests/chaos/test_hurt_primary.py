@@ -20,6 +20,7 @@ pytestmark = [
     pytest.mark.slow,
     pytest.mark.oracle,
     pytest.mark.skipif(shutil.which("redis-server") is None, reason="needs redis-server"),
+    pytest.mark.failure_detection,
 ]
 
 LOAD = Load(rate=100, writers=2)

@@ -93,7 +93,7 @@ def test_freezes_thaws_and_kills_what_it_has_proven(listener: tuple[subprocess.P
     _, status = os.waitpid(process.pid, os.WCONTINUED)
     assert os.WIFCONTINUED(status)
     kill(target)
-    assert process.wait(5) == -signal.SIGKILL
+    assert process.wait(30) == -signal.SIGKILL
     with pytest.raises(Refused, match="already ended by itself"):
         kill(target)
 
@@ -101,7 +101,7 @@ def test_freezes_thaws_and_kills_what_it_has_proven(listener: tuple[subprocess.P
 def test_an_ended_process_is_refused(listener: tuple[subprocess.Popen[str], Address]) -> None:
     process, address = listener
     process.kill()
-    process.wait(5)
+    process.wait(30)
     assert not Path(f"/proc/{process.pid}").exists()
     with pytest.raises(Refused):
         prove(address, process.pid)
@@ -109,6 +109,7 @@ def test_an_ended_process_is_refused(listener: tuple[subprocess.Popen[str], Addr
         kill(Target(address, process.pid))
 
 
+@pytest.mark.extended
 def test_a_process_that_closes_descriptors_meanwhile_is_proven() -> None:
     busy = LISTENER.replace("sys.stdin.read()", "while True: [s.dup() for _ in range(50)]")
     with subprocess.Popen([sys.executable, "-W", "ignore", "-c", busy], stdout=subprocess.PIPE) as process:

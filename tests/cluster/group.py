@@ -26,7 +26,7 @@ class Group:
     sentinel: int
 
     def client(self, port: int, **options: object) -> redis.Redis:
-        return redis.Redis("127.0.0.1", port, socket_timeout=10, **options)
+        return redis.Redis("127.0.0.1", port, socket_timeout=30, **options)
 
     def info(self, port: int) -> dict[str, object]:
         with self.client(port) as client:

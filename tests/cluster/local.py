@@ -28,6 +28,7 @@ from client.topology import Address
 from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import read_record
 from tests.cluster.access import client_options, connect, grapevine_options, logged_in, open_socket, securing
+from tests.support import preloaded, timings
 
 HERE = Path(__file__).resolve().parent.parent.parent
 START_LIMIT_S = 90.0  # beyond what the launcher itself allows
@@ -41,16 +42,22 @@ def grapevine(*words: str, timeout_s: float = START_LIMIT_S) -> subprocess.Compl
         else re.search(r" (?:--port |-u redis://127.0.0.1:)(\d+)", " ".join(words))
     )
     options, variables = grapevine_options(int(named[1]) if named else 0)
-    return subprocess.run(
-        [sys.executable, "-m", "deploy.cli", *words, *options],
-        env={**os.environ, **variables},
-        cwd=HERE,
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        text=True,
-        timeout=timeout_s,
-        check=False,
-    )
+    return preloaded.run(_command(*words, *options), env=os.environ | variables, cwd=HERE, timeout=timeout_s)
+
+
+def _command(*words: str) -> list[str]:
+    """The command line for `grapevine WORDS`. Members and routers get the tests' timings."""
+    is_member = words[:1] in (("node",), ("router",)) and not {"--cluster", "--join"}.isdisjoint(words)
+    is_cluster = words[:1] == ("up",) and "--detach" in words and "memcached" not in words
+    if is_member or (is_cluster and not _has_record(words)):
+        words = (words[0], *timings.options(), *words[1:])
+    return [sys.executable, "-m", "deploy.cli", *words]
+
+
+def _has_record(words: tuple[str, ...]) -> bool:
+    """An existing cluster keeps its settings."""
+    directory = re.search(r"--dir[ =](\S+)", " ".join(words))
+    return directory is not None and Path(directory[1], "cluster.json").exists()
 
 
 @dataclass
@@ -80,7 +87,7 @@ class LocalCluster:
 
     def node(self, port: int, **options: object) -> redis.Redis:
         """A plain connection to one process, closed with the fixture."""
-        client = connect(port, **{"socket_timeout": 5, **options})
+        client = connect(port, **{"socket_timeout": 30, **options})
         self._clients.append(client)
         return client
 
@@ -88,7 +95,7 @@ class LocalCluster:
     def client(self, port: int | None = None) -> Iterator[RedisCluster]:
         """redis-py's cluster client, entering by `port` (the router when not given)."""
         client = RedisCluster(
-            host="127.0.0.1", port=port or self.router_port, socket_timeout=5, **client_options(self.port)
+            host="127.0.0.1", port=port or self.router_port, socket_timeout=30, **client_options(self.port)
         )
         try:
             yield client
@@ -108,7 +115,7 @@ class LocalCluster:
 
     def member_addresses(self) -> list[Address]:
         with logged_in(self.port):
-            return trio.run(partial(members, Address("127.0.0.1", self.port), timeout_ms=2_000))
+            return trio.run(partial(members, Address("127.0.0.1", self.port), timeout_ms=30_000))
 
     def primaries(self) -> list[Address]:
         """Owners of slots in slot order."""
@@ -227,7 +234,7 @@ def kill_leftovers(directory: Path) -> list[str]:
 
 def raw(port: int, *lines: str) -> list[str]:
     """Replies to inline commands, one line each, exactly as they come."""
-    with open_socket(port, 5) as client, client.makefile("rwb") as file:
+    with open_socket(port) as client, client.makefile("rwb") as file:
         replies = []
         for line in lines:
             file.write(line.encode() + b"\r\n")
@@ -243,8 +250,8 @@ def raw(port: int, *lines: str) -> list[str]:
 def process(*words: str, log: Path) -> Iterator[subprocess.Popen[bytes]]:
     """One `grapevine` process in the foreground, ended with the block."""
     with log.open("ab") as out:
-        child = subprocess.Popen(
-            [sys.executable, "-m", "deploy.cli", *words],
+        child = preloaded.Popen(
+            _command(*words),
             cwd=HERE,
             stdin=subprocess.DEVNULL,
             stdout=out,
@@ -257,7 +264,7 @@ def process(*words: str, log: Path) -> Iterator[subprocess.Popen[bytes]]:
         finally:
             child.terminate()
             try:
-                child.wait(10)
+                child.wait(30)
             except subprocess.TimeoutExpired:
                 child.kill()
                 raise

@@ -27,7 +27,7 @@ def info(port: int) -> dict[str, str]:
         ["redis-cli", "-p", str(port), "CLUSTER", "INFO"],
         capture_output=True,
         text=True,
-        timeout=5,
+        timeout=30,
         check=True,
     )
     return parse_fields(done.stdout)

@@ -149,7 +149,7 @@ def test_idle_connections_keep_neither_probes_nor_clients_out(group: Group, tmp_
     words = ("--join", f"127.0.0.1:{group.nodes[0]}", "--config", str(file))
     with member("router", port, tmp_path, *words), ExitStack() as stack:
         idle = [stack.enter_context(first_connection(pages)) for _ in range(40)]
-        with urlopen(f"http://127.0.0.1:{pages}/healthz", timeout=10) as page:
+        with urlopen(f"http://127.0.0.1:{pages}/healthz", timeout=30) as page:
             assert page.status == 200
         known, talker, *_silent = [stack.enter_context(first_connection(primary)) for _ in range(4)]
         assert known.call(b"AUTH", PASSWORD.encode()) == b"+OK\r\n"

@@ -26,7 +26,7 @@ from tests.cluster.local import LocalCluster, grapevine, process, running_cluste
 from tests.console.visit import Page
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 USERS = {"ann": "~* +@all", "team": "~user:1* +@all -@dangerous", "viewer": "~* +@all -auditlog -unlink"}
 

@@ -28,7 +28,7 @@ from tests.cluster.backups import DEBUG, digest, restored
 from tests.cluster.local import HERE, LocalCluster, grapevine, running_cluster
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 
 @pytest.fixture(scope="module")

@@ -13,7 +13,7 @@ from tests.cluster.local import grapevine, process, raw
 from tests.cluster.raw_requests import answers, founded, info, words
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 
 def test_two_clusters_that_own_slots_do_not_meet(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ from tests.support.oracle import Wire
 from tests.support.protocol import request
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 SUSPECTS = [
     ["EVAL_RO return(1) 1 {k}"],

@@ -11,7 +11,7 @@ from gossip.slots import slot_of
 from tests.cluster.access import cli_options
 from tests.cluster.local import LocalCluster
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 
 def shell(*words: str, stdin: str = "", timeout_s: float = 60) -> subprocess.CompletedProcess[str]:

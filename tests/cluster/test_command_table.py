@@ -11,7 +11,7 @@ from tests.cluster.group import running_group
 from tests.cluster.local import running_cluster
 from tests.support.oracle import NodeServer, Wire
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 KINDS = [
     "stand-alone",

@@ -20,6 +20,8 @@ from tests.cluster.local import process
 from tests.cluster.namespaces import HUB, PORT, connect, holds, host, inside, ip, machines, name
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.failure_detection
+
 PRIMARY, REPLICA, *VOTERS = range(1, 6)
 NOBODYS_ADDRESS: Final = "02:00:00:00:00:fe"
 TAKEOVER_LIMIT_S: Final = 4.0

@@ -17,7 +17,7 @@ from tests.support.peers import needs, program
 from tests.support.protocol import parse_reply
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 SLOT = slot_of(b"b")  # of the first shard
 FILL = "SET b 0|SELECT 1|SET b 1|SELECT 2|SET b 2"

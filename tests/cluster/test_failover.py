@@ -61,6 +61,7 @@ def test_the_killed_one_follows_and_the_router_knows(cluster: LocalCluster) -> N
     assert str(killed.promoted.port) in str(router)
 
 
+@pytest.mark.extended
 def test_the_epoch_of_the_shard_rises_and_no_other_falls(cluster: LocalCluster) -> None:
     def epochs() -> dict[int, int]:
         """By the first slot of each shard: its epoch, the seventh field of CLUSTER NODES."""

@@ -10,7 +10,7 @@ import pytest
 
 from tests.cluster.local import LocalCluster, running_cluster
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.failure_detection]
 
 FORMATION_LIMIT_S = 8.0  # measured: 1
 RESIDENT_LIMIT_BYTES = 56 * 1024 * 1024  # measured: 52.5; half of it is code, which all processes share

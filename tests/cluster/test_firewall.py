@@ -25,7 +25,7 @@ from tests.cluster.local import process
 from tests.cluster.namespaces import PORT, connect, holds, host, inside, ip, machines, name
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.failure_detection]
 
 BUS: Final = PORT + BUS_OFFSET
 PROXY: Final = "127.0.0.2"

@@ -11,7 +11,7 @@ from tests.cluster.access import open_socket
 from tests.cluster.local import LocalCluster, raw
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.failure_detection]
 
 PROMOTION_LIMIT_S = 5.0
 

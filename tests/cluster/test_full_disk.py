@@ -32,6 +32,7 @@ def running(directory: Path) -> dict[str, ProcessKey]:
     return find_running(record.plan(directory), record)
 
 
+@pytest.mark.extended
 def test_a_cluster_that_cannot_write_goes_on(tmp_path: Path) -> None:
     with running_cluster(tmp_path, shards=1, settings=("appendonly=no",)) as cluster:
         wait_until(

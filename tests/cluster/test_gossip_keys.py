@@ -40,7 +40,7 @@ def load(cluster: LocalCluster) -> Iterator[None]:
 
 
 def cluster_info(port: int) -> dict[str, Any]:
-    client = connect(port, socket_timeout=5)
+    client = connect(port, socket_timeout=30)
     try:
         reported: dict[str, Any] = client.info("cluster")
         return reported

@@ -22,7 +22,7 @@ from tests.cluster.group import Group, running_group
 from tests.cluster.local import grapevine, process
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 NAME = "mymaster"
 
@@ -160,7 +160,7 @@ def test_every_database_outlives_the_primary(group: Group) -> None:
 
 def test_clients_of_sentinel_follow_a_failover(group: Group) -> None:
     group.whole()
-    sentinel = Sentinel([("127.0.0.1", group.sentinel)], socket_timeout=5)
+    sentinel = Sentinel([("127.0.0.1", group.sentinel)], socket_timeout=30)
     before = sentinel.discover_master(NAME)
     assert before == ("127.0.0.1", group.info(group.primary)["tcp_port"])
     assert {port for _, port in sentinel.discover_slaves(NAME)} == {*group.nodes} - {before[1]}
@@ -191,7 +191,7 @@ def test_scripts_and_messages_reach_replicas(group: Group) -> None:
         )
         with reader.pubsub(ignore_subscribe_messages=True) as news:
             news.subscribe("shop")
-            news.get_message(timeout=5)
+            news.get_message(timeout=30)
             client.publish("shop", "open")
             assert wait_until(lambda: news.get_message(timeout=1), "the message arrives")["data"] == b"open"
         assert client.wait(2, 5_000) == 2

@@ -13,7 +13,7 @@ from deploy.local.processes import identify, send_signal
 from tests.cluster.group import running_group
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.failure_detection]
 
 
 @pytest.mark.alone

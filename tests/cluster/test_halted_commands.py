@@ -19,7 +19,7 @@ from tests.support.oracle import NodeServer, Wire
 from tests.support.protocol import request
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 PATIENCE_S = 120
 STALL_MS_MAX = 500  # of processor time

@@ -39,7 +39,7 @@ from tests.cluster.local import HERE, grapevine, kill_leftovers, running_cluster
 from tests.cluster.local_group import Group
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 KEYS = 60
 FAULTS = ("lost before", "lost after", "refused", "killed")

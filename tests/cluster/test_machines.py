@@ -86,6 +86,7 @@ def test_a_cluster_is_set_up_formed_and_restarted(tmp_path):
         assert names == {f"{HOSTS[0]}:{router}", *(f"{host}:{port}" for host in HOSTS)}
 
 
+@pytest.mark.extended
 def test_a_local_cluster_names_the_address_that_other_machines_use(tmp_path):
     (tmp_path / "password").write_bytes("secret\r\n".encode("utf-16"))
     up = ("up", "--detach", "--auth", "--shards", "1", "--replicas", "0", "--dir", str(tmp_path))

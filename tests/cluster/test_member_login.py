@@ -75,6 +75,7 @@ def problems(nodes: list[redis.Redis]) -> set[str]:
     return {each.info("cluster")["grapevine_login_problem"] for each in nodes}
 
 
+@pytest.mark.extended
 def test_a_new_cluster_outlives_the_rotation_of_the_manual(start, tmp_path: Path) -> None:
     (tmp_path / "password").write_text("OLD\n")
     cluster = start("--auth")

@@ -53,7 +53,7 @@ def test_a_port_for_memcached_clients_speaks_tls_if_that_was_said(tmp_path: Path
     ).memcached_tls
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_cache_whose_clients_speak_tls(tmp_path: Path) -> None:
     port = free_ports(1).start
     words = ("--engine", "memcached", "--tls", "--port", str(port), "--dir", str(tmp_path))
@@ -78,7 +78,7 @@ def test_a_cache_whose_clients_speak_tls(tmp_path: Path) -> None:
     assert (ended.returncode, leftovers) == (0, []), ended.stdout + ended.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_three_nodes(tmp_path: Path) -> None:
     directory = tmp_path / "cache"
     ports = free_ports(3)
@@ -153,7 +153,7 @@ def test_the_wish_for_several_cores_is_filled_up(tmp_path: Path) -> None:
     assert resolve(UpOptions(tmp_path, engine=MEMCACHED, threads=1), None, 6379).engine == MEMCACHED
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_one_cache_on_two_cores(tmp_path: Path) -> None:
     with threaded_cache(tmp_path, 2) as port:
         caches = [Client(("127.0.0.1", port), serde=pickle_serde, timeout=30) for _ in range(16)]

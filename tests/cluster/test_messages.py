@@ -13,7 +13,7 @@ from redis.cluster import RedisCluster
 from tests.cluster.local import LocalCluster
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 
 @contextmanager

@@ -12,7 +12,7 @@ from tests.cluster.local import LocalCluster
 from tests.cluster.slot_moves import facts, reported, until_over
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 
 def ids(cluster: LocalCluster) -> dict[int, str]:

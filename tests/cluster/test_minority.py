@@ -11,7 +11,7 @@ from tests.cluster.access import connect
 from tests.cluster.local import LocalCluster, raw, running_cluster
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.failure_detection]
 
 LEASE_LIMIT_S = 3.0  # the lease is one second; the rest is for a busy machine
 

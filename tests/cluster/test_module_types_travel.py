@@ -20,7 +20,7 @@ from tests.support.in_process import call, pipeline, start_node
 from tests.support.module_values import SAMPLES
 from tests.support.waiting import until, wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 KEYS = {f"{{b}}{name}:{count}": (SAMPLES[name], count) for name in SAMPLES for count in (3, 700)}
 BUILD = [line.replace("@", key) for key, (sample, count) in KEYS.items() for line in sample.build(count)]

@@ -12,7 +12,7 @@ from deploy.cli import main
 from tests.cluster.local import LocalCluster, grapevine, running_cluster
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 MEMORY_BYTES = 4_000_000
 CONFIGURED = ("namespace=queue DB 1 EVICT no", "namespace=reports PREFIX report: MAXMEMORY 10%")

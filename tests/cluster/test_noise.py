@@ -16,7 +16,7 @@ from client.ports import BUS_OFFSET
 from tests.cluster.access import open_socket
 from tests.cluster.local import LocalCluster, running_cluster
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.failure_detection]
 
 
 @contextmanager

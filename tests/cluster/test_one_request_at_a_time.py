@@ -15,7 +15,7 @@ from tests.support.oracle import NodeServer, Wire
 from tests.support.protocol import request
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.failure_detection]
 
 PATIENCE_S = 60
 TIMEOUT_MS = 300

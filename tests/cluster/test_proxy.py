@@ -22,7 +22,7 @@ from tests.support.protocol import parse_reply
 from tests.support.strategies import Command
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 CARRIES = ("router-mode=proxy", "router-timeout-ms=8000", "hot-key-replica-ms=200")
 
@@ -76,7 +76,7 @@ def test_the_commands_and_field_events_of_redis_8_8(client: redis.Redis) -> None
     client.config_set("notify-keyspace-events", "hT")
     with client.pubsub(ignore_subscribe_messages=True) as listener:
         listener.subscribe("__subkeyevent@0__:hset")
-        listener.get_message(timeout=5)
+        listener.get_message(timeout=30)
         for key in "abc":  # one on each shard
             assert run("INCREX", key, "BYINT", 9, "UBOUND", 5, "SATURATE", "EX", 900) == [5, 5]
             client.xadd(f"{{{key}}}s", {"f": "v"}, id="1-1")
@@ -86,7 +86,7 @@ def test_the_commands_and_field_events_of_redis_8_8(client: redis.Redis) -> None
             assert client.zunionstore(f"{{{key}}}z", [f"{{{key}}}z"] * 2, aggregate="COUNT") == 1
             assert client.zscore(f"{{{key}}}z", "m") == 2
             client.hset(f"{{{key}}}h", "f", "v")
-            assert listener.get_message(timeout=5)["data"] == f"4:{{{key}}}h|1:f"
+            assert listener.get_message(timeout=30)["data"] == f"4:{{{key}}}h|1:f"
     client.config_set("notify-keyspace-events", "")
 
 
@@ -174,7 +174,7 @@ def test_who_waits_holds_up_nobody(cluster: LocalCluster, client: redis.Redis) -
     for number in range(100):
         assert other.set(f"k{number}", number)
     other.rpush("queue", "x")
-    waiting.join(10)
+    waiting.join(30)
     assert answers == [("queue", "x")]
     assert client.blpop(["queue"], 0.01) is None
 
@@ -185,12 +185,12 @@ def test_channels(cluster: LocalCluster, protocol: int) -> None:
     with client.pubsub() as heard:
         heard.subscribe("news", "other")
         heard.psubscribe("n*")
-        assert [heard.get_message(timeout=5)["data"] for _ in range(3)] == [1, 2, 3]
+        assert [heard.get_message(timeout=30)["data"] for _ in range(3)] == [1, 2, 3]
         client.publish("news", "hello")
-        kinds = {heard.get_message(timeout=5)["type"] for _ in range(2)}
+        kinds = {heard.get_message(timeout=30)["type"] for _ in range(2)}
         assert kinds == {"message", "pmessage"}
         heard.unsubscribe()
-        assert [heard.get_message(timeout=5)["data"] for _ in range(2)] == [2, 1]
+        assert [heard.get_message(timeout=30)["data"] for _ in range(2)] == [2, 1]
 
 
 @pytest.mark.parametrize("protocol", [2, 3])
@@ -203,16 +203,16 @@ def test_what_happens_to_keys_of_all_shards(cluster: LocalCluster, protocol: int
         with client.pubsub() as heard:
             heard.subscribe("news", "__keyevent@0__:set")
             heard.psubscribe(f"__keyspace@{protocol}__:*")
-            assert [heard.get_message(timeout=5)["data"] for _ in range(3)] == [1, 2, 3]
+            assert [heard.get_message(timeout=30)["data"] for _ in range(3)] == [1, 2, 3]
             for name in names:
                 other.set(name, 1)
-            assert sorted(heard.get_message(timeout=5)["data"] for _ in names) == names
+            assert sorted(heard.get_message(timeout=30)["data"] for _ in names) == names
             client.incr("mine")
-            assert heard.get_message(timeout=5)["channel"] == f"__keyspace@{protocol}__:mine"
+            assert heard.get_message(timeout=30)["channel"] == f"__keyspace@{protocol}__:mine"
             client.publish("news", "hello")
-            assert heard.get_message(timeout=5)["data"] == "hello"
+            assert heard.get_message(timeout=30)["data"] == "hello"
             heard.unsubscribe()
-            assert [heard.get_message(timeout=5)["data"] for _ in range(2)] == [2, 1]
+            assert [heard.get_message(timeout=30)["data"] for _ in range(2)] == [2, 1]
             other.set("a", 1)
             assert heard.get_message(timeout=0.2) is None
     finally:

@@ -19,6 +19,7 @@ def playing(tmp_path_factory):
         yield made
 
 
+@pytest.mark.extended
 def test_a_short_round(playing):
     playing.play(5, [], batches=300)
 

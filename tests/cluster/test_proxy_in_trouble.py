@@ -24,7 +24,7 @@ from tests.cluster.slot_moves import move
 from tests.support.oracle import Wire
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.failure_detection]
 
 LOOK = "d3c21d0c2b9ca22f82737626a27bcaf5d288f99f"
 CARRIES = ("router-mode=proxy", "router-timeout-ms=8000")

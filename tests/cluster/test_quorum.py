@@ -17,7 +17,7 @@ from tests.cluster.access import logged_in
 from tests.cluster.local import LocalCluster, grapevine, raw, running_cluster
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.failure_detection]
 
 SETTINGS = ("write-durability=quorum", "write-quorum-timeout-ms=300")
 GAP_LIMIT_MS = 3_000

@@ -30,7 +30,7 @@ from tests.cluster.recovery import WITHIN_S, ask, choose_survivors, eventually, 
 from tests.support.oracle import NodeServer, RedisServer
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.failure_detection]
 
 KEYS = [f"doc:{number}" for number in range(60)]
 

@@ -121,7 +121,7 @@ def test_a_new_node_serves_nothing_until_slots_are_assigned(tmp_path: Path) -> N
         client = redis.Redis(
             "127.0.0.1",
             port,
-            socket_timeout=5,
+            socket_timeout=30,
             retry=redis.retry.Retry(redis.backoff.ConstantBackoff(0.05), 200),
         )
         assert client.ping()

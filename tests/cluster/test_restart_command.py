@@ -12,7 +12,7 @@ from tests.cluster.group import Group, running_group
 from tests.cluster.local import grapevine, running_cluster
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.failure_detection]
 
 
 @pytest.fixture(scope="module")

@@ -45,7 +45,7 @@ class Counter(threading.Thread):
         super().__init__(daemon=True)
         self.key = next(f"c{n}" for n in range(1_000_000) if slot_of(b"c%d" % n) == primary.first_slot)
         # Of its own: redis-py fails in unexpected ways when somebody else closes it within a request.
-        self.client = connect(primary.address.port, socket_timeout=10)
+        self.client = connect(primary.address.port, socket_timeout=30)
         self.count = 0
         self.start()
 

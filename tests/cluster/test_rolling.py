@@ -19,7 +19,7 @@ from tests.cluster.access import open_socket
 from tests.cluster.local import LocalCluster, running_cluster
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.failure_detection]
 
 PAUSE_LIMIT_MS = 50.0  # on a machine that is not busy
 NOISE_MAX = 3  # elsewhere: so many of the pauses that the other shards saw in the same moments come on top

@@ -16,7 +16,7 @@ from tests.cluster.checked_writer import checked_writer
 from tests.cluster.local import HERE, LocalCluster, grapevine, running_cluster
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 
 def owners(cluster: LocalCluster) -> dict[int, int]:

@@ -20,7 +20,7 @@ from tests.cluster.group import running_group
 from tests.cluster.local import LocalCluster, grapevine, raw, running_cluster
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 KEYS = [f"doc:{number}" for number in range(100)]
 

@@ -18,7 +18,7 @@ from tests.cluster.access import connect
 from tests.cluster.local import LocalCluster, grapevine, process, running_cluster, up
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 # Another value of these needs more than itself, or would shut the test out.
 NEED_MORE = (

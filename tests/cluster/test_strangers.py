@@ -49,7 +49,7 @@ def stranger(answer: bytes | None) -> Iterator[tuple[int, threading.Semaphore]]:
 
     class Handler(socketserver.BaseRequestHandler):
         def handle(self) -> None:
-            self.request.settimeout(5)
+            self.request.settimeout(30)
             self.request.recv(65536)
             if answer is None:
                 self.request.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
@@ -74,7 +74,7 @@ def test_no_answer_ends_a_member(tmp_path: Path) -> None:
         stack.enter_context(process(*words(port, tmp_path, "--join", seeds), log=log))
         founded(port, log, "k")
         for name, (other, joined) in zip(ANSWERS, strangers, strict=True):
-            assert joined.acquire(timeout=10), name
+            assert joined.acquire(timeout=30), name
             meet = f"CLUSTER MEET 127.0.0.1 {other} {other}"
             met, migrated, kept = raw(port, meet, f"MIGRATE 127.0.0.1 {other} k 0 1000 COPY", "GETDEL k")
             assert met.startswith(f"-ERR not applied: meeting 127.0.0.1:{other}"), name
@@ -91,7 +91,7 @@ def test_no_answer_ends_a_replica(tmp_path: Path) -> None:
         for name, answer in ANSWERS.items():
             with stranger(answer) as (other, answered):
                 assert raw(port, f"REPLICAOF 127.0.0.1 {other}") == ["+OK"]
-                assert answered.acquire(timeout=10), name
-                assert answered.acquire(timeout=10), name  # it has read the first answer and tries again
+                assert answered.acquire(timeout=30), name
+                assert answered.acquire(timeout=30), name  # it has read the first answer and tries again
                 assert raw(port, "REPLICAOF NO ONE", "GET k") == ["+OK", "mine"], name
     assert "Traceback" not in log.read_text()

@@ -17,7 +17,7 @@ from gossip.slots import slot_of
 from tests.cluster.local import LocalCluster
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.failure_detection]
 
 KEYS = [f"page:{number}" for number in range(60)]  # of all shards
 

@@ -21,7 +21,7 @@ from tests.cluster.local import grapevine, process
 from tests.support.certificates import Authority
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 
 def test_up_tls_and_all_that_comes_to_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -67,7 +67,7 @@ def test_up_tls_and_all_that_comes_to_it(tmp_path: Path, monkeypatch: pytest.Mon
         ):
             ear = here.pubsub(ignore_subscribe_messages=True)
             ear.subscribe("c")
-            ear.get_message(timeout=5)
+            ear.get_message(timeout=30)
             wait_until(lambda: there.publish("c", "m") >= 0 and ear.get_message(timeout=0.2) is not None)
             ear.close()
 

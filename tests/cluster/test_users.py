@@ -27,7 +27,7 @@ def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Group]:
 
 
 def names(port: int, password: str) -> set[str]:
-    with redis.Redis(port=port, password=password, socket_timeout=5) as client:
+    with redis.Redis(port=port, password=password, socket_timeout=30) as client:
         return set(client.acl_users()) - {MEMBER_USER}
 
 
@@ -95,7 +95,7 @@ def test_a_sentinel_client_fails_over_with_the_password_only(guarded: Group, pro
 
 def shop_gets_in(port: int, password: str) -> bool:
     try:
-        with redis.Redis(port=port, username="shop", password=password, socket_timeout=5) as client:
+        with redis.Redis(port=port, username="shop", password=password, socket_timeout=30) as client:
             return bool(client.ping())
     except (redis.ConnectionError, redis.AuthenticationError):
         return False
@@ -104,7 +104,7 @@ def shop_gets_in(port: int, password: str) -> bool:
 def test_no_password_that_members_do_not_know(tmp_path: Path) -> None:
     port = free_ports(1).start
     with process("node", "--cluster", "--port", str(port), "--dir", str(tmp_path), log=tmp_path / "log"):
-        with redis.Redis(port=port, socket_timeout=5) as client:
+        with redis.Redis(port=port, socket_timeout=30) as client:
             wait_until(lambda: answers(client), "the node answers", within_s=20)
             with pytest.raises(redis.ResponseError, match="masterauth"):
                 client.execute_command("ACL SETUSER", "default", ">secret")

@@ -19,7 +19,7 @@ from tests.cluster.local import LocalCluster, grapevine, running_cluster
 from tests.console.visit import Page
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 BINARY = bytes(range(256)) + "é\u202e".encode()
 PREFIX_DATABASE = 5

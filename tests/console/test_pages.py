@@ -23,7 +23,7 @@ from tests.console.visit import Page
 from tests.support.oracle import NodeServer
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 
 @pytest.fixture(scope="module")
@@ -50,11 +50,11 @@ def page(running: tuple[LocalCluster, Page]) -> Page:
 
 
 def test_the_router_serves_the_page_and_its_assets(page: Page) -> None:
-    with urllib.request.urlopen(f"{page.url}/", timeout=10) as answer:
+    with urllib.request.urlopen(f"{page.url}/", timeout=30) as answer:
         assert answer.url == f"{page.url}/console"
         assert b"/console/console.js" in answer.read()
         assert "default-src 'self'" in answer.headers["Content-Security-Policy"]
-    with urllib.request.urlopen(f"{page.url}/metrics", timeout=10) as answer:
+    with urllib.request.urlopen(f"{page.url}/metrics", timeout=30) as answer:
         assert b"redis_up 1" in answer.read()
 
 
@@ -87,7 +87,7 @@ def test_reading_changes_nothing_and_changes_need_the_token(page: Page) -> None:
     rebound = Page(page.url, host="evil.example")
     assert "address" in rebound.ask("state", status=403)["error"]
     with pytest.raises(urllib.error.HTTPError, match="405"):
-        urllib.request.urlopen(f"{page.url}/console/act", timeout=10)
+        urllib.request.urlopen(f"{page.url}/console/act", timeout=30)
     assert page.ask("run", {"line": '"'}, status=409)["error"]
 
 

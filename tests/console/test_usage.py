@@ -14,7 +14,7 @@ from tests.support.oracle import NodeServer
 from tests.support.teams import share
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 
 @pytest.fixture(scope="module")
@@ -46,7 +46,7 @@ def scraped(cluster):
     """The sum of each series over all processes."""
     sums = {}
     for url in cluster.urls:
-        with urllib.request.urlopen(f"{url}/metrics", timeout=10) as answer:
+        with urllib.request.urlopen(f"{url}/metrics", timeout=30) as answer:
             for line in answer.read().decode().splitlines():
                 if line.startswith(("grapevine_namespace", "grapevine_forecast")):
                     series, value = line.split()

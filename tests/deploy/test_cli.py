@@ -28,7 +28,7 @@ def test_version_names_the_distribution() -> None:
     assert done.stdout.startswith("grapevine 0.")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("words", "status", "complaint"),
     [

@@ -91,6 +91,7 @@ def test_an_error_fails_the_build_and_names_its_line(tmp_path: Path, name: str) 
     assert checkout.size() == 1
 
 
+@pytest.mark.extended
 def test_a_second_checkout_compiles_only_what_the_cache_has_lost(tmp_path: Path) -> None:
     one, other = (Checkout(tmp_path / name, tmp_path / "cache") for name in "ab")
     assert one.build() == ["other.c", "user.c"]

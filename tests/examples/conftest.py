@@ -34,7 +34,7 @@ def url(request: pytest.FixtureRequest) -> Iterator[str]:
 def client(url: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[Client]:
     """An empty server, which is also the one that `connect()` finds."""
     monkeypatch.setenv("REDIS_URL", url)
-    with connect(socket_timeout=10) as client:  # a busy machine is no reason to miss
+    with connect(socket_timeout=30) as client:  # a busy machine is no reason to miss
         client.flushall()
         yield client
 

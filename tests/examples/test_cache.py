@@ -19,7 +19,7 @@ from client.ports import free_port
 from tests.frameworks.servers import serving
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 JSON = st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats(allow_nan=False) | st.text(),
@@ -223,7 +223,7 @@ def test_connect_finds_what_the_environment_says(client: Client, url: str) -> No
 
 @pytest.fixture(scope="module")
 def plain_redis() -> Iterator[Client]:
-    with serving("peer") as port, Redis(port=port, socket_timeout=10) as client:
+    with serving("peer") as port, Redis(port=port, socket_timeout=30) as client:
         yield client
 
 
@@ -243,7 +243,7 @@ def test_a_plain_redis_will_do(plain_redis: Client, holds: Callable[[Client], No
 
 
 def test_a_primary_that_has_become_a_replica_counts_as_unavailable() -> None:
-    with serving("single") as port, connect(f"redis://127.0.0.1:{port}", socket_timeout=10) as client:
+    with serving("single") as port, connect(f"redis://127.0.0.1:{port}", socket_timeout=30) as client:
         client.replicaof("127.0.0.1", port)
         cache = Cache(client)
         assert not cache.set("key", 1)

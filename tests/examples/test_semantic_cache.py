@@ -15,6 +15,7 @@ def letters(text: str) -> list[float]:
     return [text.lower().count(letter) for letter in ascii_lowercase]
 
 
+@pytest.mark.extended
 def test_a_similar_question_gets_the_stored_answer_only_in_its_scope(client: Client) -> None:
     first = SemanticCache(client, "answers", letters, ttl_s=60)
     assert first.answer("where is my order", str.upper) == ("WHERE IS MY ORDER", False)

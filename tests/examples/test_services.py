@@ -26,6 +26,7 @@ pytestmark = pytest.mark.slow
 EXAMPLES = Path(cache.__file__).parent
 
 
+@pytest.mark.extended
 def test_a_leaderboard_ranks_as_a_database_does(client: Client) -> None:
     rng = random.Random(1)
     board = Leaderboard(client, "test")
@@ -106,7 +107,7 @@ def test_a_job_outlives_its_worker(client: Client, url: str) -> None:
     begin = (
         f"import sys; sys.path.insert(0, {str(EXAMPLES)!r})\n"
         "import os; from cache import connect; from jobs import Jobs\n"
-        "Jobs(connect(socket_timeout=10), 'test', retry_after_s=60).work('first', lambda *_: os._exit(3))"
+        "Jobs(connect(socket_timeout=30), 'test', retry_after_s=60).work('first', lambda *_: os._exit(3))"
     )
     assert subprocess.run([sys.executable, "-c", begin], timeout=60, check=False).returncode == 3
     done = []

@@ -140,7 +140,7 @@ def test_a_record_is_read_as_it_was_written(tmp_path: Path) -> None:
     assert [again.next_seed(name) for name in ("lzf", "rdb", "codec")] == [4, 10, 1]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_campaign_goes_on_where_its_record_ends(tmp_path: Path) -> None:
     build = "sanitize" if Guide().informed else "release"
     path = tmp_path / "fuzz.json"

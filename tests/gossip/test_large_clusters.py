@@ -17,7 +17,7 @@ from gossip.votes import Ballot, Conflict, VoterSet
 VOTERS = ("a", "b", "c")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", [0, 3])
 def test_forty_members_form_at_once(seed: int) -> None:
     assert Formation(seed).run() < LIMIT_MS

@@ -418,7 +418,7 @@ def two_at_once(
     return ""
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @settings(max_examples=200, deadline=None)
 @given(st.integers(0, 2**32))
 def test_two_primaries_never_serve_at_once(seed: int) -> None:

@@ -110,7 +110,7 @@ def reason(data: bytes, bytes_max: int = 1_400) -> str:
     return error.value.reason
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @settings(deadline=None)
 @given(ids, vitals, messages, st.lists(claims, max_size=20))
 def test_every_message_survives_encoding(
@@ -231,7 +231,7 @@ def test_noise_is_blamed_on_the_peer(data: bytes) -> None:
         Codec(CLUSTER).decode(data, 1_400)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @settings(max_examples=300, deadline=None)
 @given(messages, st.lists(claims, max_size=4), st.integers(0, 2**32))
 def test_damaged_messages_are_heard_or_blamed(message: Message, news: list[Claim], seed: int) -> None:

@@ -145,6 +145,8 @@ async def test_a_frozen_primary_is_replaced_only_after_its_lease(tmp_path: Path)
         assert dead_ms <= 2_000
 
 
+@pytest.mark.extended
+@pytest.mark.failure_detection
 async def test_a_pause_of_half_a_second_is_forgiven(tmp_path: Path) -> None:
     async with village(tmp_path, CONFIG) as here:
         await here.start("m0")

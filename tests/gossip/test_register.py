@@ -267,14 +267,14 @@ def rough_weather(world: World, rounds: int, *, voter_changes: bool = False) -> 
     assert settled == ["r", "s"], "healed, yet no progress"
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @settings(max_examples=60, deadline=None)
 @given(seed=st.integers(0, 2**32), count=st.sampled_from([1, 2, 3, 3, 5, 7]))
 def test_one_value_per_version_in_rough_weather(seed: int, count: int) -> None:
     rough_weather(World(seed, count), 40)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @settings(max_examples=60, deadline=None)
 @given(seed=st.integers(0, 2**32), voters=st.sampled_from([1, 3]))
 def test_voter_sets_change_in_rough_weather(seed: int, voters: int) -> None:

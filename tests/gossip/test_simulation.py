@@ -124,6 +124,7 @@ def test_news_is_everywhere_within_the_logarithm(size: int, seed: int) -> None:
     assert net.now_ms - began_ms <= CONFIG.gossip_interval_ms * (ceil(log2(size)) + 4)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", range(2))
 def test_everybody_knows_of_the_majority_and_a_minority_does_not(seed: int) -> None:
     """One member hears the voters (a primary with a lease); the others have it from each other."""

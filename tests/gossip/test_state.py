@@ -199,7 +199,7 @@ def test_directory_belongs_to_one_process(tmp_path: Path) -> None:
         with pytest.raises(AlreadyRunning, match=rf"already running in .*process {holder.pid}\)"):
             StateDirectory(tmp_path)
         holder.stdin.close()
-        assert holder.wait(10) == 0
+        assert holder.wait(30) == 0
     with StateDirectory(tmp_path) as directory:
         assert directory.load() is None
 

@@ -270,6 +270,7 @@ def test_the_passwords_that_volumes_remember_outlive_an_uninstallation(name: str
     assert secret["metadata"]["annotations"] == {"helm.sh/resource-policy": "keep"}
 
 
+@pytest.mark.extended
 def test_strict_clients_and_helm_test_accept_the_generated_secrets(tmp_path: Path) -> None:
     objects = rendered("--set=tls.enabled=true,auth.enabled=true")
     for secret in ("tls", "auth"):

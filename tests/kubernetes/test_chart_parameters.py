@@ -72,7 +72,7 @@ def test_the_rules_are_exported_from_the_parameters():
     assert RULES.read_text() == parameter_rules(), "run python -m deploy.helm.export"
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.skipif(shutil.which("helm") is None, reason="helm is not on PATH (make peers)")
 def test_the_chart_refuses_exactly_what_a_node_refuses(tmp_path):
     (tmp_path / "templates").mkdir()

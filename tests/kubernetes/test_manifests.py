@@ -49,7 +49,7 @@ def everywhere(test: Any) -> Any:
 
 
 @everywhere
-@pytest.mark.slow
+@pytest.mark.extended
 def test_every_version_of_kubernetes_takes_them(directory: Path) -> None:
     for item in built(directory):
         for version in (OLDEST, NEWEST):

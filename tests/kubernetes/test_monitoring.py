@@ -42,6 +42,7 @@ def questions() -> list[str]:
     return [expand(target["expr"]) for panel in DASHBOARD["panels"] for target in panel["targets"]]
 
 
+@pytest.mark.extended
 @needs_promtool
 def test_alarms_ring_when_they_should(tmp_path: Path) -> None:
     for each in (ALARMS, HERE / "alarms_test.yaml"):
@@ -63,7 +64,7 @@ def test_the_dashboard_asks_what_prometheus_understands(tmp_path: Path) -> None:
     promtool("check", "rules", "panels.yaml", directory=tmp_path)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_processes_tell_what_alarms_and_dashboard_ask_for(tmp_path: Path) -> None:
     port = free_ports(3)[0]
     with (

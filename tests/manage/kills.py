@@ -50,7 +50,7 @@ class Killer:
             CacheNodeType="cache.t4g.micro",
         )  # fmt: skip
         endpoint = wait_status(aws, name, "available")["NodeGroups"][0]["PrimaryEndpoint"]
-        client = redis.Redis(endpoint["Address"], endpoint["Port"], socket_timeout=5)
+        client = redis.Redis(endpoint["Address"], endpoint["Port"], socket_timeout=30)
         client.set("name", name)
         assert client.wait(1, 5000) == 1
         self.ask(aws.increase_replica_count, **group, NewReplicaCount=2, ApplyImmediately=True)

@@ -16,6 +16,7 @@ import boto3
 from botocore.config import Config
 
 from client.ports import free_port
+from tests.support import preloaded
 from tests.support.waiting import wait_until
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -54,7 +55,7 @@ class LocalManager:
             *more,
         ]  # fmt: skip
         with (self.directory.parent / "manage.log").open("ab") as log:
-            self.process = subprocess.Popen(
+            self.process = preloaded.Popen(
                 words,
                 cwd=ROOT,
                 env={**os.environ, **environment},

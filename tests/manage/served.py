@@ -76,4 +76,4 @@ TOKEN = "ExampleToken1234!"
 
 def at(endpoint: dict[str, Any], **more: Any) -> redis.Redis:
     once = Retry(NoBackoff(), 0)  # who is refused once is refused
-    return redis.Redis(endpoint["Address"], endpoint["Port"], socket_timeout=5, retry=once, **more)
+    return redis.Redis(endpoint["Address"], endpoint["Port"], socket_timeout=30, retry=once, **more)

@@ -45,6 +45,7 @@ def endpoint_of(aws, cluster):
     return found["CacheNodes"][0]["Endpoint"]
 
 
+@pytest.mark.extended
 def test_single_nodes_have_the_protection_that_was_asked_for(manager, aws):
     secure = {"CacheNodeType": TYPE, "TransitEncryptionEnabled": True}
     own = {"CacheParameterGroupName": "own"}
@@ -68,10 +69,11 @@ def test_single_nodes_have_the_protection_that_was_asked_for(manager, aws):
         assert client.info()["maxmemory_policy"] == "volatile-lru"
         assert client.execute_command("SAY", "x") == b"x"
     context = ssl.create_default_context(cafile=ca)
-    with closing(Client((mem["Address"], mem["Port"]), tls_context=context, timeout=10)) as client:
+    with closing(Client((mem["Address"], mem["Port"]), tls_context=context, timeout=30)) as client:
         assert client.set("key", "value", noreply=False)
 
 
+@pytest.mark.extended
 def test_a_broken_snapshot_file_ends_the_waiter(manager, aws):
     (manager.directory / "buckets" / "b").mkdir(parents=True)
     (manager.directory / "buckets" / "b" / "dump.rdb").write_bytes(b"REDIS0009\xfe\x00\x00\x03ke")
@@ -84,6 +86,7 @@ def test_a_broken_snapshot_file_ends_the_waiter(manager, aws):
     wait(aws, "cache_cluster_deleted", CacheClusterId="bad")
 
 
+@pytest.mark.extended
 def test_subscribers_get_signed_messages_and_links_that_work(manager):
     sns = manager.client("sns")
     confirmation, greeting, _ = received_messages(sns, "2")

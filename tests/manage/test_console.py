@@ -24,6 +24,8 @@ from tests.manage.local import KEY, SECRET, LocalManager, running_manager, wait_
 from tests.manage.world import World
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.extended
+
 NEW = {
     "name": "create", "id": "prod", "engine": "redis 7.1", "node_type": "cache.t4g.micro", "shards": "1",
     "replicas": "1", "tls": "all", "password": "",

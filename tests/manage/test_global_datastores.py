@@ -16,6 +16,8 @@ from tests.support.oracle import RedisServer
 from tests.support.peers import needs
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.extended
+
 SETTINGS = ManagerSettings(Path("/nowhere"), "secret", other_regions=("west",))
 TOKEN = "ExampleToken1234!"
 STORE = {"GlobalReplicationGroupId": "gvine-shop"}

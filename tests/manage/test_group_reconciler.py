@@ -96,6 +96,7 @@ def boundaries(of: Callable[[Driver], None]) -> int:
     return driver.boundaries
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("half", [False, True], ids=["between steps", "within a step"])
 def test_a_restarted_manager_finishes_after_a_crash_at_any_step(*, half: bool) -> None:
     count = boundaries(life)
@@ -111,6 +112,7 @@ def test_a_restarted_manager_finishes_after_a_crash_at_any_step(*, half: bool) -
         assert list(driver.reconciler.state.groups) == ["other"]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("half", [False, True], ids=["between steps", "within a step"])
 def test_a_restarted_manager_finishes_pending_changes(*, half: bool) -> None:
     for dies_at in range(1, boundaries(changes) + 1):

@@ -36,7 +36,7 @@ def group(tmp_path):
         subprocess.run(grapevine_argv(["down", "--dir", str(plan.directory)]), timeout=90, check=True)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_the_platform_and_the_launchers_record_come_to_agree(group):
     platform, plan = group
     trio.run(platform.configure, plan, LARGE)

@@ -21,7 +21,7 @@ from tests.manage.local import KEY, SECRET, LocalManager, running_manager, wait_
 from tests.manage.served import TOKEN, TYPE, at
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 
 @pytest.fixture(scope="module")
@@ -104,7 +104,7 @@ def test_a_sharded_group_outlives_its_manager(manager: LocalManager, aws: Any) -
     manager.start()
     group = wait_status(aws, "sharded", "available")
     entry = group["ConfigurationEndpoint"]
-    client = RedisCluster(host=entry["Address"], port=entry["Port"], socket_timeout=5)
+    client = RedisCluster(host=entry["Address"], port=entry["Port"], socket_timeout=30)
     manager.end(signal.SIGKILL)
     for number in range(50):
         assert client.set(f"key:{number}", number)
@@ -123,7 +123,7 @@ def test_memcached_nodes_come_and_go_and_clients_find_them(aws: Any) -> None:
         aws.get_waiter("cache_cluster_available").wait(CacheClusterId="mem", WaiterConfig={"Delay": 1})
         (found,) = aws.describe_cache_clusters(CacheClusterId="mem", ShowCacheNodeInfo=True)["CacheClusters"]
         entry = found["ConfigurationEndpoint"]
-        with socket.create_connection((entry["Address"], entry["Port"]), timeout=5) as client:
+        with socket.create_connection((entry["Address"], entry["Port"]), timeout=30) as client:
             client.sendall(b"config get cluster\r\n")
             described = client.recv(4096).decode().splitlines()[2].split()
         ends = [each["Endpoint"] for each in found["CacheNodes"]]

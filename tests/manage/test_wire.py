@@ -98,6 +98,7 @@ def test_our_xml_is_read_by_botocore(data: st.DataObject, service: str) -> None:
     assert read == result
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("kind", "protocol"), [("json", "json"), ("cbor", "smithy-rpc-v2-cbor")])
 @settings(max_examples=40)
 @given(data=st.data(), service=st.sampled_from(["cloudwatch", "ce"]))

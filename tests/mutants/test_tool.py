@@ -38,14 +38,14 @@ def run(project, *options):
     return done.returncode, done.stdout + done.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_the_untested_half_of_a_guard_is_reported(project):
     status, output = run(project, "--fail-under", "90")
     assert f"survived, line 2: {SURVIVOR}\nguard.py: 2 of 3 killed" in output
     assert (status, (project / "guard.py").read_text()) == (1, GUARD)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_neither_missing_history_nor_the_time_limit_fails_a_run(project):
     (project / "tests/test_guard.py").write_text("import time; time.sleep(300)")
     seed = next(each for each in range(999) if Selection(10, each).includes(Mutant(SURVIVOR, "", 0)))

@@ -241,7 +241,7 @@ def test_an_endless_request_does_not_prevent_a_shutdown(name, tmp_path):
 
 
 @pytest.mark.oracle
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.skipif(not RedisServer.is_installed(), reason="redis-server is not on PATH")
 def test_random_sequences_agree_with_redis_when_they_halt_at_every_checkpoint():
     """With all values encrypted on disk. docs/internals/halting.md has the command for a long run."""
@@ -273,7 +273,7 @@ def test_the_time_of_a_halt_counts_against_neither_replicas_nor_clients():
         assert other.call(b"SET", b"a", b"3") == b"+OK\r\n"
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_short_script_does_not_cut_a_shutdown_short():
     with (
         NodeServer("--set=shutdown-timeout=60") as primary,

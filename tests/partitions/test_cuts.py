@@ -17,7 +17,7 @@ import pytest
 from tests.cluster.namespaces import HUB, inside, machines
 from tests.partitions.shard import PRIMARY, REPLICAS, ROUTERS, Shard, cut
 
-pytestmark = [pytest.mark.slow, pytest.mark.partitions]
+pytestmark = [pytest.mark.slow, pytest.mark.partitions, pytest.mark.failure_detection]
 
 Start = Callable[..., Shard]
 Record = Callable[[str, float], None]

@@ -90,6 +90,18 @@ def test_in_ci_a_missing_peer_or_namespace_fails(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+def test_the_times_of_files_add_up_over_runs(tmp_path: Path) -> None:
+    source = "import time\ndef test_a(): time.sleep(0.1)\ndef test_b(): time.sleep(0.1)"
+    for name in ("test_a.py", "test_b.py"):
+        run(tmp_path, {name: source}, name, "-p", "tests.plugins.file_times", "--file-times=times")
+    rows = map(str.split, (tmp_path / "times").read_text().splitlines())
+    assert [(float(seconds) >= 0.2, name) for seconds, name in rows] == [
+        (True, "test_a.py"),
+        (True, "test_b.py"),
+    ]
+
+
+@pytest.mark.extended
 def test_nothing_runs_beside_a_test_that_is_alone(tmp_path: Path) -> None:
     source = """
 import pathlib, time, pytest

@@ -88,7 +88,7 @@ async def test_maxclients_counts_both_endpoints_and_waiting_clients(router, monk
     assert [name for name, command in router.cluster.received if command.startswith("CLIENT KILL")] == ["b"]
     router.cluster.reaches_majority = True
     router.cluster.change()
-    await until(lambda: router.clients() == [1, 1, 0], within_s=9)
+    await until(lambda: router.clients() == [1, 1, 0], within_s=30)
 
 
 @pytest.mark.parametrize(

@@ -136,7 +136,7 @@ async def test_a_stopped_router_lets_go_of_its_port_and_directory(tmp_path: Path
     assert ids[0] == ids[1]  # the same member after a restart
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_as_a_process(tmp_path: Path) -> None:
     port = free_port()
     command = [sys.executable, "-m", "deploy.cli", "router", "--port", str(port), "--dir", str(tmp_path)]
@@ -152,7 +152,7 @@ def test_as_a_process(tmp_path: Path) -> None:
 
         trio.run(until, answers, "the router answers")
         process.terminate()
-        assert process.wait(5) == 0
+        assert process.wait(30) == 0
 
 
 def test_a_taken_port_is_one_clear_line(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -150,7 +150,7 @@ async def test_the_last_reply_arrives_though_the_next_request_cannot_be_sent() -
         server.sendall(b"+OK\r\n")
         server.close()
         await until(lambda: pump.run(0, 0) is False and not pump.sessions)
-        client.settimeout(5)
+        client.settimeout(30)
         assert (client.recv(100), client.recv(100)) == (b"+OK\r\n", b"")
 
 

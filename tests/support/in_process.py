@@ -17,6 +17,7 @@ from client.topology import Address
 from node.config.config import Config
 from node.server import Node
 from tests.node.replication.parts import Client
+from tests.support import timings
 
 TIMEOUT_MS = 20_000
 HANG_UP = object()
@@ -25,6 +26,8 @@ HANG_UP = object()
 async def start_node(nursery: trio.Nursery, directory: Path, *settings: str) -> tuple[Node, Address]:
     """A real node. `settings`: parameters as `name=value`."""
     port = free_port()
+    if not {"cluster-enabled=yes", "replication-group=yes"}.isdisjoint(settings):
+        settings = (*timings.settings(), *settings)
     node = Node(Config.load(None, [f"port={port}", f"dir={directory / str(port)}", *settings]))
     (directory / str(port)).mkdir(exist_ok=True)
 

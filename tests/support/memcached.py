@@ -34,7 +34,7 @@ from router.proxy.command_routing import routings_of
 from router.proxy.fan_out import Join
 from router.proxy.memcached import WholeCluster
 from router.proxy.proxy import HANDLED_IN_PYTHON
-from tests.support import oracle
+from tests.support import oracle, preloaded
 from tests.support.waiting import wait_until
 
 DEADLINE_S = 30.0
@@ -88,7 +88,7 @@ class Process:
         directory = Path(self._directory.name)
         log = directory / "log"
         with log.open("wb") as stream:
-            self.process = subprocess.Popen(
+            self.process = preloaded.Popen(
                 self._command(self.port, directory), stdout=subprocess.DEVNULL, stderr=stream
             )
 

@@ -42,6 +42,7 @@ from node.engine.tiering.tier import Tier
 from node.engine_factory import assemble_engine, observe
 from node.monitoring.audit_log import AuditLog
 from node.namespaces.manager import NamespaceManager
+from tests.support import preloaded, timings
 from tests.support.halts import Intruders
 from tests.support.held_clock import HeldClock
 from tests.support.old_peer import request_for_old_peer
@@ -71,7 +72,9 @@ class Server:
 
     name = "server"
 
-    def __init__(self, *options: str, clock: HeldClock | None = None) -> None:
+    def __init__(self, *options: str, clock: HeldClock | None = None, fork: bool = True) -> None:
+        """`fork`: see tests/support/preloaded.py."""
+        self._popen = preloaded.Popen if fork else subprocess.Popen
         self._options = options
         self._clock = clock
         self.port = 0
@@ -98,7 +101,7 @@ class Server:
         log = directory / "stderr"
         with ExitStack() as unless_started, log.open("wb") as stream:
             unless_started.callback(self._directory.cleanup)
-            self._process = subprocess.Popen(
+            self._process = self._popen(
                 [*self.command(directory), *self._options],
                 stdout=subprocess.DEVNULL,
                 stderr=stream,
@@ -166,6 +169,7 @@ class NodeServer(Server):
     def command(self, directory: Path) -> list[str]:
         command = [sys.executable, "-m", "node", "--port", str(self.port), "--dir", str(directory)]
         settings = ("enable-debug-command=yes", *COLD * IS_COLD, *["debug-halts=1"] * IS_HALTING)
+        command += timings.options() if "--cluster" in self._options else []
         return [*command, *(f"--set={each}" for each in settings)]
 
 

@@ -13,7 +13,7 @@ T = TypeVar("T")
 
 LIMIT_S = 30.0
 POLL_INTERVAL_S = 0.02  # between two looks from outside of the process
-LOOK_INSIDE_S = 0.002
+FIRST_INTERVAL_S = 0.002  # inside the process; it grows to POLL_INTERVAL_S, so that a long wait costs little
 
 
 def wait_until(
@@ -51,6 +51,7 @@ async def until(
     describe: Callable[[], object] | None = None,
 ) -> object:
     """`wait_until` for a trio task; the condition may be a coroutine function that asks somebody."""
+    interval_s = FIRST_INTERVAL_S
     with trio.move_on_after(within_s):
         while True:
             answer = condition()
@@ -58,7 +59,8 @@ async def until(
                 answer = await answer
             if answer:
                 return answer
-            await trio.sleep(LOOK_INSIDE_S)
+            await trio.sleep(interval_s)
+            interval_s = min(POLL_INTERVAL_S, interval_s * 1.05)
     raise AssertionError(_failure(what, within_s, describe))
 
 

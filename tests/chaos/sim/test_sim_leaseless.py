@@ -42,7 +42,7 @@ def test_a_replica_that_reaches_voters_leads_instead(seed: int) -> None:
     assert not primary.process.serves("s0")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_nobody_stands_while_nobody_hears_the_voters() -> None:
     """Without a majority anywhere its replicas wait with their primary, and it goes on when there is one."""
     events = Events("1")

@@ -78,6 +78,7 @@ def holders(cluster: Cluster, key: bytes) -> list[str]:
     ]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("mark", ["open", "called off"])
 @pytest.mark.parametrize("seed", range(2))
 def test_keys_that_come_by_hand_to_a_shard_that_ends_outlive_its_primary(seed: int, mark: str) -> None:

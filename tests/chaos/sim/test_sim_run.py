@@ -19,7 +19,7 @@ def outcome(scenario: str, seed: int, *bugs: str) -> Outcome:
     return run(options_of(scenario, seed, safety_ms_max=SAFETY_MS), seed, bugs=frozenset(bugs))
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "scenario",
     [pytest.param(name, marks=[pytest.mark.long] * (at % 3 > 0)) for at, name in enumerate(names())],
@@ -31,7 +31,7 @@ def test_no_invariant_breaks_under_faults(scenario: str) -> None:
     assert 0 <= found.converged_ms <= options_of(scenario, 1).liveness_ms
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("scenario", ["storm", "row-23-backlog-overflow"])
 def test_a_seed_repeats(scenario: str) -> None:
     """The second run also prints, which must change nothing."""
@@ -43,7 +43,7 @@ def test_a_seed_repeats(scenario: str) -> None:
     assert any("everything heals" in line for line in lines)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_an_old_copy_of_a_disk_is_noticed() -> None:
     """A copy counts as old only if a promise was made since; not every run has one."""
     lines: list[str] = []
@@ -54,7 +54,7 @@ def test_an_old_copy_of_a_disk_is_noticed() -> None:
     pytest.fail("no member noticed")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_disk_that_forgot_what_it_confirmed_is_noticed() -> None:
     """What a machine lost may have been news only; in three runs some lose promises."""
     lines: list[str] = []
@@ -65,7 +65,7 @@ def test_a_disk_that_forgot_what_it_confirmed_is_noticed() -> None:
     assert any("stops: its disk has serial" in line for line in lines)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_hash_seeds_do_not_matter() -> None:
     """Two processes with different orders of sets and dictionaries of text print the same."""
     script = "import sys; from chaos.cli import main; sys.exit(main(sys.argv[1:]))"
@@ -111,7 +111,7 @@ def test_the_command_prints_what_it_drew_first_and_how_to_repeat(capsys: pytest.
     assert lines[-1].startswith("1 seeds, 1 with a violation")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_campaign_counts_and_goes_on_where_it_ended(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -135,6 +135,7 @@ async def test_each_flush_of_a_file_or_a_directory_may_fail(nursery, tmp_path, w
     assert number >= 5
 
 
+@pytest.mark.extended
 def test_system_calls_that_fail_or_write_short(tmp_path):
     disk = BadDisk(tmp_path / "disk", "eio")
     words = [sys.executable, "-m", "tests.deploy.backups.test_bad_disks", tmp_path]

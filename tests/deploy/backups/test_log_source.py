@@ -62,7 +62,7 @@ def test_a_moment_before_the_log_is_refused(log: Path, tmp_path: Path) -> None:
         copy_log(log, tmp_path / "other", 1000, files_with(""))
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_log_is_restored_as_a_snapshot_is(log: Path) -> None:
     with open_source([log], 1010, Progress()) as source:
         (part,) = source.parts
@@ -78,7 +78,7 @@ def test_a_log_is_restored_as_a_snapshot_is(log: Path) -> None:
         pass
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_other_users_of_the_machine_cannot_read_the_temporary_node(log: Path, monkeypatch) -> None:
     port, replies = free_port(), set()
     monkeypatch.setattr("deploy.backups.log_source.free_port", lambda: port)

@@ -44,7 +44,7 @@ from tests.support.manifests import WHOLE
 from tests.support.s3_store import BUCKET, FaultyProxy, needs_store, seaweedfs, store_at, using
 from tests.support.waiting import until, wait_until
 
-pytestmark = [pytest.mark.slow, needs_store]
+pytestmark = [pytest.mark.slow, needs_store, pytest.mark.extended]
 
 LARGE = random.Random(1).randbytes(6 << 20)  # two parts
 DAY_S = 86_400

@@ -25,5 +25,5 @@ def at(port):
 
 
 def ask(port, text, **options):
-    with redis.Redis("127.0.0.1", port, socket_timeout=10, **options) as client:
+    with redis.Redis("127.0.0.1", port, socket_timeout=30, **options) as client:
         return [client.execute_command(*each.split()) for each in text.split(";")][-1]

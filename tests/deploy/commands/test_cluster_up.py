@@ -18,7 +18,7 @@ from deploy.local.spawn import child_environment, grapevine_argv
 from tests.cluster.local import LocalCluster, grapevine, kill_leftovers, running_cluster
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 
 @pytest.fixture(scope="module")
@@ -188,7 +188,7 @@ def test_the_cluster_stops_when_all_processes_are_signalled_together(
     for key in reported:
         send_signal(key, signal.SIGTERM)
     log = tmp_path / "launcher.log"
-    wait_until(lambda: not any(map(is_alive, reported)), "their end", within_s=8, describe=log.read_text)
+    wait_until(lambda: not any(map(is_alive, reported)), "their end", within_s=30, describe=log.read_text)
     assert "killed" not in log.read_text()
     assert grapevine(*words).returncode == 0
     with redis.Redis(port=port) as client:

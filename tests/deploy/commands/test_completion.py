@@ -25,7 +25,7 @@ def test_bash_completes_commands_options_and_parameters(tmp_path) -> None:
     def complete(*words: str) -> list[str]:
         done = subprocess.run(
             ["bash", "-c", ASK, "-", str(made), "grapevine", *words],
-            capture_output=True, text=True, timeout=10, check=True,
+            capture_output=True, text=True, timeout=30, check=True,
         )  # fmt: skip
         return done.stdout.split()
 

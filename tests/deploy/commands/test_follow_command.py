@@ -25,7 +25,7 @@ from tests.support.oracle import NodeServer
 from tests.support.peers import needs, peers
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.slow, needs("redis-7.0")]
+pytestmark = [pytest.mark.slow, needs("redis-7.0"), pytest.mark.extended]
 
 # A value of each type, and a change that keeps its length.
 VALUES = {

@@ -20,7 +20,7 @@ from tests.support.oracle import NodeServer
 from tests.support.peers import needs
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.slow]
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 
 @pytest.fixture(scope="module")

@@ -22,7 +22,7 @@ from tests.support.oracle import NodeServer, Server
 from tests.support.peers import OLDEST, needs, peers, program
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.slow, needs("redis-7.0")]
+pytestmark = [pytest.mark.slow, needs("redis-7.0"), pytest.mark.extended]
 
 SCRIPT = "return redis.call('incr', KEYS[1])"
 

@@ -17,7 +17,7 @@ from tests.deploy.kubernetes.loopback_pods import LoopbackPods
 from tests.support.views import topology_of
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_shard_survives_its_primary_with_a_late_replica_and_with_none(tmp_path):
     with LoopbackPods(tmp_path, 1) as pods:
         for number in (0, 1):

@@ -18,6 +18,7 @@ pytestmark = pytest.mark.slow
 PASSWORD = "of-the-secret"
 
 
+@pytest.mark.extended
 def test_replicas_sync_with_a_password_tls_and_an_aof(tmp_path):
     port = free_ports(1).start
     secret = tmp_path / "secret"

@@ -132,7 +132,7 @@ def test_down_ends_a_node_that_was_started_by_hand(tmp_path: Path, with_launcher
             assert running(directory)[f"node-{port}"].pid == by_hand.pid
             stopped = grapevine("down", "--dir", str(directory))
             assert stopped.returncode == 0, stopped.stderr
-            assert by_hand.wait(10) == 0
+            assert by_hand.wait(30) == 0
         assert running(directory) == {}
 
 

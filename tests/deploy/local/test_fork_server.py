@@ -40,7 +40,7 @@ trio.run(main)
 """
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_forked_process_runs_logs_and_exits(tmp_path: Path) -> None:
     words = [sys.executable, "-c", SCRIPT, str(tmp_path), str(free_port())]
     run = subprocess.run(words, capture_output=True, text=True, timeout=60, check=False)

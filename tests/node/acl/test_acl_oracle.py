@@ -84,6 +84,7 @@ def reported(answer: bytes) -> tuple[str, ...]:
     return (text.split()[-1].decode() if b"command" not in text else "command", quoted.decode())
 
 
+@pytest.mark.extended
 @settings(deadline=None)
 @given(user=users)
 def test_a_user_may_do_the_same(theirs: Wire, user: tuple[list[str], list[list[str]]]) -> None:

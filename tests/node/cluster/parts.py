@@ -15,6 +15,7 @@ from node.cluster.member_node import ClusterNode
 from node.config.config import Config
 from node.server import Node
 from tests.node.replication.parts import Client
+from tests.support import timings
 from tests.support.waiting import until
 
 PATIENCE_S = 30
@@ -27,7 +28,7 @@ class Member:
         self.port = free_port()
         self.directory = directory
         self.seeds = seeds
-        self.settings = tuple(settings)
+        self.settings = (*timings.settings(), *settings)
         self.node: Node | None = None
         self._scope = trio.CancelScope()
         self._gone = trio.Event()

@@ -39,6 +39,7 @@ async def test_only_the_cluster_can_promise_it(tmp_path: Path) -> None:
         assert await node.call("SET", "k", "x") == b"OK"
 
 
+@pytest.mark.extended
 async def test_an_acknowledged_write_is_on_every_member(tmp_path: Path) -> None:
     async with members(tmp_path, *QUORUM) as cluster:
         primary, first, second = await cluster.shard(2)
@@ -53,6 +54,7 @@ async def test_an_acknowledged_write_is_on_every_member(tmp_path: Path) -> None:
         assert int(info["grapevine_committed_offset"]) > 1000
 
 
+@pytest.mark.extended
 async def test_with_fsync_it_is_on_every_disk(tmp_path: Path) -> None:
     settings = ("write-durability=fsync", "appendonly=yes", "write-quorum-timeout-ms=2000")
     async with members(tmp_path, *settings) as cluster:
@@ -71,6 +73,7 @@ async def test_with_fsync_it_is_on_every_disk(tmp_path: Path) -> None:
         assert "write-durability fsync needs appendonly yes" in refused
 
 
+@pytest.mark.failure_detection
 @pytest.mark.alone
 async def test_a_slow_replica_is_left_out_and_its_return_is_noticed(tmp_path: Path) -> None:
     async with members(tmp_path, *QUORUM) as cluster:
@@ -90,6 +93,7 @@ async def test_a_slow_replica_is_left_out_and_its_return_is_noticed(tmp_path: Pa
         assert slow.node.engine.keyspace.get(0, b"k") == b"v"
 
 
+@pytest.mark.extended
 async def test_without_a_quorum_held_replies_end_and_writes_are_refused(tmp_path: Path) -> None:
     async with members(tmp_path, *QUORUM) as cluster:
         primary, replica = await cluster.add(), await cluster.add()
@@ -121,6 +125,7 @@ async def test_without_a_quorum_held_replies_end_and_writes_are_refused(tmp_path
             assert await client(b"SET", b"k", b"y") == b"OK"
 
 
+@pytest.mark.extended
 async def test_what_was_not_acknowledged_was_never_read(tmp_path: Path) -> None:
     """A write that no replica has: nobody reads it, its client is told nothing good, and it is gone."""
     async with members(tmp_path, *QUORUM) as cluster:
@@ -152,6 +157,7 @@ async def test_what_was_not_acknowledged_was_never_read(tmp_path: Path) -> None:
         assert await new.call("SET", "k", "newer") == b"OK"
 
 
+@pytest.mark.extended
 async def test_a_member_that_is_not_in_the_set_is_never_elected(tmp_path: Path) -> None:
     async with members(tmp_path, *QUORUM) as cluster:
         primary, slow, other = await cluster.shard(2)
@@ -181,6 +187,7 @@ async def test_a_planned_failover_keeps_the_whole_set(tmp_path: Path) -> None:
         assert await successor.call("SET", "k", "w") == b"OK"
 
 
+@pytest.mark.extended
 async def test_a_shard_without_any_copy_serves_again_when_a_person_takes_over(tmp_path: Path) -> None:
     """Its replica is gone for good, its primary comes back empty and cannot know that nobody has anything."""
     async with members(tmp_path, *QUORUM) as cluster:
@@ -243,6 +250,7 @@ async def test_takeover_at_a_waiting_empty_primary_begins_a_new_epoch(tmp_path: 
         assert primary.cluster.election.shard.epoch > epoch
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("lagging", [1, 2])
 async def test_with_fsync_a_reply_waits_for_the_slowest_disk(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lagging: int

@@ -132,7 +132,7 @@ class ShardWorld:
         self.nodes[name] = Node(Election(name, random.Random(self.random.random()), POLICY))
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @settings(max_examples=80, deadline=None)
 @given(seed=st.integers(0, 2**32), size=st.sampled_from([2, 3, 4, 6]))
 def test_one_winner_per_epoch_and_always_one_in_the_end(seed: int, size: int) -> None:
@@ -165,7 +165,7 @@ def test_one_winner_per_epoch_and_always_one_in_the_end(seed: int, size: int) ->
         pytest.fail(f"no single leader with everyone in step: {shard} {states}")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @settings(max_examples=60, deadline=None)
 @given(seed=st.integers(0, 2**32), size=st.sampled_from([2, 3, 4]))
 def test_data_survives_an_empty_restart_while_a_replica_has_it(seed: int, size: int) -> None:
@@ -189,7 +189,7 @@ def test_data_survives_an_empty_restart_while_a_replica_has_it(seed: int, size: 
     assert leader.offset >= replicated
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @settings(max_examples=40, deadline=None)
 @given(seed=st.integers(0, 2**32))
 def test_an_emptied_replica_is_never_elected(seed: int) -> None:

@@ -67,6 +67,7 @@ async def test_a_restarted_node_still_owns_its_slots(tmp_path: Path) -> None:
         assert node.cluster.election.shard.epoch == 2, "it came back empty: a new epoch"
 
 
+@pytest.mark.extended
 async def test_killed_primary_is_replaced_and_follows_when_it_returns(tmp_path: Path) -> None:
     async with members(tmp_path) as cluster:
         old, first, second = await cluster.shard(2)
@@ -98,6 +99,7 @@ async def test_killed_primary_is_replaced_and_follows_when_it_returns(tmp_path: 
         await until(lambda: len(new.cluster.election.shard.in_sync) == 3)
 
 
+@pytest.mark.extended
 async def test_primary_that_restarts_at_once_does_not_wipe_its_replicas(tmp_path: Path) -> None:
     async with members(tmp_path) as cluster:
         primary, first, second = await cluster.shard(2)
@@ -157,6 +159,7 @@ async def test_planned_failover_loses_nothing_and_shows_no_error(tmp_path: Path)
         await until(lambda: old.node.replication.link_up)  # type: ignore[union-attr]
 
 
+@pytest.mark.extended
 async def test_a_forced_failover_with_a_healthy_primary_loses_nothing(tmp_path: Path) -> None:
     async with members(tmp_path) as cluster:
         old, new, _ = await cluster.shard(2)
@@ -170,6 +173,8 @@ async def test_a_forced_failover_with_a_healthy_primary_loses_nothing(tmp_path: 
             old, new = new, old
 
 
+@pytest.mark.extended
+@pytest.mark.failure_detection
 async def test_forced_failover_needs_the_voters(tmp_path: Path) -> None:
     async with members(tmp_path) as cluster:
         old, successor, _ = await cluster.shard(2)
@@ -225,6 +230,8 @@ async def test_a_forced_failover_of_which_nobody_told_in_time_changes_nothing_th
             assert await replica.call("GET", "k") == b"w"
 
 
+@pytest.mark.extended
+@pytest.mark.failure_detection
 async def test_primary_without_a_majority_stops(tmp_path: Path) -> None:
     async with members(tmp_path) as cluster:
         primary, first, second = await cluster.shard(2)
@@ -381,6 +388,7 @@ async def test_refusals_name_what_is_wrong(tmp_path: Path) -> None:
             assert "cannot run inside a transaction" in error(inside)
 
 
+@pytest.mark.extended
 async def test_a_replica_leaves_with_reset_and_can_join_again(tmp_path: Path) -> None:
     async with members(tmp_path) as cluster:
         primary, replica, _ = await cluster.shard(2)
@@ -443,6 +451,7 @@ async def test_whose_copy_a_node_has_is_on_disk_when_it_says_ok(tmp_path: Path) 
             assert saved_state(file)["shard_id"] == shard_id
 
 
+@pytest.mark.extended
 async def test_a_member_that_may_have_the_last_copy_is_not_removed(tmp_path: Path) -> None:
     async with members(tmp_path) as cluster:
         primary, replica, _ = await cluster.shard(2)
@@ -554,6 +563,7 @@ async def test_a_dead_primary_fails_the_state_and_nobody_elses_slots(tmp_path: P
         assert fields(await alive.call("CLUSTER", "INFO"))["cluster_state"] == "ok"
 
 
+@pytest.mark.extended
 async def test_a_replica_that_cannot_apply_the_stream_is_not_electable_until_mended(tmp_path: Path) -> None:
     async with members(tmp_path) as cluster:
         primary, replica, _ = await cluster.shard(2)
@@ -578,6 +588,7 @@ async def test_a_replica_that_cannot_apply_the_stream_is_not_electable_until_men
         assert replica.cluster.election.state == "following"
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("step", ["before the command", "after the founding"])
 async def test_slots_get_a_shard_although_the_node_joins_a_cluster_meanwhile(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, step: str

@@ -18,7 +18,7 @@ ALL_KEYS = (b"a", b"b", b"c", b"", b"\x00\xff\r\n", b"{t}x", b"{t}y")
 EVERYTHING = [[word, key] for word in (b"GET", b"TTL") for key in ALL_KEYS]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @random_sequences
 @given(commands=st.lists(bit_commands, min_size=1, max_size=25), resp=st.sampled_from([2, 3]))
 def test_random_sequences(ours: Ours, theirs: Wire, commands: list[list[bytes]], resp: int) -> None:
@@ -30,7 +30,7 @@ def test_random_sequences(ours: Ours, theirs: Wire, commands: list[list[bytes]],
 SIZES = st.one_of(st.integers(0, 200), st.sampled_from([8191, 8192, 8193, 16384, 16385, 20000]))
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @random_sequences
 @given(
     values=st.lists(st.tuples(SIZES, st.binary(min_size=1, max_size=7)), min_size=1, max_size=4),
@@ -50,7 +50,7 @@ def test_combining_values_of_any_size(
     compare(ours, theirs, commands)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @random_sequences
 @given(
     byte=st.sampled_from([b"\x00", b"\xff"]),
@@ -186,7 +186,7 @@ def test_what_counts_as_a_change(ours: Ours, theirs: Wire, line: str) -> None:
     compare(ours, theirs, [list(map(str.encode, shlex.split(command))) for command in line.split("|")])
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_the_last_bit_of_half_a_gigabyte(ours: Ours, theirs: Wire) -> None:
     fresh(ours, theirs, 3)
     compare(

@@ -43,6 +43,7 @@ def test_short_sequences(pair: Pair, name: str, data: st.DataObject) -> None:
     assert not difference(pair, FAMILIES[name], wanted)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", FAMILIES)
 def test_sequences_of_fifty(pair: Pair, name: str) -> None:
     """The beginning of what `python -m tests.support.collections_oracle` does for hours."""

@@ -63,7 +63,7 @@ def is_comparable(command: list[bytes]) -> bool:
     return head not in NEWER and not (len(head) == 2 and head[1] in OWN_WORDS)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @settings(max_examples=300, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(
     commands=st.lists(connection_commands.filter(is_comparable), min_size=1, max_size=25),

@@ -310,14 +310,14 @@ def run(chooser: Chooser, length: int) -> None:
     assert audit(replica.engine.keyspace) == []
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @settings(max_examples=50, deadline=None, suppress_health_check=list(HealthCheck))
 @given(data=st.data())
 def test_short_sequences_do_what_the_model_does(data: st.DataObject) -> None:
     run(Drawn(data), 12)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_long_sequences_do_what_the_model_does() -> None:
     for seed in range(200):
         run(Rolled(seed), 60)

@@ -69,7 +69,7 @@ def test_a_promoted_replica_has_the_same_fields(write: str) -> None:
     assert digest(replica.engine.keyspace) == digest(primary.engine.keyspace)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_replica_and_log_agree_with_a_killed_primary(tmp_path: Path) -> None:
     every = [case for write in WRITES for case in cases(write)]
     with (

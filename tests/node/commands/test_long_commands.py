@@ -40,6 +40,7 @@ def client(server):
         found.flushall()
         found.sadd("long", LONG)
         yield found
+        found.client_kill_filter(_type="normal")  # a test that fails may leave its endless command
 
 
 @contextmanager
@@ -123,6 +124,7 @@ def long_requests(server, client, form):
             each.result()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("form", ["command", "script"])
 def test_nobody_starves_beside_long_requests_that_take_turns(server, client, form):
     client.eval("for i = 1, 200000 do redis.call('SET', 'k' .. i, 1) end", 0)
@@ -258,10 +260,11 @@ def test_others_get_their_turn_between_the_long_commands_of_a_pipeline(server, c
 
 def test_a_key_that_expires_stays_until_its_halted_command_has_ended(server, client):
     client.sadd("second", LONG)
+    expired = client.info("stats")["expired_keys"]
     with sent(server, [b"multi"], [b"pexpire", b"long", b"1"], ENDLESS_READ, [b"exec"]):
         slow_id = running(client, "sscan")
-        for _ in range(20):
-            assert client.info("keyspace")["db0"]["keys"] == 2
+        for _ in range(20):  # during a halt the numbers of keys are those of the last sample
+            assert client.info("stats")["expired_keys"] == expired
         client.client_kill_filter(_id=slow_id)
     assert client.exists("long", "second") == 1
 

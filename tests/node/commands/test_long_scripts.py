@@ -274,7 +274,7 @@ def test_strangers_scripts_get_an_error_and_leave_no_trace(ours: Ours, script: b
     assert ours.call(b"EVAL", b"return redis.call('ECHO', ('x'):rep(2))", b"0") == b"$2\r\nxx\r\n"
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_only_clients_have_to_load_functions_quickly(served: Served) -> None:
     """What a primary or a file brings was loaded before, and this node may be slower."""
     code = "#!lua name=slow\n" + SPIN % 0.55 + " redis.register_function('f', function() return 1 end)"

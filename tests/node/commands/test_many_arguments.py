@@ -24,7 +24,7 @@ def fill(argument, number):
     return b"%d" % (number + 1) if argument.kind in ("integer", "double") else b"w%d:" % number
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_no_handler_compares_its_arguments_pair_by_pair():
     node, slow, walked = Ours(), [], set()
     for name, spec in commands_by_name().items():

@@ -61,6 +61,7 @@ def _told_of(sides: tuple[Side, Side], listen: list[Words], *, transaction: bool
     return different
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("classes", ["KEA", "En", "Km"])
 def test_keyspace_events(sides: tuple[Side, Side], redis_server: RedisServer, classes: str) -> None:
     ours = sides[0].writer
@@ -78,6 +79,7 @@ def test_keyspace_events(sides: tuple[Side, Side], redis_server: RedisServer, cl
     assert not different, "\n".join(different)
 
 
+@pytest.mark.extended
 def test_invalidations(sides: tuple[Side, Side]) -> None:
     names = b"s s2 t bit w l l2 l1 n st st2 st1 st3 h h1 z z2 z1 g p p2 p3 x x2 none none2".split()
     different = _told_of(sides, [[b"CLIENT", b"TRACKING", b"ON"], *([b"EXISTS", name] for name in names)])

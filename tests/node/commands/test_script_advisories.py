@@ -144,6 +144,7 @@ def test_only_whole_copies_of_the_hash_are_changed() -> None:
     assert hash_shifts(whole, "riscv64") == {}
 
 
+@pytest.mark.extended
 def test_scripts_run_where_code_cannot_be_changed() -> None:
     program = """if True:
         import ctypes, sys

@@ -174,7 +174,7 @@ def test_a_stream_of_redis_8_8_loads_unless_it_releases_what_is_not_pending() ->
         load(b"\1" + bytes(16))
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_ids_survive_a_crash_in_the_aof_and_expire_by_themselves(tmp_path: Path) -> None:
     first, second = (f"XADD s IDMPAUTO p * a {n}".encode().split() for n in range(2))
     with Lasting(tmp_path, "appendonly=yes", "appendfsync=always").start() as node:

@@ -219,7 +219,7 @@ def test_a_plain_stream_of_redis_8_stays_readable_for_redis_7(ours: Ours, redis8
     assert b"idmp" not in ours.call(*FULL[:3])
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_node_follows_redis_8_as_its_own_replica_does(redis8: Wire, clock: HeldClock) -> None:
     """The primary is no yardstick: it does not replicate all that DELREF and ACKED change."""
     port: Any = decoded(redis8.call(b"CONFIG", b"GET", b"port"))

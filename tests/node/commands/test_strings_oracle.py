@@ -21,7 +21,7 @@ EVERYTHING = [
 ]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @random_sequences
 @given(commands=st.lists(string_commands, min_size=1, max_size=25), resp=st.sampled_from([2, 3]))
 def test_random_sequences(ours: Ours, theirs: Wire, commands: list[list[bytes]], resp: int) -> None:

@@ -101,6 +101,7 @@ def test_the_files_of_setup_up_and_the_manager_hold_any_password_and_pattern(val
         assert user in config.user_lines
 
 
+@pytest.mark.extended
 @settings(max_examples=10)
 @given(st.lists(DATA, min_size=10, max_size=10), st.booleans())
 @example([b"o'brien", b"\xac\xed", b'"a\\"b"', b'"a)"'], False)

@@ -275,6 +275,7 @@ def test_files_include_others(tmp_path: Path) -> None:
         Config.load(file)
 
 
+@pytest.mark.extended
 def test_what_was_said_can_be_said_to_others() -> None:
     settings = ["timeout=7", "maxmemory=1mb", "bind=127.0.0.1", "lazyfree-lazy-expire=no"]
     config = Config.load(None, settings)

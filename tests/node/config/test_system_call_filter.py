@@ -45,7 +45,7 @@ class FilteredNode(NodeServer):
         return [*filtered(calls_of("@privileged", "@resources")), *super().command(directory)]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_node_writes_its_files(tmp_path):
     (file := tmp_path / "node.conf").write_text("appendonly yes\n")
     if os.geteuid() == 0:

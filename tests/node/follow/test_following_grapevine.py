@@ -19,6 +19,7 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.extended
 async def test_a_copied_user_stays_when_it_becomes_the_members_login(nursery, tmp_path) -> None:
     old, new = await start_ours(nursery, tmp_path, 1), await start_ours(nursery, tmp_path, 1)
     await run(old.address, "ACL SETUSER members on >pw ~* &* +@all", "ACL SETUSER app on >pw")
@@ -31,6 +32,7 @@ async def test_a_copied_user_stays_when_it_becomes_the_members_login(nursery, tm
     assert sorted(accounts) == ["default", "later", "members"]
 
 
+@pytest.mark.extended
 async def test_a_second_region_copies_everything_takes_over_and_is_followed(nursery, tmp_path) -> None:
     old, new = await start_ours(nursery, tmp_path, 2), await start_ours(nursery, tmp_path, 3, replica=True)
     await run(old.address, *(f"SET k{n} {'v' * 500}" for n in range(50)), "SET early 1 TAGS 1 red")
@@ -113,6 +115,7 @@ async def test_a_group_replaces_its_databases_and_passes_memcached_flags_on(nurs
     assert await memcached(ports[1], b"gets m1 m2\r\n") == await memcached(ports[0], b"gets m1 m2\r\n")
 
 
+@pytest.mark.extended
 async def test_one_shard_keeps_the_keys_of_other_sources_when_one_is_flushed(nursery, tmp_path, monkeypatch):
     monkeypatch.setattr(staged_copy, "ATOMIC_BYTES_MAX", 0)
     old = await start_ours(nursery, tmp_path, 2)
@@ -127,6 +130,7 @@ async def test_one_shard_keeps_the_keys_of_other_sources_when_one_is_flushed(nur
         assert new.digest() == old.digest() != 0
 
 
+@pytest.mark.extended
 async def test_the_databases_of_a_cluster_survive_slot_moves_on_both_sides(nursery, tmp_path) -> None:
     old = await start_ours(nursery, tmp_path, 2, "cluster-databases=2")
     new = await start_ours(nursery, tmp_path, 2, "cluster-databases=4")
@@ -166,6 +170,7 @@ async def test_every_refused_write_names_the_address_to_use(nursery, tmp_path) -
                 assert re.match("READONLY .*elsewhere:6379", reply.text), words
 
 
+@pytest.mark.extended
 async def test_a_key_outlives_its_expiry_while_the_extension_is_under_way(nursery, tmp_path) -> None:
     old, new = await start_ours(nursery, tmp_path, 1), await start_ours(nursery, tmp_path, 1)
     await run(new.address, f"FOLLOW START {old.address}")

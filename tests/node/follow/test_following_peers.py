@@ -17,6 +17,7 @@ from tests.support.waiting import until
 pytestmark = [pytest.mark.slow, pytest.mark.oracle, needs("redis-7.0")]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", peers())
 async def test_a_single_server_is_spread_over_shards(nursery, tmp_path, name: str) -> None:
     new = await start_ours(nursery, tmp_path, 2)
@@ -38,6 +39,7 @@ async def test_a_single_server_is_spread_over_shards(nursery, tmp_path, name: st
         await until(lambda: not new.keys())
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", peers("redis-7.0", "redis-8", "valkey-9"))
 async def test_keys_stay_while_a_cluster_moves_their_slot(nursery, tmp_path, name: str) -> None:
     with Peer(name, "--cluster-enabled", "yes") as one, Peer(name, "--cluster-enabled", "yes") as two:
@@ -118,6 +120,7 @@ async def test_a_full_sync_can_halt_while_it_lists_a_large_slot(nursery, tmp_pat
     assert new.keys() == 1
 
 
+@pytest.mark.extended
 async def test_a_failover_in_a_cluster_needs_no_full_sync(nursery, tmp_path) -> None:
     options = "redis-7.0", "--cluster-enabled", "yes"
     with Peer(*options) as two:

@@ -30,6 +30,7 @@ def test_only_a_first_copy_or_a_known_history_may_drop_keys() -> None:
     ]  # fmt: skip
 
 
+@pytest.mark.extended
 async def test_the_copy_of_an_emptied_source_survives_lost_positions_and_scaling(nursery, tmp_path) -> None:
     new = await start_ours(nursery, tmp_path, 2)
     with Peer("redis-7.0") as old:
@@ -59,6 +60,7 @@ async def test_the_copy_of_an_emptied_source_survives_lost_positions_and_scaling
         await until(lambda: not new.keys(), describe=new.statuses)
 
 
+@pytest.mark.extended
 async def test_a_flush_right_after_a_server_gained_slots_is_obeyed(nursery, tmp_path) -> None:
     options = "redis-7.0", "--cluster-enabled", "yes"
     with Peer(*options) as one, Peer(*options) as two:

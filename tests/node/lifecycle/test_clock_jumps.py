@@ -69,7 +69,7 @@ def library(tmp_path_factory):
     return built
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_standalone_node_forgets_the_time_of_its_start_and_keeps_its_ttls(tmp_path, library):
     with ExitStack() as stack:
         node = Machine(stack, tmp_path, library, 2 * HOUR_S)
@@ -83,7 +83,7 @@ def test_a_standalone_node_forgets_the_time_of_its_start_and_keeps_its_ttls(tmp_
         assert node.client.info("server")["grapevine_clock_offset_ms"] < -HOUR_MS
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_replica_asks_its_primary_as_it_replicates_from_it(tmp_path, library):
     authority, tls_port = Authority(tmp_path, "ca"), str(free_ports(1).start)
     certificate, key = authority.vouch("node")

@@ -51,6 +51,7 @@ def running(directory: Path, port: int, *words: str) -> Iterator[subprocess.Pope
         process.wait()
 
 
+@pytest.mark.extended
 def test_the_report_names_the_command_and_status_shows_it(tmp_path: Path) -> None:
     port = free_port()
     with (

@@ -81,7 +81,7 @@ async def test_with_quorum_nobody_waits_for_one_who_left_if_others_are_enough(
             assert await second.call("SET", "k", "w") == b"OK"
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_when_all_are_told_to_end_nobody_hands_over(tmp_path: Path) -> None:
     async with members(tmp_path) as cluster:
         all_three = await cluster.shard(2)

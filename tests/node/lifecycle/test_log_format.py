@@ -43,6 +43,7 @@ def test_odd_messages_warnings_and_crashes_are_one_line_each(name):
     assert (done.returncode, crash["exception"].endswith("ValueError: the end")) == (1, True)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "command",
     ["node --cluster --set log-format=json", "router --set log-format=json", "manage --log-format json"],

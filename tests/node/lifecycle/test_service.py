@@ -29,7 +29,7 @@ def receiving(address: str | Path) -> Iterator[socket.socket]:
         yield receiver
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_redis_conf_under_systemd(tmp_path: Path) -> None:
     """Its relative paths count from `dir`, and `daemonize` gives way."""
     (tmp_path / "redis.conf").write_text(

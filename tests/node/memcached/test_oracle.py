@@ -107,6 +107,7 @@ def _meta(chance: random.Random, key: bytes) -> bytes:
     return b" ".join([verb, key, b"%d" % len(value), *flags]) + b"\r\n" + value + b"\r\n"
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("make", "seed"), [*((Ours, seed) for seed in range(3)), (Routed, 3), (Routed, 4), (Cold, 5)]
 )

@@ -53,6 +53,7 @@ def client(tmp_path):
             process.kill()
 
 
+@pytest.mark.extended
 def test_growing_sets_keep_their_members(client):
     each = "local n = 0 for i = 1, 60000 do n = n + redis.call(ARGV[1], 's' .. i % 7, 'm' .. i) end return n"
     assert [client.eval(each, 0, command) for command in ("sadd", "sismember")] == [60_000] * 2

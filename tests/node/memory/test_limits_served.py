@@ -15,7 +15,7 @@ from client.resp import encode_command
 from tests.cluster.group import running_group
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 
 @pytest.fixture(scope="module")

@@ -29,7 +29,7 @@ class OwnCgroup:
         return self._limit
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_keys_give_way_and_a_child_that_cannot_fit_is_refused(tmp_path):
     """In a process of its own, because the budget's shares grow with the size that earlier tests leave."""
     script = f"from {__name__} import *; trio.run(make_room_in, Path({str(tmp_path)!r}))"

@@ -143,7 +143,7 @@ def node() -> Iterator[tuple[redis.Redis, str]]:
 
 
 def read(url: str) -> str:
-    with urllib.request.urlopen(url, timeout=10) as answer:
+    with urllib.request.urlopen(url, timeout=30) as answer:
         return str(answer.read().decode())
 
 

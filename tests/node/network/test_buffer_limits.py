@@ -52,6 +52,7 @@ def until_closed(link):
     return b"".join(iter(lambda: link.recv(MB), b""))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("transport", TRANSPORTS)
 @pytest.mark.parametrize("queued", [False, True], ids=["one command", "a transaction"])
 def test_a_client_that_sends_too_much_is_told(servers, directory, transport, queued):

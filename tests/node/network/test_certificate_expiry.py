@@ -65,5 +65,5 @@ def test_a_node_reports_the_time_left(tmp_path: Path) -> None:
         members = trio.run(observe_all, [Address("127.0.0.1", node.port)])
         (advice,) = advise(members, build_rows(members))
         assert "certificate of tls-cert-file expires in" in advice.what
-        with urlopen(f"http://127.0.0.1:{pages}/metrics", timeout=10) as page:
+        with urlopen(f"http://127.0.0.1:{pages}/metrics", timeout=30) as page:
             assert b"\nredis_tls_server_cert_expires_in_seconds 1" in page.read()

@@ -60,6 +60,7 @@ def served(tmp_path: Path) -> Iterator[tuple[Served, ExitStack]]:
         yield Served(tmp_path), stack
 
 
+@pytest.mark.extended
 def test_values_of_all_sizes_and_pipelines(served: tuple[Served, ExitStack]) -> None:
     node, stack = served
     node.start(stack, "tls-auth-clients=no")
@@ -75,7 +76,7 @@ def test_values_of_all_sizes_and_pipelines(served: tuple[Served, ExitStack]) -> 
         listener = client.pubsub(ignore_subscribe_messages=True)
         listener.subscribe("c")
         wait_until(lambda: listener.get_message(timeout=0.1) is None and client.publish("c", "m") == 1)
-        assert listener.get_message(timeout=10)["data"] == b"m"
+        assert listener.get_message(timeout=30)["data"] == b"m"
         listener.close()
 
 

@@ -13,6 +13,7 @@ from typing import Self
 
 from client.ports import free_port
 from client.topology import parse_fields
+from tests.support import preloaded
 from tests.support.collections_oracle import Rolled, families
 from tests.support.oracle import RedisServer, Wire
 from tests.support.protocol import parse_reply
@@ -41,7 +42,7 @@ class Lasting:
     def spawn(self) -> subprocess.Popen[bytes]:
         """Starts it and waits for nothing."""
         with (self.directory / "log").open("ab") as log:
-            self._process = subprocess.Popen(
+            self._process = preloaded.Popen(
                 self.command(), cwd=ROOT, stdout=log, stderr=log, env={**os.environ, **self.environment}
             )
         return self._process

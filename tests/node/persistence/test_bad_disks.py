@@ -57,6 +57,7 @@ def wait_writable(node):
     wait_until(lambda: node.call(b"SET", b"probe", b"1") == OK, "writes", describe=lambda: node.log)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("fault", "encrypted"), [*((fault, False) for fault in FAULTS), ("full", True), ("eio", True)]
 )
@@ -169,6 +170,7 @@ def test_a_node_serves_while_its_text_log_cannot_be_written(tmp_path, fault):
             assert file.stat().st_size > size_bytes
 
 
+@pytest.mark.extended
 def test_a_node_serves_while_a_write_to_the_log_hangs(tmp_path):
     with bad_disk(tmp_path, "hang") as disk, OnDisk(tmp_path, disk.directory, "appendonly=yes") as node:
         node.environment = disk.environment

@@ -190,6 +190,7 @@ def test_backups_are_encrypted_too(tmp_path: Path, key_file: Path) -> None:
         shutil.rmtree(saved)
 
 
+@pytest.mark.extended
 def test_what_is_taken_out_of_a_server_is_encrypted_as_it_was_there(tmp_path: Path, key_file: Path) -> None:
     saved, key = tmp_path / "saved", ("--encryption-key-file", str(key_file))
     with Lasting(tmp_path / "node", f"encryption-key-file={key_file}").start() as node:

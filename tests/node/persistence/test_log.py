@@ -65,6 +65,7 @@ def test_a_killed_process_loses_nothing(tmp_path: Path, policy: str) -> None:
         assert node.call(b"DEBUG", b"AUDIT") == OK
 
 
+@pytest.mark.extended
 @pytest.mark.oracle
 @pytest.mark.skipif(not installed(), reason="redis-server is not installed")
 @pytest.mark.parametrize("seed", [1, 2])
@@ -100,6 +101,7 @@ def rot(log: bytes) -> bytes:
     return log[:at] + b"w" + log[at + 1 :]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("change", "keys", "why"), [(cut, 19, "it ends in the middle"), (rot, 7, "the checksum is wrong")]
 )
@@ -129,6 +131,7 @@ def test_what_was_cut_off_or_damaged_is_kept_beside(
         assert node.call(b"DBSIZE") == keys
 
 
+@pytest.mark.extended
 def test_the_log_goes_on_and_off_while_the_node_runs(tmp_path: Path) -> None:
     directory = tmp_path / "a"
     with Lasting(directory).start() as node:
@@ -145,6 +148,7 @@ def test_the_log_goes_on_and_off_while_the_node_runs(tmp_path: Path) -> None:
         assert sorted(node.call(b"KEYS", b"*")) == [b"a", b"b"]  # type: ignore[call-overload]
 
 
+@pytest.mark.extended
 def test_a_snapshot_is_the_beginning_of_a_log_and_so_is_an_old_one(tmp_path: Path) -> None:
     directory = tmp_path / "a"
     with Lasting(directory).start() as node:
@@ -168,6 +172,7 @@ def test_a_snapshot_is_the_beginning_of_a_log_and_so_is_an_old_one(tmp_path: Pat
         assert node.call(b"DBSIZE") == 2
 
 
+@pytest.mark.extended
 def test_it_is_written_anew_when_it_has_grown(tmp_path: Path) -> None:
     with Lasting(tmp_path / "a", *LOG, "auto-aof-rewrite-min-size=100kb").start() as node:
         with node.wire() as wire:
@@ -182,6 +187,7 @@ def test_it_is_written_anew_when_it_has_grown(tmp_path: Path) -> None:
         assert node.call(b"STRLEN", b"k") == 1000
 
 
+@pytest.mark.extended
 def test_a_log_with_an_unknown_command_is_refused_by_its_name(tmp_path: Path) -> None:
     logs = tmp_path / "a" / "appendonlydir"
     logs.mkdir(parents=True)
@@ -193,6 +199,7 @@ def test_a_log_with_an_unknown_command_is_refused_by_its_name(tmp_path: Path) ->
         assert "secret" not in node.log
 
 
+@pytest.mark.extended
 def test_a_log_without_marks_begins_in_database_0(tmp_path: Path) -> None:
     commands = [[b"SET", b"first", b"1"], [b"SELECT", b"3"], [b"SET", b"second", b"2"]]
     (tmp_path / "appendonly.aof").write_bytes(b"".join(map(request, commands)))
@@ -200,6 +207,7 @@ def test_a_log_without_marks_begins_in_database_0(tmp_path: Path) -> None:
         assert node.call(b"KEYS", b"*") == [b"first"]
 
 
+@pytest.mark.extended
 def test_a_single_file_that_cannot_become_a_base_is_named(tmp_path: Path) -> None:
     (tmp_path / "appendonly.aof").write_bytes(request([b"SET", b"k", b"v"]))
     (tmp_path / "appendonlydir").touch()

@@ -61,6 +61,7 @@ def test_a_loss_of_power_takes_no_more_than_was_promised(tmp_path: Path, policy:
                 server.kill()
 
 
+@pytest.mark.extended
 def test_a_confirmed_snapshot_outlives_a_loss_of_power(tmp_path: Path) -> None:
     with PowerSwitch(tmp_path) as power, Lasting(tmp_path / "data") as server:
         server.environment = power.environment()

@@ -117,6 +117,7 @@ def test_rules_save_and_commands_answer(tmp_path: Path) -> None:
         assert abs(int(node.info("rdb_last_save_time")) - int(node.call(b"LASTSAVE"))) <= 0  # type: ignore[call-overload]
 
 
+@pytest.mark.extended
 def test_without_a_directory_to_write_to_writes_stop_until_it_is_back(tmp_path: Path) -> None:
     directory = tmp_path / "a"
     with Lasting(directory, "save=1 1").start() as node:

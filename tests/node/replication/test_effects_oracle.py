@@ -46,7 +46,7 @@ def requests(stream: bytes) -> list[list[bytes]]:
     return found
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @streams
 @given(commands=st.lists(writers, min_size=1, max_size=30), piece=st.sampled_from([1, 5, 64, 1 << 20]))
 def test_a_node_that_applies_the_stream_holds_the_same(commands: list[Command], piece: int) -> None:
@@ -66,7 +66,7 @@ def test_a_node_that_applies_the_stream_holds_the_same(commands: list[Command], 
     ]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.oracle
 @streams
 @given(commands=st.lists(writers, min_size=1, max_size=30))

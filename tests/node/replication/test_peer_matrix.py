@@ -215,6 +215,7 @@ async def load(nursery: trio.Nursery, directory: Path, form: str) -> Address:
     return address
 
 
+@pytest.mark.extended
 @every_peer
 @both_ways
 async def test_a_replica_gets_the_snapshot_and_the_stream(node, other, peer, inwards):
@@ -234,6 +235,7 @@ async def test_a_replica_gets_the_snapshot_and_the_stream(node, other, peer, inw
             assert (await do(replica, *IDEMPOTENT[2:], "XLEN @once", prefix=prefix))[-1] == 3
 
 
+@pytest.mark.extended
 @every_peer
 @both_ways
 @pytest.mark.parametrize("way", ["RESTORE", "MIGRATE"])
@@ -254,6 +256,7 @@ async def test_keys_and_functions_arrive_as_payloads(node, other, peer, inwards,
     assert await contents(target) == wanted
 
 
+@pytest.mark.extended
 @every_peer
 @pytest.mark.parametrize("form", ["rdb", "aof", "aof of commands"])
 async def test_we_start_from_their_files(nursery, other, peer, form, tmp_path):
@@ -271,6 +274,7 @@ async def test_they_start_from_our_files(node, peer, form, tmp_path):
         assert await contents(other) == await contents(node)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("peer", "form"),
     [
@@ -332,6 +336,7 @@ def with_module(peer: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator
         yield start_peer(stack, peer, directory, *foreign_module(directory))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("peer", peers("redis-8"))
 async def test_an_unknown_type_is_refused_by_name_everywhere(node, with_module, peer, tmp_path, caplog):
     other = with_module

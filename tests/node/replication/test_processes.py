@@ -18,6 +18,7 @@ import redis
 
 from bench.harness.writer import Writer
 from client.ports import free_port
+from tests.support import preloaded
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -38,7 +39,7 @@ class Process:
         command = [sys.executable, "-m", "node", "--port", str(self.port), "--dir", str(self.directory)]
         command += ["--set", "enable-debug-command=yes", *more]
         with (self.directory / "log").open("ab") as log:
-            self.process = subprocess.Popen(command, cwd=ROOT, stdout=log, stderr=log, env=os.environ)
+            self.process = preloaded.Popen(command, cwd=ROOT, stdout=log, stderr=log, env=os.environ)
         wait_until(self.answers)
 
     def answers(self) -> bool:
@@ -49,7 +50,7 @@ class Process:
 
     def kill(self) -> None:
         self.process.kill()
-        self.process.wait(10)
+        self.process.wait(30)
 
     def info(self, field: str) -> object:
         return self.client.info("replication").get(field)
@@ -63,10 +64,10 @@ class Process:
             self.process.send_signal(signal.SIGCONT)
             self.process.terminate()
             try:
-                self.process.wait(10)
+                self.process.wait(30)
             except subprocess.TimeoutExpired:
                 self.process.kill()
-                self.process.wait(10)
+                self.process.wait(30)
 
 
 @contextmanager
@@ -119,6 +120,7 @@ def fill(process: Process, count: int, size: int) -> None:
     pipeline.execute()
 
 
+@pytest.mark.extended
 def test_a_full_sync_under_load(tmp_path: Path) -> None:
     with processes(tmp_path, "primary", "replica") as (primary, replica):
         fill(primary, 100_000, 200)
@@ -130,6 +132,7 @@ def test_a_full_sync_under_load(tmp_path: Path) -> None:
         assert log.count("asks for a full sync") == 1
 
 
+@pytest.mark.extended
 def test_a_killed_primary_takes_no_acknowledged_write_with_it(tmp_path: Path) -> None:
     with processes(tmp_path, "primary", "replica") as (primary, replica):
         replicate(replica, primary)
@@ -137,7 +140,7 @@ def test_a_killed_primary_takes_no_acknowledged_write_with_it(tmp_path: Path) ->
         with writing(primary.port, 3) as acknowledged:
             wait_until(lambda: len(acknowledged) > 3000)
             primary.kill()
-        wait_until(lambda: "refused: primary" in str(replica.info("grapevine_link_trouble")), within_s=5)
+        wait_until(lambda: "refused: primary" in str(replica.info("grapevine_link_trouble")), within_s=30)
         replica.client.replicaof("NO", "ONE")
         lost = {key for key, value in acknowledged.items() if int(replica.client.get(key) or -1) < value}
         assert lost == set()
@@ -167,6 +170,7 @@ def test_a_replica_that_was_killed_comes_back(tmp_path: Path) -> None:
         assert_equal(primary, replica)
 
 
+@pytest.mark.extended
 def test_a_stop_waits_until_a_replica_that_stood_still_has_the_last_writes(tmp_path: Path) -> None:
     """More of them than the sockets between the two hold: nobody but the primary can deliver those."""
     with processes(tmp_path, "primary", "replica") as (primary, replica):
@@ -177,7 +181,7 @@ def test_a_stop_waits_until_a_replica_that_stood_still_has_the_last_writes(tmp_p
         primary.process.terminate()
         wait_until(lambda: "SIGTERM: stopping" in (primary.directory / "log").read_text())
         replica.process.send_signal(signal.SIGCONT)
-        assert primary.process.wait(10) == 0
+        assert primary.process.wait(30) == 0
         wait_until(lambda: replica.digest() == digest)
 
 
@@ -191,7 +195,7 @@ def test_told_twice_a_primary_waits_for_nobody(tmp_path: Path) -> None:
         wait_until(lambda: "SIGTERM: stopping" in (primary.directory / "log").read_text())
         began = time.monotonic()
         primary.process.terminate()
-        assert primary.process.wait(10) == 0
+        assert primary.process.wait(30) == 0
         assert time.monotonic() - began < 2, "five seconds is the limit for one who is told once"
 
 

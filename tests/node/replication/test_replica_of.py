@@ -23,7 +23,7 @@ def primary():
 def started(directory: Path, *options: str):
     with (
         NodeServer("--dir", str(directory), *options) as server,
-        redis.Redis(port=server.port, socket_timeout=10) as client,
+        redis.Redis(port=server.port, socket_timeout=30) as client,
     ):
         yield client
 
@@ -35,6 +35,7 @@ def follows(client: redis.Redis) -> str:
     return primary
 
 
+@pytest.mark.extended
 def test_config_rewrite_keeps_the_role(tmp_path: Path, primary: NodeServer) -> None:
     file = tmp_path / "redis.conf"
     file.write_text("hz 20\n")
@@ -49,6 +50,7 @@ def test_config_rewrite_keeps_the_role(tmp_path: Path, primary: NodeServer) -> N
     assert "replicaof" not in file.read_text()
 
 
+@pytest.mark.extended
 def test_a_promoted_node_keeps_its_writes_until_the_command_line_changes(
     tmp_path: Path, primary: NodeServer
 ) -> None:
@@ -89,6 +91,7 @@ def test_a_primary_that_cannot_be_followed_is_refused(settings: list[str]) -> No
         Config.load(None, settings)
 
 
+@pytest.mark.extended
 @pytest.mark.oracle
 @pytest.mark.usefixtures("redis_server")
 def test_a_promotion_by_redis_sentinel_is_in_the_file(tmp_path: Path) -> None:
@@ -113,6 +116,7 @@ def test_a_promotion_by_redis_sentinel_is_in_the_file(tmp_path: Path) -> None:
                 wait_until(lambda: "replicaof" not in file.read_text())
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("policy", ["always", "everysec", "no"])
 def test_a_primary_answers_after_a_full_sync_to_a_lower_offset(
     tmp_path: Path, primary: NodeServer, policy: str

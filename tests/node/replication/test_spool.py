@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 import trio
 
 from node.engine.data.keyspace import Keyspace
@@ -14,6 +15,7 @@ from tests.support.in_process import call, start_node
 from tests.support.waiting import until
 
 
+@pytest.mark.extended
 async def test_a_plain_sync_begins_with_a_length_and_goes_on_with_the_stream(tmp_path: Path) -> None:
     async with members(tmp_path) as cluster:
         (node,) = await cluster.shard(0)

@@ -150,6 +150,7 @@ async def test_queries_match_and_rank_alike_on_any_number_of_shards(address: Add
         assert (fused[b"total_results"], fused[b"results"]) == (3, [[b"n", b"1", b"s", b"1"]])
 
 
+@pytest.mark.extended
 async def test_aliases_new_fields_tags_and_cursors(address: Address) -> None:
     assert sorted(await send(address, "FT.TAGVALS i t")) == [b"", b"fruit", b"sport", b"transport"]
     assert await send(address, "FT.EXPLAIN i '@body:shoes -@n:[1 2]'") == (

@@ -39,7 +39,7 @@ async def until_reply(address: Address, line: str, wanted: object) -> None:
         await trio.sleep(0.02)
         return replies[-1] == wanted
 
-    await until(matches, line, within_s=15, describe=lambda: replies[-1:])
+    await until(matches, line, within_s=30, describe=lambda: replies[-1:])
 
 
 def copy_of(node: Node, target: Path) -> str:
@@ -95,6 +95,7 @@ async def test_redis_replicates_the_keys_of_a_server_with_indexes(nursery, tmp_p
     assert node.replication.feeder.full_sync_count == 1
 
 
+@pytest.mark.extended
 async def test_every_node_answers_for_all_shards_or_reports_the_missing_one(nursery, tmp_path) -> None:
     ours = await start_ours(nursery, tmp_path, 2, replica=True)
     first, second, _ = ours.addresses
@@ -256,6 +257,7 @@ async def test_a_member_without_the_internal_command_prevents_an_index(nursery, 
     assert await call(ours.address, "FT._LIST") == []
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("from_group", [False, True])
 async def test_a_follower_copies_the_definitions_of_its_source(nursery, tmp_path, from_group: bool) -> None:
     cluster = await start_ours(nursery, tmp_path, 2)

@@ -33,6 +33,7 @@ async def beside(cluster: Members) -> Member:
     return other
 
 
+@pytest.mark.extended
 async def test_a_successor_sends_clients_on_as_its_predecessor_did(tmp_path: Path) -> None:
     async with members(tmp_path) as cluster:
         old, *replicas = await cluster.shard(2)
@@ -51,6 +52,7 @@ async def test_a_successor_sends_clients_on_as_its_predecessor_did(tmp_path: Pat
         assert await new.call("GET", "foo") is None
 
 
+@pytest.mark.extended
 async def test_a_replica_that_comes_later_hears_of_slots_on_the_move(tmp_path: Path) -> None:
     async with members(tmp_path) as cluster:
         old, first = await cluster.shard(1)

@@ -1,5 +1,6 @@
 """deploy/shares.py: who ends up with which slots."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -24,6 +25,7 @@ def after(owned: dict[str, list[int]], moves: list[Move]) -> dict[str, set[int]]
     return there
 
 
+@pytest.mark.extended
 @given(before=st.integers(1, 40), wanted=st.integers(1, 40))
 def test_shards_end_up_even_and_each_slot_moves_once_at_most(before: int, wanted: int) -> None:
     owned = even(before)

@@ -116,6 +116,7 @@ def test_a_cache_on_a_full_file_system_evicts_and_uses_new_room(tmp_path):
         assert node.info("evicted_keys") == "0"
 
 
+@pytest.mark.extended
 def test_a_disk_that_refuses_writes_loses_no_value_and_recovers(node):
     _, hard = resource.prlimit(node.pid, resource.RLIMIT_FSIZE)
     resource.prlimit(node.pid, resource.RLIMIT_FSIZE, (0, hard))
@@ -149,6 +150,7 @@ def test_a_truncated_file_is_an_error_and_then_a_miss(node):
     assert not wrong_values(node.client, KEYS)
 
 
+@pytest.mark.extended
 def test_a_value_that_was_read_before_the_file_was_truncated_is_written_again(node):
     read = range(500)
     assert not wrong_values(node.client, read)
@@ -169,6 +171,7 @@ def test_a_primary_that_has_lost_its_file_deletes_nothing_on_its_replica(node, r
     assert replica.digest() == digest
 
 
+@pytest.mark.extended
 def test_a_flipped_bit_is_an_error_and_then_a_miss_on_every_copy(node, replica):
     number = on_disk(node)
     flip_a_bit(node, number)
@@ -185,6 +188,7 @@ def test_a_flipped_bit_is_an_error_and_then_a_miss_on_every_copy(node, replica):
     assert replica.client.dbsize() == len(KEYS) - 2
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "fault",
     [

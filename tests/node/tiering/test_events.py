@@ -32,6 +32,7 @@ def write_until(node, is_over):
     wait_until(is_over, within_s=PATIENCE_S, describe=lambda: node.log)
 
 
+@pytest.mark.extended
 @SIZES
 def test_snapshots_a_rewrite_a_full_sync_and_restarts(tmp_path, ram_mb, room_mb):
     with (
@@ -133,6 +134,7 @@ def test_expiry_tags_and_a_flush_free_the_disk_without_reading_it(tmp_path, ram_
         assert node.call(b"DEBUG", b"AUDIT") == Status(b"OK")
 
 
+@pytest.mark.extended
 def test_the_file_shows_no_key_and_no_value_with_encryption(tmp_path):
     (tmp_path / "key").write_text("ab" * 32 + "\n")
     (tmp_path / "key").chmod(0o600)

@@ -45,6 +45,7 @@ def counted(wire, before=(), commands=()):
     return replies, int(fields["tiering_fetched_values"]), int(fields["tiering_blocking_fetches"])
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("count", [2, pytest.param(20, marks=pytest.mark.long)])
 def test_no_command_holds_the_thread_for_a_read(wire, count):
     held, reading = [], set()

@@ -40,6 +40,7 @@ def cold_keys(node, count):
     return [number for number in range(1000) if is_cold(node, f"key:{number}")][:count]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "policy",
     [
@@ -83,6 +84,7 @@ def test_overwrites_keep_the_file_within_its_limit(node):
     assert node.tier_file.stat().st_size <= 64 * MB
 
 
+@pytest.mark.extended
 def test_a_full_disk_refuses_writes_and_keeps_every_key(node):
     node.config_set("tiering-max-bytes", "16mb")
     with pytest.raises(redis.OutOfMemoryError):
@@ -124,6 +126,7 @@ def test_large_values_move_too(node):
     assert all(node.get(f"key:{number}") == value_of(number, size) for number, size in enumerate(sizes))
 
 
+@pytest.mark.extended
 def test_a_snapshot_has_every_value_and_warms_none(node):
     fill(node, KEYS[:8000])
     digest = node.execute_command("DEBUG", "DIGEST")

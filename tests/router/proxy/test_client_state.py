@@ -183,6 +183,7 @@ async def talking(address, *lines):
         yield client
 
 
+@pytest.mark.extended
 async def test_timeout_closes_only_idle_clients(nursery, tmp_path):
     node, address = await start_node(nursery, tmp_path)
     async with proxy_for(address, tmp_path) as (router, proxy), AsyncExitStack() as stack:

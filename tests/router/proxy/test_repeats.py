@@ -90,6 +90,7 @@ LINES = (
 COUNTS = {b"DEL", b"SADD", b"SREM", b"EXPIRE", b"PERSIST"}
 
 
+@pytest.mark.extended
 def test_a_repeatable_sequence_can_run_again_from_any_point(node):
     chance, repeated = Random(1), 0
     for _ in range(4_000):

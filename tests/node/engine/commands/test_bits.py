@@ -214,7 +214,7 @@ def as_words(name: str, arguments: tuple[object, ...]) -> list[bytes]:
     return [word if isinstance(word, bytes) else str(word).encode() for word in flat]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @settings(max_examples=400, deadline=None)
 @given(sequence=st.lists(commands, min_size=1, max_size=20))
 def test_bit_commands_agree_with_a_model(sequence: list[tuple[str, object]]) -> None:

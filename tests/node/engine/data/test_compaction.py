@@ -132,6 +132,7 @@ def test_memory_returns_after_nine_of_ten_keys_are_deleted(size_bytes):
     assert audit(keyspace) == []
 
 
+@pytest.mark.extended
 @needs_arenas
 def test_blocks_of_all_sizes_survive_writes_between_the_steps():
     node, roll, model = (

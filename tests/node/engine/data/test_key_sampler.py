@@ -134,6 +134,7 @@ def hit_ratio(policy: str, shard_count: int, place_of) -> float:
 TRACE = cache(lambda: zipf_trace(50_000, seed=1))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "policy",
     [

@@ -493,7 +493,7 @@ def redis_server(directory: Path, *options: str) -> Iterator[redis.Redis]:
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
     )
-    client = redis.Redis(port=port, socket_timeout=10)
+    client = redis.Redis(port=port, socket_timeout=30)
     try:
 
         def answers() -> bool:
@@ -507,7 +507,7 @@ def redis_server(directory: Path, *options: str) -> Iterator[redis.Redis]:
     finally:
         client.close()
         process.terminate()
-        process.communicate(timeout=10)
+        process.communicate(timeout=30)
 
 
 @pytest.mark.oracle

@@ -115,6 +115,7 @@ def run(model: Model, node: Ours, commands: list[tuple[bytes, ...]]) -> None:
             model.run(words)
 
 
+@pytest.mark.extended
 @settings(max_examples=100)
 @given(st.lists(COMMANDS, max_size=25))
 def test_clients_see_tags_and_invalidations(commands: list[tuple[bytes, ...]]) -> None:
@@ -125,6 +126,7 @@ def test_clients_see_tags_and_invalidations(commands: list[tuple[bytes, ...]]) -
     check(node, model)
 
 
+@pytest.mark.extended
 @settings(max_examples=60)
 @given(st.lists(COMMANDS, max_size=25), st.lists(COMMANDS, max_size=8))
 def test_replicas_snapshots_and_slots_that_move(

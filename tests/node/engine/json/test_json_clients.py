@@ -84,7 +84,7 @@ def begun(ours: Ours, words: list[bytes]) -> Iterator[tuple[Session, socket.sock
     """A client whose command has started to run in steps."""
     near, far = socket.socketpair()
     with near:
-        near.settimeout(10)
+        near.settimeout(30)
         far.setblocking(False)
         session, data = ours.connect(), request(words)
         ours.pump.adopt(far.detach(), session)

@@ -42,6 +42,7 @@ def get(node: Ours, *words: bytes) -> bytes:
     return reply
 
 
+@pytest.mark.extended
 @settings(max_examples=60, deadline=None)
 @given(value=VALUES, escaped=st.booleans())
 def test_a_document_is_printed_as_python_prints_it(node: Ours, value: object, escaped: bool) -> None:

@@ -427,32 +427,32 @@ def test_what_cannot_be_made_shorter_for_lack_of_memory_stays_whole() -> None:
     _run(TAKING_OUT)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_client_that_sends_more_than_there_is_memory_for_goes_alone() -> None:
     _run(SENDING)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_client_reads_its_long_reply_where_there_is_no_memory_to_move_it() -> None:
     _run(READING)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_what_was_done_before_memory_ended_makes_replicas_take_a_full_copy() -> None:
     _run(HALF_WAY)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_vector_set_stays_whole_when_a_write_finds_no_memory() -> None:
     _run(VECTORS)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_member_keeps_its_score_when_a_new_one_finds_no_memory() -> None:
     _run(RESCORING)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_an_element_stays_in_its_source_when_the_target_finds_no_memory() -> None:
     _run(MOVING)
 
@@ -478,6 +478,6 @@ def test_a_rename_that_finds_no_memory_changes_nothing(script: str) -> None:
     _run(script)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_monitor_sees_the_command_after_a_script_that_found_no_memory() -> None:
     _run(MONITORED)

@@ -144,6 +144,7 @@ def test_a_client_has_only_so_many_requests_on_their_way(nodes: Nodes) -> None:
     assert most == 1_024
 
 
+@pytest.mark.extended
 def test_a_client_that_asks_for_large_values_has_few_requests_on_their_way(nodes: Nodes) -> None:
     nodes.data[b"k"] = b"v" * 1_000_000
     client = nodes.client()

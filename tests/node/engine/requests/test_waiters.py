@@ -379,6 +379,7 @@ def test_one_that_is_served_may_make_another_ready(node: Node) -> None:
     assert node.call(b"GET", b"c") == b"$1\r\nv\r\n"
 
 
+@pytest.mark.extended
 @given(
     moves=st.lists(
         st.tuples(st.sampled_from(["wait", "write", "leave", "time"]), st.integers(0, 3), st.integers(0, 3)),
@@ -417,7 +418,7 @@ def test_as_a_plain_model_says(moves: list[tuple[str, int, int]]) -> None:
         assert all(client.blocked for client, _, _ in queue)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_there_is_a_limit(node: Node) -> None:
     keys = [b"%d" % index for index in range(1 << 18)]
     clients = [waiting(node, *keys, b"0") for _ in range(4)]

@@ -119,7 +119,7 @@ def test_the_best_ten_are_those_of_an_exact_computation(monkeypatch, step_ns: in
     expired = set(random.sample(sorted(texts), 100))
     for key in expired:
         node.run("PEXPIRE", key, 1)
-    node.wait(5)
+    node.wait(30)
     check(index, random, Model(texts), expired)
     node.run("DEL", *texts)
     node.settle()
@@ -283,6 +283,7 @@ assert index.stats().words == 0
 """
 
 
+@pytest.mark.extended
 @pytest.mark.skipif(Guide().informed, reason="the sanitizers cannot run with a limit on address space")
 def test_no_word_is_lost_or_left_over_after_the_system_refused_memory() -> None:
     root = Path(__file__).parents[4]

@@ -433,7 +433,7 @@ def words_of(what: str, key: bytes, value: bytes) -> list[list[bytes]]:
             return [[what.encode(), key, value]]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @settings(deadline=None, max_examples=60)
 @given(WRITES, st.lists(st.sampled_from([1, 30, 4_000, 16_390, 65_536, 1 << 20]), min_size=1, max_size=12))
 def test_large_arguments_arrive_whole_however_they_are_cut(
