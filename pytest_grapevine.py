@@ -25,9 +25,10 @@ class GrapevineError(Exception):
 class Grapevine:
     """A running node or cluster.
 
-    A method's `key` chooses the shard that holds this key; the default is the first shard. Each fault
-    first calls `heal`, so the replicas have all earlier writes. All methods raise GrapevineError if the
-    server fails to recover within a minute.
+    A method's `key` chooses the shard that holds this key; the default is the first shard. `db` is the
+    key's database. For a whole database, it alone chooses the shard. Each fault first calls `heal`, so the
+    replicas have all earlier writes. All methods raise GrapevineError if the server fails to recover within a
+    minute.
 
     Attributes:
         host, port: the address for clients, with or without cluster support.
@@ -48,17 +49,19 @@ class Grapevine:
         """`redis://HOST:PORT`."""
         return f"redis://{self.host}:{self.port}"
 
-    def kill_primary(self, key: str | bytes | None = None, *, wait: bool = True) -> None:
+    def kill_primary(self, key: str | bytes | None = None, *, db: int = 0, wait: bool = True) -> None:
         """Kills a primary with SIGKILL. Its replica takes over; a stand-alone node restarts empty.
 
         Args:
             wait: return after the recovery. With False, the test runs during the outage.
         """
-        self._request("kill", key=_hex(key))
+        self._request("kill", key=_hex(key), db=db)
         if wait:
             self.heal()
 
-    def freeze_primary(self, key: str | bytes | None = None, *, seconds: float | None = None) -> None:
+    def freeze_primary(
+        self, key: str | bytes | None = None, *, db: int = 0, seconds: float | None = None
+    ) -> None:
         """Stops a primary with SIGSTOP, and returns at once. Its connections stay open and get no reply.
 
         Args:
@@ -68,15 +71,15 @@ class Grapevine:
         """
         if seconds is not None and not seconds > 0:
             raise ValueError(f"seconds={seconds}: give more than 0, or None")
-        self._request("freeze", key=_hex(key), seconds=seconds)
+        self._request("freeze", key=_hex(key), db=db, seconds=seconds)
 
-    def failover(self, key: str | bytes | None = None) -> None:
+    def failover(self, key: str | bytes | None = None, *, db: int = 0) -> None:
         """Makes a primary and its replica swap roles without losing a write, and waits until they have.
 
         Raises:
             GrapevineError: this is a stand-alone node, which has no replica.
         """
-        self._request("failover", key=_hex(key))
+        self._request("failover", key=_hex(key), db=db)
 
     def heal(self) -> None:
         """Thaws a frozen primary, and waits until every node serves and every replica has caught up."""

@@ -18,6 +18,7 @@ class Usage(NamedTuple):
         maxmemory: the quota in bytes; 0 for none.
         fullness: the used part of the quota on the fullest shard; 0 without a quota.
         counting: a node is still counting existing keys, so `keys` and `bytes` are too low.
+        whole: it is in a whole database, so one shard's quota is all that it has.
     """
 
     keys: int
@@ -32,6 +33,7 @@ class Usage(NamedTuple):
     fullness: float
     evict: bool
     counting: bool
+    whole: bool = False
 
 
 def node_usage(info: Mapping[str, str]) -> Iterator[tuple[str, Usage]]:
@@ -44,7 +46,7 @@ def node_usage(info: Mapping[str, str]) -> Iterator[tuple[str, Usage]]:
             evict, counting = given["evict"] == "yes", given["counting"] == "1"
             yield (
                 field.removeprefix(_FIELD),
-                Usage(**amounts, fullness=fullness, evict=evict, counting=counting),
+                Usage(**amounts, fullness=fullness, evict=evict, counting=counting, whole="whole" in given),
             )
 
 
@@ -65,5 +67,8 @@ def _summed(shards: list[Usage]) -> Usage:
         fullness=max(each.fullness for each in shards),
         evict=any(each.evict for each in shards),
         counting=any(each.counting for each in shards),
+        whole=any(each.whole for each in shards),
     )
+    if total.whole:
+        return total._replace(maxmemory=max(each.maxmemory for each in shards))
     return total if all(each.maxmemory for each in shards) else total._replace(maxmemory=0)

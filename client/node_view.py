@@ -35,7 +35,7 @@ COLD_KEY_BYTES = 52  # the RAM for a short key whose value is on disk
 POLL_TIMEOUT_MS: Final = 2_000  # below the default, because one frozen member delays the whole poll
 NO_ENDPOINTS: Final = EndpointPorts()
 # With LOCAL, a proxy reports its own figures and does not ask the primaries.
-QUESTIONS = (("INFO", "DEFAULT", "HITRATIO", "LOCAL"), ("CLUSTER", "INFO"), ("CLUSTER", "NODES"))
+QUESTIONS = (("INFO", "DEFAULT", "HITRATIO", "DATABASES", "LOCAL"), ("CLUSTER", "INFO"), ("CLUSTER", "NODES"))
 # Goes ahead of the console's questions, and keeps them out of the slow log.
 POLLING: Final = encode_command("HELLO", 2, "SETNAME", POLL_NAME)
 

@@ -104,6 +104,26 @@ def free_port() -> int:
     return free_ports(1).start
 
 
+def claim_port(port: int) -> bool:
+    """Reserves one port as `reserve_ports` does. Returns False if another process has reserved it."""
+    with socket.socket(socket.AF_UNIX) as claim:
+        if not _claim(claim, port):
+            return False
+        claim.detach()  # the descriptor stays open
+    return True
+
+
+def _claim(claim: socket.socket, port: int) -> bool:
+    try:
+        # An abstract address leaves no file, and belongs to the network namespace as a port does.
+        claim.bind(f"\0grapevine-port-{port}")
+    except OSError as error:
+        if error.errno != errno.EADDRINUSE:
+            raise
+        return False
+    return True
+
+
 def reserve_ports(count: int) -> range:
     """As `free_ports`, and no other caller of this function gets them until this process exits.
 
@@ -113,13 +133,7 @@ def reserve_ports(count: int) -> range:
         ports = free_ports(count)
         with ExitStack() as held:
             claims = [held.enter_context(socket.socket(socket.AF_UNIX)) for _ in ports]
-            try:
-                for claim, port in zip(claims, ports, strict=True):
-                    # An abstract address leaves no file, and belongs to the network namespace as a port does.
-                    claim.bind(f"\0grapevine-port-{port}")
-            except OSError as error:
-                if error.errno != errno.EADDRINUSE:
-                    raise
+            if not all(map(_claim, claims, ports)):
                 continue
             for claim in claims:
                 claim.detach()  # the descriptor stays open

@@ -12,7 +12,8 @@ from typing import Final
 from urllib.parse import unquote
 
 from client.cluster_view import ClusterView
-from client.crossslot import REMEDY, recent_crossslot
+from client.crossslot import crossslot_remedy, moved_remedy, recent_crossslot, recent_moved
+from client.databases import crowded_databases, databases_of, layout_of
 from client.namespace_usage import node_usage
 from client.node_view import NodeView, Views
 from client.placement import MACHINE, failure_domains, shared_domains
@@ -28,7 +29,7 @@ HIT_RATIO_GAP: Final = 0.1
 GAP_WINDOW_S: Final = 120
 GAP_SAMPLED_READS: Final = 1_000
 # Routers vote and route, so they must agree with the nodes in these. Otherwise each kind has its own needs.
-_OF_ALL_MEMBERS: Final = frozenset({"lease-ms", "probe-interval-ms", "cluster-databases"})
+_OF_ALL_MEMBERS: Final = frozenset({"lease-ms", "probe-interval-ms", "cluster-databases", "spread-databases"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +59,8 @@ def find_risks(members: Views) -> list[Risk]:
         *_expiry_clocks(views),
         *_installations(views),
         *_full_namespaces(shards),
+        *(Risk(each.what, each.do) for each in crowded_databases(shards)),
+        *_hidden_keys(members),
         *_lost_hits(shards),
         *(risk for view in views for risk in (*_backups(view), *_certificates(view), *_crossslot(view))),
     ]
@@ -248,9 +251,22 @@ def _certificates(view: NodeView) -> Iterator[Risk]:
             )
 
 
+def _hidden_keys(members: Views) -> Iterator[Risk]:
+    for each in databases_of(members):
+        if each.kind == "hidden":
+            layout = layout_of(ClusterView.of(members).shards()[0])
+            yield Risk(
+                f"database {each.number} is whole, but has {each.keys:,} keys that were stored as spread. No"
+                " client finds them",
+                f"To reach them, run: {layout.command_for(each.number, whole=False)}",
+            )
+
+
 def _crossslot(view: NodeView) -> Iterator[Risk]:
     if refused := recent_crossslot(view):
-        yield Risk(f"{view.address} {refused}", REMEDY)
+        yield Risk(f"{view.address} {refused}", crossslot_remedy(view))
+    if moved := recent_moved(view):
+        yield Risk(f"{view.address} {moved}", moved_remedy(view))
 
 
 def _grouped(views: Sequence[NodeView], field: str) -> dict[str, list[NodeView]]:

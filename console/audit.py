@@ -12,7 +12,7 @@ from client.node_view import NodeView, Views
 from client.resp import ErrorReply, Reply
 from client.topology import Address
 from console.authentication import HttpRefusal, Json, browser_address
-from console.data_connection import as_bytes, as_int, as_list, open_database
+from console.data_connection import as_bytes, as_int, as_list, open_member
 from console.sessions import LoginSession
 from node.config.redis_conf import BY_ANY_NAME
 from node.engine.requests.reply import POLL_NAME
@@ -73,7 +73,7 @@ async def list_audit(own: AuditLog, members: Views, _arguments: Json) -> Json:
 
     async def ask(address: Address, is_router: bool) -> None:
         try:
-            async with open_database(address, 0) as member:
+            async with open_member(address) as member:
                 await member.ask("HELLO", 2, "SETNAME", POLL_NAME)  # a proxy then lists only its own
                 (reply,) = await member.pipeline([("AUDITLOG", "GET", ENTRIES_MAX // len(members))])
             if isinstance(reply, ErrorReply) and reply.text.startswith("ERR unknown command"):

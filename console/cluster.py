@@ -231,10 +231,10 @@ class ClusterPages:
 
     async def _survey(self, session: LoginSession, arguments: Json) -> Json:
         cached, database = await self._observe(session), database_argument(arguments)
-        places = await holders(cached.members, database)
+        places = holders(cached.members)
         if cached.survey is None or cached.survey.done:
             cached.survey = Survey(database)
-            self._jobs.begin(partial(survey, places, cached.survey))
+            self._jobs.begin(partial(survey, cached.members, places, cached.survey))
         return {}
 
     async def _run_line(self, session: LoginSession, arguments: Json) -> Json:

@@ -8,6 +8,7 @@ from typing import Final, TypeAlias
 
 from client.call import connect
 from client.connection import REDIRECTS_MAX, Connection, NoAnswer
+from client.databases import enter_database, layout_of
 from client.node_view import NodeView, Views
 from client.resp import ErrorReply, Reply, encode_command
 from client.topology import Address, moved_target
@@ -28,12 +29,14 @@ class DataConnection:
 
     Attributes:
         asking: the key's slot is moving to this node, so each command needs ASKING.
+        prefix: what the node adds to the keys, in a whole database.
         received_bytes: a request fails when this passes RECEIVED_BYTES_MAX.
     """
 
     def __init__(self, connection: Connection) -> None:
         self.address = connection.address
         self.asking = False
+        self.prefix = b""
         self._connection = connection
         self.received_bytes = 0
         connection.on_received = self._count
@@ -52,45 +55,48 @@ class DataConnection:
         replies = await self._connection.pipeline([encode_command(*words) for words in commands])
         return replies[1::2] if self.asking else replies
 
+    async def enter(self, database: int, *, sharded: bool) -> None:
+        """Selects a database, as `enter_database` does. Raises HttpRefusal."""
+        # Looking at a key should not save it from eviction. A user without NO-TOUCH may still look.
+        await self.pipeline([("CLIENT", "NO-TOUCH", "ON")])
+        reply, self.prefix = await enter_database(self._connection, database, sharded=sharded)
+        accepted(reply)
+
     async def ask(self, *words: bytes | str | int) -> Reply:
         """The reply to a command that must succeed."""
         return accepted((await self.pipeline([words]))[0])
 
 
 @asynccontextmanager
-async def open_database(address: Address, database: int) -> AsyncIterator[DataConnection]:
-    """Connects to a member and selects a database.
+async def open_member(address: Address) -> AsyncIterator[DataConnection]:
+    """Connects to a member.
 
     Raises:
-        HttpRefusal: the member does not answer or refuses the database, also within the block.
+        HttpRefusal: it does not answer, also within the block.
     """
     try:
         async with connect(address) as connection:
-            node = DataConnection(connection)
-            # Looking at a key should not save it from eviction. A user without NO-TOUCH may still look.
-            selects = [("SELECT", database)] if database else []
-            for reply in (await node.pipeline([("CLIENT", "NO-TOUCH", "ON"), *selects]))[1:]:
-                accepted(reply)
-            yield node
+            yield DataConnection(connection)
     except NoAnswer as error:
         raise HttpRefusal(502, str(error)) from None
 
 
-async def holders(members: Views, database: int) -> list[Address]:
-    """The members to ask for a database: the primaries, or a proxying router for a prefix database."""
-    found = primaries(members)
-    if not found:
+@asynccontextmanager
+async def open_database(members: Views, address: Address, database: int) -> AsyncIterator[DataConnection]:
+    """Connects to a node, and enters a database. Raises as `open_member`, and if the node refuses that."""
+    views = [each for each in members.values() if isinstance(each, NodeView)]
+    sharded = any(each.cluster and not each.plain for each in views)
+    if sharded and database >= max(layout_of(each).count for each in views):
+        raise HttpRefusal(409, "DB index is out of range")
+    async with open_member(address) as node:
+        await node.enter(database, sharded=sharded)
+        yield node
+
+
+def holders(members: Views) -> list[Address]:
+    """The members to ask for keys. Raises HttpRefusal if there is none."""
+    if not (found := primaries(members)):
         raise HttpRefusal(502, "no primary answers")
-    proxies = [
-        address
-        for address, each in members.items()
-        if isinstance(each, NodeView) and each.info.get("grapevine_router_mode") == "proxy"
-    ]
-    if database and proxies:
-        async with open_database(found[0], 0) as node:
-            (reply,) = await node.pipeline([("SELECT", database)])
-        if isinstance(reply, ErrorReply) and reply.code == "ERR":
-            return proxies[:1]
     return found
 
 
@@ -101,7 +107,7 @@ async def open_key(members: Views, database: int, key: bytes) -> AsyncIterator[t
     Raises:
         HttpRefusal: 404 if there is no such key; otherwise as `open_database`.
     """
-    found, slot = await holders(members, database), slot_of(key)
+    found, slot = holders(members), slot_of(key)
     owners = [
         address
         for address in found
@@ -111,7 +117,7 @@ async def open_key(members: Views, database: int, key: bytes) -> AsyncIterator[t
     for candidate in owners or found[:1]:  # any of several stand-alone nodes may have it
         address, asking = candidate, False
         for _ in range(REDIRECTS_MAX):
-            async with open_database(address, database) as node:
+            async with open_database(members, address, database) as node:
                 node.asking = asking
                 (reply,) = await node.pipeline([("TYPE", key)])
                 if isinstance(reply, ErrorReply) and reply.code in ("MOVED", "ASK"):

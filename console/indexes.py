@@ -29,7 +29,7 @@ QUERY_MS: Final = 3_000  # below the connection's timeout, so that the node ends
 async def list_indexes(members: Views, arguments: Json) -> Json:
     """The indexes of database `db` that the user may read, with the figures of all shards."""
     database = database_argument(arguments)
-    async with open_database((await holders(members, database))[0], database) as node:
+    async with open_database(members, holders(members)[0], database) as node:
         names = sorted(map(as_bytes, as_list(await node.ask("FT._LIST"))))
         shown = names[:INDEXES_MAX]
         replies = await node.pipeline([("FT.INFO", name) for name in shown])
@@ -72,7 +72,7 @@ async def try_query(members: Views, arguments: Json) -> Json:
             options += ["PARAMS", 2, "vector", struct.pack(f"<{len(numbers)}f", *map(float, numbers))]
         except (ValueError, OverflowError):
             raise HttpRefusal(400, "the vector must be FLOAT32 numbers, such as 0.5, 1, -2") from None
-    async with open_database((await holders(members, database))[0], database) as node:
+    async with open_database(members, holders(members)[0], database) as node:
         fields = map(as_fields, as_list(as_fields(await node.ask("FT.INFO", index))["attributes"]))
         names = [as_bytes(each["attribute"]) for each in fields if each["type"] != b"VECTOR"]
         options += ["RETURN", len(names), *names] if names else ["NOCONTENT"]

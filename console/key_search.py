@@ -25,7 +25,6 @@ from console.data_connection import (
 from console.text import cell
 from deploy.pattern_deletion import glob_of
 from gossip.slots import slot_of
-from router.proxy.databases import prefix_of
 
 PAGE_KEYS: Final = 50  # a page ends with the SCAN step that reaches this number
 STEP_KEYS: Final = 50
@@ -62,7 +61,7 @@ async def search_keys(members: Views, arguments: Json) -> Json:
     glob = glob_argument(arguments)
     if (name := literal_of(glob)) is not None:
         return {"keys": await _look_up(members, database, name, kind), "next": ""}
-    places = await holders(members, database)
+    places = holders(members)
     address, _, position = str(arguments.get("at") or f"{places[0]}/0").rpartition("/")
     if address not in map(str, places):
         raise HttpRefusal(409, "the primaries have changed: search again")
@@ -78,12 +77,12 @@ async def search_keys(members: Views, arguments: Json) -> Json:
         return len(rows) + refused >= PAGE_KEYS or trio.current_time() >= deadline_s
 
     while places:
-        async with open_database(places[0], database) as node:
+        async with open_database(members, places[0], database) as node:
             while True:
                 following, names = as_list(await node.ask("SCAN", cursor, "COUNT", step, *options))
                 cursor = as_bytes(following)
                 types, count = await types_of(node, [as_bytes(each) for each in as_list(names)])
-                rows += await describe(members, node, database, types)
+                rows += await describe(members, node, types)
                 refused += count
                 if cursor == b"0" or is_full():
                     break
@@ -102,9 +101,7 @@ async def search_keys(members: Views, arguments: Json) -> Json:
 async def _look_up(members: Views, database: int, key: bytes, kind: bytes) -> list[Json]:
     try:
         async with open_key(members, database, key) as (node, found):
-            return (
-                await describe(members, node, database, {key: found}) if kind in (b"", found.encode()) else []
-            )
+            return await describe(members, node, {key: found}) if kind in (b"", found.encode()) else []
     except HttpRefusal as error:
         if error.status != 404:
             raise
@@ -134,9 +131,7 @@ async def types_of(node: DataConnection, keys: Sequence[bytes]) -> tuple[dict[by
     return types, refused
 
 
-async def describe(
-    members: Views, node: DataConnection, database: int, types: Mapping[bytes, str]
-) -> list[Json]:
+async def describe(members: Views, node: DataConnection, types: Mapping[bytes, str]) -> list[Json]:
     """Type, TTL, size, shard and, with data tiering, the tier of each key. It reads no value from disk.
 
     A figure that the user may not read is None.
@@ -146,8 +141,6 @@ async def describe(
     replies = await node.pipeline(
         [(*words, key) for key in types for words in (("PTTL",), ("MEMORY", "USAGE"))]
     )
-    view = members.get(node.address)
-    prefix = prefix_of(database) if isinstance(view, NodeView) and view.role == "router" else b""
     shard_of = {row.address: row.shard for row in build_rows(members)}
     slots = [
         (first, last, shard_of[str(address)])
@@ -157,7 +150,7 @@ async def describe(
     ]
     rows = []
     for (key, kind), ttl_ms, memory in zip(types.items(), replies[::2], replies[1::2], strict=True):
-        slot = slot_of(prefix + key)
+        slot = slot_of(node.prefix + key)
         rows.append(
             {
                 "key": cell(key),

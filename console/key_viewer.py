@@ -85,7 +85,7 @@ async def view_key(members: Views, arguments: Json) -> Json:
     """
     database, key = database_argument(arguments), bytes_argument(arguments, "key")
     async with open_key(members, database, key) as (node, kind):
-        (head,) = await describe(members, node, database, {key: kind})
+        (head,) = await describe(members, node, {key: kind})
         if kind not in VIEWERS:
             return head | {"refused": f"the console cannot show the type {kind}"}
         try:

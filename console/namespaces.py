@@ -21,7 +21,7 @@ from console.data_connection import (
     bytes_argument,
     database_argument,
     holders,
-    open_database,
+    open_member,
 )
 from console.members import denied_commands
 from console.survey import pattern_of
@@ -39,7 +39,7 @@ async def list_namespaces(members: Views, _arguments: Json) -> Json:
     shards = ClusterView.of(members).shards()
     definitions: dict[str, Reply] = {}
     if shards and "namespace|list" not in await denied_commands(members):  # a poll must not crowd the ACL log
-        async with open_database(shards[0].address, 0) as node:
+        async with open_member(shards[0].address) as node:
             (reply,) = await node.pipeline([("NAMESPACE", "LIST")])
         definitions = {} if isinstance(reply, ErrorReply) else as_fields(reply)  # 0.6.0 lacks the command
     return await trio.to_thread.run_sync(_table, members, definitions)  # it grows with shards and namespaces
@@ -90,13 +90,13 @@ async def plan_namespace(members: Views, arguments: Json) -> ConfirmedAction:
         definition = parse_definition([each.decode("utf-8", "surrogateescape") for each in words])
     except BadValue as error:
         raise ActionFailed(str(error)) from None
-    shards, primaries = ClusterView.of(members).shards(), await holders(members, 0)
+    shards, primaries = ClusterView.of(members).shards(), holders(members)
     if definition.name in dict(node_usage(shards[0].info)):
         raise ActionFailed(f"namespace {definition.name} exists: choose another name, or use NAMESPACE SET")
 
     async def do(_reporter: Reporter) -> str:
         for address in primaries[:1] if shards[0].cluster else primaries:
-            async with open_database(address, 0) as node:
+            async with open_member(address) as node:
                 await node.ask("NAMESPACE", "SET", *words)
         return f"Namespace {definition.name} is defined."
 

@@ -8,6 +8,7 @@ from dataclasses import asdict, replace
 from typing import Any, Final
 
 from client.cluster_view import Row, build_rows, parse_slot_text
+from client.databases import databases_of
 from client.failover_history import ElectionReport
 from client.health import read_only_state
 from client.node_view import NodeView, Views
@@ -49,6 +50,7 @@ def build_state(members: Views, rates: Mapping[str, SampleRates]) -> Json:
         "slots": not any(each.plain for each in views.values()) and any(row.slots for row in rows),
         "totals": _totals(views, rates),
         "forecast": asdict(replace(hit_ratio_advice(members), namespaces={})),  # those have their own view
+        "databases": [asdict(each) for each in databases_of(members)],
         "members": [_member(row, views.get(row.address), rates.get(row.address)) for row in rows],
         "slow": _slow(views),
         "failovers": _failovers(views, rows),

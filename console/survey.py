@@ -19,6 +19,7 @@ import trio
 
 from client.call import connect
 from client.connection import NoAnswer
+from client.node_view import Views
 from client.resp import Reply
 from client.topology import Address
 from console.authentication import HttpRefusal
@@ -158,22 +159,22 @@ def prefixes_of(key: bytes) -> Iterator[bytes]:
         part = _PART.match(key, part.end(), PATTERN_BYTES_MAX)
 
 
-async def survey(primaries: Sequence[Address], found: Survey) -> None:
+async def survey(members: Views, primaries: Sequence[Address], found: Survey) -> None:
     """Analyses all primaries concurrently, and updates `found` as results arrive."""
     async with trio.open_nursery() as nursery:
         for address in primaries:
-            nursery.start_soon(_survey_one, address, found)
+            nursery.start_soon(_survey_one, members, address, found)
     found.done = True
 
 
-async def _survey_one(address: Address, found: Survey) -> None:
+async def _survey_one(members: Views, address: Address, found: Survey) -> None:
     try:
         async with connect(address) as monitor:
             found.on_message(
                 address,
                 await monitor.sample_keys("MONITOR", count=SAMPLED_COMMANDS_MAX, timeout_ms=SAMPLE_MS),
             )
-        async with open_database(address, found.database) as connection:
+        async with open_database(members, address, found.database) as connection:
             await _scan(connection, found)
     except NoAnswer as error:
         found.failures.append(str(error))

@@ -12,7 +12,7 @@ from client.node_view import NodeView, Views
 from client.resp import Reply
 from client.topology import Address
 from console.authentication import HttpRefusal, Json
-from console.data_connection import as_bytes, as_fields, as_int, as_list, open_database
+from console.data_connection import as_bytes, as_fields, as_int, as_list, open_member
 from console.text import plain
 
 USERS_MAX: Final = 1_000
@@ -53,7 +53,7 @@ def read_refusal(entry: Reply, member: Address, users: Container[str]) -> Json:
 async def list_users(members: Views, _arguments: Json) -> Json:
     """The users, and the latest refusals of all members. Raises HttpRefusal without ACL LIST."""
     answering = [address for address, each in members.items() if isinstance(each, NodeView)]
-    async with open_database(answering[0], 0) as node:
+    async with open_member(answering[0]) as node:
         users = [read_user(as_bytes(line)) for line in as_list(await node.ask("ACL", "LIST"))]
     names = {each["name"] for each in users}
     refusals: list[Json] = []
@@ -61,7 +61,7 @@ async def list_users(members: Views, _arguments: Json) -> Json:
 
     async def ask(address: Address) -> None:
         try:
-            async with open_database(address, 0) as member:
+            async with open_member(address) as member:
                 entries = as_list(await member.ask("ACL", "LOG", REFUSALS_MAX))
             refusals.extend(read_refusal(each, address, names) for each in entries)
         except HttpRefusal as error:

@@ -666,7 +666,9 @@ def _command(options: argparse.Namespace, screen: Screen) -> int:
     if options.command == "delete":
         from deploy.commands.delete import delete
 
-        database = options.db if options.db is not None else options.url.database if options.url else 0
+        # Clients send no SELECT for a URL's database 0, so they stay where `router-database` has put them.
+        in_url = (options.url.database or None) if options.url else 0
+        database = in_url if options.db is None else options.db
         return delete(address, options.match, database, screen, agreed=options.yes)
     if options.command == "advise":
         from deploy.commands.advise import advise

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from client.cluster_view import ClusterView
+from client.databases import crowded_databases, held_by
 from client.namespace_usage import total_usage
 from client.node_view import NodeView, Views
 from client.problems import NEARLY_FULL
@@ -98,6 +99,11 @@ def hit_ratio_advice(members: Views, target: float | None = None) -> HitRatioAdv
         return HitRatioAdvice("incomplete", [why])
     if why := next(filter(None, map(_why_off, shards)), ""):
         return HitRatioAdvice("off", [f"There is no forecast: {why}."])
+    crowded = list(crowded_databases(shards))
+    if crowded:  # a whole database cannot use the memory of other shards
+        shards = [each.shard for each in crowded]
+    elif {part.kind for each in shards for part in held_by(each)} == {"whole"}:
+        shards = [each for each in shards if each.keys]
     fields = combine(each.info for each in shards)
     namespaces = {
         name.removeprefix(NAMESPACE_PREFIX): _measured(namespace_fields(line))
@@ -107,6 +113,7 @@ def hit_ratio_advice(members: Views, target: float | None = None) -> HitRatioAdv
     total, reaching = _measured(fields, list(namespaces.values())), None
     if total.curve:
         sentences = [
+            *(f"{each.what[:1].upper()}{each.what[1:]}. {each.do}" for each in crowded),
             *_on_memory(total, shards),
             *_on_limits(shards),
             *_on_quotas(namespaces, shards),

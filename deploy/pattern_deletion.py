@@ -21,12 +21,13 @@ import trio
 
 from client.call import connect
 from client.connection import Connection, NoAnswer
+from client.databases import enter_database, selection_of
 from client.discovery import explain_no_answer
 from client.errors import Failed
 from client.resp import ErrorReply, Reply, encode_command
 from client.topology import Address, BadView, NodeFields, NodeLine, parse_nodes, split_node_line
 from gossip.slots import SLOT_COUNT, slot_of
-from router.proxy.databases import prefix_of
+from node.engine.data.whole_databases import database_of, prefix_of
 from router.proxy.fan_out import SLOT_BITS
 
 STEP_KEYS: Final = 1_000
@@ -38,7 +39,7 @@ PATIENCE_S: Final = 60.0  # without any progress
 REPLICAS_WAIT_MS: Final = 2_000
 _FINAL_ERRORS: Final = ("ERR", "NOPERM", "NOAUTH", "MISCONF", "DENIED")
 _ESCAPE: Final = re.compile(rb"\\x([0-9a-fA-F]{2})|\\.", re.DOTALL)
-_OF_PREFIX_DATABASE: Final = re.compile(rb"\{db[1-9][0-9]*\}:")
+_STORED_NAMES: Final = prefix_of(0).partition(b"0")[0]  # how a pattern for those of whole databases begins
 
 Progress: TypeAlias = Callable[[str, float], None]
 
@@ -80,7 +81,7 @@ class PatternDeletion:
 
     Args:
         glob: as SCAN takes it.
-        database: as SELECT means it at the seed. Beyond a cluster's own databases, a prefix database.
+        database: as SELECT means it at the seed. It may be spread or whole.
         progress: gets a line for the user, and the part that is done, 0 to 1.
         kind: only keys of this type; empty for all.
     Attributes:
@@ -93,6 +94,8 @@ class PatternDeletion:
         self.deleted = 0
         self._glob, self._database, self._progress = glob, database, progress
         self._filter = (glob, b"TYPE", kind) if kind else (glob,)
+        # Without `spread-databases`, database 0 lists the keys of whole databases too.
+        self._skips_stored_names = not database and not glob.startswith(_STORED_NAMES)
         self._seeds: list[Address] = []
         self._replicas: dict[Address, int] = {}
         self._matches: dict[Address, int] = {}
@@ -168,6 +171,8 @@ class PatternDeletion:
             try:
                 async with connect(seed) as node:
                     await _ask(node, "HELLO")
+                    if (now := await selection_of(node)) is not None and now.layout is not None:
+                        self._skips_stored_names = False
             except (NoAnswer, _Disturbed, Failed) as error:
                 raise Failed(explain_no_answer(seed, str(error))) from None
             self._seeds, self._parts = [seed], {}
@@ -227,11 +232,7 @@ class PatternDeletion:
     async def _open(self, primary: _Primary) -> AsyncIterator[tuple[Connection, bytes]]:
         """Yields a connection in the database, and the prefix that the node adds to its keys."""
         async with connect(primary.address) as node:
-            prefix = b""
-            reply = await node.request("SELECT", self._database) if self._database else None
-            if primary.sharded and isinstance(reply, ErrorReply) and reply.code == "ERR":
-                prefix = prefix_of(self._database)
-                reply = await node.request("CLIENT", "PREFIX", prefix)
+            reply, prefix = await enter_database(node, self._database, sharded=primary.sharded)
             _accepted(node.address, reply)
             yield node, prefix
 
@@ -251,9 +252,8 @@ class PatternDeletion:
         cursor = int(following)
         passed = bisect_left(primary.slots, cursor >> SLOT_BITS)
         self._parts[primary.address] = passed / max(1, len(primary.slots)) if cursor else 1.0
-        # The nodes keep the proxy's prefix databases in database 0, also those of a replication group.
-        if (primary.line or primary.hidden) and not self._database and not self._glob.startswith(b"{db"):
-            keys = [key for key in keys if not _OF_PREFIX_DATABASE.match(key)]
+        if (primary.line or primary.hidden) and self._skips_stored_names:
+            keys = [key for key in keys if database_of(key) <= 0]
         return cursor, keys
 
     async def _count_at(self, primary: _Primary) -> None:

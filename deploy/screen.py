@@ -19,6 +19,7 @@ from rich.status import Status
 from rich.table import Table
 
 from client.cluster_view import Row
+from client.databases import Database
 from client.failover_history import ElectionReport
 from client.namespace_usage import Usage
 from client.node_view import ShapeView
@@ -220,6 +221,8 @@ class Screen:
         namespaces: Mapping[str, Usage],
         crashes: Sequence[str] = (),
         warnings: Sequence[str] = (),
+        databases: Sequence[Database] = (),
+        routers: Sequence[Mapping[str, str]] = (),
     ) -> None:
         document = {
             "healthy": not troubles,
@@ -232,6 +235,8 @@ class Screen:
             "shape": None if shape is None else asdict(shape),
             "follow": follow,
             "namespaces": {name: each._asdict() for name, each in namespaces.items()},
+            "databases": [asdict(each) for each in databases],
+            "routers": routers,
             "members": [asdict(row) for row in rows],
         }
         print(json.dumps(document, indent=1))

@@ -13,6 +13,8 @@ from gossip.votes import MessageError, Plain
 
 SETTINGS_REGISTER: Final = "shard/settings"
 NAMESPACES_ROW: Final = "namespaces-1"  # no parameter: what NAMESPACE SET and DEL have changed, in format 1
+CHANGING_ROW: Final = "changing-databases-1"  # no parameter: the databases whose kind is being changed
+NO_PARAMETERS: Final = frozenset({NAMESPACES_ROW, CHANGING_ROW})
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,7 +40,9 @@ class Settings:
     def values(self) -> dict[str, str]:
         """The parameters that are set."""
         rows = self.by_name.items()
-        return {name: each.value for name, each in rows if each.value is not None and name != NAMESPACES_ROW}
+        return {
+            name: each.value for name, each in rows if each.value is not None and name not in NO_PARAMETERS
+        }
 
     @property
     def namespaces(self) -> str | None:

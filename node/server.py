@@ -58,6 +58,7 @@ from node.config.redis_defaults import DEFAULTS, GRAPEVINE_ONLY, differing_defau
 from node.config.service_parameters import UNIX_SOCKETS
 from node.config.system_call_filter import is_permitted
 from node.context import InfoSection
+from node.databases import MemberDatabases, stored_count
 from node.engine.files.log_writer import LogWriter
 from node.engine.memory.alloc import keep_pages
 from node.engine.memory.checkpoints import stop_halted, when_open
@@ -132,7 +133,7 @@ class Node:
             [*table, *([RELAY, INVALIDATED, SEARCH_SHARD] if clustered else [])],
             cluster=clustered,
             databases=config.integer("databases"),
-            cluster_databases=config.integer("cluster-databases"),
+            cluster_databases=stored_count(config),
             hash_key=secrets.token_bytes(16),
             clock_ms=time.time_ns() // 1_000_000,
         )
@@ -236,6 +237,7 @@ class Node:
         config.watch(["write-durability", "appendonly"], self._check_durability)
         config.watch(["snapshot-retention-limit"], self._check_tcp_port)
         config.before_rewrite(self._check_log_in_file)
+        self._databases = MemberDatabases(config, self.engine)
         self.namespaces = NamespaceManager(self)
         self.users: Users = users_of(self)
         watch_renames(config, self.engine)
@@ -397,7 +399,9 @@ class Node:
             # Create the service first: it locks the directory.
             service = self._make_service(port) if self.config.is_member else None
             if service is not None:  # the saved settings decide which files hold the data
-                self.settings = ClusterSettings(self.config, service, lambda: self.users.member_login)
+                self.settings = ClusterSettings(
+                    self.config, service, lambda: self.users.member_login, self._databases
+                )
                 self.settings.applied.on_namespaces = self.namespaces.take_decision
                 with self.persistence.before_loading():
                     self.settings.apply()
@@ -533,6 +537,7 @@ class Node:
             unix_ms=lambda: self.clock_us() // 1_000,
             work_us=lambda: time.thread_time_ns() // 1_000,
         )
+        follow.settings = self.settings
         self._close_listeners.append(cluster.shard_role.migrations.imports.on_close)
         cluster.shard_role.files = self.persistence
         cluster.shard_role.remember(stored)

@@ -21,6 +21,7 @@ from node.cluster.endpoints import redirection
 from node.commands.table import CommandSpec
 from node.context import process_of
 from node.engine.requests.reply import CommandError, Reply
+from router.redirected_clients import ASK_FOR_SLOTS
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session
@@ -29,10 +30,14 @@ if TYPE_CHECKING:
 OWN_GROUPS: Final = frozenset({"connection", "cluster", "transactions"})
 
 
-def router_commands(specs: Iterable[CommandSpec]) -> Iterator[CommandSpec]:
+def router_commands(
+    specs: Iterable[CommandSpec], on_slots_asked: "Callable[[Session], None]" = lambda _: None
+) -> Iterator[CommandSpec]:
     """Derives a router's command table from a node's."""
     for spec in specs:
-        if spec.group == "search":
+        if spec.name == "cluster":
+            yield replace(spec, subcommands=tuple(_reported(on_slots_asked, row) for row in spec.subcommands))
+        elif spec.group == "search":
             yield _answered_by(redirect, spec)
         elif spec.name == "namespace":
             rows = (
@@ -42,6 +47,19 @@ def router_commands(specs: Iterable[CommandSpec]) -> Iterator[CommandSpec]:
             yield replace(spec, subcommands=tuple(rows))
         else:
             yield spec if stays(spec) else _answered_by(refuse, spec)
+
+
+def _reported(report: "Callable[[Session], None]", spec: CommandSpec) -> CommandSpec:
+    """Makes a row report its clients, if it tells them the slots."""
+    handler = spec.handler
+    if spec.name not in ASK_FOR_SLOTS or handler is None:
+        return spec
+
+    def answer(session: "Session", args: list[bytes]) -> Reply:
+        report(session)
+        return handler(session, args)
+
+    return replace(spec, handler=answer)
 
 
 def _answered_by(handler: "Callable[[Session, list[bytes]], Reply]", spec: CommandSpec) -> CommandSpec:
@@ -74,10 +92,11 @@ def redirect(session: "Session", args: list[bytes]) -> Reply:
     raise CommandError(b"MOVED %d %b" % (slot, endpoint))
 
 
-def refuse(_session: "Session", args: list[bytes]) -> Reply:
+def refuse(session: "Session", args: list[bytes]) -> Reply:
     """Answers a command that needs data which a router does not have."""
     name = args[0].decode("latin-1").upper()
+    port = process_of(session).config.integer("router-proxy-port")
     raise CommandError(
         f"ERR {name} needs data, and this is a router, which holds none: "
-        "send it to each primary (CLUSTER SLOTS names them)"
+        f"send it to each primary (CLUSTER SLOTS names them){f', or to port {port}' if port else ''}"
     )

@@ -19,7 +19,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import ExitStack
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 import trio
 
@@ -45,6 +45,7 @@ from node.config.command_line import EPILOG, ServerParser
 from node.config.config import Config, ConfigError, StartError
 from node.config.key_file import load_keyring
 from node.context import InfoSection
+from node.databases import MemberDatabases, stored_count
 from node.engine.memory.alloc import keep_pages
 from node.engine.proxy.pump import ProxyPump
 from node.engine.sockets.fatal_signals import report_clients_of
@@ -68,9 +69,10 @@ from node.network.member_tls import MemberTls, watch_tls_files
 from node.persistence.file_keys import watch_file_keys
 from router.commands import router_commands
 from router.endpoints import Endpoints
-from router.proxy.config_set import NOT_FOR_PROXIES
+from router.proxy.config_set import NOT_FOR_PROXIES, conflict_of
 from router.proxy.memcached import MemcachedProxyPort
 from router.proxy.proxy import Proxy, ProxyPort
+from router.redirected_clients import RedirectedClients
 from router.routes import redirections_of
 from router.sentinel import Sentinel
 
@@ -78,6 +80,9 @@ if TYPE_CHECKING:
     from node.monitoring.http import Page
 
 log = logging.getLogger("grapevine.router")
+
+PROXY_PORT: Final = "router-proxy-port"
+SPREAD_MAX: Final = 1_024  # a router stores nothing, so it has room to spread any database
 
 StartConsole: TypeAlias = Callable[
     [
@@ -119,14 +124,18 @@ class Router:
         )
         self.started_ms = boottime_ms()
         self.run_id = secrets.token_hex(20)
+        self._redirected = RedirectedClients()
         self.engine = assemble_engine(
             self,
-            router_commands(all_commands()),
+            router_commands(all_commands(), self._redirected.on_slots_asked),
             cluster=True,
-            cluster_databases=config.integer("cluster-databases"),
+            cluster_databases=max(stored_count(config), min(config.integer("databases"), SPREAD_MAX)),
             hash_key=secrets.token_bytes(16),
             clock_ms=time.time_ns() // 1_000_000,
         )
+        self.engine.on_moved = self._redirected.on_moved
+        if port := config.integer(PROXY_PORT):
+            self.engine.plain_clients_hint = b"connect to port %d" % port
         self.cluster.tags = self._tags = ClusterTags(self.cluster, self.engine, ConnectedPeers(config))
         self.pump = ProxyPump(self.engine, max_clients=config.integer("maxclients"))
         self.meter, self.slow_commands = observe(self.engine, config, self.clock_us, self.started_ms)
@@ -146,11 +155,13 @@ class Router:
         self._stop = trio.Event()
         watch_config(config, self.engine, self.pump, self.cluster.hosts)
         self.users = users_of(self)
-        self.settings = ClusterSettings(config, service, lambda: self.users.member_login)
+        databases = MemberDatabases(config, self.engine)
+        self.settings = ClusterSettings(config, service, lambda: self.users.member_login, databases)
         config.watch(NOT_FOR_PROXIES, self._check_proxy_mode)
         watch_renames(config, self.engine)
         self.endpoints = Endpoints(self.cluster, config, self.pump, self.users)
         self.proxy = Proxy(self.engine, self.pump, config)
+        self.settings.on_applied = self.proxy.apply_settings
         self.users.on_login = self.proxy.on_login
         self.users.on_certified = self.proxy.on_certified
         self._tags.on_invalidated = self.proxy.hot.forget
@@ -187,16 +198,10 @@ class Router:
         return False
 
     def _check_proxy_mode(self) -> None:
-        config = self.config
-        if config.text("router-mode") != "proxy":
-            return
-        for name in filter(config.text, ("rename-command", "rename-commands")):
-            raise ValueError(f"{name} does not work with router-mode proxy: use ACL rules instead")
-        if config.text("tls-auth-clients-user") != "off":
-            raise ValueError(
-                "tls-auth-clients-user does not work with router-mode proxy, which logs in at the nodes with"
-                " each client's password"
-            )
+        if self.config.text("router-mode") == "proxy" and (
+            text := conflict_of(self.config, "router-mode proxy")
+        ):
+            raise ValueError(text)
 
     def _info_replication(self) -> Iterable[tuple[str, object]]:
         # Stand-alone clients check for a primary before they write. grapevine_kind still shows "router".
@@ -217,7 +222,9 @@ class Router:
         if self.users.cluster is not None:
             yield from self.users.cluster.info_fields()
         yield from self.endpoints.info_fields()
+        yield "grapevine_proxy_port", self.config.integer(PROXY_PORT)
         yield from self.proxy.info_fields()
+        yield from self._redirected.info_fields(self.pump.sessions.values())
 
     # ---------------------------------------------------------------------------------------- running
 
@@ -232,17 +239,20 @@ class Router:
         report_clients_of(self.pump)
         self.settings.apply()
         carries = self.config.text("router-mode") == "proxy"
-        reader_port = "router-reader-port"
         memcached = MemcachedListeners(self.config, self.pump, self.ports)
         with ExitStack() as stack:
             stack.callback(self._tags.close)
             stack.enter_context(self.ports.bound())
-            readers: list[socket.socket] = []
+            beside: list[tuple[socket.socket, ProxyPort]] = []
             stack.enter_context(memcached.bound())
             if carries:
                 self.ports.protocol = ProxyPort(self.proxy)
-                if self.config.integer(reader_port):
-                    readers = stack.enter_context(listening(self.config, reader_port))
+            for name, is_open, protocol in (
+                ("router-reader-port", carries, ProxyPort(self.proxy, reads=True)),
+                (PROXY_PORT, True, ProxyPort(self.proxy, isolated=True)),
+            ):
+                if is_open and self.config.integer(name):
+                    beside += [(each, protocol) for each in stack.enter_context(listening(self.config, name))]
             async with trio.open_nursery() as nursery:
                 cluster_users = ClusterUsers(self.users, self.service, searches=self.searches)
                 await nursery.start(stop_on_signals, lambda _name, hurry: self.stop(now=hurry))
@@ -270,8 +280,8 @@ class Router:
                     await nursery.start(sentinel.run)
                 await nursery.start(drive_pump, self.pump, None)
                 self.ports.open()
-                for listener in readers:
-                    self.ports.open_beside(self.pump, listener, ProxyPort(self.proxy, reads=True))
+                for listener, protocol in beside:
+                    self.ports.open_beside(self.pump, listener, protocol)
                 if memcached.wanted:
                     memcached.open(MemcachedProxyPort(self.proxy, self.engine, self.config, self.users))
                 log.info("ready: port %d, process %d", self.ports.port, os.getpid())
@@ -281,7 +291,7 @@ class Router:
                 report_stopping(self.config)
                 self.ports.close()
                 memcached.close()
-                for listener in readers:
+                for listener, _ in beside:
                     self.pump.unlisten(listener.fileno())
                 self.pump.close_all()
                 nursery.cancel_scope.cancel("stopped")

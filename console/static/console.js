@@ -121,11 +121,17 @@ function numbers(totals) {
     make("span", { class: "dim" }, name), make("b", {}, text), sparkline(figure)));
 }
 
+function databases(found) {
+  const rows = found.map((each) => [String(each.number), each.kind, count(each.keys), size(each.bytes), each.shard ? String(each.shard) : "all"]);
+  return rows.length ? [make("h2", {}, "Databases"), table(["database", "kind", "#keys", "#memory", "shard"], rows)] : [];
+}
+
 views.overview = {
   async poll() {
     const redraw = () => replace($("numbers"), numbers(state.totals));
     redraw();
     draw($("forecast"), state.forecast, forecast);
+    draw($("databases"), state.databases, databases);
     if (await fetchPast({})) redraw();
   },
 };

@@ -7,6 +7,10 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from client.call import connect
+from client.connection import NoAnswer
+from client.databases import selection_of
+from client.discovery import explain_no_answer
 from client.errors import Failed
 from client.topology import Address
 from deploy.pattern_deletion import PatternDeletion, glob_of
@@ -16,8 +20,17 @@ if TYPE_CHECKING:
     from deploy.screen import Screen
 
 
-def delete(address: Address, pattern: str, database: int, screen: Screen, *, agreed: bool) -> int:
-    """Counts, asks unless `agreed`, and deletes. Returns 0 if no matching key is left, 130 after Ctrl-C."""
+def delete(address: Address, pattern: str, database: int | None, screen: Screen, *, agreed: bool) -> int:
+    """Counts, asks unless `agreed`, and deletes. Returns 0 if no matching key is left, 130 after Ctrl-C.
+
+    Args:
+        database: None for the one in which a connection to `address` starts.
+    """
+    try:
+        database = trio.run(_first_database, address) if database is None else database
+    except Failed as error:
+        screen.failed(str(error))
+        return 1
     deletion = PatternDeletion(glob_of(os.fsencode(pattern)), database, screen.progress)
     status = 0
     try:
@@ -41,3 +54,12 @@ def delete(address: Address, pattern: str, database: int, screen: Screen, *, agr
         screen.failed(f"interrupted ({deletion.outcome()}). Run it again to delete the rest")
         status = 130
     return status or int(deletion.refused > 0)
+
+
+async def _first_database(address: Address) -> int:
+    try:
+        async with connect(address) as node:
+            now = await selection_of(node)
+    except NoAnswer as error:
+        raise Failed(explain_no_answer(address, str(error))) from None
+    return 0 if now is None else now.number

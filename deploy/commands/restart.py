@@ -24,8 +24,9 @@ from deploy.local.adoption import Adopted
 from deploy.local.interrupts import until_interrupted
 from deploy.local.launcher import RESIZE, log_path
 from deploy.local.password import shared_config
-from deploy.local.plan import MEMCACHED, OWN_TO_EACH, ProcessPlan, last_settings
+from deploy.local.plan import MEMCACHED, OWN_TO_EACH, PlanError, ProcessPlan, last_settings
 from deploy.local.processes import ProcessKey, command_line, is_alive, send_signal
+from deploy.local.proxy_port import refuse_other_layout
 from deploy.local.record import (
     ClusterRecord,
     RecordError,
@@ -83,6 +84,10 @@ def _merged(
     for setting in changes:
         if setting.partition("=")[0].strip().lower() in OWN_TO_EACH:
             raise ConfigError(f"{setting}: each process has its own, so it cannot be set for all")
+    try:
+        refuse_other_layout(before, changes)
+    except PlanError as error:
+        raise ConfigError(str(error)) from None
     changes, left_out = for_existing_cluster(changes, before)
     if left_out:
         reporter.note(left_out)

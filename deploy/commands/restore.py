@@ -125,6 +125,7 @@ async def _fill(
                 for primary in primaries:
                     nursery.start_soon(_feed, primary, source, progress)
         _check_counts(primaries, source)
+        await _adopt_databases(primaries, reporter)
         await _define_namespaces(primaries, source, reporter)
         await _commit(primaries)
     except NotYet as error:
@@ -218,6 +219,15 @@ def _check_counts(primaries: Sequence[Primary], source: BackupSource) -> None:
 def _lines_of(primaries: Sequence[Primary], fact: str) -> list[str]:
     texts = (str(primary.facts.get(fact, "")) for primary in primaries)
     return list(dict.fromkeys(line for text in texts for line in text.splitlines()))
+
+
+async def _adopt_databases(primaries: Sequence[Primary], reporter: Reporter) -> None:
+    """Gives the cluster the backup's `spread-databases`, unless it has set its own."""
+    for text in _lines_of(primaries, "spread-databases")[:1]:
+        await _insist(
+            primaries[0], "GRAPEVINE", "CONFIG", "SET", "spread-databases", text, timeout_ms=WRITE_MS
+        )
+        reporter.note(f"set spread-databases to {text}, as in the backup")
 
 
 async def _define_namespaces(primaries: Sequence[Primary], source: BackupSource, reporter: Reporter) -> None:

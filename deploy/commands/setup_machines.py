@@ -24,9 +24,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from client.login import MEMBER_PASSWORD_FILE
+from client.ports import BUS_OFFSET
 from deploy.local.certificates import make_authority, write_certificate
 from deploy.local.password import empty_password_notice, make_password, password_file, read_password
-from deploy.local.plan import PlanError
+from deploy.local.plan import PROXY_PORT, PlanError
+from deploy.local.proxy_port import DATABASES, DATABASES_LIMIT, USUAL_PORT, refuse_other_layout
 from deploy.local.tls_files import ca_file, tls_directory
 from deploy.machines.compose import compose_file
 from deploy.machines.layout import CONTAINERS, NODES_IN_COMPOSE, SUBNET, Layout, Member, parse_hosts, seeds_of
@@ -71,10 +73,17 @@ def setup(options: SetupOptions, reporter: Reporter) -> int:
         members = layout.members(_addresses(layout))
         shared_file = directory / SHARED_FILE
         shared = Config.load(shared_file if shared_file.exists() else None, options.settings)
+        if before is None:
+            defaults = _for_new_cluster(shared, members)
+            shared = Config.load(
+                shared_file if shared_file.exists() else None, [*defaults, *options.settings]
+            )
         check_shared(shared, members)
         _check_wheel(options.wheel, layout)
         if before is not None:
             _check_secrets(directory)
+            in_file = Config.load(shared_file if shared_file.exists() else None).shared()
+            refuse_other_layout(in_file, options.settings)
         if notice := empty_password_notice(directory, replaced=True):
             reporter.note(notice)
 
@@ -98,9 +107,19 @@ def setup(options: SetupOptions, reporter: Reporter) -> int:
     except OSError as error:
         reporter.failed(f"{error.filename or directory}: {error.strerror or error}")
         return 1
-    for line in _next_steps(directory, layout, members, new=before is None):
+    for line in _next_steps(directory, layout, members, shared.integer(PROXY_PORT), new=before is None):
         reporter.note(line)
     return 0
+
+
+def _for_new_cluster(shared: Config, members: Sequence[Member]) -> list[str]:
+    """The port for plain clients, and room to spread any database. An existing cluster stays as it is."""
+    taken = {each.address.port + offset for each in members for offset in (0, BUS_OFFSET)}
+    taken |= {shared.integer(name) for name in shared.given if name.endswith("-port") and name != "http-port"}
+    taken |= {shared.integer("http-port") + each.index for each in members}
+    port = next(port for port in range(USUAL_PORT, 0, -1) if port not in taken)
+    defaults = {DATABASES_LIMIT: DATABASES, PROXY_PORT: port}
+    return [f"{name}={value}" for name, value in defaults.items() if name not in shared.given]
 
 
 def _read_layout(directory: Path) -> Layout | None:
@@ -230,7 +249,7 @@ def _write_all(directory: Path, layout: Layout, members: Sequence[Member], share
             _write_etc(directory, files, configs, [*addresses, "localhost", "127.0.0.1"])
             for each in (files, *files.iterdir()):  # `directory` keeps the other users of this host out
                 each.chmod(0o750 if each.is_dir() else 0o640)
-            compose = compose_file(members, layout.subnet, files.stat().st_gid)
+            compose = compose_file(members, layout.subnet, files.stat().st_gid, shared.integer(PROXY_PORT))
             replace_file(directory / "compose.yaml", compose.encode())
         else:
             _write_machine(directory, directory / host, here)
@@ -268,7 +287,9 @@ def _write_etc(directory: Path, target: Path, configs: Mapping[str, str], names:
     write_certificate(directory, target, names)
 
 
-def _next_steps(directory: Path, layout: Layout, members: Sequence[Member], *, new: bool) -> list[str]:
+def _next_steps(
+    directory: Path, layout: Layout, members: Sequence[Member], proxy_port: int, *, new: bool
+) -> list[str]:
     def quoted(path: Path) -> str:
         return shlex.quote(str(path))
 
@@ -287,6 +308,8 @@ def _next_steps(directory: Path, layout: Layout, members: Sequence[Member], *, n
         lines.append(f"form     grapevine scale {shape} {access}")
     else:
         lines.append(f"apply    grapevine restart {access}   (if parameters or the wheel have changed)")
+    if proxy_port:
+        lines.append(f"clients  plain ones use port {proxy_port}, cluster clients port {layout.router_port}")
     if layout.zones and len(set(layout.zones.values())) < ZONES_MIN:
         lines.append(f"warning: with fewer than {ZONES_MIN} zones, the loss of one can stop the cluster")
     return lines

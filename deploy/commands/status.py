@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -11,6 +11,7 @@ import trio
 
 from client.cluster_view import ClusterView, build_rows
 from client.crashes import recent_crash
+from client.databases import Database, databases_of
 from client.discovery import BUSY_TIMEOUT_MS, discover, explain_no_answer
 from client.errors import Failed
 from client.failover_history import collect
@@ -85,6 +86,7 @@ def status(address: Address, screen: Screen, *, as_json: bool) -> int:
         troubles.append(lost)
     orphaned = _without_launcher(view) if _is_here(address) else ""
     namespaces = total_usage(each.info for each in ClusterView.of(seen).shards())
+    databases, routers = databases_of(seen), _client_addresses(answered)
     progress = None
     if (read_only := read_only_state(seen)) and not lost:
         try:
@@ -96,10 +98,12 @@ def status(address: Address, screen: Screen, *, as_json: bool) -> int:
         screen.json(
             rows, troubles, launcher_died=bool(orphaned), plain=plain, endpoints=endpoints, shape=view.shape,
             follow=[{"address": str(at), **asdict(each)} for at, each in shards.items()], crashes=crashes,
-            warnings=warnings, namespaces=namespaces,
+            warnings=warnings, namespaces=namespaces, databases=databases, routers=routers,
         )  # fmt: skip
     else:
         screen.table(rows, plain=plain)
+        if databases:
+            _show_databases(databases, screen)
         if namespaces:
             _show_namespaces(namespaces, screen)
         if progress is not None:
@@ -110,6 +114,8 @@ def status(address: Address, screen: Screen, *, as_json: bool) -> int:
             screen.note(tiering)
         for where, each in endpoints.items():
             screen.note(f"clients of {where.host}: {each}")
+        for kind in ("plain", "cluster") if any(each["plain"] for each in routers) else ():
+            screen.note(f"{kind} clients: {', '.join(each[kind] for each in routers if each[kind])}")
         if view.shape is not None and view.shape.to_do:
             shape = Shape(view.shape.shards, view.shape.replicas)
             screen.note(f"scaling to {shape}: {view.shape.to_do}")
@@ -121,6 +127,25 @@ def status(address: Address, screen: Screen, *, as_json: bool) -> int:
                 f" up --dir {orphaned} --detach resumes supervision"
             )
     return 1 if troubles else 0
+
+
+def _client_addresses(views: Mapping[Address, NodeView]) -> list[dict[str, str]]:
+    """Each router's address for plain clients ('' if it has none) and for cluster clients."""
+    found = []
+    for where, each in sorted(views.items()):
+        if each.role == "router" and not any(each.endpoints.ports()[::2]):
+            is_proxy = each.info.get("grapevine_router_mode") == "proxy"
+            port = where.port if is_proxy else each.number("grapevine_proxy_port")
+            found.append({"plain": str(Address(where.host, port)) if port else "", "cluster": str(where)})
+    return found
+
+
+def _show_databases(databases: Sequence[Database], screen: Screen) -> None:
+    rows = [
+        (str(each.number), each.kind, f"{each.keys:,}", size(each.bytes), str(each.shard or "all"))
+        for each in databases
+    ]
+    screen.rows(("database", "kind", "keys", "memory", "shard"), rows)
 
 
 def _show_namespaces(namespaces: Mapping[str, Usage], screen: Screen) -> None:

@@ -39,9 +39,11 @@ from deploy.local.plan import (
     ClusterPlan,
     PlanError,
     last_settings,
+    proxy_port_in,
 )
 from deploy.local.ports import ROUTER_PORT, PortTaken, check_ports, choose_router_port
 from deploy.local.processes import ProcessKey, identify
+from deploy.local.proxy_port import refuse_other_layout, with_proxy_port, with_room_to_spread
 from deploy.local.record import (
     ClusterRecord,
     DirectoryLock,
@@ -273,16 +275,22 @@ def _run(options: UpOptions, reporter: Reporter, stack: contextlib.ExitStack) ->
             stack.close()
 
         if known is not None:
+            refuse_other_layout(known.settings, options.settings)
             changes, left_out = for_existing_cluster(options.settings, known.settings)
             options = replace(options, settings=changes)
             if left_out:
                 reporter.note(left_out)
-        if options.port == ANY_PORT:
+        any_port = options.port == ANY_PORT
+        if any_port:
             options = with_free_ports(options) if known is None else replace(options, port=None)
         if known is not None and running:
             _check_router(options, known, running)
         router_port = _router_port(options, known, running)
         record = resolve(options, known, router_port)
+        if known is None:
+            record = with_room_to_spread(record)
+        if f"router-{record.router_port}" not in running:
+            record = with_proxy_port(record, options.settings, is_new=known is None, any_port=any_port)
         if known is not None and running:  # running processes keep their TLS setting
             record = replace(record, memcached_tls=known.memcached_tls)
         started = tuple(each for each in record.started if each.name in running)
@@ -298,6 +306,9 @@ def _run(options: UpOptions, reporter: Reporter, stack: contextlib.ExitStack) ->
         usual = ROUTER_PORT if known is None else known.router_port
         if router_port not in (NO_ROUTER, usual) and not record.plain and not record.host:
             reporter.note(f"the router gets port {router_port}, because {usual} is taken")
+        usual = plan.proxy_port if known is None else proxy_port_in(known.settings)
+        if usual and plan.proxy_port not in (0, usual):
+            reporter.note(f"plain clients get port {plan.proxy_port} instead of {usual}")
         if running and options.tls and not ca_file(options.directory).exists():
             raise UpError(
                 f"--tls: the cluster in {options.directory} still runs without TLS: stop it with"

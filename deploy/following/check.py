@@ -84,12 +84,18 @@ async def check(
     if users:
         found += await user_findings(cluster, source, source.side.login.user, copied=False)
         found += await extra_users(cluster, source)
-    if last := max((number for node in source.primaries for number in databases(node)), default=0):
+    last = max((number for node in source.primaries for number in databases(node)), default=0)
+    if last and not source.primaries[0].info.get(
+        "grapevine_databases_setting"
+    ):  # the cluster would copy that
         (selected,) = await cluster.side.pipeline(cluster.primaries[0].address, [("SELECT", last)])
         if isinstance(selected, ErrorReply):
             text = f"the source has keys in database {last}, which {cluster.side} lacks"
             found.append(
-                Finding("databases", f"{text}: raise cluster-databases, or databases in a replication group")
+                Finding(
+                    "databases",
+                    f"{text}: add it to spread-databases, or raise databases in a replication group",
+                )
             )
     keys = sum(node.keys for node in cluster.primaries)
     if keys and not replace and not await follows(cluster, source):

@@ -10,12 +10,14 @@ import json
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from client.databases import held_by, layout_of
 from client.errors import Failed
 from client.node_view import NodeView
 from client.resp import ErrorReply, Reply
 from deploy.following.follower import read_progress
 from deploy.following.side import Layout, Words, databases, for_each
 from gossip.slots import slot_of
+from node.engine.data.whole_databases import home_of, prefix_of
 
 # Writers wait during the comparison, so large values are compared by length, strings also by their start.
 VALUE_BYTES_MAX: Final = 16_384
@@ -24,6 +26,7 @@ TTL_TOLERANCE_MS: Final = 30_000
 # The most vector components that are compared per sampled set, and for all sets on one primary.
 SET_NUMBERS_MAX: Final = 32_768
 NUMBERS_MAX: Final = 262_144
+_SETTING: Final = "grapevine_databases_setting"
 VECTOR_TOLERANCE: Final = 0.02  # of the largest component: two steps of the 8-bit quantization
 # By type: the command for the length, and the one for the contents with its arguments after the key.
 READS: Final[dict[bytes, tuple[str, Words]]] = {
@@ -49,7 +52,7 @@ class SampledKey(NamedTuple):
 
 async def choose(source: Layout, count: int) -> list[SampledKey]:
     """Up to about `count` random keys, from every primary and database. Raises Failed."""
-    places = [(node, number) for node in source.primaries for number in databases(node)]
+    places = [(node, number) for node in source.primaries for number in _numbers(node)]
 
     async def draw(place: tuple[NodeView, int]) -> list[SampledKey]:
         node, number = place
@@ -72,6 +75,17 @@ async def choose(source: Layout, count: int) -> list[SampledKey]:
         ]
 
     return [key for keys in await for_each(places if count else (), draw) for key in keys]
+
+
+def _numbers(node: NodeView) -> list[int]:
+    """The databases of which this node has keys. With `spread-databases`, database 0 hides the whole ones."""
+    if node.info.get(_SETTING):
+        return [each.number for each in held_by(node) if each.kind != "hidden"]
+    return list(databases(node))
+
+
+def _is_whole(node: NodeView, database: int) -> bool:
+    return bool(node.info.get(_SETTING)) and layout_of(node).is_whole(database)
 
 
 async def _with_elements(source: Layout, node: NodeView, key: SampledKey, numbers_max: int) -> SampledKey:
@@ -117,7 +131,7 @@ async def _lasting_fields_differ(old: Layout, new: Layout, key: SampledKey) -> b
     """Rereads a hash and compares it, ignoring fields that may have expired between the two reads."""
 
     async def ask(side: Layout, *words: bytes | str | int) -> Reply:
-        node = side.primaries[_owner(side, slot_of(key.name))]
+        node = side.primaries[_owner(side, key)]
         return (await _ask(side, node, key.database, [words]))[0]
 
     if not _hashes_with_expiring_fields(old):
@@ -153,7 +167,7 @@ async def _different_element(old: Layout, new: Layout, key: SampledKey) -> bytes
     commands = [(verb, key.name, each) for each in key.elements for verb in ("VEMB", "VGETATTR")]
 
     async def read(side: Layout) -> list[Reply]:
-        return await _ask(side, side.primaries[_owner(side, slot_of(key.name))], key.database, commands)
+        return await _ask(side, side.primaries[_owner(side, key)], key.database, commands)
 
     before, after = await for_each((old, new), read)
     for element, at in zip(key.elements, range(0, len(commands), 2), strict=True):
@@ -180,7 +194,7 @@ async def _read(side: Layout, keys: Sequence[SampledKey]) -> dict[SampledKey, tu
     """The digest and the PTTL of each key."""
     batches: dict[tuple[int, int], list[SampledKey]] = {}
     for key in keys:
-        batches.setdefault((_owner(side, slot_of(key.name)), key.database), []).append(key)
+        batches.setdefault((_owner(side, key), key.database), []).append(key)
     found = {}
 
     async def read(place: tuple[int, int]) -> None:
@@ -202,7 +216,8 @@ async def _read(side: Layout, keys: Sequence[SampledKey]) -> dict[SampledKey, tu
     return found
 
 
-def _owner(side: Layout, slot: int) -> int:
+def _owner(side: Layout, key: SampledKey) -> int:
+    slot = home_of(key.database) if _is_whole(side.primaries[0], key.database) else slot_of(key.name)
     runs = ((at, run) for at, node in enumerate(side.primaries) for run in node.owned)
     return next((at for at, (first, last) in runs if first <= slot <= last), 0)
 
@@ -225,5 +240,7 @@ def _digest(kind: bytes, size: Reply, value: Reply) -> bytes:
 
 
 async def _ask(side: Layout, node: NodeView, database: int, commands: Sequence[Words]) -> list[Reply]:
-    select = [("SELECT", database)] if database else []
+    select: list[Words] = [("SELECT", database)] if database else []
+    if _is_whole(node, database):
+        select = [("CLIENT", "PREFIX", prefix_of(database))]
     return (await side.side.pipeline(node.address, [*select, *commands]))[len(select) :]

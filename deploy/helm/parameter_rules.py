@@ -18,6 +18,7 @@ from node.config.namespace_definitions import NamespaceLines
 from node.config.parameter_kinds import (
     INT64_MAX,
     Choice,
+    DatabaseNumbers,
     HostAndPort,
     Integer,
     Kind,
@@ -97,6 +98,9 @@ def rule_of(kind: Kind) -> dict[str, object]:
             return _rule(re.escape(word), f"'{word}': {reason}")
         case Percentiles():
             return _rule(_repeated(r"0*(100(\.0*)?|[0-9]?[0-9](\.[0-9]*)?)"), "percentages between spaces")
+        case DatabaseNumbers():
+            number = "(0|[1-9][0-9]{0,2}|10[01][0-9]|102[0-3])"
+            return _rule(f"none|({number}([ ,]+{number})*)?", "numbers of databases such as 0 2, or none")
         case HostAndPort():
             return _rule("(no one)?", "'no one', because the chart chooses the primaries")
         case NamePairs():

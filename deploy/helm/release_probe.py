@@ -15,10 +15,12 @@ from typing import Final
 
 import trio
 
-from client.call import call, call_ok
+from client.call import call, connect
 from client.connection import NoAnswer
+from client.databases import selection_of
 from client.errors import Failed
 from client.login import Login, log_in_as
+from client.resp import ErrorReply
 from client.tls import speak_tls, trusting
 from client.topology import Address, BadView, parse_slots
 from gossip.slots import SLOT_COUNT, slot_of
@@ -53,9 +55,16 @@ async def _probe_redis(entry: Address, prefix: str) -> str:
     for primary, owned in primaries.items():
         await _wait_reachable(primary)
         key = next(key for key in (f"{prefix}:{n}" for n in count()) if slot_of(key.encode()) in owned)
-        await call_ok(primary, "SET", key, prefix, "EX", EXPIRY_S, timeout_ms=TIMEOUT_MS)
-        if (value := await call_ok(primary, "GETDEL", key, timeout_ms=TIMEOUT_MS)) != prefix.encode():
-            raise Failed(f"{primary} acknowledged a write and returned {value!r}")
+        async with connect(primary, TIMEOUT_MS) as node:
+            now = await selection_of(node)
+            if now is not None and now.layout is not None and now.layout.is_whole(0):
+                if not now.layout.spread:
+                    return "every database is whole, and every slot has a primary"
+                await node.request("SELECT", min(now.layout.spread))
+            if isinstance(reply := await node.request("SET", key, prefix, "EX", EXPIRY_S), ErrorReply):
+                raise Failed(f"{primary} answers SET with: {reply.text}")
+            if (value := await node.request("GETDEL", key)) != prefix.encode():
+                raise Failed(f"{primary} acknowledged a write and returned {value!r}")
     return f"wrote and read a key at {', '.join(map(str, primaries))}"
 
 

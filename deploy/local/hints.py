@@ -36,5 +36,9 @@ def _of_cluster(plan: ClusterPlan, needs: ClientOptions) -> Iterator[str]:
         yield f"shell    redis-cli {shell}"
         yield f"Python   {needs.imports}import redis; r = redis.Redis({options})"
     else:
+        if plan.proxy_port:
+            plain = f"redis{'s' * needs.tls}://{entry.host}:{plan.proxy_port}"
+            to_proxy = f"{at_host(entry.host)}-p {plan.proxy_port}{needs.shell}"
+            yield f"plain    redis-cli {to_proxy}   (any client: {plain})"
         yield f"shell    redis-cli -c {shell}"
         yield f"Python   {needs.imports}from redis.cluster import RedisCluster; r = RedisCluster({options})"

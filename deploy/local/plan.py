@@ -58,6 +58,8 @@ OWN_TO_EACH: Final = (
 
 ENDPOINT_PARAMETERS: Final = ("router-primary-port", "router-reader-port", "sentinel-port")
 
+PROXY_PORT: Final = "router-proxy-port"
+
 Kind = Literal["node", "router"]
 MEMCACHED: Final = "memcached"
 MEMCACHED_BYTES: Final = 64 << 20  # the default of memcached and ElastiCache
@@ -130,6 +132,12 @@ def _parted(setting: str) -> tuple[str, str]:
 def last_settings(settings: Sequence[str]) -> dict[str, str]:
     """Parses `name=value` texts into values by name. The last one wins, as in a process."""
     return dict(map(_parted, settings))
+
+
+def proxy_port_in(settings: Sequence[str]) -> int:
+    """The router's port for plain clients; 0 if it has none."""
+    value = last_settings(settings).get(PROXY_PORT, "")
+    return int(value) if value.isdecimal() else 0
 
 
 def describe_data(settings: Sequence[str]) -> str:
@@ -258,6 +266,11 @@ class ClusterPlan:
     def carries(self) -> bool:
         """Whether the router is a proxy."""
         return last_settings(self.settings).get("router-mode") == "proxy"
+
+    @property
+    def proxy_port(self) -> int:
+        """The router's port for plain clients; 0 if it has none."""
+        return self.router_port and proxy_port_in(self.settings)
 
     @property
     def certified_hosts(self) -> list[str]:
@@ -389,7 +402,7 @@ def node_arguments(plan: ClusterPlan, process: ProcessPlan) -> list[str]:
             setting = f"http-port={int(value) + plan.index_of(process)}"  # noqa: PLW2901
         if name in UNIX_SOCKETS and process.port != (plan.router_port or plan.node_ports[0]):
             continue  # only one process can listen at a path
-        if name.startswith("tiering-") and process.kind == "router":
+        if name.startswith("tiering-") if process.kind == "router" else name == PROXY_PORT and not plan.plain:
             continue
         if name == "tiering-dir" and is_outside_dir(value):
             setting = f"tiering-dir={Path(value, process.name)}"  # noqa: PLW2901

@@ -50,6 +50,12 @@ async def check_ports(plan: ClusterPlan, running: Container[str] = ()) -> None:
         host = plan.host or LOCAL_HOST
         if not can_bind(plan.memcached_port, socket.SOCK_STREAM, host):
             raise PortTaken(f"port {plan.memcached_port}, for memcached clients, is taken by another program")
+    if plan.proxy_port and f"router-{plan.router_port}" not in running:
+        host = plan.host or LOCAL_HOST
+        if not can_bind(plan.proxy_port, socket.SOCK_STREAM, host):
+            raise PortTaken(
+                f"port {plan.proxy_port}, for plain clients, is taken: set another router-proxy-port"
+            )
     taken = [each for each, (host, port) in wanted.items() if not is_free(port, host)]
     if not taken:
         return

@@ -41,12 +41,13 @@ _SERVICE: Final = """\
 """
 
 
-def compose_file(members: Sequence[Member], subnet: str, group_id: int) -> str:
+def compose_file(members: Sequence[Member], subnet: str, group_id: int, proxy_port: int = 0) -> str:
     """The text of compose.yaml. `group_id`: the group of the files that the containers read."""
     groups = ", ".join(f'"{each}"' for each in sorted({0, group_id}))
     text = _HEAD.format(version=GRAPEVINE_VERSION, groups=groups, subnet=subnet, files=CONTAINERS)
     for member in members:
         text += _SERVICE.format(member=member, installed=INSTALLED, files=CONTAINERS)
         if member.kind == "router":
-            text += f'    ports: ["127.0.0.1:{member.address.port}:{member.address.port}"]\n'
+            ports = (f'"127.0.0.1:{port}:{port}"' for port in (member.address.port, proxy_port) if port)
+            text += f"    ports: [{', '.join(ports)}]\n"
     return text + "\nvolumes:\n" + "".join(f"  {member.name}:\n" for member in members)

@@ -8,7 +8,7 @@ from typing import Final
 from client.login import MEMBER_USER
 from client.ports import BUS_OFFSET
 from client.topology import Address
-from deploy.local.plan import PORT_MAX, PlanError, is_outside_dir
+from deploy.local.plan import PORT_MAX, PROXY_PORT, PlanError, is_outside_dir
 from deploy.machines.layout import Member
 from node.config.config import Config, StartError
 from node.config.config_text import parameter_line
@@ -29,7 +29,7 @@ _MANAGED: Final = {
     **dict.fromkeys(("replica-announce-ip", "replica-announce-port"), "each process has its own"),
     "zone": "write a machine as HOST=ZONE",
 }
-_OF_ROUTERS: Final = ("memcached-port", "memcached-tls-port")
+_OF_ROUTERS: Final = ("memcached-port", "memcached-tls-port", PROXY_PORT)
 _OF_NODES: Final = ("tiering-dir", "tiering-max-bytes")
 # A node checks these against its commands, or against each other. None of them names a file of its machine.
 _CHECKED_BY_NODES: Final = ("rename-command", "rename-commands", "write-durability", "appendonly")
@@ -62,8 +62,11 @@ def check_shared(shared: Config, members: Sequence[Member]) -> None:
         taken = {each.address.port + offset for each in members for offset in (0, BUS_OFFSET)}
         if ports & taken or max(ports) > PORT_MAX:
             raise PlanError(f"http-port {first}: the processes need {first} to {max(ports)}; choose others")
-    if shared.integer("router-database") and shared.text("router-mode") != "proxy":
-        raise PlanError("router-database needs router-mode proxy")
+    proxy_port = shared.integer(PROXY_PORT)
+    if proxy_port in {each.address.port + offset for each in members for offset in (0, BUS_OFFSET)}:
+        raise PlanError(f"{PROXY_PORT} {proxy_port}: a node or the router has that port; choose another")
+    if shared.integer("router-database") and shared.text("router-mode") != "proxy" and not proxy_port:
+        raise PlanError(f"router-database needs router-mode proxy or {PROXY_PORT}")
     shared.lines(shared.given)  # raises ConfigError for a value that no file can hold
     if shared.user_lines or not shared.given.isdisjoint(_CHECKED_BY_NODES):
         _check_as_node(shared)

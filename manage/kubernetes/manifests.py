@@ -31,6 +31,7 @@ VERSION: Final = "grapevine/version"  # whose manifests they are
 RESTORES: Final = "grapevine/restores"  # there until the data of a snapshot is back
 # Written for nodes that listen here; a group has the port that was asked for.
 PORTS: Final = {"redis": 7000, MEMCACHED: 11211}
+_DATABASE_DEFAULTS: Final = ("--set=router-proxy-port=", "--set=spread-databases-limit=")
 PROCESS_BYTES: Final = 160 << 20  # a node without keys, with buffers and clients
 COPY_PERCENT: Final = 25  # of keys and values, while a replica takes its copy or a snapshot is written
 PROMISED_BYTES: Final = 128 << 20  # a pod's memory request without --strict-capacity
@@ -61,6 +62,7 @@ def objects_of(
     group_id = plan.directory.name
     with as_file(files("deploy") / "kubernetes") as root:
         found = build(root / _kind_of(plan, config))
+    _without_databases(found)
     by_name = {(each["kind"], each["metadata"]["name"]): each for each in found}
     settings = by_name["ConfigMap", NAME]["data"]
     settings |= {"SHARDS": str(plan.shards), "REPLICAS": str(plan.replicas)}
@@ -98,6 +100,20 @@ def objects_of(
     set_image(found, NAME, cluster.image)
     named(found, plan.name.removesuffix(NAME), labels_of(group_id))
     return sorted(found, key=lambda each: each["kind"] == "StatefulSet")
+
+
+def _without_databases(found: list[Object]) -> None:
+    """Removes the chart's defaults for databases: a managed group has only ElastiCache's endpoints."""
+    for item in found:
+        spec = item.get("spec", {})
+        containers = spec.get("template", {}).get("spec", {}).get("containers", [])
+        for each in (spec, *containers, *spec.get("ingress", ())):
+            if "ports" in each:
+                each["ports"] = [port for port in each["ports"] if "proxy" not in port.values()]
+        for container in containers:
+            container["args"] = [
+                each for each in container["args"] if not each.startswith(_DATABASE_DEFAULTS)
+            ]
 
 
 def _admit(pod: Object, cluster: Kubernetes) -> None:

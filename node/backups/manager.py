@@ -92,6 +92,11 @@ class Backups:
         self._reader: Session | None = None  # the client that is blocked in BACKUP READ
         self._woken = trio.Event()
 
+    @property
+    def restoring(self) -> ShardRestore | None:
+        """The restore that is under way here."""
+        return self._incoming
+
     # --- backing up -----------------------------------------------------------------------------------------
     def prepare(self, session: Session) -> Reply:
         """BACKUP PREPARE: checks that a backup can begin here, and replies with the shard's status.
@@ -227,11 +232,13 @@ class Backups:
     def finish(self, session: Session) -> Reply:
         """BACKUP FINISH: ends the file, and replies with the counts of restored and skipped keys."""
         incoming = self._fill(session, lambda incoming: incoming.end_file())
+        self._fill(session, lambda incoming: incoming.check_databases(session))
         restored = incoming.restored
         counts = {b"keys": restored.keys, b"expired": restored.expired, b"others": restored.others}
         left_out = [*incoming.left_out, *take_functions(self._engine, [*incoming.functions])]
         flush_libraries(self._engine)  # that was a trial: the restore may still be called off
         texts = {b"left-out": "\n".join(left_out), b"namespaces": "\n".join(incoming.namespaces)}
+        texts[b"spread-databases"] = incoming.setting_to_adopt
         return {**counts, **{name: text.encode() for name, text in texts.items() if text}}
 
     def commit(self, session: Session) -> Reply:

@@ -9,8 +9,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from node.databases import SNAPSHOT_FIELD, hidden_by_restore, used_places
+from node.engine.data.database_layout import DatabaseLayout
 from node.engine.data.rdb import Decoder, SnapshotError
 from node.engine.requests.engine import Engine
+from node.engine.requests.session import Session
 from node.namespaces.manager import NAMESPACES_FIELD, missing_namespaces
 from node.search_hooks import CATALOG_FIELD
 
@@ -39,6 +42,7 @@ class ShardRestore:
         functions: the code of each library that was in a file.
         catalogs: the encoded search indexes of each file that has some.
         namespaces: the arguments of NAMESPACE SET for those of the files that this node lacks.
+        spread_databases: the setting of the cluster that wrote the files; '' if it had none.
         left_out: descriptions of the skipped data.
     """
 
@@ -49,6 +53,7 @@ class ShardRestore:
         self.catalogs: dict[bytes, None] = {}
         self.namespaces: dict[str, None] = {}
         self.left_out: dict[str, None] = {}
+        self.spread_databases = ""
         self._engine = engine
         self._slots = slots
         self._name = ""
@@ -109,8 +114,37 @@ class ShardRestore:
         if catalog := decoder.aux.get(CATALOG_FIELD):
             self.catalogs[catalog] = None
         self.left_out.update(dict.fromkeys(decoder.left_out))
+        self.spread_databases = (
+            decoder.aux.get(SNAPSHOT_FIELD, b"").decode("latin-1") or self.spread_databases
+        )
         try:
             missing = missing_namespaces(self._engine, decoder.aux.get(NAMESPACES_FIELD, b""))
             self.namespaces.update(dict.fromkeys(map(str, missing)))
         except ValueError as reason:
             self.left_out[f"namespaces that cannot be read: {reason}"] = None
+
+    @property
+    def setting_to_adopt(self) -> str:
+        """The `spread-databases` that the cluster must take from the backup, because it has set none."""
+        return (
+            self.spread_databases
+            if self._engine.cluster and not self._engine.database_layout.isolated
+            else ""
+        )
+
+    def check_databases(self, session: Session) -> None:
+        """Raises BadBackup if clients would not find some keys in the database that they were saved from."""
+        here, text = self._engine.database_layout, self.spread_databases
+        if self.setting_to_adopt or not (text or self._engine.cluster):
+            return
+        try:
+            saved = DatabaseLayout.parse(here.count, text) if text else None
+        except ValueError:
+            raise BadBackup(f"{self._name}: its spread-databases is damaged") from None
+        used = used_places(session, max(here.count, saved.count if saved else 0))
+        for number in hidden_by_restore(used, saved, here)[:1]:
+            remedy = here.command_for(number, whole=number in here.spread)
+            raise BadBackup(
+                f"the keys of database {number} would be hidden, because it is of another kind here: "
+                + (f"first run {remedy}" if self._engine.cluster else "restore it into a cluster")
+            )

@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Mapping
 
-from gossip.settings_register import NAMESPACES_ROW, NO_SETTINGS, Setting, Settings
+from gossip.settings_register import NAMESPACES_ROW, NO_PARAMETERS, NO_SETTINGS, Setting, Settings
 from gossip.topology import Topology
 from node.config.cluster_parameters import CONFIDENTIAL, why_not_shared
 from node.config.config import Config, HeldValue, SetError
@@ -50,7 +50,7 @@ class AppliedSettings:
     def _apply(self, settings: Settings) -> None:
         self.decided, self.refused = settings, {}
         due: dict[str, Setting | None] = {}
-        for name in sorted({*settings.by_name, *self._applied} - {NAMESPACES_ROW}):
+        for name in sorted({*settings.by_name, *self._applied} - NO_PARAMETERS):
             setting, parameter = settings.by_name.get(name), BY_ANY_NAME.get(name)
             if parameter is None or why_not_shared(parameter):
                 if setting is not None and setting.value is not None:

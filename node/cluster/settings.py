@@ -12,6 +12,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -21,11 +22,13 @@ from client.connection import NoAnswer
 from client.login import acting_as
 from client.resp import ErrorReply
 from gossip.register import ChangeRefused, NoMajority
-from gossip.settings_register import NAMESPACES_ROW, SETTINGS_REGISTER, Settings
+from gossip.settings_register import CHANGING_ROW, NAMESPACES_ROW, SETTINGS_REGISTER, Setting, Settings
 from node.cluster.applied_settings import AppliedSettings
 from node.cluster.endpoints import member_address
+from node.cluster.spread_databases import FREEZE_S, changing_in, check_members, to_freeze, wanted_text
 from node.config.cluster_parameters import compared_values, shared_parameter, shared_values
 from node.config.config import SetError
+from node.databases import SETTING, MemberDatabases, layout_of
 
 if TYPE_CHECKING:
     from client.login import Login
@@ -36,6 +39,7 @@ if TYPE_CHECKING:
 
 CONFIRM_MS: Final = 2_000  # for one member to apply a decision
 POLL_S: Final = 0.02
+RETRY_S: Final = 1.0
 ASKED_AT_ONCE: Final = 64
 OLDER: Final = "older"
 SILENT: Final = "silent"
@@ -61,17 +65,30 @@ class ClusterSettings:
 
     Args:
         login: returns this member's login at the others.
+
+    Attributes:
+        on_applied: called after each decision has been applied.
     """
 
-    def __init__(self, config: Config, service: Service, login: Callable[[], Login]) -> None:
+    def __init__(
+        self, config: Config, service: Service, login: Callable[[], Login], databases: MemberDatabases
+    ) -> None:
         self._config, self._service, self._login = config, service, login
+        self.databases = databases
+        self.on_applied: Callable[[], None] = lambda: None
         self.applied = AppliedSettings(config)
         self._runs = False
         self._changing = trio.Lock()  # our own proposals would compete with each other
 
     def apply(self) -> None:
         """Applies the decided settings."""
-        if self.applied.follow(self._service.topology) and self._runs:
+        topology = self._service.topology
+        if topology.settings is self.applied.decided:
+            return
+        with self.databases.deciding(changing_in(topology.settings)):
+            is_new = self.applied.follow(topology)
+        self.on_applied()
+        if is_new and self._runs:
             self._service.save_soon()  # the next start must know whether there is an AOF
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -79,16 +96,38 @@ class ClusterSettings:
         self._runs = True
         self.apply()
         task_status.started()
-        while True:
-            version = self._service.topology.version
-            self.apply()
-            await self._service.wait_changed(version)
+        async with trio.open_nursery() as nursery:
+            watched = None
+            while True:
+                version = self._service.topology.version
+                self.apply()
+                freeze = self.applied.decided.by_name.get(CHANGING_ROW)
+                if freeze != watched and freeze is not None and freeze.value is not None:
+                    nursery.start_soon(self._end_abandoned, watched := freeze)
+                await self._service.wait_changed(version)
+
+    async def _end_abandoned(self, freeze: Setting) -> None:
+        """Ends a freeze of databases whose proposer has not come back to it."""
+        await trio.sleep(FREEZE_S)
+        while self.applied.decided.by_name.get(CHANGING_ROW) == freeze:
+            await self._thaw(freeze)
+            await trio.sleep(RETRY_S)
+
+    async def _thaw(self, freeze: Setting) -> None:
+        try:
+            await self._change(partial(_after_freeze, freeze, {}), take_back=False)
+        except (ChangeRefused, NoMajority) as error:  # another member has ended it, or will
+            log.info("this member has not ended the freeze of databases: %s", error)
 
     def info_fields(self) -> Iterator[tuple[str, object]]:
         """For the section `cluster` of INFO."""
         yield "grapevine_settings_revision", self.applied.decided.revision
         yield "grapevine_settings_count", len(self.applied.decided.values())
         yield "grapevine_settings_refused", ",".join(sorted(self.applied.refused))
+        yield "grapevine_databases_setting", self._config.text(SETTING)
+        layout = layout_of(self._config)
+        yield "grapevine_databases", layout.count
+        yield "grapevine_databases_spread", layout.text
         yield "grapevine_parameters", self._config.rendered(compared_values)
 
     async def set(self, pairs: Sequence[tuple[str, str]], *, take_back: bool = True) -> Outcome:
@@ -100,13 +139,49 @@ class ClusterSettings:
             SetError: see `shared_values`. Nothing has changed.
             ChangeRefused, NoMajority: see Service.propose.
         """
-        shared_values(pairs, {})  # before a vote begins
+        values = shared_values(pairs, {})  # before a vote begins
+        if SETTING in values:
+            if len(values) > 1:
+                raise SetError(SETTING, "set it with a command of its own")
+            return await self._change_databases(values[SETTING])
         return await self._change(lambda present: shared_values(pairs, present.values()), take_back=take_back)
 
     async def reset(self, names: Sequence[str]) -> Outcome:
         """Gives these parameters the values of each member's own configuration. Raises as `set`."""
         values = {shared_parameter(name).name: None for name in names}
+        if SETTING in values:
+            outcome = await self._change_databases(values.pop(SETTING))
+            if not values or outcome.refusal is not None:
+                return outcome
         return await self._change(lambda _present: values, take_back=True)
+
+    async def copy_databases(self, text: str) -> Outcome:
+        """Sets `spread-databases` unchecked, as the source of this following cluster has checked it."""
+        return await self._change(lambda _present: {SETTING: text}, take_back=False)
+
+    async def _change_databases(self, text: str | None) -> Outcome:
+        """Sets or resets `spread-databases` in the steps that spread_databases.py describes."""
+        config, before = self._config, self.applied.decided.by_name.get(SETTING)
+        frozen = to_freeze(layout_of(config), layout_of(config, wanted_text(config, text)))
+        freezes: list[Setting] = []
+
+        def freeze(present: Settings) -> Mapping[str, str | None]:
+            if present.by_name.get(SETTING) != before or changing_in(present):
+                raise SetError(SETTING, "another change is under way: try again")
+            freezes.append(Setting(" ".join(map(str, sorted(frozen))), present.revision + 1))
+            return {CHANGING_ROW: freezes[-1].value}
+
+        with acting_as(self._login()):
+            await check_members(self._service, 0, text)
+            await self._change(freeze, take_back=False)
+            row = self.applied.decided.by_name.get(CHANGING_ROW)
+            own = row if row is not None and row in freezes else freezes[-1]
+            try:
+                await check_members(self._service, own.revision, text)
+            except SetError:
+                await self._thaw(own)
+                raise
+        return await self._change(partial(_after_freeze, own, {SETTING: text}), take_back=False)
 
     async def change_namespaces(self, edit: Callable[[str], str]) -> Outcome:
         """Like `set`, for NAMESPACES_ROW. `edit` runs within the vote, so concurrent changes all hold."""
@@ -181,6 +256,15 @@ class ClusterSettings:
                 for member in members:
                     nursery.start_soon(confirm, member)
         return outcome
+
+
+def _after_freeze(
+    freeze: Setting, values: Mapping[str, str | None], present: Settings
+) -> dict[str, str | None]:
+    """These values and the end of the freeze, provided that it has been in force all the time."""
+    if present.by_name.get(CHANGING_ROW) != freeze:
+        raise SetError(SETTING, "the check took too long, and nothing has changed: try again")
+    return {**values, CHANGING_ROW: None}
 
 
 def _decided_at(settings: Settings, revision: int) -> dict[str, str | None]:

@@ -22,6 +22,7 @@ from node.commands.help import help_row
 from node.commands.table import command
 from node.commands.tracking import caching, getredir, tracking, trackinginfo
 from node.context import node_of, process_of
+from node.engine.data.whole_databases import database_of
 from node.engine.memory.checkpoints import is_halted, with_checkpoints
 from node.engine.requests.reply import NO_REPLY, OK, UNBLOCK_NOTE, UNBLOCKED, CommandError, Reply, Verbatim
 from node.engine.sockets.census import memory_of
@@ -51,7 +52,7 @@ def describe(session: Session, now_ms: int, asker: Session | None = None) -> str
         f"id={session.id} addr={session.address} laddr={session.local_address} fd={session.fd}"
         f" name={shown(session.name)} age={max(0, now_ms - session.created_ms) // 1000}"
         f" idle={max(0, now_ms - session.active_ms) // 1000} flags={flags_of(session)}"
-        f" db={session.database}"
+        f" db={session.database_number}"
         f" sub={channels} psub={patterns} ssub={shard_channels} multi={session.queued_count}"
         f" watch={session.watching_count}"
         f" qbuf={query_bytes} qbuf-free={input_bytes - query_bytes} argv-mem={session.argument_bytes}"
@@ -131,6 +132,12 @@ def setinfo(session: Session, args: list[bytes]) -> Reply:
 
 def prefix(session: Session, args: list[bytes]) -> Reply:
     """CLIENT PREFIX text: confines the connection to keys with this prefix, and hides it. Empty: off."""
+    number = database_of(args[2])
+    if number > 0 and session.user.limited and session.engine.database_layout.isolated:
+        select = session.engine.registry.get("select")
+        assert select is not None
+        if session.user.check(select, [b"SELECT", b"%d" % number])[0]:
+            raise CommandError(f"NOPERM User {shown(session.user.name)} may not select database {number}")
     try:
         session.prefix = args[2]
     except ValueError:

@@ -99,7 +99,7 @@ def _read_filter(caller: Session, option: str, values: list[bytes]) -> Filter:
                 value, f"ERR {option.upper()} is not an integer or out of range", low=0, high=last,
                 range_error=f"ERR {option.upper()} number should be between 0 and {last}",
             )  # fmt: skip
-            return lambda other: other.database == database
+            return lambda other: other.database_number == database
         case "maxage" | "idle":
             before_ms = caller.engine.monotonic_now_ms - 1000 * integer(
                 value, f"ERR {name} is not an integer or out of range", low=1,

@@ -51,6 +51,7 @@ from node.commands.slot_migration import NO_CLUSTER, SUBCOMMANDS, read_range, re
 from node.commands.table import CommandSpec, KeySpec, command
 from node.context import node_of, process_of
 from node.engine.requests.authorization import forbids_like
+from node.engine.requests.databases import hides
 from node.engine.requests.reply import OK, CommandError, Failure, Reply, Verbatim
 from node.slots.databases import slot_size
 from node.slots.setslot import IMPORTING, MIGRATING, SLOT_HAS_KEYS, STABLE
@@ -281,7 +282,9 @@ def getkeysinslot(session: Session, args: list[bytes]) -> Reply:
     slot, count = integer(args[2]), integer(args[3])
     if not 0 <= slot < SLOT_COUNT or count < 0:
         raise CommandError("ERR Invalid slot or number of keys")
-    return session.engine.keyspace.keys_in_slot(session.database, slot, min(count, 1 << 30))
+    names = session.engine.keyspace.keys_in_slot(session.database, slot, min(count, 1 << 30))
+    # Tools that move a slot key by key need the stored names of all databases, and ask the node directly.
+    return names if session.proxy_layout is None else [name for name in names if not hides(session, name)]
 
 
 def replicas(session: Session, args: list[bytes]) -> Reply:

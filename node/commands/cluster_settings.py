@@ -6,11 +6,12 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from node.cluster.spread_databases import objection, wanted_text
 from node.commands.arguments import shown
 from node.commands.configuration import change, pairs_of, set_error
 from node.commands.removed import redirect_if_removed
 from node.config.config import SetError
-from node.context import process_of
+from node.context import node_of, process_of
 from node.engine.requests.authorization import forbids_like
 from node.engine.requests.reply import CommandError, Reply
 
@@ -32,6 +33,9 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
         CONFIG SET for this process alone, also if it is a proxy.
     APPLIED
         for other members: the revision that this one has seen, then each refused name and its reason.
+    OBJECTION [value]
+        for other members: the revision that this one has seen, and why it cannot take this value of
+        `spread-databases`, or its own one; '' if it can.
     """
     word, rest = args[2].lower(), args[3:]
     if word in (b"set", b"local", b"reset") and rest:
@@ -52,7 +56,27 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
         applied = _settings(session).applied
         texts = (text.encode(errors="replace") for pair in applied.refused.items() for text in pair)
         return [applied.decided.revision, *texts]
+    if word == b"objection" and len(rest) <= 1:
+        return _objection(session, shown(rest[0]) if rest else None)
     raise CommandError(f"ERR GRAPEVINE CONFIG takes {USAGE}")
+
+
+def _objection(session: Session, text: str | None) -> Reply:
+    process, settings = process_of(session), _settings(session)
+    try:
+        wanted = wanted_text(process.config, text)
+    except SetError as error:
+        raise set_error(error) from None
+    reason = settings.databases.why_not(wanted)
+    restore = None if process.persistence is None else node_of(session).backups.restoring
+    if restore is not None:  # all its keys are the backup's
+        if restore.restored.keys and wanted != restore.spread_databases:
+            reason = reason or "a backup is being restored: try again when that has finished"
+    elif process.engine.loading and not process.is_replica:
+        reason = reason or "this member is loading its data: try again when it has finished"
+    elif not process.engine.loading:
+        reason = reason or objection(session, process.config, wanted)
+    return [settings.applied.decided.revision, reason.encode()]
 
 
 def _admit(session: Session, name: str, arguments: list[bytes]) -> None:

@@ -15,6 +15,9 @@ from node.commands.monitor import MODULE_LIST
 from node.commands.secret_arguments import after_keywords, all_from
 from node.commands.table import command
 from node.context import process_of
+from node.engine.commands.keys import count_whole_keys
+from node.engine.data.database_layout import DatabaseLayout
+from node.engine.requests.databases import layout_for
 from node.engine.requests.reply import OK, ROUTER_NAME, CommandError, Reply, Status
 from node.engine.requests.routers import resume
 from node.version import REDIS_VERSION
@@ -22,6 +25,7 @@ from node.version import REDIS_VERSION
 if TYPE_CHECKING:
     from node.engine.requests.session import Session
 
+DATABASES_MAX = 16_384
 _NO_PASSWORD = (
     "ERR AUTH <password> called without any password configured for the default user."
     " Are you sure your configuration is correct?"
@@ -34,19 +38,40 @@ _HELLO_NEEDS_AUTH = (
 
 
 def hello(session: Session, args: list[bytes]) -> Reply:
-    """HELLO [protocol [AUTH user password] [SETNAME name]]."""
+    """HELLO [protocol [AUTH user password] [SETNAME name]].
+
+    HELLO DATABASES is for tools, whose users may lack INFO. It replies with the selected database, the number
+    of databases, and the cluster's `spread-databases`.
+    """
+    if args[1:] == [b"DATABASES"] and (session.authenticated or session.engine.default_user.open):
+        layout = session.engine.database_layout
+        return [session.database_number, layout.count, layout.text.encode() if layout.isolated else b""]
     if len(args) > 2 and session.name == ROUTER_NAME and args[1] == b"ROUTER":
         return _from_router(session, args[2:])
     return greet(session, args, unauthenticated=False)
 
 
 def _from_router(session: Session, words: list[bytes]) -> Reply:
-    """HELLO ROUTER RESUME, and HELLO ROUTER CLIENT token address name: see engine/requests/routers.pyx."""
+    """What a proxy tells a node, and asks it. engine/requests/routers.pyx explains RESUME and CLIENT.
+
+    DATABASES count spread isolated
+        the layout that the proxy's clients see unless the cluster has set `spread-databases`.
+    FLUSH-COST
+        about how many keys FLUSHDB of database 0 would have to delete one by one.
+    """
     match words:
         case [b"RESUME"]:
             resume(session)
         case [b"CLIENT", token, address, name]:
             process_of(session).slow_commands.name_client(session, integer(token), address, check_name(name))
+        case [b"DATABASES", count, spread, isolated]:
+            counts = (integer(word, low=1, high=DATABASES_MAX) for word in (count, spread))
+            session.proxy_layout = DatabaseLayout(
+                next(counts), frozenset(range(next(counts))), isolated == b"1"
+            )
+        case [b"FLUSH-COST"]:
+            shares = count_whole_keys(session, layout_for(session).whole, 1)
+            return session.engine.keyspace.size(0) if shares else 0
         case _:
             raise CommandError(SYNTAX_ERROR)
     return OK

@@ -284,7 +284,7 @@ class _Move:
     def _greeting(self) -> tuple[bytes, int]:
         """The AUTH and SELECT commands for a new connection, and their number."""
         said = [encode_command(b"AUTH", *self._order.credentials)] if self._order.credentials else []
-        if not self._engine.cluster or self._engine.keyspace.shown_count > 1:
+        if not self._engine.cluster or (self._order.database and self._engine.keyspace.shown_count > 1):
             said.append(encode_command(b"SELECT", b"%d" % self._order.database))
         return b"".join(said), len(said)
 

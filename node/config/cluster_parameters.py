@@ -50,7 +50,7 @@ _HARMLESS: Final = (
     *("shutdown-on-", "memcached-nodes"),
 )
 _ALIKE_FROM_START: Final = frozenset(
-    {"databases", "cluster-databases", "lease-ms", "probe-interval-ms", "namespace"}
+    {"databases", "cluster-databases", "spread-databases-limit", "lease-ms", "probe-interval-ms", "namespace"}
 )
 # INFO and the log have more readers than CONFIG GET, so they do not show these.
 CONFIDENTIAL: Final = frozenset(

@@ -215,6 +215,19 @@ class NamePairs(Kind):
 
 
 @dataclass(frozen=True, slots=True)
+class DatabaseNumbers(Kind):
+    """Numbers of databases, or `none`. Empty means that the parameter is not set."""
+
+    def parse(self, text: str, _before: Value, /) -> Value:
+        words = text.lower().replace(",", " ").split()
+        if words == ["none"]:
+            return "none"
+        if not all(_INTEGER.match(word) and 0 <= int(word) < 1024 for word in words):
+            raise BadValue('write the numbers of databases, such as 1 or "0 2", or none')
+        return " ".join(map(str, sorted(set(map(int, words)))))
+
+
+@dataclass(frozen=True, slots=True)
 class Only(Kind):
     """A parameter with one possible value. `reason` explains why, and names an alternative."""
 

@@ -17,6 +17,7 @@ from node.config.parameter_kinds import (
     BadSize,
     BadValue,
     Choice,
+    DatabaseNumbers,
     HostAndPort,
     Integer,
     Kind,
@@ -108,8 +109,8 @@ PROCESS_PARAMETERS = (
     ),
     Parameter(
         "databases", Integer(1, 16384), 16, runtime=False,
-        doc="Number of databases for SELECT. Cluster mode uses `cluster-databases` instead. A router with"
-        " `router-mode proxy` offers its clients the number set on that router.",
+        doc="Number of databases for SELECT. In a cluster, use the same value on all nodes and routers;"
+        " cluster clients can select only the spread ones (`spread-databases`).",
     ),
     Parameter(
         "hz", Integer(0, INT32_MAX, taken=(1, 500)), 10, unit="1/s",
@@ -486,9 +487,20 @@ CLUSTER_PARAMETERS = (
         " start in any order (docs/operate/several-machines.md). Empty: this member starts a new cluster.",
     ),
     Parameter(
+        "spread-databases", DatabaseNumbers(), "",
+        doc="The databases of a cluster that use all shards, such as `1` or `0 2`, or `none`. Each of the"
+        " others is whole: it lives on one shard, where any keys go together (docs/use/endpoints.md). Change"
+        " it with `grapevine config set`, which checks that no key is lost. Empty: database 0 is spread.",
+    ),
+    Parameter(
+        "spread-databases-limit", Integer(1, 1024), 1, runtime=False,
+        doc="Only the databases below this number can be spread. Use the same value on all nodes."
+        " `grapevine up`, `setup` and the chart give new clusters 16.",
+    ),
+    Parameter(
         "cluster-databases", Integer(1, 1024), 1, runtime=False,
-        doc="Number of databases in cluster mode. Each is spread over all shards. Use the same value on all"
-        " nodes and routers (docs/use/endpoints.md).",
+        doc="While `spread-databases` is empty, the databases below this number are spread, as in Valkey. It"
+        " also raises `spread-databases-limit`. Use the same value on all nodes and routers.",
     ),
     Parameter(
         "replication-group", _YES_NO, False, runtime=False,
@@ -590,14 +602,19 @@ ROUTER_PARAMETERS = (
         " key. `proxy` forwards the command, so clients without cluster support see one server.",
     ),
     Parameter(
+        "router-proxy-port", _PORT, 0, runtime=False,
+        doc="A second port of a router, which forwards commands in any `router-mode`. Clients without cluster"
+        " support see one server there. It uses TLS if the router has no plain `port`. 0: off.",
+    ),
+    Parameter(
         "router-prefix-databases", _YES_NO, False, runtime=False,
-        doc="In proxy mode, keep every database beyond 0 on one shard under a key prefix, even if"
-        " `cluster-databases` is above 1. Otherwise only the numbers from `cluster-databases` on work so.",
+        doc="While `spread-databases` is empty, this router keeps every database beyond 0 whole, even if"
+        " `cluster-databases` is above 1.",
     ),
     Parameter(
         "router-database", Integer(0, 16383), 0, runtime=False,
-        doc="With `router-mode proxy`, the database that Redis clients start in, usually a prefix database"
-        " (docs/use/endpoints.md).",
+        doc="The database in which the Redis clients of a proxy start. `spread-databases` can make database 0"
+        " whole instead, which keeps the databases apart.",
     ),
     Parameter(
         "router-timeout-ms", Integer(100, 600000), 10000, unit="ms",

@@ -160,9 +160,15 @@ async def _probe_server(manager: FollowManager, client: SourceClient, address: A
         keyspace, greeting = await client.ask(pipe, ("INFO", "keyspace"), ("REPLCONF", "listening-port", "0"))
     if isinstance(greeting, ErrorReply):
         raise OSError(A_PROXY if greeting.code == "ERR" else f"it refuses REPLCONF: {greeting.text[:200]}")
-    for name in info_fields(keyspace):
-        if name[2:].isdecimal() and int(name[2:]) >= manager.role.engine.keyspace.shown_count:
-            raise OSError(f"it has keys in database {name[2:]}, which does not exist here")
+    engine = manager.role.engine
+    for number in (int(name[2:]) for name in info_fields(keyspace) if name[2:].isdecimal()):
+        if number >= engine.keyspace.shown_count:
+            raise OSError(f"it has keys in database {number}, which does not exist here")
+        if not report.spread_databases and engine.database_layout.is_whole(number):
+            raise OSError(engine.database_layout.cannot_take(number))
+    spread, settings = report.spread_databases, manager.settings
+    if spread and settings is not None and (reason := settings.databases.why_not(spread)):
+        raise OSError(f"it has spread-databases {spread}, but here {reason}")
     return report
 
 

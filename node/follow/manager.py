@@ -20,6 +20,7 @@ from node.write_refusals import Reason, WriteRefusals
 if TYPE_CHECKING:
     from node.acl.cluster_users import ClusterUsers
     from node.cluster.background_jobs import BackgroundJobs
+    from node.cluster.settings import ClusterSettings
     from node.cluster.shard_role import ShardRole
     from node.cluster.tags import Peers
     from node.config.config import Config
@@ -38,6 +39,7 @@ class FollowManager:
 
     Attributes:
         cluster_id: the simulator replaces it, since its clusters share one id.
+        settings: the cluster's; None in the simulator.
     """
 
     def __init__(
@@ -57,6 +59,7 @@ class FollowManager:
         self.role, self.config, self.jobs, self.rng = role, config, jobs, rng
         self.dial, self.peers, self.users = dial, peers, users
         self.now_ms, self.unix_ms, self.work_us = role.service.now_ms, unix_ms, work_us
+        self.settings: ClusterSettings | None = None
         self.feeds = Feeds(self)
         self.last_checkpoint = LastCheckpoint()
         self.cluster_id: Callable[[], str] = lambda: role.topology.cluster_id

@@ -17,6 +17,7 @@ from gossip.register import RegisterError
 from gossip.votes import Plain
 from node.engine.requests.followed_stream import CannotFollow
 from node.follow.connection import REPLY_MS, SourceClient
+from node.follow.databases_copy import DatabasesCopy
 from node.follow.positions import Positions
 from node.follow.slot_set import ALL_SLOTS, SlotSet, contains, to_text, union
 from node.follow.source_link import SourceLink
@@ -61,6 +62,7 @@ class ShardFollower:
         self._polled: set[Address] = set()
         self._watched: list[Address] = []
         self._users = UserCopy(self)
+        self._databases = DatabasesCopy(manager, self._spawn)
         self._layout_due_ms = 0
         self._failure = ""
 
@@ -221,6 +223,8 @@ class ShardFollower:
             raise OSError("it has no lease")
         if report.slots:
             self.lineage = report.lineage[:LINEAGE_MAX]
+        if contains(report.slots & self.ours, 0):
+            self._databases.note(report.spread_databases)
         self.map.note(address, report)
         self._assign()
 
@@ -270,7 +274,7 @@ class ShardFollower:
             lag_bytes=sum(link.lag_bytes for link in links),
             lag_ms=max(0, self.manager.unix_ms() - until_ms) if until_ms else -1,
             complete_until_ms=until_ms,
-            error=next(filter(None, errors), self._users.error),
+            error=next(filter(None, errors), self._databases.error or self._users.error),
             links=links,
             positions=self.positions.lowest_offsets(),
         )

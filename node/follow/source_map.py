@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from client.topology import Address, split_node_line
+from node.config.parameter_kinds import DatabaseNumbers
 from node.follow.slot_set import ALL_SLOTS, SlotSet, from_words, union
 from node.replication.history import is_replication_id
 
@@ -31,6 +32,7 @@ class Report:
         feeds: it has FOLLOW SYNC. serving: False for a Grapevine primary without a lease.
         backlog_from: the first offset that it can resume from.
         hidden_from: its first database that holds migrating slots.
+        spread_databases: its cluster's setting; '' if it has none.
         lineage: the ids of its Grapevine cluster and of those that this one follows.
         asked_ms, asked_unix_ms: when the request was sent.
     """
@@ -46,6 +48,7 @@ class Report:
     feeds: bool = False
     serving: bool = True
     hidden_from: int = NO_HIDDEN_DATABASES
+    spread_databases: str = ""
     lineage: tuple[str, ...] = ()
     asked_ms: int = 0
     asked_unix_ms: int = 0
@@ -74,6 +77,9 @@ def read_report(info: Mapping[str, str], nodes: str, asked: Address, *, by_hostn
         _read_nodes(report, nodes, asked, by_hostname)
         if "grapevine_member_id" in info:
             report.hidden_from = int(info.get("grapevine_follow_databases", "1"))
+            report.spread_databases = str(
+                DatabaseNumbers().parse(info.get("grapevine_databases_setting", ""), "")
+            )
     else:
         report.slots = ALL_SLOTS
         _read_replication(report, info)

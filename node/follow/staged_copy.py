@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 from client.resp import encode_command
 from gossip.slots import slot_of
 from node import shard_state
+from node.databases import SNAPSHOT_FIELD
 from node.engine.commands.slot_writer import SlotWriter
 from node.engine.data.keyspace import Keyspace
 from node.engine.data.rdb import Decoder, SnapshotError
@@ -85,6 +86,10 @@ class StagedCopy:
         staged, ours = self._staged, self._engine.keyspace
         for number in range(min(self._hidden_from, ours.shown_count), staged.database_count):
             staged.clear(number)  # slots that were migrating at the source
+        if SNAPSHOT_FIELD not in decoder.aux:  # otherwise our cluster takes the source's layout
+            for number in filter(self._engine.database_layout.is_whole, range(ours.shown_count)):
+                if staged.size(number):
+                    raise CannotFollow(self._engine.database_layout.cannot_take(number))
         self._databases = [each for each in range(ours.shown_count) if staged.size(each) or ours.size(each)]
         return True
 

@@ -56,6 +56,7 @@ class FollowedStream:
         self.filter = StreamFilter(
             engine, self._rewrite, offset=offset, database=database, hidden_from=source.hidden_from
         )
+        self.filter.sets_databases = bool(source.spread_databases)
         self.filter.leaves_keys = bool(skip_types)
         self.slots = slots
         self.filter.choose(slots)

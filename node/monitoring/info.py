@@ -17,8 +17,9 @@ from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
+from node.databases import database_fields, prefix_fields
 from node.engine.data.survey import average_ttl_ms
-from node.engine.memory.checkpoints import is_halted, is_write_halted
+from node.engine.memory.checkpoints import is_write_halted
 from node.engine.requests.info_lines import Lines, split_lines
 from node.engine.scripts.scripts import scripts_in
 from node.engine.sockets.info_sections import clients_lines, cpu_lines, memory_lines, stats_lines
@@ -308,31 +309,6 @@ def _keyspace(node: ProcessContext) -> Fields:
         yield f"db{number}", f"keys={keys},expires={expires},avg_ttl={average_ms},subexpiry={hashes}"
 
 
-def _prefixes(node: ProcessContext) -> Fields:
-    """The routers' prefix databases, which are part of database 0 here.
-
-    An exact count would walk the whole slot, so the figures of a large slot come from a sample.
-    """
-    keyspace, count = node.engine.keyspace, node.config.integer("databases")
-    if not node.engine.cluster or not keyspace.size(0) or is_halted():
-        return
-    now_ms = node.clock_us() // 1000
-    for number in range(1, count):
-        prefix = b"{db%d}:" % number
-        slot = keyspace.slot_of(prefix)
-        if not (size := keyspace.slot_size(0, slot)):
-            continue
-        sample = keyspace.keys_in_slot(0, slot, max(1, _SAMPLED_KEYS // count))
-        if expiries := [keyspace.expiry_ms(0, name) for name in sample if name.startswith(prefix)]:
-            ttls_ms = [max(0, each - now_ms) for each in expiries if each != -1]
-            keys, expires = (size * len(each) // len(sample) for each in (expiries, ttls_ms))
-            if keys == keyspace.size(0) or expires > keyspace.expiring(0):
-                expires = keyspace.expiring(0)
-            average_ms = sum(ttls_ms) // (len(ttls_ms) or 1)
-            yield f"prefix_db{number}", f"keys={keys},expires={expires},avg_ttl={average_ms}"
-
-
-_SAMPLED_KEYS: Final = 4_096  # for all prefix databases together
 _SECTIONS: Final[dict[str, tuple[str, Callable[[ProcessContext], Section]]]] = {
     "server": ("Server", _server),
     "clients": ("Clients", clients_lines),
@@ -350,8 +326,9 @@ _SECTIONS: Final[dict[str, tuple[str, Callable[[ProcessContext], Section]]]] = {
     "search": ("Search", lambda node: search_info(node.engine)),
     "namespaces": ("Namespaces", lambda node: namespace_fields(node.engine)),
     "hitratio": ("Hitratio", _hitratio),
-    "prefixes": ("Prefixes", _prefixes),
+    "prefixes": ("Prefixes", lambda node: prefix_fields(node.engine, node.clock_us() // 1000)),
+    "databases": ("Databases", lambda node: database_fields(node.engine, node.clock_us() // 1000)),
     "keyspace": ("Keyspace", _keyspace),
 }
-_OPTIONAL: Final = frozenset({"search", "namespaces", "prefixes"})  # Redis lacks these sections
-_DEFAULT: Final = frozenset(_SECTIONS) - {"commandstats", "latencystats", "hitratio", "prefixes"}
+_OPTIONAL: Final = frozenset({"search", "namespaces", "prefixes", "databases"})  # Redis lacks these sections
+_DEFAULT: Final = frozenset(_SECTIONS) - {"commandstats", "latencystats", "hitratio", "prefixes", "databases"}

@@ -39,7 +39,7 @@ class Catalog:
             Layout.of(config).check_places(self.definitions({}))
         except BadValue as reason:
             raise StartError(f"namespace: {reason}") from None
-        for name in ("maxmemory", "tiering-max-bytes"):
+        for name in ("maxmemory", "tiering-max-bytes", "spread-databases"):
             config.after_change(name, lambda: self.install(self.changes))
         self.install({})
 

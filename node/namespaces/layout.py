@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
 from client.resp import as_bytes
 from node.config.config_text import quote
 from node.config.namespace_definitions import DEFAULT, Definition
 from node.config.parameter_kinds import BadValue
+from node.databases import layout_of
+from node.engine.data.whole_databases import prefix_of
 
 if TYPE_CHECKING:
     from node.config.config import Config
@@ -17,40 +19,38 @@ if TYPE_CHECKING:
 Place: TypeAlias = tuple[int, tuple[bytes, ...]]  # one of the node's databases, and prefixes in it
 
 
-def _prefix_of(database: int) -> bytes:
-    return b"{db%d}:" % database  # see router/proxy/databases.py
-
-
 class Layout(NamedTuple):
     """What a definition means on one node.
 
     Attributes:
-        own_databases: how many the node has.
-        prefix_databases: the numbers that a proxy stores in database 0, each under a prefix.
+        own_databases: the numbers that are the node's own databases.
+        whole_databases: the numbers that are stored in its database 0, each under a prefix.
         memory_bytes: maxmemory and the tier together; 0 without maxmemory.
     """
 
-    own_databases: int
-    prefix_databases: range
+    own_databases: Collection[int]
+    whole_databases: Collection[int]
     memory_bytes: int
 
     @classmethod
     def of(cls, config: Config) -> Layout:
         count, ram_bytes = config.integer("databases"), config.integer("maxmemory")
         memory_bytes = ram_bytes and ram_bytes + config.integer("tiering-max-bytes")
-        own = config.integer("cluster-databases")
-        prefixed = range(1 if config.flag("router-prefix-databases") else own, count)
+        databases = layout_of(config)
+        whole = databases.whole
+        if config.flag("router-prefix-databases") and not databases.isolated:
+            whole = list(range(1, count))
         if config.flag("cluster-enabled"):
-            return cls(own, prefixed, memory_bytes)
-        has_proxy = config.is_member and config.text("router-mode") == "proxy"
-        return cls(count, prefixed if has_proxy else range(0), memory_bytes)
+            return cls(databases.spread, whole, memory_bytes)
+        has_proxy = config.text("router-mode") == "proxy" or config.integer("router-proxy-port")
+        return cls(range(count), whole if config.is_member and has_proxy else (), memory_bytes)
 
     def places(self, definition: Definition) -> list[Place]:
         """Where its keys are. Empty if the node lacks its database."""
         number, prefixes = definition.database, tuple(map(as_bytes, definition.prefixes or ("",)))
-        places = [(number, prefixes)] if number < self.own_databases else []
-        if number in self.prefix_databases:
-            places.append((0, tuple(_prefix_of(number) + each for each in prefixes)))
+        places = [(number, prefixes)] if number in self.own_databases else []
+        if number in self.whole_databases:
+            places.append((0, tuple(prefix_of(number) + each for each in prefixes)))
         return places
 
     def check_places(self, new: Iterable[Definition], others: Iterable[Definition] = ()) -> None:
@@ -63,7 +63,7 @@ class Layout(NamedTuple):
         }
         for each in new:
             if not (places := self.places(each)):
-                count = max(self.own_databases, self.prefix_databases.stop)
+                count = 1 + max((*self.own_databases, *self.whole_databases))
                 raise BadValue(f"DB {each.database} is out of range: the databases are 0 to {count - 1}")
             for database, prefixes in places:
                 for prefix, given in zip(prefixes, each.prefixes or ("",), strict=True):
@@ -95,7 +95,7 @@ class Layout(NamedTuple):
         # A namespace of database 0 must not reach into the proxy's other databases.
         spared = tuple(
             prefix
-            for prefix in map(_prefix_of, self.prefix_databases)
+            for prefix in map(prefix_of, self.whole_databases)
             if (0, prefix) not in taken and any((0, prefix[:end]) in taken for end in range(len(prefix)))
         )
         return sorted(limits) + ([Limits(DEFAULT, 0, spared)] if spared else [])

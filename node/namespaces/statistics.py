@@ -24,7 +24,21 @@ def statistics(engine: Engine) -> dict[str, dict[str, int]]:
     found = namespaces.statistics()
     for name, figures in found.items():
         figures.update(maxmemory=quotas.get(name, 0), counting=figures.pop("counting"))
+    for name in _in_whole_databases(engine):
+        found[name]["whole"] = 1
     return found
+
+
+def _in_whole_databases(engine: Engine) -> set[str]:
+    """The namespaces whose keys are all on one shard, so that their quota counts once."""
+    namespaces, layout = engine.keyspace.namespaces, engine.database_layout
+    limits = [each for each in namespaces.limits if each.name != DEFAULT] if namespaces else []
+    is_spread = {
+        each.name
+        for each in limits
+        if each.database or not all(map(layout.is_of_whole, each.prefixes or (b"",)))
+    }
+    return {each.name for each in limits} - is_spread
 
 
 def _of_whole_node(engine: Engine) -> dict[str, int]:
@@ -60,13 +74,17 @@ def summed(shards: Sequence[Mapping[str, int]]) -> dict[str, int]:
     sums = {field: sum(each[field] for each in shards) for field in _AMOUNTS}
     if not all(each["maxmemory"] for each in shards):
         sums["maxmemory"] = 0
-    return sums | {"counting": max(each["counting"] for each in shards)}
+    sums["counting"] = max(each["counting"] for each in shards)
+    if any("whole" in each for each in shards):
+        sums |= {"maxmemory": max(each["maxmemory"] for each in shards), "whole": 1}
+    return sums
 
 
 def info_value(figures: Mapping[str, int], *, evicts: bool) -> str:
     """One namespace's line of INFO, after the colon."""
     amounts = ",".join([f"{field}={figures[field]}" for field in _AMOUNTS])
-    return f"{amounts},evict={'yes' if evicts else 'no'},counting={figures['counting']}"
+    whole = ",whole=1" if "whole" in figures else ""
+    return f"{amounts},evict={'yes' if evicts else 'no'},counting={figures['counting']}{whole}"
 
 
 def namespace_fields(engine: Engine) -> Iterator[tuple[str, object]]:

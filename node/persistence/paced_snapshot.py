@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final, Protocol
 from weakref import WeakSet
 
+from node.databases import snapshot_facts
 from node.engine.data.accounts import waiting_bytes
 from node.engine.data.rdb import CLUSTER_DATABASES, SLOTS_ARRIVING, VERSION_ANY, SnapshotError, SnapshotWriter
 from node.engine.requests.engine import Engine
@@ -234,6 +235,7 @@ class PacedSnapshot(Paced):
             **facts,
             **catalog_fields(engine),
             **namespace_facts(engine),
+            **snapshot_facts(engine),
         }
         writer = SnapshotWriter(
             engine.keyspace,

@@ -11,6 +11,7 @@ import msgspec
 from client.resp import encode_command
 from gossip.slots import slot_of
 from node.context import leads_stream
+from node.engine.data.whole_databases import database_of
 from node.engine.requests.followed_stream import applying_session
 from node.engine.requests.queries import QUERIES
 from node.engine.requests.reply import CommandError
@@ -20,7 +21,6 @@ from node.search.merging import Steps
 from node.search.query import Query
 from node.search.schema import decode_schema
 from node.search_hooks import CATALOG_COMMAND
-from node.slots.databases import PREFIX_DATABASE_KEY
 
 if TYPE_CHECKING:
     from node.engine.requests.engine import Engine
@@ -117,7 +117,7 @@ class NodeIndexes:
             for at in range(0, len(found.hits), KEYS_PER_STEP):
                 yield
                 hits = found.hits[at : at + KEYS_PER_STEP]
-                keys = [hit[0] for hit in hits if not (spares and PREFIX_DATABASE_KEY.match(hit[0]))]
+                keys = [hit[0] for hit in hits if not (spares and database_of(hit[0]) > 0)]
                 spared += len(hits) - len(keys)
                 self._check_deletion(index, keys)
                 keys = [key for key in keys if index.has_type(key)]  # a client may have replaced it since

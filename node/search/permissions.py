@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final
 
+from node.engine.requests.databases import hides
 from node.engine.requests.reply import CommandError
 from node.search.words import quoted, unescape
 
@@ -21,6 +22,8 @@ _PREFIX_PATTERN: Final = re.compile(rb"((?:[^*?[\\]|\\.)*+)\*+", re.DOTALL)
 
 def permits(session: Session, args: list[bytes], schema: Schema, access: int = READ) -> bool:
     """Whether one selector of the user allows both this command and this access to all prefixes."""
+    if any(hides(session, prefix) for prefix in schema.prefixes):
+        return False
     if not session.user.limited:
         return True
     command = session.engine.registry.get(args[0].lower().decode())

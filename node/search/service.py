@@ -52,9 +52,9 @@ STATS_TIMEOUT_MS: Final = 5_000
 
 
 def service_of(session: Session) -> SearchService:
-    """Raises CommandError in a database that a router emulates with a key prefix."""
-    if session.prefix:
-        raise CommandError("ERR search indexes need database 0, or a database below cluster-databases")
+    """Raises CommandError in a whole database."""
+    if session.prefix or session.engine.database_layout.is_whole(session.database):
+        raise CommandError("ERR search indexes need a spread database (spread-databases)")
     return search_service(session.engine)
 
 

@@ -17,7 +17,6 @@ if TYPE_CHECKING:
     from node.engine.data.keyspace import Keyspace
     from node.engine.requests.engine import Engine
 
-PREFIX_DATABASE_KEY: Final = re.compile(rb"\{db[1-9][0-9]*\}:")  # see router/proxy/databases.py
 LOG_HEAD_BYTES: Final = 32
 _LOG_HEAD: Final = re.compile(rb"#cluster-databases ([1-9][0-9]{0,4})\r\n")
 _NONE_HIDDEN: Final = 1 << 30  # a `log_databases` so large that no database counts as hidden
@@ -26,6 +25,11 @@ _NONE_HIDDEN: Final = 1 << 30  # a `log_databases` so large that no database cou
 def databases_of(keyspace: Keyspace, stage: int = SERVED) -> range:
     """The numbers of a stage's databases."""
     return range(stage * keyspace.shown_count, (stage + 1) * keyspace.shown_count)
+
+
+def spread_count(engine: Engine) -> int:
+    """How many databases a node needs to take a slot from this one. Room that nobody uses does not count."""
+    return max(engine.database_layout.spread, default=0) + 1
 
 
 def used_databases(keyspace: Keyspace, stage: int = SERVED) -> list[int]:

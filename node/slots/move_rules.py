@@ -16,13 +16,16 @@ from typing import TYPE_CHECKING, Final
 
 from gossip.topology import ShardView, Topology
 from node.engine.requests.reply import CommandError
+from node.slots.databases import spread_count
 from node.version import takes_moving_slots
 
 if TYPE_CHECKING:
     from node.cluster.shard_role import ShardRole
 
 NOT_NOW: Final = "TRYAGAIN this node does not lead its shard just now"
-MIXED_DATABASES: Final = "a replica of this node has another cluster-databases: restart it with the same"
+MIXED_DATABASES: Final = (
+    "a replica of this node has another cluster-databases or spread-databases-limit: restart it with the same"
+)
 
 
 def check_export(node: ShardRole, moves: Iterable[tuple[list[int], str]]) -> None:
@@ -72,11 +75,12 @@ def check_import(node: ShardRole, slots: Iterable[int], source_shard: str) -> No
 
 
 def check_databases(node: ShardRole, source_count: int) -> None:
-    """Refuses slots from a source with another `cluster-databases`."""
-    ours = node.engine.keyspace.shown_count
+    """Refuses slots from a source that spreads another number of databases."""
+    ours = spread_count(node.engine)
     if source_count != ours:
         raise CommandError(
-            f"ERR the source has cluster-databases {source_count} and the target {ours}: make them equal"
+            f"ERR the source spreads {source_count} databases and the target {ours}: make them equal"
+            " (spread-databases-limit, cluster-databases)"
         )
 
 

@@ -58,7 +58,8 @@ class ReplicaDatabases:
                 why = f"database {number} holds keys" if number < ours else "slots are migrating"
                 raise CommandError(
                     f"ERR the replica has cluster-databases {theirs}, its primary has {ours}, and {why}:"
-                    " restart the replica with the primary's version and value"
+                    " restart the replica with the primary's version, cluster-databases and"
+                    " spread-databases-limit"
                 )
         self._different[replica.session_id] = theirs
         self._limit_clients()

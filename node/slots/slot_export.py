@@ -32,6 +32,7 @@ from node.engine.requests.reply import CommandError
 from node.engine.requests.slot_changes import SlotChanges
 from node.halting import recent_halt_ms
 from node.shard_state import sent_with_slots
+from node.slots.databases import spread_count
 from node.slots.move_rules import may_export, too_old
 from node.slots.slot_register import confirmed_owners, gift, handover
 
@@ -178,8 +179,8 @@ class SlotExport:
             raise MigrationAborted("the target cannot be reached")
         await self._log_in()
         words = [b"ESTABLISH", self._shard.id.encode(), write_ranges(self.ranges).encode()]
-        if node.engine.keyspace.shown_count > 1:
-            words.append(b"%d" % node.engine.keyspace.shown_count)
+        if (count := spread_count(node.engine)) > 1:
+            words.append(b"%d" % count)
         began_ms = node.service.now_ms()
         while (answer := await self._send_request(*words)).startswith(b"-TRYAGAIN"):
             self._check()

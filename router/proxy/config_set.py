@@ -18,15 +18,17 @@ from client.settings import config_set, set_at_process
 from gossip.register import ChangeRefused, NoMajority
 from node.cluster.endpoints import member_address
 from node.commands.arguments import shown
-from node.commands.configuration import pairs_of
+from node.commands.configuration import pairs_of, set_error
 from node.config.cluster_parameters import VALUE_BYTES_MAX, shared_values
 from node.config.config import SetError
 from node.config.redis_conf import BY_ANY_NAME
+from node.databases import SETTING
 from node.engine.proxy.forwarding import GUARDS
 from node.engine.requests.reply import CommandError
 
 if TYPE_CHECKING:
     from gossip.topology import MemberView
+    from node.config.config import Config
     from node.context import ProcessContext
     from router.proxy.node_connections import Identity
 
@@ -60,6 +62,35 @@ async def follow(router: ProcessContext, identity: Identity, words: Sequence[byt
         ) from None
     except (ChangeRefused, NoMajority) as error:
         raise CommandError(f"{FAILED_HALFWAY} a failover may undo that: {error}") from None
+
+
+def sets_databases(words: Sequence[bytes]) -> bool:
+    """Whether this CONFIG SET names `spread-databases`, which no node changes alone."""
+    return any(name.lower() == SETTING.encode() for name in words[2::2])
+
+
+async def set_databases(router: ProcessContext, words: Sequence[bytes]) -> None:
+    """Lets the cluster decide such a CONFIG SET. Raises CommandError if it refuses."""
+    assert router.settings is not None
+    try:
+        if (refusal := (await router.settings.set(pairs_of(words[2:]))).refusal) is not None:
+            raise refusal
+    except SetError as error:
+        raise set_error(error) from None
+    except (ChangeRefused, NoMajority) as error:
+        raise CommandError(f"ERR {error}") from None
+
+
+def conflict_of(config: Config, proxy: str) -> str:
+    """Why a proxy cannot serve with this configuration; '' if it can. `proxy` names it for the user."""
+    for name in filter(config.text, ("rename-command", "rename-commands")):
+        return f"{name} does not work with {proxy}: use ACL rules instead"
+    if config.text("tls-auth-clients-user") != "off":
+        return (
+            f"tls-auth-clients-user does not work with {proxy}, which logs in at the nodes with each client's"
+            " password"
+        )
+    return ""
 
 
 def _is_known(name: str) -> bool:

@@ -1,27 +1,27 @@
-"""SELECT and numbered databases through the proxy.
+"""SELECT and FLUSHDB through the proxy.
 
-    0          spans the whole cluster: each key hashes to its own slot
-    1 to 15    one slot each: any keys can be combined in transactions, scripts and multi-key commands
+A client in a spread database uses node connections that have selected it. A client in a whole database uses
+connections with that database's key prefix (node/engine/data/whole_databases.pyx), and one slot.
 
-On the nodes, a key of database 3 has the prefix `{db3}:`. Connections for that database see only such keys,
-with the prefix removed (node/engine/requests/key_prefix.pyx). So such a database behaves like a single
-server, and lives on one shard.
-
-With `cluster-databases` N, the numbers below N are the nodes' own databases, and work like database 0.
+FLUSHDB is one step at each node, which spares the keys of other databases. Where the node would have to
+delete many keys one by one, the proxy deletes most of them first, in steps that let other clients run.
 """
 
 from __future__ import annotations
 
+from collections.abc import Awaitable
 from typing import TYPE_CHECKING, Final
 from uuid import uuid4
 
 from client.resp import ErrorReply, ReplyParser, encode_command
 from gossip.slots import slot_of
 from node.commands.arguments import NOT_AN_INTEGER, SYNTAX_ERROR, integer
+from node.engine.data.whole_databases import home_of, prefix_of
 from node.engine.requests.reply import CommandError
 from router.proxy.fan_out import SLOT_BITS, all_succeeded, first_error
 
 if TYPE_CHECKING:
+    from node.engine.data.database_layout import DatabaseLayout
     from router.proxy.node_connections import NodeConnections
     from router.proxy.retries import Retries
 
@@ -29,16 +29,6 @@ if TYPE_CHECKING:
 WITHIN: Final = frozenset({"dbsize", "keys", "randomkey", "flushdb"})
 KEYS_AT_ONCE: Final = 1000
 AT_ONCE: Final = 20_000  # a node deletes this many keys in about 10 ms
-
-
-def prefix_of(database: int) -> bytes:
-    """The prefix of this database's keys on the nodes."""
-    return b"{db%d}:" % database if database else b""
-
-
-def home_of(database: int) -> int:
-    """The slot of all keys of this database; -1 for database 0, which uses all slots."""
-    return slot_of(prefix_of(database)) if database else -1
 
 
 def selected(word: bytes, count: int) -> int:
@@ -61,13 +51,9 @@ def check_flush(words: list[bytes]) -> None:
         raise CommandError(SYNTAX_ERROR)
 
 
-async def are_others_used(retries: Retries, links: NodeConnections, count: int) -> bool:
-    """Whether any database beyond 0 has a key.
-
-    Args:
-        count: the number of databases.
-    """
-    for database in range(1, count):
+async def are_wholes_used(retries: Retries, links: NodeConnections, layout: DatabaseLayout) -> bool:
+    """Whether any whole database has a key. It is for nodes of 0.7, which do not spare them in FLUSHDB."""
+    for database in layout.whole:
         home = home_of(database)
         # While the slot moves key by key, its keys go from the owner to any other primary.
         owner, primaries = links.owner(home), zip(links.owners, links.routes.slots, strict=True)
@@ -82,44 +68,72 @@ async def are_others_used(retries: Retries, links: NodeConnections, count: int) 
     return False
 
 
-async def flush(retries: Retries, links: NodeConnections, database: int, request: bytes) -> bytes:
-    """FLUSHDB of a database beyond 0. A large one is deleted in steps, so that its node is not blocked.
-
-    Args:
-        request: the client's FLUSHDB command.
-    """
-    home, cursor = home_of(database), 0
+async def flush_whole(retries: Retries, links: NodeConnections, request: bytes) -> bytes:
+    """FLUSHDB of a whole database. `request` is the client's command."""
+    home = home_of(links.identity.database)
     size = await retries.ask(links, home, encode_command("DBSIZE"))
-    while size.startswith(b":") and int(size[1:]) > AT_ONCE:
-        cursor, names = await _page(retries, links, home, cursor, b"*")
-        if names and (
-            error := first_error([await retries.ask(links, home, encode_command("UNLINK", *names))])
-        ):
-            return error
-        if cursor == 0:
-            break
+    if size.startswith(b":") and int(size[1:]) > AT_ONCE:
+        await _thin_out(_unlink_whole(retries, links, home))
     reply = await retries.ask(links, home, request)
     probe = encode_command("UNLINK", uuid4().hex)  # no such key exists
     if reply.startswith(b"-") or not await retries.is_refused(links, home, probe):
         return reply
     # Its slot is moving, so another primary has some of its keys.
-    return all_succeeded(await retries.ask_each(links, [(slot, request) for slot in links.routes.slots]))
+    return await _ask_all(retries, links, request)
 
 
-async def flush_first(retries: Retries, links: NodeConnections, count: int) -> bytes:
-    """FLUSHDB of database 0 that keeps the keys of the other databases below `count`. It scans all keys."""
-    others = set(map(prefix_of, range(1, count)))
-    for slot in links.routes.slots:
-        cursor = 0  # all slots, because a primary also has keys of those that it is importing
-        while True:
-            cursor, names = await _page(retries, links, slot, cursor, b"*")
-            own = [name for name in names if name[: name.find(b":") + 1] not in others]
+async def flush_first(
+    retries: Retries, links: NodeConnections, layout: DatabaseLayout, request: bytes
+) -> bytes:
+    """FLUSHDB of a spread database 0, which shares the nodes' database 0 with the whole databases."""
+    slots = list(links.routes.slots)
+    if links.routes.has_older_nodes and await are_wholes_used(retries, links, layout):
+        await _unlink_first(retries, links, layout, slots)
+        return b"+OK\r\n"
+    question = encode_command("HELLO", "ROUTER", "FLUSH-COST")
+    costs = zip(slots, await retries.ask_each(links, [(slot, question) for slot in slots]), strict=True)
+    large = [slot for slot, cost in costs if cost.startswith(b":") and int(cost[1:]) > AT_ONCE]
+    await _thin_out(_unlink_first(retries, links, layout, large))
+    return await _ask_all(retries, links, request)
+
+
+async def _thin_out(unlinking: Awaitable[None]) -> None:
+    """Deletes keys ahead of FLUSHDB. A user who may only flush is not refused for that."""
+    try:
+        await unlinking
+    except CommandError as error:
+        if not error.failure.text.startswith(b"NOPERM"):
+            raise
+
+
+async def _unlink_whole(retries: Retries, links: NodeConnections, home: int) -> None:
+    cursor = None
+    while cursor != 0:
+        cursor, names = await _page(retries, links, home, cursor or 0, b"*")
+        if names:
+            _raise_first_error([await retries.ask(links, home, encode_command("UNLINK", *names))])
+
+
+async def _unlink_first(
+    retries: Retries, links: NodeConnections, layout: DatabaseLayout, slots: list[int]
+) -> None:
+    """Deletes database 0 at the owners of `slots`. It scans all slots, because they may be importing some."""
+    for slot in slots:
+        cursor = None
+        while cursor != 0:
+            cursor, names = await _page(retries, links, slot, cursor or 0, b"*")
+            own = [name for name in names if not layout.is_of_whole(name)]
             unlinks = [(slot_of(name), encode_command("UNLINK", name)) for name in own]
-            if error := first_error(await retries.ask_together(links, slot, unlinks)):
-                return error
-            if cursor == 0:
-                break
-    return b"+OK\r\n"
+            _raise_first_error(await retries.ask_together(links, slot, unlinks))
+
+
+def _raise_first_error(replies: list[bytes]) -> None:
+    if error := first_error(replies):
+        raise CommandError(error[1:].rstrip(b"\r\n"))
+
+
+async def _ask_all(retries: Retries, links: NodeConnections, request: bytes) -> bytes:
+    return all_succeeded(await retries.ask_each(links, [(slot, request) for slot in links.routes.slots]))
 
 
 async def _page(

@@ -21,9 +21,9 @@ from client.topology import Address, parse_address
 from gossip.slots import slot_of
 from node.commands import find_command
 from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT
-from node.engine.proxy.forwarding import CROSSSLOT
 from node.engine.requests.reply import UNBLOCK_NOTE, UNBLOCKED, CommandError
-from router.proxy.databases import are_others_used, prefix_of
+from router.proxy.crossslot import CROSSSLOT
+from router.proxy.databases import are_wholes_used
 from router.proxy.fan_out import all_succeeded, fewest, join_of
 from router.proxy.node_connections import BROKEN, Identity, LoginRefused, NodeConnections, send_and_wait
 from router.proxy.retries import (
@@ -77,7 +77,7 @@ def one_slot(keys: Sequence[bytes], otherwise: int) -> int:
 
 
 def slot_for(client: Client, keys: Sequence[bytes], otherwise: int) -> int:
-    """`one_slot` for a client's keys. In a database beyond 0, all keys are in that database's slot."""
+    """`one_slot` for a client's keys. In a whole database, all keys are in that database's slot."""
     return one_slot(keys, otherwise) if client.home < 0 else client.home
 
 
@@ -200,10 +200,9 @@ class Wait:
 class DedicatedConnections:
     """Lends node connections to single clients, for blocking commands and transactions with WATCH."""
 
-    def __init__(self, pump: Pump, retries: Retries, database_count: int) -> None:
+    def __init__(self, pump: Pump, retries: Retries) -> None:
         self._pump = pump
         self._retries = retries
-        self._database_count = database_count
         self._watches: dict[Client, Watch] = {}
         self._waits: dict[Client, Wait] = {}
 
@@ -399,6 +398,9 @@ class DedicatedConnections:
                 await trio.sleep(RETRY_INTERVAL_S)
         return timed_out(slot, passed_ms, reply)
 
+    def is_watching(self, client: Client) -> bool:
+        return client in self._watches
+
     def unwatch(self, client: Client) -> None:
         """Ends the client's WATCH, if any."""
         watch = self._watches.pop(client, None)
@@ -406,12 +408,12 @@ class DedicatedConnections:
             self._pump.close(watch.backend, "nothing is watched any more")
 
     async def _check_flush(self, links: NodeConnections, queued: list[list[bytes]]) -> None:
-        """At a node, FLUSHDB of database 0 would empty the prefix databases too."""
-        if links.identity.database or links.identity.node_database:
+        """At a node of 0.7, FLUSHDB of database 0 would empty the whole databases too."""
+        layout = links.identity.layout
+        if layout is None or links.identity.database or not links.routes.has_older_nodes:
             return
-        if any(words[0].lower() == b"flushdb" for words in queued) and await are_others_used(
-            self._retries, links, self._database_count
-        ):
+        flushes = any(words[0].lower() == b"flushdb" for words in queued)
+        if flushes and await are_wholes_used(self._retries, links, layout):
             raise CommandError(
                 "EXECABORT Transaction discarded because of: FLUSHDB inside MULTI would also empty the other"
                 " databases; send it on its own"
@@ -474,7 +476,7 @@ class DedicatedConnections:
 
 def _check_database(watch: Watch, now: Identity) -> None:
     """Refuses a change of database after WATCH, because the watching connection cannot switch."""
-    if (watch.identity.database, watch.identity.node_database) != (now.database, now.node_database):
+    if (watch.identity.database, watch.identity.whole) != (now.database, now.whole):
         raise CommandError("ERR SELECT between WATCH and EXEC does not work through a router: SELECT first")
 
 
@@ -482,8 +484,8 @@ def _without_select(words: list[bytes], identity: Identity) -> list[bytes]:
     """A queued command as the node gets it. SELECT must not change a connection that clients share."""
     if words[0].lower() != b"select":
         return words
-    if words[1] == b"%d" % (identity.database or identity.node_database):
-        return [b"CLIENT", b"PREFIX", prefix_of(identity.database)] if identity.database else words
+    if words[1] == b"%d" % identity.database:
+        return identity.selection
     raise CommandError("EXECABORT SELECT inside MULTI does not work through a router: SELECT first")
 
 

@@ -21,6 +21,7 @@ from router.proxy.namespaces import summed_info
 
 if TYPE_CHECKING:
     from client.topology import Address
+    from node.engine.data.database_layout import DatabaseLayout
     from router.proxy.node_connections import SlotOwners
 
 Report: TypeAlias = Mapping[str, str]
@@ -127,11 +128,11 @@ class PrimaryReports:
         runs = {self._run_at.get(address, "") for address in routes.owners}
         return list(combine(self._by_run.get(run, {}) for run in runs).items())
 
-    def add_to(self, sections: Sections, *, node_databases: int, forwarded: Set[str]) -> None:
+    def add_to(self, sections: Sections, *, layout: DatabaseLayout, forwarded: Set[str]) -> None:
         """Replaces the router's own figures in `sections` with the sums.
 
         Args:
-            node_databases: the numbers below it are databases of the nodes, the others prefix databases.
+            layout: the databases as the client sees them.
             forwarded: the commands that primaries execute for the router's clients.
         """
         present = [self._by_run[run] for run in dict.fromkeys(self._run_at.values()) if run in self._by_run]
@@ -153,7 +154,7 @@ class PrimaryReports:
             former = [self._by_run[run] for run in self._by_run.keys() - self._run_at.values()]
             sections["namespaces"] = summed_info(present, former)
         if "keyspace" in sections:
-            sections["keyspace"] = _keyspace(present, node_databases)
+            sections["keyspace"] = _keyspace(present, layout)
 
 
 def _total(reports: Iterable[Report], name: str) -> int:
@@ -216,7 +217,7 @@ def _commandstats(
     ]
 
 
-def _keyspace(reports: Iterable[Report], node_databases: int) -> list[tuple[str, object]]:
+def _keyspace(reports: Iterable[Report], layout: DatabaseLayout) -> list[tuple[str, object]]:
     """The databases by the numbers that the router's clients select."""
     sums: defaultdict[int, Counter[str]] = defaultdict(Counter)
     for report in reports:
@@ -225,12 +226,13 @@ def _keyspace(reports: Iterable[Report], node_databases: int) -> list[tuple[str,
             if kind not in ("", "prefix_") or not digits.isdecimal():
                 continue
             number, found = int(digits), _pairs(value)
-            if (number < node_databases) == bool(kind):  # this router offers the other kind under that number
+            if kind and number in layout.spread:  # these are ordinary keys of database 0
                 continue
             row = {key: int(found.get(key, 0)) for key in ("keys", "expires", "subexpiry")}
             row["ttl_ms"] = int(found["avg_ttl"]) * row["expires"]
-            sums[number].update(row)
-            if kind:  # a node counts these keys in its database 0
+            if kind or number in layout.spread:
+                sums[number].update(row)
+            if kind and 0 in layout.spread:  # a node counts these keys in its database 0
                 sums[0].subtract(row)
     return [
         (

@@ -6,13 +6,14 @@ connection to every primary, including those that join later.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, cast
 
 import trio
 
-from client.resp import encode_command
+from client.resp import ReplyParser, encode_command
 from router.proxy.node_connections import LoginRefused
 
 if TYPE_CHECKING:
@@ -24,6 +25,8 @@ if TYPE_CHECKING:
 POLL_INTERVAL_S: Final = 0.25  # how often to check for added or removed primaries
 CONFIRM_S: Final = 2.0
 BEGINNING: Final = (b"__key", b"__subkey")  # the prefixes of notification channels and their patterns
+OF_DATABASE_ZERO: Final = re.compile(rb"(__[a-z*]+@)0(?=__:)")
+_OF_ANY_DATABASE: Final = re.compile(rb"@\d+(?=__:)")
 
 
 class KeyEvents:
@@ -33,6 +36,7 @@ class KeyEvents:
         pass_on: receives each message.
         names: returns the client's current subscriptions, by subscribe command.
         miss: called when a node's connection broke or came late, so that notifications may be lost.
+        for_zero: the database whose events the client gets under the names of database 0.
     """
 
     def __init__(
@@ -42,7 +46,9 @@ class KeyEvents:
         pass_on: Callable[[bytes], None],
         names: Callable[[], dict[bytes, list[bytes]]],
         miss: Callable[[], None],
+        for_zero: int = 0,
     ) -> None:
+        self._for_zero = for_zero
         self._links = links
         self._pump = pump
         self._pass_on = pass_on
@@ -109,6 +115,8 @@ class KeyEvents:
                 self._send_request(found, word, names)
 
     def _send_request(self, subscriber: Backend, word: bytes, names: Sequence[bytes]) -> None:
+        if self._for_zero:
+            names = [OF_DATABASE_ZERO.sub(rb"\g<1>%d" % self._for_zero, name, count=1) for name in names]
         if names:
             self._owed[subscriber] = self._owed.get(subscriber, 0) + len(names)
             subscriber.say(encode_command(word, *names))
@@ -126,7 +134,7 @@ class KeyEvents:
         if message.startswith(b"-"):  # the client would wait for this node's events in vain
             self._miss()
         elif message.split(b"\r\n", 3)[2].endswith(b"message"):
-            self._pass_on(message)
+            self._pass_on(_as_of_zero(message) if self._for_zero else message)
             return
         self._owed[subscriber] = self._owed.get(subscriber, 0) - 1
         self._changed.set()
@@ -136,3 +144,10 @@ class KeyEvents:
         self._ended = True
         for subscriber in self._subscribers.values():
             self._pump.close(subscriber, "its client unsubscribed")
+
+
+def _as_of_zero(message: bytes) -> bytes:
+    """The message with database 0 in its channel and its pattern."""
+    kind, *names, payload = cast("list[bytes]", ReplyParser().feed(b"*" + message[1:])[0])
+    renamed = (_OF_ANY_DATABASE.sub(b"@0", name, count=1) for name in names)
+    return message[:1] + encode_command(kind, *renamed, payload)[1:]

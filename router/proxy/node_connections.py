@@ -23,17 +23,20 @@ from client.topology import Address, parse_address
 from node.acl.log import REASONS
 from node.acl.users import DEFAULT
 from node.cluster.endpoints import member_address
+from node.cluster.spread_databases import SINCE
+from node.engine.data.whole_databases import prefix_of
 from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT, Backend, Pool
 from node.engine.requests.reply import ROUTER_NAME
 from node.engine.sockets.tls import TlsStream
 from node.network.member_tls import present_context, shake_hands
-from router.proxy.databases import prefix_of
+from node.version import is_at_least
 from router.proxy.tiering_connections import HELLO_FIELD, UNUSED, UNUSED_MS, Lanes
 from router.routes import owners_of
 from router.single_shard import nearest_first, readable
 
 if TYPE_CHECKING:
     from gossip.topology import Topology
+    from node.engine.data.database_layout import DatabaseLayout
     from node.engine.requests.session import Session
     from node.engine.sockets.pump import Pump
 
@@ -61,8 +64,10 @@ class Identity:
             for a login by certificate: the router then logs in as itself, and acts as that user.
         resp: the protocol version.
         reads: read-only requests go to replicas.
-        database: the selected prefix database (databases.py); else 0.
-        node_database: the selected database of the nodes; 0 with a prefix database.
+        database: the number of the selected database.
+        whole: that database is whole, not spread.
+        layout: the databases of the client's port, unless the cluster has set `spread-databases`. None for
+            memcached clients, and for the router's own requests.
         tracking: the client's CLIENT TRACKING commands. A tracking client shares no connections.
         owner: the id of that tracking client; else 0.
         imports: CLIENT IMPORT-SOURCE is on.
@@ -74,17 +79,19 @@ class Identity:
     resp: int = 2
     reads: bool = False
     database: int = 0
-    node_database: int = 0
+    whole: bool = False
+    layout: DatabaseLayout | None = None
     tracking: tuple[tuple[bytes, ...], ...] = ()
     owner: int = 0
     imports: bool = False
     no_touch: bool = False
 
     def greeting(self, *, reading: bool = False, connection: int = 0) -> list[bytes]:
-        """The commands that set up a connection. The last two may fail.
+        """The commands that set up a connection. The last three may fail.
 
-        The first of these two sets the connection's name, with HELLO because every user may send that. The
-        PING checks that the node responds, because the kernel accepts connections for a paused process.
+        The first of these sets the connection's name, with HELLO because every user may send that. The second
+        tells the layout, which nodes of 0.7 do not understand. The PING checks that the node responds,
+        because the kernel accepts connections for a paused process.
 
         Args:
             connection: the node's client id of the connection that receives the invalidations.
@@ -104,10 +111,8 @@ class Identity:
             commands.append(encode_command("CLIENT", "IMPORT-SOURCE", "ON"))
         if self.no_touch:
             commands.append(encode_command("CLIENT", "NO-TOUCH", "ON"))
-        if self.node_database:
-            commands.append(encode_command("SELECT", self.node_database))
-        if self.database:
-            commands.append(encode_command("CLIENT", "PREFIX", prefix_of(self.database)))
+        if self.whole or self.database:
+            commands.append(encode_command(*self.selection))
         for words in self.tracking:
             at = redirect_at(words)
             commands.append(
@@ -115,7 +120,18 @@ class Identity:
                 if at is None
                 else encode_command(*words[:at], connection, *words[at + 1 :])
             )
-        return [*commands, encode_command("HELLO", self.resp, "SETNAME", ROUTER_NAME), encode_command("PING")]
+        commands.append(encode_command("HELLO", self.resp, "SETNAME", ROUTER_NAME))
+        if (layout := self.layout) is None:
+            return [*commands, encode_command("PING"), encode_command("PING")]
+        told = ("DATABASES", layout.count, len(layout.spread), int(layout.isolated))
+        return [*commands, encode_command("HELLO", "ROUTER", *told), encode_command("PING")]
+
+    @property
+    def selection(self) -> list[bytes]:
+        """The command that takes a node connection into the selected database."""
+        if self.whole:
+            return [b"CLIENT", b"PREFIX", prefix_of(self.database)]
+        return [b"SELECT", b"%d" % self.database]
 
     @property
     def redirects(self) -> bool:
@@ -141,6 +157,7 @@ class SlotOwners:
         helpers: for each owner, the replicas that may serve hot keys.
         slots: for each owner, one of its slots.
         ranges: (first slot, last slot, owner index).
+        has_older_nodes: a node's FLUSHDB would not spare the whole databases.
     """
 
     owners: tuple[Address, ...] = ()
@@ -148,6 +165,7 @@ class SlotOwners:
     helpers: tuple[tuple[Address, ...], ...] = ()
     slots: tuple[int, ...] = ()
     ranges: tuple[tuple[int, int, int], ...] = ()
+    has_older_nodes: bool = False
 
 
 def routes_of(topology: Topology, zone: str, *, helped: bool = False) -> SlotOwners:
@@ -172,6 +190,7 @@ def routes_of(topology: Topology, zone: str, *, helped: bool = False) -> SlotOwn
         tuple(helpers),
         tuple(slots[each] for each in range(len(owners))),
         ranges,
+        not all(is_at_least(each.version, SINCE) for each in topology.members.values() if each.shard_id),
     )
 
 
@@ -311,10 +330,10 @@ class NodeConnections:
         Connecting anyway would only fill the nodes' ACL LOG.
         """
         identity, engine = self.identity, self.pool.engine
-        if identity.database:
-            name, words = "client|prefix", [b"CLIENT", b"PREFIX", prefix_of(identity.database)]
-        elif identity.node_database:
-            name, words = "select", [b"SELECT", b"%d" % identity.node_database]
+        if identity.database and (not identity.whole or engine.database_layout.isolated):
+            name, words = "select", [b"SELECT", b"%d" % identity.database]
+        elif identity.whole:
+            name, words = "client|prefix", identity.selection
         else:
             return None
         user = engine.context.users.engine_user(identity.name.decode("utf-8", "surrogateescape") or DEFAULT)
@@ -453,7 +472,7 @@ class NodeConnections:
             self._pump.close(backend, UNUSED)
             raise
         # CLIENT NO-TOUCH may be from before a login as a user who lacks it.
-        errors = (each for each in replies[:-2] if each.startswith(b"-") and b"'client|no-touch'" not in each)
+        errors = (each for each in replies[:-3] if each.startswith(b"-") and b"'client|no-touch'" not in each)
         refusal = next(errors, None)
         if refusal is not None:
             self._pump.close(backend, "the node refused the login")
@@ -461,11 +480,11 @@ class NodeConnections:
         if replies[-1] in BROKEN or backend.closing:
             self._pump.close(backend, "it does not answer")
             return None
-        if FENCES_FIELD in replies[-2] and not listens:
+        if FENCES_FIELD in replies[-3] and not listens:
             backend.resume()
         if shared:
             self._others.discard(backend)
-            if HELLO_FIELD in replies[-2] and not self.identity.owner:
+            if HELLO_FIELD in replies[-3] and not self.identity.owner:
                 backend.lanes = []
         return backend
 

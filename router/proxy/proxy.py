@@ -23,6 +23,8 @@ from node.commands.arguments import on_or_off, shown
 from node.commands.slot_migration import read_slot
 from node.config.config import StartError
 from node.context import process_of
+from node.engine.data.database_layout import DatabaseLayout
+from node.engine.data.whole_databases import home_of, prefix_of
 from node.engine.proxy.backends import Pool
 from node.engine.proxy.forwarding import Client
 from node.engine.proxy.hot import Hot
@@ -35,17 +37,8 @@ from node.network.boundary import boundary
 from router.proxy import client_tracking, config_set, fan_out, info, namespaces, reports, search
 from router.proxy.audit import audited
 from router.proxy.command_routing import OF_A_SLOT, needs_all_shards, routings_of
-from router.proxy.crossslot import CrossSlotErrors
-from router.proxy.databases import (
-    WITHIN,
-    are_others_used,
-    check_flush,
-    flush,
-    flush_first,
-    home_of,
-    prefix_of,
-    selected,
-)
+from router.proxy.crossslot import CROSSSLOT, CrossSlotErrors
+from router.proxy.databases import WITHIN, check_flush, flush_first, flush_whole, selected
 from router.proxy.dedicated_connections import DedicatedConnections
 from router.proxy.memcached import WholeCluster
 from router.proxy.node_connections import (
@@ -106,10 +99,11 @@ class Proxy:
         """
         self._engine, self._pump, self._config = engine, pump, config
         self._routings = routings_of(engine.registry, all_commands(), HANDLED_IN_PYTHON)
-        prefixes_only = config.flag("router-prefix-databases")
-        self._node_databases = 1 if prefixes_only else config.integer("cluster-databases")
-        self._databases = max(self._node_databases, config.integer("databases"))
-        self._first = self._in_database(Identity(), self._first_database())
+        spread = 1 if config.flag("router-prefix-databases") else config.integer("cluster-databases")
+        self._unset_layout = DatabaseLayout(
+            max(spread, config.integer("databases")), frozenset(range(spread))
+        )
+        self._first_database = self._checked_first_database()
         self._reports = info.PrimaryReports(self._begin_task)
         self._forecasts = info.PrimaryReports(self._begin_task, info.FORECAST_REQUEST)
         self._data_commands = {
@@ -128,29 +122,34 @@ class Proxy:
         self._retries = Retries(
             pump, self._begin_task, self._wait_changed, lambda: config.integer("router-timeout-ms")
         )
-        self._dedicated = DedicatedConnections(pump, self._retries, config.integer("databases"))
+        self._dedicated = DedicatedConnections(pump, self._retries)
         self._memcached = WholeCluster(config, self._ask_all)
         self._subscriptions: dict[Client, Subscription | Monitors] = {}
+        self._changers: set[Client] = set()  # they wait for their own change of `spread-databases`
+        self._selectors: set[Client] = set()  # with `router-database`: those that have sent SELECT
         pump.on_close = self._gone
         self.hot = Hot()
         self._scripts = Scripts()
         config.on_change("router-hot-key-ms", lambda _: self._keep_hot(config.integer("router-hot-key-ms")))
         config.on_change("hot-key-replica-ms", partial(setattr, self.hot, "replica_ms"))
 
-    def _first_database(self) -> int:
-        number = self._config.integer("router-database")
-        if number and self._config.text("router-mode") != "proxy":
-            raise StartError("router-database needs router-mode proxy")
-        if number >= self._databases:
+    def _checked_first_database(self) -> int:
+        config, number = self._config, self._config.integer("router-database")
+        if number and config.text("router-mode") != "proxy" and not config.integer("router-proxy-port"):
+            raise StartError("router-database needs router-mode proxy or router-proxy-port")
+        if number >= self._unset_layout.count:
             raise StartError(
                 f"router-database {number} does not exist: set databases to {number + 1} or more"
             )
         return number
 
+    def _layout_of(self, identity: Identity) -> DatabaseLayout:
+        """The cluster's setting, or else what the older parameters give this client's port."""
+        layout = self._engine.database_layout
+        return layout if layout.isolated or identity.layout is None else identity.layout
+
     def _in_database(self, identity: Identity, number: int) -> Identity:
-        if number < self._node_databases:
-            return replace(identity, database=0, node_database=number)
-        return replace(identity, database=number, node_database=0)
+        return replace(identity, database=number, whole=number not in self._layout_of(identity).spread)
 
     def _keep_hot(self, keep_ms: int) -> None:
         self.hot.keep_ms = keep_ms
@@ -169,11 +168,16 @@ class Proxy:
 
     # --- clients connect and disconnect ---------------------------------------------------------------
 
-    def welcome(self, address: str, local_address: str, *, reads: bool) -> Client:
-        """Creates the session of a new client."""
+    def welcome(self, address: str, local_address: str, *, reads: bool, isolated: bool) -> Client:
+        """Creates the session of a new client. See ProxyPort for the options."""
         client = Client(self._engine, address=address, local_address=local_address)
-        client.join(self._pump, self._links_of(replace(self._first, reads=reads)).pool)
-        _enter_database(client, self._first)
+        port = Identity(reads=reads, layout=replace(self._unset_layout, isolated=isolated))
+        identity = self._in_database(port, self._first_database)
+        client.join(self._pump, self._links_of(identity).pool)
+        _enter_database(client, identity)
+        if conflict := config_set.conflict_of(self._config, "router-proxy-port"):
+            client.write(b"-ERR %b\r\n" % conflict.encode())
+            client.close_after_reply(conflict)
         return client
 
     def welcome_memcached(self, memcached: Memcached, address: str, local_address: str) -> MemcachedClient:
@@ -206,6 +210,7 @@ class Proxy:
         """Called by the pump when a connection has ended."""
         if isinstance(session, Client):
             self._unsubscribe(session)
+            self._selectors.discard(session)
             if self._of[session.pool].identity.owner:
                 self._end(self._of[session.pool])
 
@@ -227,6 +232,26 @@ class Proxy:
                 subscription.check_routes()
         self._changed.set()
         self._changed = trio.Event()
+
+    def apply_settings(self) -> None:
+        """Takes the clients of a database that has changed its kind along. Call it after each decision."""
+        conflict = config_set.conflict_of(self._config, "router-proxy-port")
+        for client in [each for each in self._pump.sessions.values() if isinstance(each, Client)]:
+            links = self._of[client.pool]
+            identity = self._in_database(links.identity, links.identity.database)
+            if identity.layout is None:
+                continue
+            if conflict:
+                client.close_after_reply(conflict)
+            elif identity == links.identity:
+                continue
+            elif client.is_idle or client in self._changers:
+                if self._dedicated.is_watching(client):
+                    client.close_after_reply("its watched keys' database has changed its kind")
+                links.forget_copies()
+                self._move(client, identity)
+            else:  # its requests are bound to their slots
+                self._pump.close(client, "its database has changed its kind")
 
     async def _wait_changed(self, within_s: float) -> None:
         with trio.move_on_after(within_s):
@@ -281,7 +306,7 @@ class Proxy:
         if name == "memcached|login":  # the session has already confirmed the login
             self.on_login(client, words[0], words[1])
         elif name == "crossslot":  # a report; the client is not blocked
-            self._crossslot.record(words[0].decode(), client.address)
+            self._note_crossslot(client, words[0].decode())
         elif name == "unwatched":  # a report
             self._dedicated.unwatch(client)
         elif name == "leaves":  # a report
@@ -296,6 +321,10 @@ class Proxy:
             self._own(client, name, words)
         else:
             self._begin_task(self._answer, client, name, words)
+
+    def _note_crossslot(self, client: Client, name: str) -> None:
+        remedy = self._engine.database_layout.crossslot_remedy(client.database_number)
+        self._crossslot.record(name, client.address, remedy)
 
     def _own(self, client: Client, name: str, words: list[bytes]) -> None:
         """Answers with the router's own command handler."""
@@ -334,9 +363,13 @@ class Proxy:
         before = self._of[client.pool].identity
         if name == "reset":
             self._unsubscribe(client)
+            self._selectors.discard(client)
             client.lead = None
-            _enter_database(client, self._first)  # RESET has left it, even if the identity stays
-            return self._move(client, replace(self._first, reads=before.reads))
+            first = self._in_database(
+                Identity(reads=before.reads, layout=before.layout), self._first_database
+            )
+            _enter_database(client, first)  # RESET has left it, even if the identity stays
+            return self._move(client, first)
         client.subscribed = client.resp == 2 and isinstance(self._subscriptions.get(client), Subscription)
         return self._move(client, replace(before, resp=client.resp))
 
@@ -375,9 +408,11 @@ class Proxy:
                     return
                 reply = await audited(client, name, words, partial(self._reply, client, links, name, words))
             except CommandError as error:
-                if error.failure.text.startswith(b"CROSSSLOT"):
-                    self._crossslot.record(name, client.address)
-                reply = b"-%b\r\n" % error.failure.text
+                text = error.failure.text
+                if text == CROSSSLOT and name not in COMMANDS:  # channels belong to no database
+                    self._note_crossslot(client, name)
+                    text = client.crossslot_error
+                reply = b"-%b\r\n" % text
             except LoginRefused as error:
                 reply = error.reply
             except Broken:
@@ -392,17 +427,24 @@ class Proxy:
 
     def _for_no_database(self, links: NodeConnections) -> NodeConnections:
         """The connections for a command that uses no database. The user may lack the selected one."""
-        return links if links.forbidden is None else self._links_of(self._in_database(links.identity, 0))
+        return (
+            links
+            if links.forbidden is None
+            else self._links_of(replace(links.identity, database=0, whole=False))
+        )
 
     async def _info(self, client: Client, links: NodeConnections, words: list[bytes]) -> Verbatim:
         names = section_names([shown(word) for word in words[1 : 1 + INFO_SECTIONS_MAX]])
+        layout = self._layout_of(links.identity)
         summed = LOCAL not in names and not names.isdisjoint(info.SUMMED_SECTIONS)
         if summed:
             links = self._for_no_database(links)
             await self._reports.refresh(links.routes, partial(self._retries.ask, links))
         sections = collect(process_of(client), names)
+        if "replication" in sections:  # stand-alone clients check for a primary before they write
+            sections["replication"] = list((dict(sections["replication"]) | {"role": "master"}).items())
         if summed:
-            self._reports.add_to(sections, node_databases=self._node_databases, forwarded=self._data_commands)
+            self._reports.add_to(sections, layout=layout, forwarded=self._data_commands)
         if "hitratio" in names and LOCAL not in names:
             links = self._for_no_database(links)
             await self._forecasts.refresh(links.routes, partial(self._retries.ask, links))
@@ -472,6 +514,13 @@ class Proxy:
                 reply = await self._dedicated.tell_all(self._for_no_database(links), words)
                 _run_here(client, words)
                 return reply
+            case "config|set" if config_set.sets_databases(words):
+                self._changers.add(client)
+                try:
+                    await config_set.set_databases(process_of(client), words)
+                finally:
+                    self._changers.remove(client)
+                return b"+OK\r\n"
             case "script|kill" | "function|kill":
                 # A busy node would refuse the other commands that set up a connection.
                 login = Identity(links.identity.name, links.identity.password)
@@ -529,7 +578,7 @@ class Proxy:
             check_flush(words)
             for slot in links.routes.slots:
                 client.wrote_to(slot)
-        if name in WITHIN and (name == "flushdb" or links.identity.database):
+        if name in WITHIN and (name == "flushdb" or links.identity.whole):
             return await self._ask_database(links, name, words)
         if (command := self._engine.registry.get(name)) is not None and command.spec.splits_by_key:
             return await split(partial(self._retries.ask_each, links), client, command.spec, words)
@@ -554,9 +603,11 @@ class Proxy:
         return reply
 
     async def _select(self, client: Client, links: NodeConnections, word: bytes) -> bytes:
-        identity = self._in_database(links.identity, selected(word, self._databases))
-        if identity.node_database and identity not in self._links:
+        identity = self._in_database(links.identity, selected(word, self._layout_of(links.identity).count))
+        if identity.database and not identity.whole and identity not in self._links:
             await self._try_greeting(links, identity)
+        if self._first_database:
+            self._selectors.add(client)
         self._move(client, identity)
         return b"+OK\r\n"
 
@@ -569,13 +620,13 @@ class Proxy:
 
     async def _ask_database(self, links: NodeConnections, name: str, words: list[bytes]) -> bytes:
         """Runs a command that applies to all keys of the client's database."""
-        database, count = links.identity.database, self._config.integer("databases")
-        if database and name == "flushdb":
-            return await flush(self._retries, links, database, encode_command(*words))
-        if database:
-            return await self._retries.ask(links, home_of(database), encode_command(*words))
-        if not links.identity.node_database and await are_others_used(self._retries, links, count):
-            return await flush_first(self._retries, links, count)
+        identity, request = links.identity, encode_command(*words)
+        if identity.whole and name == "flushdb":
+            return await flush_whole(self._retries, links, request)
+        if identity.whole:
+            return await self._retries.ask(links, home_of(identity.database), request)
+        if identity.database == 0 and links.routes.slots:
+            return await flush_first(self._retries, links, self._layout_of(identity), request)
         return await self._ask_everybody(links, words)
 
     async def _ask_everybody(self, links: NodeConnections, words: list[bytes]) -> bytes:
@@ -601,7 +652,7 @@ class Proxy:
         return fan_out.first_error(values) or count_distinct(values)
 
     async def _scan(self, links: NodeConnections, words: list[bytes]) -> bytes:
-        if links.identity.database:
+        if links.identity.whole:
             return await self._retries.ask(links, home_of(links.identity.database), encode_command(*words))
         slot = fan_out.scan_slot(words[1])
         if slot is None:
@@ -625,6 +676,7 @@ class Proxy:
                 self._begin_task,
                 self._retries.timeout_ms(),
                 partial(self._unsubscribe, client),
+                0 if client in self._selectors else self._first_database,
             )
         client.subscribed, client.listens = client.resp == 2, True
         try:
@@ -661,13 +713,14 @@ class ProxyPort:
 
     Args:
         reads: read-only requests go to replicas.
+        isolated: database 0 hides the whole databases, even if the cluster has not set `spread-databases`.
     """
 
-    def __init__(self, proxy: Proxy, *, reads: bool = False) -> None:
-        self._proxy, self._reads = proxy, reads
+    def __init__(self, proxy: Proxy, *, reads: bool = False, isolated: bool = False) -> None:
+        self._proxy, self._reads, self._isolated = proxy, reads, isolated
 
     def __call__(self, _engine: Engine, *, address: str, local_address: str) -> Client:
-        return self._proxy.welcome(address, local_address, reads=self._reads)
+        return self._proxy.welcome(address, local_address, reads=self._reads, isolated=self._isolated)
 
     @staticmethod
     def refusal(text: bytes) -> bytes:
@@ -684,8 +737,9 @@ def _run_here(client: Client, words: list[bytes]) -> Reply:
 
 
 def _enter_database(client: Client, identity: Identity) -> None:
-    client.home, client.prefix = home_of(identity.database), prefix_of(identity.database)
-    client.database = identity.node_database  # for the user's rules
+    number, client.proxy_layout = identity.database, identity.layout
+    client.home, client.prefix = (home_of(number), prefix_of(number)) if identity.whole else (-1, b"")
+    client.database = 0 if identity.whole else number  # for the user's rules
 
 
 def _not_running(*_: object) -> None:

@@ -16,7 +16,7 @@ from client.resp import encode_bulk, encode_command
 from client.topology import parse_address
 from node.engine.requests.reply import CommandError
 from router.proxy.dedicated_connections import RETRY_INTERVAL_S, one_slot
-from router.proxy.key_events import BEGINNING, KeyEvents
+from router.proxy.key_events import BEGINNING, OF_DATABASE_ZERO, KeyEvents
 from router.proxy.node_connections import LoginRefused, NodeConnections, send_and_wait
 from router.proxy.retries import REFUSALS, timed_out
 
@@ -101,6 +101,7 @@ class Subscription(Listener):
     Args:
         timeout_ms: limits the wait for a connection.
         on_empty: called when a node has ended the last subscription.
+        unnamed_database: the database that the client takes for 0, because it has never selected one.
     """
 
     def __init__(
@@ -111,13 +112,15 @@ class Subscription(Listener):
         start: Callable[..., None],
         timeout_ms: int,
         on_empty: Callable[[], None],
+        unnamed_database: int = 0,
     ) -> None:
         super().__init__(client, links, pump)
         self._start = start
         self._timeout_ms = timeout_ms
         self._on_empty = on_empty
         self._names: dict[tuple[str, int], set[bytes]] = {}  # by kind and slot
-        self._events: KeyEvents | None = None
+        self._unnamed_database = unnamed_database
+        self._events: dict[int, KeyEvents] = {}  # by the database that stands in for 0
         self._asked = (ANY_SLOT, b"")  # the slot and the name of the command under way
         self._awaited = 0
         self._refusal = b""  # MOVED or the like, for the last command
@@ -155,18 +158,30 @@ class Subscription(Listener):
                 await self._send([word, name])
 
     async def _subscribe_to_keys(self, word: bytes, kind: str, name: bytes) -> None:
-        if self._events is None:
-            self._events = KeyEvents(self.links, self._pump, self._pass_on, self._event_names, self._miss)
-            self._start(self._events.run)
+        number = self._stands_for_zero(name)
+        if (events := self._events.get(number)) is None:
+            names = partial(self._event_names, number)
+            self._events[number] = events = KeyEvents(
+                self.links, self._pump, self._pass_on, names, self._miss, number
+            )
+            self._start(events.run)
         known = self._names.setdefault((kind, EVENTS), set())
-        await self._events.send(word, name, partial(known.add if word in ADDS else known.discard, name))
+        await events.send(word, name, partial(known.add if word in ADDS else known.discard, name))
         head = b"*3" if self._client.resp == 2 else b">3"
         self._client.write(
             b"%b\r\n%b%b:%d\r\n" % (head, encode_bulk(word), encode_bulk(name), self._count(kind))
         )
 
-    def _event_names(self) -> dict[bytes, list[bytes]]:
-        return {word: list(self._names.get((kind, EVENTS), ())) for word, kind in ADDS.items()}
+    def _stands_for_zero(self, name: bytes) -> int:
+        return self._unnamed_database if OF_DATABASE_ZERO.match(name) else 0
+
+    def _event_names(self, number: int) -> dict[bytes, list[bytes]]:
+        return {
+            word: [
+                name for name in self._names.get((kind, EVENTS), ()) if self._stands_for_zero(name) == number
+            ]
+            for word, kind in ADDS.items()
+        }
 
     async def _send(self, words: list[bytes]) -> None:
         name, names = words[0].lower(), words[1:]
@@ -244,8 +259,8 @@ class Subscription(Listener):
 
     def end(self) -> None:
         self._confirmed.set()
-        if self._events is not None:
-            self._events.end()
+        for events in self._events.values():
+            events.end()
         super().end()
 
 

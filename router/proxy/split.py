@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING, Final
 
 from client.resp import encode_command
 from gossip.slots import slot_of
-from node.engine.proxy.forwarding import CROSSSLOT
+from node.engine.requests.databases import name_refusal
 from node.engine.requests.reply import CommandError
 from router.proxy import fan_out
+from router.proxy.crossslot import CROSSSLOT
 from router.proxy.scratch import content_of, run_apart
 
 if TYPE_CHECKING:
@@ -33,6 +34,9 @@ async def split(ask: AskEach, client: Client, spec: CommandSpec, words: list[byt
     if "write" not in spec.flags:
         reads = [(slot_of(words[at]), encode_command(*spec.part(words, [at]))) for at in positions]
         return fan_out.concatenated(await ask(reads))
+    for at in positions:  # a node would refuse only that part
+        if refusal := name_refusal(client, words[at]):
+            raise CommandError(refusal)
     if spec.key_specs[0].counted and words[spec.key_specs[0].begin].startswith(b"0"):
         raise CommandError("ERR invalid numkeys value")
     options = words[positions[-1] + spec.key_specs[0].step :]

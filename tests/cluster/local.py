@@ -25,6 +25,7 @@ from chaos.scenarios.watch import Timeouts, members, wait_whole
 from client.cluster_view import ClusterView
 from client.ports import free_ports
 from client.topology import Address
+from deploy.local.plan import proxy_port_in
 from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import read_record
 from tests.cluster.access import client_options, connect, grapevine_options, logged_in, open_socket, securing
@@ -80,10 +81,16 @@ class LocalCluster:
     def ports(self) -> list[int]:
         return list(range(self.port, self.port + self.shards * (1 + self.replicas)))
 
+    @property
+    def proxy_port(self) -> int:
+        """The router's port for plain clients; 0 if it has none."""
+        record = read_record(self.directory)
+        return proxy_port_in(record.settings) if record else 0
+
     def all_ports(self) -> set[int]:
         """Of every process, also after scaling."""
         record = read_record(self.directory)
-        return {*self.ports, self.router_port, *(record.ports if record else ())}
+        return {*self.ports, self.router_port, self.proxy_port, *(record.ports if record else ())} - {0}
 
     def node(self, port: int, **options: object) -> redis.Redis:
         """A plain connection to one process, closed with the fixture."""

@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack
 
 import pytest
 
 from client.ports import free_ports
 from gossip.slots import SLOT_COUNT, slot_of
 from node.commands.cluster_scan import tag_of
-from node.engine.requests.reply import Failure, Status
-from tests.cluster.access import PASSWORD, open_socket
+from tests.cluster.access import PASSWORD
+from tests.cluster.asking import ask, last, until
 from tests.cluster.local import grapevine, process, running_cluster
-from tests.support.oracle import NodeServer, RedisServer, Wire
+from tests.support.oracle import NodeServer, RedisServer
 from tests.support.peers import needs, program
-from tests.support.protocol import parse_reply
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended]
@@ -22,35 +21,6 @@ pytestmark = [pytest.mark.slow, pytest.mark.extended]
 SLOT = slot_of(b"b")  # of the first shard
 FILL = "SET b 0|SELECT 1|SET b 1|SELECT 2|SET b 2"
 READ, VALUES = "READONLY|GET b|SELECT 1|GET b|SELECT 2|GET b", ["OK", "0", "OK", "1", "OK", "2"]
-
-
-def plain(reply):
-    if isinstance(reply, Failure | Status):
-        return reply.text.decode()
-    if isinstance(reply, list):
-        return [plain(each) for each in reply]
-    return reply.decode() if isinstance(reply, bytes) else reply
-
-
-def ask(port, lines):
-    """The replies to commands separated by `|`, on a new connection."""
-    with open_socket(port, 30) as link, closing(Wire(link)) as wire:
-        return [plain(parse_reply(wire.call(*line.encode().split()))[0]) for line in lines.split("|")]
-
-
-def last(port, lines):
-    return ask(port, lines)[-1]
-
-
-def until(port, lines, expected):
-    """Waits until the replies end with `expected`."""
-
-    def holds():
-        with suppress(ConnectionError):
-            return ask(port, lines)[-len(expected) :] == expected
-        return False
-
-    wait_until(holds, lines, describe=lambda: ask(port, lines))
 
 
 def fields(row):

@@ -31,6 +31,7 @@ def test_in_a_quiet_cluster(playing):
 
 @pytest.mark.long
 def test_while_slots_move(playing):
+    playing.set_spread({0, 2})
     playing.play(2, [*MOVES] * 4, batches=30)
 
 
@@ -43,3 +44,12 @@ def test_while_node_connections_break(playing):
 @pytest.mark.long
 def test_while_primaries_fail_over(playing):
     playing.play(4, ["hand_over", "move_by_key", "crash", "move_at_once", "cut_reply"], batches=30)
+
+
+@pytest.mark.long
+def test_in_spread_and_whole_databases(tmp_path):
+    with arena(tmp_path, memcached=False) as playing:
+        playing.explore(6, steps=1_500)
+        assert all(playing.counts[each] for each in ("changes", "refused changes", "refusals"))
+        playing.set_spread({1, 3})
+        playing.play(7, [*MOVES * 3, "hand_over", "cut_reply"], batches=20)

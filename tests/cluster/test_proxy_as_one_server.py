@@ -146,19 +146,16 @@ def test_status_reports_crossslot_errors_with_the_remedy(cluster: LocalCluster) 
     assert shown.returncode == 0
     (warning,) = json.loads(shown.stdout)["warnings"]
     assert "4 requests with CROSSSLOT, last RENAME" in warning
-    assert "router-database" in warning
+    assert "grapevine config set spread-databases" in warning
 
 
-def test_with_one_shard_a_transaction_may_flush_unless_other_databases_would_go(tmp_path: Path) -> None:
+def test_with_one_shard_a_transaction_may_flush_and_spares_other_databases(tmp_path: Path) -> None:
     shape = {"shards": 1, "replicas": 0, "settings": ("router-mode=proxy", "appendonly=no")}
     with running_cluster(tmp_path, **shape) as small, talking(small.router_port) as say:
         flush = ("MULTI", "FLUSHDB", "SET b 1", "EXEC")
         assert [say(line) for line in ("SET a 1", *flush)][-1] == b"*2\r\n+OK\r\n+OK\r\n"
         assert say("KEYS *") == b"*1\r\n$1\r\nb\r\n"
-        assert [say(line) for line in ("SELECT 1", "SET c 1", "SELECT 0", *flush)][-1].startswith(
-            b"-EXECABORT"
-        )
-        script = "EVAL return(redis.call('FLUSHDB')) 0"
-        assert b"other databases" in say(script)
+        assert [say(line) for line in ("SELECT 1", "SET c 1", "SELECT 0", *flush)][-1] == b"*2\r\n" + OK * 2
         assert say("DBSIZE") == b":2\r\n"
-        assert [say("DEL {db1}:c"), say(script), say("DBSIZE")] == [b":1\r\n", OK, b":0\r\n"]
+        assert say("EVAL return(redis.call('FLUSHDB')) 0") == OK
+        assert [say(line) for line in ("GET b", "SELECT 1", "GET c")] == [b"$-1\r\n", OK, b"$1\r\n1\r\n"]

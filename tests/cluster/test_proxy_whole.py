@@ -114,12 +114,12 @@ def test_the_router_refuses_what_a_node_refuses_and_changes_nothing(say, connect
     assert refused > 100
 
 
-@pytest.mark.parametrize("line", ["MSET b 2 a 2", "DEL b a", "UNLINK b a", "MSETEX 2 b 2 a 2", "FLUSHDB"])
+@pytest.mark.parametrize("line", ["MSET b 2 a 2", "DEL b a", "UNLINK b a", "MSETEX 2 b 2 a 2"])
 def test_one_forbidden_key_refuses_the_command(say, connect, line):
     app = connect()
     assert app("AUTH app x") == OK
     assert app(line).startswith(b"-NOPERM")
-    assert say.value("MGET a b") == [b"1", b"1"] or line == "FLUSHDB"
+    assert say.value("MGET a b") == [b"1", b"1"]
 
 
 @pytest.mark.parametrize("second", ["{b}j $ {", "{b}j $[ 1", "{b}new $.x 1", "b $ 1"])
@@ -135,8 +135,8 @@ def test_one_wrong_part_refuses_json_mset(say, second):
 )
 def test_a_script_does_not_take_one_shard_for_the_database(cluster, say, connect, call):
     script = f"return redis.call({call})"
-    assert b"SELECT 1" in say("EVAL", script, "0")
-    assert b"SELECT 1" in say("EVAL", script, "1", "a")
+    assert b"a whole database" in say("EVAL", script, "0")
+    assert b"a whole database" in say("EVAL", script, "1", "a")
     assert say.value("DBSIZE") == 3
     assert say("SELECT 1") == OK
     assert say("EVAL", script, "0").startswith(b"-") == ("FLUSHALL" in call)

@@ -86,7 +86,8 @@ def test_every_parameter_set_at_the_proxy_reaches_all_members_and_a_reset_takes_
         if each.name.startswith(NEED_MORE)
         else another_value(each, before[each.name])
         for each in EFFECTIVE_PARAMETERS
-        if not why_not_shared(each) and each.name not in ("rename-commands", "tls-auth-clients-user")
+        if not why_not_shared(each)
+        and each.name not in ("rename-commands", "tls-auth-clients-user", "spread-databases")
     } | {"timeout": "999"}
     assert sum(value != before[name] for name, value in wanted.items()) > 80
     try:

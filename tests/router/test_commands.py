@@ -4,7 +4,6 @@ import pytest
 
 from node.commands import all_commands
 from node.commands.table import CommandSpec, KeySpec, command
-from node.engine.requests.reply import CommandError
 from router.commands import has_keys, redirect, refuse, router_commands, stays
 
 ROWS = all_commands()
@@ -32,7 +31,7 @@ def test_only_keyless_commands_on_data_are_refused() -> None:
         elif spec.name == "namespace":
             for each in answered[spec.name].subcommands:
                 assert each.handler is (refuse if each.word == "stats" else redirect)
-        elif spec.name not in REFUSED:
+        elif spec.name not in {*REFUSED, "cluster"}:
             assert answered[spec.name] is spec
 
 
@@ -72,15 +71,8 @@ def test_stays(spec: CommandSpec, stay: bool) -> None:
         assert has_keys(spec) is stay
 
 
-def test_the_refusal_says_where_to_go() -> None:
-    with pytest.raises(CommandError) as refused:
-        refuse(None, [b"dbSize"])  # type: ignore[arg-type]
-    assert refused.value.failure.text.startswith(b"ERR DBSIZE needs data, and this is a router")
-    assert b"CLUSTER SLOTS" in refused.value.failure.text
-
-
 def test_a_router_has_the_subcommands_that_rules_name() -> None:
     for ours, theirs in zip(router_commands(ROWS), ROWS, strict=True):
         for each, original in zip(ours.subcommands, theirs.subcommands, strict=True):
             assert (each.name, each.categories) == (original.name, original.categories)
-            assert each is original or each.handler is ours.handler or ours.name == "namespace"
+            assert each is original or each.handler is ours.handler or ours.name in ("namespace", "cluster")

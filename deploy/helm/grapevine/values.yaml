@@ -1,6 +1,6 @@
 # The guide is docs/operate/kubernetes.md. The chart refuses unknown values and values that contradict each other.
 
-# cluster      shards with replicas, for cluster clients
+# cluster      shards with replicas: port 6379 for cluster clients, 6378 for plain ones
 # proxy        the same cluster behind proxying routers, for any Redis client
 # replication  one primary with replicas, and primary, reader and Sentinel endpoints
 # standalone   one node

@@ -15,6 +15,7 @@ spec:
         - podSelector: {}
       ports:
         - {port: client}
+        - {port: proxy}
     - from: # the cluster bus: members only
         - podSelector:
             matchLabels:

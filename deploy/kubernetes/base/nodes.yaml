@@ -77,6 +77,7 @@ spec:
             - --set=http-port=9121
             - --set=cluster-announce-ip=$(POD_IP)
             - --set=zone=$(ZONE)
+            - --set=spread-databases-limit=16
           ports:
             - {name: client, containerPort: 7000}
             - {name: bus, containerPort: 17000}

@@ -76,11 +76,13 @@ spec:
             - --set=http-port=9121
             - --set=cluster-announce-ip=$(POD_IP)
             - --set=zone=$(ZONE)
+            - --set=router-proxy-port=6378
           ports:
             - {name: client, containerPort: 6379}
             - {name: bus, containerPort: 16379}
             - {name: bus-udp, containerPort: 16379, protocol: UDP}
             - {name: http, containerPort: 9121}
+            - {name: proxy, containerPort: 6378}
           envFrom:
             - configMapRef: {name: grapevine}
           env:

@@ -31,3 +31,4 @@ spec:
     app.kubernetes.io/component: router
   ports:
     - {name: client, port: 6379, targetPort: client}
+    - {name: proxy, port: 6378, targetPort: proxy} # for clients without cluster support

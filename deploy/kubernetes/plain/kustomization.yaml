@@ -20,15 +20,15 @@ replicas:
 patches:
   - target: {kind: StatefulSet, name: grapevine-router}
     patch: |
-      - {op: add, path: /spec/template/spec/containers/0/args/-, value: --set=router-primary-port=6380}
+      - {op: replace, path: /spec/template/spec/containers/0/args/12, value: --set=router-primary-port=6380} # instead of the proxy's port
       - {op: add, path: /spec/template/spec/containers/0/args/-, value: --set=router-reader-port=6381}
       - {op: add, path: /spec/template/spec/containers/0/args/-, value: --set=sentinel-port=26379}
-      - {op: add, path: /spec/template/spec/containers/0/ports/-, value: {name: primary, containerPort: 6380}}
+      - {op: replace, path: /spec/template/spec/containers/0/ports/4, value: {name: primary, containerPort: 6380}}
       - {op: add, path: /spec/template/spec/containers/0/ports/-, value: {name: reader, containerPort: 6381}}
       - {op: add, path: /spec/template/spec/containers/0/ports/-, value: {name: sentinel, containerPort: 26379}}
   - target: {kind: NetworkPolicy, name: grapevine}
     patch: |
-      - {op: add, path: /spec/ingress/0/ports/-, value: {port: primary}}
+      - {op: replace, path: /spec/ingress/0/ports/1, value: {port: primary}}
       - {op: add, path: /spec/ingress/0/ports/-, value: {port: reader}}
       - {op: add, path: /spec/ingress/0/ports/-, value: {port: sentinel}}
   - target: {kind: Service, name: grapevine-client} # only cluster clients need it

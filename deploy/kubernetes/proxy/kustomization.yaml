@@ -9,8 +9,8 @@ resources:
 patches:
   - target: {kind: StatefulSet, name: grapevine-router}
     patch: |
-      - {op: add, path: /spec/template/spec/containers/0/args/-, value: --set=router-mode=proxy}
       - {op: add, path: /spec/template/spec/containers/0/args/-, value: --set=router-reader-port=6381}
+      - {op: add, path: /spec/template/spec/containers/0/args/-, value: --set=router-mode=proxy}
       - {op: add, path: /spec/template/spec/containers/0/ports/-, value: {name: reader, containerPort: 6381}}
   - target: {kind: NetworkPolicy, name: grapevine}
     patch: |

@@ -19,6 +19,10 @@ patches:
     patch: |
       - {op: replace, path: /spec/selector/app.kubernetes.io~1component, value: node}
       - {op: replace, path: /metadata/labels/app.kubernetes.io~1component, value: node}
+      - {op: remove, path: /spec/ports/1} # the proxy's port
+  - target: {kind: NetworkPolicy, name: grapevine}
+    patch: |
+      - {op: remove, path: /spec/ingress/0/ports/1}
   - target: {kind: StatefulSet, name: grapevine-router}
     patch: |
       $patch: delete

@@ -34,13 +34,15 @@ from node.engine.structures.recency cimport HEAT_FREQUENCY, HEAT_QUEUE, heat_fre
 from node.engine.data.keyspace cimport EXPIRY_NONE, Key
 from node.engine.data.tag_metadata cimport attach_tag_meta, is_word, tag_meta_text
 from node.engine.data.lists cimport list_is_quicklist
-from node.engine.requests.key_prefix cimport prefix_database_of
-from node.engine.requests.registry cimport Registry
+from node.engine.data.whole_databases cimport named_database
+from node.engine.requests.databases cimport closed_refusal, hides_keys, is_foreign, layout_of, whole_database
+from node.engine.requests.registry cimport FLAG_WRITE, Registry
 from node.engine.commands.scan cimport SCANS_KEYS, Scan, scan_cursor, scan_done, scan_options, scan_reply
 from node.engine.requests.session cimport Session
 from node.engine.memory.span cimport Span, span_bytes, span_equal, span_is, span_of, span_to_int64
 from node.engine.memory.table cimport GATHER_MAX, __builtin_prefetch
 
+from node.engine.data.whole_databases import home_of
 from node.engine.memory.checkpoints import in_steps
 from node.engine.requests.reply import BLOCKED, Failure
 
@@ -110,8 +112,11 @@ cdef int _type(Session s) except -1:
 
 cdef int _dbsize(Session s) except -1:
     if s.key_prefix is not None:
-        return s.reply_int64(_own_names(s, None))
-    return s.reply_int64(s.keyspace.count(s.database))
+        return s.reply_int64(_own_count(s))
+    count = s.keyspace.count(s.database)
+    if count and hides_keys(s):
+        count -= _whole_count(s, layout_of(s).whole, INT64_MAX)
+    return s.reply_int64(count)
 
 
 # --- expiring --------------------------------------------------------------------------------------------
@@ -301,8 +306,33 @@ cdef bint _database_at(Session s, int index, const char *not_integer, int *datab
     return True
 
 
-cdef bint _has_one_database(Session s) noexcept:
-    return s.engine.cluster and (s.keyspace.shown_count == 1 or s.key_prefix is not None)
+cdef bint _has_one_database(Session s) except -1:
+    if s.apply_stream:
+        return s.engine.cluster and s.keyspace.shown_count == 1
+    if s.key_prefix is not None:
+        return s.engine.cluster or s.proxy_layout is not None
+    return (s.engine.cluster or s.proxy_layout is not None) and len(_layout_for_moves(s).spread) <= 1
+
+
+cdef object _layout_for_moves(Session s):
+    return s.engine.database_layout if s.engine.cluster else s.proxy_layout
+
+
+# MOVE and COPY reach spread databases only, and must not carry a key into the names of a whole one.
+cdef bint _refused_as_target(Session s, int database, Span name) except -1:
+    cdef int selected = s.database
+    if s.apply_stream or not (s.engine.cluster or s.proxy_layout is not None):
+        return False
+    s.database = database
+    try:
+        refusal = closed_refusal(s, FLAG_WRITE) if database in s.engine.changing_databases else None
+        if refusal is None and (database not in _layout_for_moves(s).spread or is_foreign(s, name)):
+            refusal = b"ERR keys cannot move or be copied between a spread database and a whole one"
+    finally:
+        s.database = selected
+    if refusal is not None:
+        s.reply_error_bytes(refusal)
+    return refusal is not None
 
 
 # While a slot moves key by key, the other node may hold the key of the destination database.
@@ -321,6 +351,8 @@ cdef int _copy(Session s) except -1:
     cdef int index = 3
     cdef Entry *entry
     cdef bytes tag_meta
+    cdef int64_t number = 0
+    cdef int whole = whole_database(s) if s.engine.cluster or s.proxy_layout is not None else -1
     while index < s.argc:
         if span_is(s.argv[index], "REPLACE"):
             replace = True
@@ -328,6 +360,8 @@ cdef int _copy(Session s) except -1:
             index += 1
             if not _database_at(s, index, NULL, &database):
                 return 0
+            if whole >= 0:  # its own number means the node database that it is stored in
+                database = s.database if span_to_int64(s.argv[index], &number) and number == whole else -1
             if database < 0 and not _has_one_database(s):  # with one database, the check below refuses any other number
                 return s.reply_error("ERR DB index is out of range")
         else:
@@ -336,7 +370,7 @@ cdef int _copy(Session s) except -1:
     if database != s.database:
         if _has_one_database(s):
             return s.reply_error("ERR Copying to another database is not allowed in cluster mode")
-        if _refused_as_moving(s, key.slot):
+        if _refused_as_moving(s, key.slot) or _refused_as_target(s, database, target.name):
             return 0
     if database == s.database and span_equal(key.name, target.name):
         return s.reply_error("ERR source and destination objects are the same")
@@ -355,6 +389,12 @@ cdef int _copy(Session s) except -1:
             raise
     if database == s.database:
         s.changed(1)
+        if whole > 0:  # a replica would take the option DB for one of its own databases
+            s.effect(4)
+            s.effect_arg_word("COPY")
+            s.effect_arg(key.name)
+            s.effect_arg(target.name)
+            s.effect_arg_word("REPLACE")
     else:
         s.touched_elsewhere(database, target.name)
         s.changed_unwatched(1)
@@ -373,6 +413,8 @@ cdef int _move(Session s) except -1:
         return s.reply_error("ERR DB index is out of range")
     if database == s.database:
         return s.reply_error("ERR source and destination objects are the same")
+    if _refused_as_target(s, database, key.name):
+        return 0
     entry = s.keyspace.find(s.database, &key)
     if entry == NULL or s.keyspace.find_key(database, &key) != NULL:
         return s.reply_int64(0)
@@ -409,7 +451,7 @@ cdef int _flush(Session s, int database, bint own) except -1:
     if s.argc > 2 or (s.argc == 2 and not span_is(s.argv[1], "ASYNC") and not span_is(s.argv[1], "SYNC")):
         return s.reply_syntax_error()
     if s.engine.leases is not None:
-        s.engine.leases.end_all(database, s.key_prefix.text if own else b"")
+        s.engine.leases.end_all(database, s.key_prefix.text if own and s.key_prefix is not None else b"")
     if own:
         return _delete_own(s)
     # SYNC and ASYNC behave alike: the keys disappear at once and are freed in the background.
@@ -430,62 +472,99 @@ cdef int _flush(Session s, int database, bint own) except -1:
 
 
 cdef int _flushdb(Session s) except -1:
-    if s.user.limited and s.engine.cluster and s.database == 0 and s.key_prefix is None and _holds_forbidden_database(s):
+    refusal = None if s.apply_stream else closed_refusal(s, 0)
+    if refusal is not None:
+        return s.reply_error_bytes(refusal)
+    if s.key_prefix is not None or s.database != 0 or s.apply_stream:
+        return _flush(s, s.database, s.key_prefix is not None)
+    if s.proxy_layout is not None or hides_keys(s):  # one step, so that no write to another database comes in between
+        return _flush(s, 0, _whole_count(s, layout_of(s).whole, 1) > 0)
+    if s.user.limited and s.engine.cluster and _whole_count(s, _forbidden_databases(s), 1):
         return s.reply_error(
-            "NOPERM No permissions to access database: database 0 holds a router's prefix databases. Send FLUSHDB to a router"
+            "NOPERM No permissions to access database: database 0 holds the whole databases. Send FLUSHDB to a router"
         )
-    return _flush(s, s.database, s.key_prefix is not None)
+    return _flush(s, 0, False)
 
 
-# Whether database 0 has a key of a prefix database that the client's user may not flush.
-cdef bint _holds_forbidden_database(Session s) except -1:
+cdef list _forbidden_databases(Session s):
+    cdef list numbers = []
+    for number in range(1, s.engine.context.config.integer("databases")):
+        checkpoint(LOOKUP_WORK)
+        if s.user.check(s.command, [b"flushdb"], number)[0]:
+            numbers.append(number)
+    return numbers
+
+
+# Counts the keys of these whole databases on this node, and may stop at `enough`.
+cdef int64_t _whole_count(Session s, list numbers, int64_t enough) except -1:
+    cdef set wanted = set(numbers)
     cdef Entry *found[GATHER_MAX]
     cdef uint64_t cursor, slot
     cdef uint32_t index
     cdef int number
-    for number in range(1, s.engine.context.config.integer("databases")):
-        checkpoint(LOOKUP_WORK)
-        if not s.user.check(s.command, [b"flushdb"], number)[0]:
-            continue
-        slot = s.keyspace.slot_of(b"{db%d}" % number)
+    cdef int64_t count = 0
+    for slot in {home_of(each) for each in numbers} if s.engine.cluster else (0,):
         cursor = slot << 32
-        while cursor >> 32 == slot:
+        if s.engine.cluster and not s.keyspace.slot_size(0, slot):
+            continue
+        while count < enough:
             for index in range(s.keyspace.walk(0, &cursor, found)):
-                if prefix_database_of(entry_key(found[index])) == number:
-                    return True
-            if cursor == 0:
-                break
+                number = named_database(entry_key(found[index]))
+                count += number >= 0 and number in wanted
             checkpoint(LOOKUP_WORK)
-    return False
+            if cursor == 0 or (s.engine.cluster and cursor >> 32 != slot):
+                break
+    return count
 
 
 cdef int _flushall(Session s) except -1:
     return _flush(s, -1, False)
 
 
-# FLUSHDB for a client with a key prefix: deletes only the keys with that prefix.
+# FLUSHDB for a client that shares its node database with others: deletes its keys one by one.
 cdef int _delete_own(Session s) except -1:
+    cdef Entry *found[GATHER_MAX]
+    cdef uint64_t cursor = 0
+    cdef uint32_t index
+    cdef int64_t count = 0
     cdef list names = []
-    cdef list part
+    cdef Span name
+    layout = layout_of(s) if s.key_prefix is None else None
+    while True:
+        for index in range(_walk(s, &cursor, found)):
+            name = entry_key(found[index])
+            if _is_own(s, &name) if layout is None else named_database(name) < 0 or not layout.is_whole(named_database(name)):
+                names.append(span_bytes(entry_key(found[index])))
+        checkpoint(LOOKUP_WORK)
+        if names and (cursor == 0 or len(names) >= DELETED_TOGETHER):
+            if cursor != 0 and count == 0:
+                begin_effects(s)
+            count += _delete_names(s, names)
+            names = []
+        if cursor == 0:
+            break
+    s.changed(count)
+    return s.reply_ok()
+
+
+cdef int64_t _delete_names(Session s, list names) except -1:
     cdef bytes name
     cdef Key key
-    cdef int begin
-    _own_names(s, names)
-    if len(names) > DELETED_TOGETHER:
-        begin_effects(s)
-    for begin in range(0, len(names), DELETED_TOGETHER):
-        part = names[begin : begin + DELETED_TOGETHER]
-        checkpoint(LOOKUP_WORK * len(part))
-        for name in part:
-            key = s.keyspace.locate(span_of(<const char *> name, len(name)))
-            s.keyspace.remove(s.database, &key)
-            s.touched_elsewhere(s.database, key.name)
-        s.effect(1 + <int> len(part))
-        s.effect_arg_word("DEL")
-        for name in part:
-            s.effect_arg(span_of(<const char *> name, len(name)))
-    s.changed(len(names))
-    return s.reply_ok()
+    checkpoint(LOOKUP_WORK * len(names))
+    for name in names:
+        key = s.keyspace.locate(span_of(<const char *> name, len(name)))
+        s.keyspace.remove(s.database, &key)
+        s.touched_elsewhere(s.database, key.name)
+    s.effect(1 + <int> len(names))
+    s.effect_arg_word("DEL")
+    for name in names:
+        s.effect_arg(span_of(<const char *> name, len(name)))
+    return len(names)
+
+
+def count_whole_keys(Session s not None, list numbers not None, int64_t enough):
+    """Counts this node's keys that have the prefix of one of these databases. It may stop at `enough`."""
+    return _whole_count(s, numbers, enough)
 
 
 def propagate_deletions(Session s not None, dict names not None):
@@ -525,17 +604,21 @@ cdef uint32_t _walk(Session s, uint64_t *cursor, Entry **found) except? 0xFFFFFF
     return count
 
 
-# Sets `name` to the key as this client sees it. False: the key has expired or lacks the client's prefix.
+# Whether this stored name is one of the client's keys. If so, it is shortened to the name that the client knows.
+cdef inline bint _is_own(Session s, Span *name) except -1:
+    if named_database(name[0]) >= 0 and whole_database(s) < 0 and is_foreign(s, name[0]):
+        return False
+    return s.key_prefix is None or s.key_prefix.shows(name)
+
+
+# Sets `name` to the key as this client sees it. False: the key has expired, or belongs to others.
 cdef bint _shown(Session s, Entry *entry, Span *name) except -1:
     name[0] = entry_key(entry)
-    return (s.key_prefix is None or s.key_prefix.shows(name)) and not s.keyspace.is_over(
-        s.keyspace.databases[s.database], entry
-    )
+    return _is_own(s, name) and not s.keyspace.is_over(s.keyspace.databases[s.database], entry)
 
 
-# Counts the keys of a client with a prefix, and appends their full names to `names` unless that is None. Expired keys
-# count until they are deleted.
-cdef int64_t _own_names(Session s, list names) except -1:
+# Counts the keys of a client with a prefix. Expired keys count until they are deleted.
+cdef int64_t _own_count(Session s) except -1:
     cdef Entry *found[GATHER_MAX]
     cdef uint64_t cursor = 0
     cdef uint32_t index
@@ -544,10 +627,7 @@ cdef int64_t _own_names(Session s, list names) except -1:
     while True:
         for index in range(_walk(s, &cursor, found)):
             name = entry_key(found[index])
-            if s.key_prefix.shows(&name):
-                count += 1
-                if names is not None:
-                    names.append(span_bytes(entry_key(found[index])))
+            count += _is_own(s, &name)
         if cursor == 0:
             return count
         checkpoint(LOOKUP_WORK)
@@ -670,14 +750,14 @@ cdef int _scan(Session s) except -1:
     return _write_names(s, names)
 
 
-# RANDOMKEY for a client with a prefix: walks from a random position to the end, and then from the beginning.
+# RANDOMKEY for a client that sees a part of its node database: walks from a random position to the end, and then from the beginning.
 cdef int _random_own(Session s) except -1:
     cdef Entry *found[GATHER_MAX]
     cdef uint64_t cursor = s.keyspace.random() % (<uint64_t> SLOT_COUNT << 32)
     cdef uint32_t index
     cdef int _round
     cdef Span name
-    if s.engine.cluster:
+    if s.engine.cluster and s.key_prefix is not None:
         cursor = <uint64_t> s.key_prefix.slot << 32 | cursor & 0xFFFFFFFF
     for _round in range(2):
         while True:
@@ -697,7 +777,7 @@ cdef int _randomkey(Session s) except -1:
     entry = s.keyspace.random_entry(s.database)
     if entry == NULL:
         return s.reply_null()
-    return s.reply_bulk(entry_key(entry))
+    return _random_own(s) if is_foreign(s, entry_key(entry)) else s.reply_bulk(entry_key(entry))
 
 
 # --- inspecting values -------------------------------------------------------------------------------------

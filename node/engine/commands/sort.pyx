@@ -29,6 +29,7 @@ from node.engine.memory.entry cimport (
 from node.engine.data.hashes cimport hash_get
 from node.engine.data.keyspace cimport EXPIRY_NONE, Key
 from node.engine.requests.authorization cimport acl_database
+from node.engine.requests.databases cimport hides_keys, is_foreign
 from node.engine.requests.registry cimport Registry
 from node.engine.requests.session cimport Session
 from node.engine.memory.hashing cimport slot_of_span
@@ -36,6 +37,8 @@ from node.engine.memory.span cimport Span, span_bytes, span_is, span_of, span_to
 from node.engine.memory.buf cimport Buf, buf_append, buf_free, buf_reserve
 from node.engine.memory.table cimport __builtin_prefetch
 from node.engine.structures.sorting cimport Sortable, key_of_double, sort_items
+
+from node.engine.data.whole_databases import may_begin_stored_name
 
 cdef enum:
     PUSHED_TOGETHER = 1024  # elements per replicated RPUSH
@@ -75,6 +78,11 @@ cdef bint _stays(Session s, bytes pattern) except -1:
 
 
 cdef bint _may_read(Session s, bytes pattern) except -1:
+    cdef bytes head = pattern.partition(b"*")[0] + b":"  # an element could supply the colon of a prefix
+    if is_foreign(s, span_of(<const char *> head, len(head))):
+        return False
+    if not s.engine.cluster and hides_keys(s) and may_begin_stored_name(head[:-1]):  # in a cluster, the pattern has a hash tag
+        return False
     return not s.user.limited or s.user.reads_by_pattern(acl_database(s, s.command, s.database), pattern)
 
 

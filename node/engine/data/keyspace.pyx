@@ -544,6 +544,14 @@ cdef class Keyspace(Collections):
             if cursor >> 32 != slot or cursor == 0:
                 return 0
 
+    def database_bytes(self, int database):
+        cdef int64_t total = 0
+        cdef uint32_t slot
+        self.check_database(database)
+        for slot in range(SLOT_COUNT):
+            total += self.bytes_in_slot(database, slot)
+        return total
+
     def slot_bytes(self, int database, uint32_t slot):
         self.check_database(database)
         self.check_slot(slot)

@@ -25,6 +25,7 @@ from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free
 from libc.string cimport memset
 
+from node.engine.data.whole_databases cimport named_database
 from node.engine.memory.buf cimport Buf, buf_append, buf_append_span, buf_drop_front, buf_free
 from node.engine.memory.hashing cimport slot_of_span
 from node.engine.memory.span cimport Span, span_bytes, span_is, span_of, span_to_int64
@@ -64,6 +65,7 @@ from node.engine.sockets.poller cimport EPOLLIN
 from node.engine.sockets.pump cimport Pump
 
 from node.engine.proxy.backends import UNSENT
+from node.engine.requests.databases import name_refusal
 from node.engine.requests.reply import NO_REPLY
 
 cdef enum:
@@ -79,17 +81,13 @@ cdef enum:  # results of _slot
     SEVERAL = -2
 
 cdef bytes DROPPED = b"-ERR the reply exceeds client-output-buffer-limit\r\n"
-CROSSSLOT = (
-    b"CROSSSLOT Keys in request don't hash to the same slot: database 0 is spread over shards, in others (SELECT 1) any"
-    b" keys go together"
-)
-cdef bytes NO_PREFIX = b"ERR CLIENT PREFIX does not work through a router: SELECT a prefix database instead"
+cdef bytes NO_PREFIX = b"ERR CLIENT PREFIX does not work through a router: SELECT a whole database instead"
 cdef bytes NO_PASSWORD = (
     b"ERR requirepass would reach the primaries only, and leave this router and the replicas open:"
     b" use ACL SETUSER default >PASSWORD"
 )
 # The router applies these parameters to itself too (router/proxy/config_set.py), which it cannot do in a transaction.
-GUARDS = frozenset(("client-allow", "http-allow", "cluster-allow", "protected-mode", "tls-auth-clients"))
+GUARDS = frozenset(("client-allow", "http-allow", "cluster-allow", "protected-mode", "tls-auth-clients", "spread-databases"))
 # A transaction runs on a node connection that clients share. These commands would change it for all of them.
 cdef frozenset CHANGES_CONNECTION = frozenset((
     "auth", "hello", "monitor", "asking", "readonly", "readwrite", "replconf",
@@ -326,7 +324,7 @@ cdef class Client(Requester):
             if self.first != self.next:
                 return self._wait_for_replies(0)
             command.rejected += 1
-            self._refuse(CROSSSLOT)
+            self._refuse(self.crossslot_error)
             _report_crossslot(self, command.name)
             return TAKEN
         if slot == NO_KEYS:
@@ -526,7 +524,7 @@ cdef class Client(Requester):
         """Splits a command into one request per key, or per key-value pair."""
         cdef int words = 2 if routing == ROUTING_PAIRS else 1
         cdef bint reads = command.flags & (FLAG_READONLY | FLAG_WRITE) == FLAG_READONLY
-        cdef int outcome
+        cdef int outcome, index
         cdef bytes refusal = None
         if self.user.limited and not permits(self, command, self.database):  # a node would refuse only some parts
             if self.first != self.next:
@@ -536,6 +534,11 @@ cdef class Client(Requester):
             if self.first != self.next:
                 return self._wait_for_replies(0)
             refusal = b"ERR wrong number of arguments for 'mset' command"
+        for index in range(1, 0 if reads else self.argc):
+            if refusal is None and named_database(self.argv[index]) >= 0 and (index - 1) % words == 0:
+                refusal = name_refusal(self, span_bytes(self.argv[index]))
+                if refusal is not None and self.first != self.next:
+                    return self._wait_for_replies(0)
         if refusal is not None:
             self._reject(command, refusal)
             return TAKEN
@@ -602,7 +605,7 @@ cdef class Client(Requester):
             return TAKEN
         slot = self._slot(command)
         if slot == SEVERAL:
-            self._reject(command, CROSSSLOT)
+            self._reject(command, self.crossslot_error)
             _report_crossslot(self, command.name)
             return TAKEN
         if self._queues():
@@ -624,6 +627,17 @@ cdef class Client(Requester):
         if transaction.slot >= 0:
             self.wrote_to(transaction.slot)
         return transaction.slot, transaction.queued
+
+    @property
+    def crossslot_error(self):
+        """Redis's error for keys of several slots, with the command that makes the client's database whole."""
+        remedy = self.engine.database_layout.crossslot_remedy(self.database_number)
+        return f"CROSSSLOT Keys in request don't hash to the same slot: {remedy}".encode()
+
+    @property
+    def is_idle(self):
+        """Whether it has no request under way and no open transaction."""
+        return self.first == self.next and not self.blocked and not self.in_waiting and self.transaction is None
 
     def unwatch(self):
         """Its WATCH is on a node connection, which Python holds."""

@@ -16,10 +16,10 @@ from libc.stdint cimport int64_t, uint8_t
 from libc.stdlib cimport calloc, free
 from libc.string cimport memset
 
+from node.engine.data.whole_databases cimport named_database
 from node.engine.memory.checkpoints cimport progress
 from node.engine.memory.glob cimport glob_matches_within
 from node.engine.memory.span cimport Span, span_bytes, span_equal, span_is, span_of, span_to_int64
-from node.engine.requests.key_prefix cimport prefix_database_of
 from node.engine.requests.registry cimport (
     CHANNELS_NONE,
     CHANNELS_ONE,
@@ -37,9 +37,7 @@ from node.engine.requests.registry cimport (
     KeyRun,
 )
 
-import re
-
-cdef object _MAY_BE_PREFIXED = re.compile(rb"|\{d?|\{db[0-9]*\}?|\{db[0-9]+\}:.*", re.DOTALL)  # beginnings of `{dbN}:...`
+from node.engine.data.whole_databases import may_begin_stored_name
 
 # Most patterns are a literal prefix and a star, and need no glob matcher. The pattern's kind is stored in its access bits.
 cdef enum:
@@ -179,7 +177,7 @@ cdef class Selector:
             channels: patterns; None: all channels.
             databases: their numbers; None: all databases.
             database_count: how many there are. A command that names another gives its own error.
-            prefix_databases: a key `{dbN}:...` of database 0 belongs to database N, as in a cluster.
+            prefix_databases: database 0 also holds the keys of whole databases, as in a cluster.
         """
         cdef int index
         cdef bytes glob
@@ -303,7 +301,7 @@ cdef class Selector:
 
     def reaches(self, int database, bytes beginning not None):
         """Whether the rules for databases allow every key of `database` whose name starts with `beginning`."""
-        if self.guards_prefixes and database == 0 and _MAY_BE_PREFIXED.fullmatch(beginning):
+        if self.guards_prefixes and database == 0 and may_begin_stored_name(beginning):
             return False
         return self._has_database(database)
 
@@ -339,7 +337,7 @@ cdef class Selector:
 
 
 cdef inline bint _names_foreign_key(Selector selector, Span key) noexcept:
-    cdef int database = prefix_database_of(key)
+    cdef int database = named_database(key)
     return 0 < database < selector._database_count and not selector._has_database(database)
 
 

@@ -10,6 +10,7 @@ from libc.stdint cimport uint32_t
 
 from node.engine.data.evictable cimport exceeds
 from node.engine.requests.call cimport ROUTE_READONLY, Call
+from node.engine.requests.databases cimport database_refusal
 from node.engine.requests.registry cimport FLAG_DENYOOM, FLAG_LOADING, FLAG_MAY_REPLICATE, FLAG_MOVABLEKEYS, FLAG_STALE, FLAG_WRITE, Command
 from node.engine.requests.authorization cimport no_data_error
 from node.engine.requests.routing cimport route_command, route_keyless_write
@@ -29,6 +30,10 @@ cdef inline bytes cannot_serve(Call call, Command command, uint32_t flags, Origi
         refusal = route_command(call, command, call.route_modes() & ~(ROUTE_READONLY if flags & FLAG_WRITE else 0))
         if refusal is not None:
             return _misrouted(call, refusal, origin)
+    elif call.proxy_layout is not None and origin != WOKEN:  # a replication group behind a proxy has whole databases too
+        refusal = database_refusal(call, command)
+        if refusal is not None:
+            return refusal
     if call.engine.read_only:
         refusal = call.redirection(flags, True) if origin == FROM_CLIENT else None
         if refusal is not None:
@@ -72,7 +77,7 @@ cdef inline bytes memory_refusal(Call call, Command command):
 
 # A script or a transaction that has begun can neither wait nor go to another node.
 cdef inline bytes _misrouted(Call call, bytes refusal, Origin origin):
-    if origin == FROM_SCRIPT:
+    if origin == FROM_SCRIPT and not refusal.startswith((b"ERR ", b"TRYAGAIN spread-databases ")):
         if refusal.startswith(b"CLUSTERDOWN") and refusal != b"CLUSTERDOWN Hash slot not served":
             return b"ERR Script attempted to execute a command while the cluster is down"
         return b"ERR Script attempted to access a non local key in a cluster node"

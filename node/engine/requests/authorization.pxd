@@ -15,10 +15,10 @@ cdef inline bint must_log_in(Call call) noexcept:
     return not call.authenticated and not call.engine.default_user.open
 
 
-# The database that users' rules see when `database` is selected. In a cluster, a prefix database counts by its number.
+# The database that users' rules see when `database` is selected. In a cluster, a whole database counts by its number.
 cdef inline int acl_database(Call call, Command command, int database) noexcept:
     if call.key_prefix is not None and database == 0 and call.engine.cluster and command.databases != DATABASES_UNPREFIXED:
-        return call.key_prefix.database
+        return max(call.key_prefix.database, 0)
     return database
 
 

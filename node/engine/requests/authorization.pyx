@@ -3,9 +3,10 @@
 An unauthenticated client runs only commands that need no login. acl.pyx checks the permissions, and denials go to ACL LOG.
 """
 
-from node.engine.memory.span cimport span_bytes
+from node.engine.memory.span cimport Span, span_bytes
 from node.engine.requests.acl cimport DENIED_COMMAND, DENIED_DATABASE, DENIED_KEY, PERMITTED
 from node.engine.requests.call cimport Call
+from node.engine.requests.databases cimport layout_of, whole_database
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.registry cimport FLAG_NO_AUTH, Command
 from node.engine.requests.resp cimport ParserLimits
@@ -23,13 +24,23 @@ cdef bytes CHANGED_MEANWHILE = (
 unauthenticated_limits = ParserLimits(UNAUTHENTICATED_BYTES_MAX, UNAUTHENTICATED_ARGUMENTS_MAX, 65536)
 
 
+# Key patterns apply to stored names. Where databases are isolated, they also apply to the names that the client uses, as in Redis.
+cdef bint _permits_own_names(Call call, Command command, int database) except -1:
+    cdef int where = 0
+    cdef Span *words
+    if whole_database(call) < 0 or not layout_of(call).isolated:
+        return False
+    words = <Span *> call.key_prefix.take(call.argv, call.argc)
+    return call.user.denies(command, words, call.argc, acl_database(call, command, database), &where) == PERMITTED
+
+
 cdef bytes denial(Call call, Command command, int database, bint queued, Call client):
     cdef int refusal
     cdef int where = 0
     if must_log_in(call) and not command.flags & FLAG_NO_AUTH:
         return NOAUTH
     refusal = call.user.denies(command, call.argv, call.argc, acl_database(call, command, database), &where)
-    if refusal == PERMITTED:
+    if refusal == PERMITTED or (refusal == DENIED_KEY and _permits_own_names(call, command, database)):
         return None
     if client is not call:
         _report_denial(client, command, refusal, "lua", _refused_word(call, refusal, where))

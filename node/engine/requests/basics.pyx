@@ -3,6 +3,7 @@
 from libc.limits cimport INT_MAX, INT_MIN
 from libc.stdint cimport int64_t, uint8_t
 
+from node.engine.requests.databases cimport whole_database, whole_refusal
 from node.engine.requests.hot_keys cimport HotKeys
 from node.engine.requests.registry cimport Registry
 from node.engine.requests.session cimport Session
@@ -70,6 +71,20 @@ cdef int _wait(Session s) except -1:
     return s.reply_value(reply)
 
 
+# The error for SELECT of another database than 0 in a cluster, or None.
+cdef bytes _select_refusal(Session s, int64_t database):
+    layout = s.engine.database_layout if s.engine.cluster else s.proxy_layout
+    if s.key_prefix is None and (database in layout.spread or database in s.engine.changing_databases):
+        return None
+    if s.key_prefix is None and layout.is_whole(database) and s.proxy_layout is not None:
+        return b"ERR SELECT cannot enter database %d here, because it is whole" % database
+    if s.key_prefix is None and layout.is_whole(database) and s.engine.plain_clients_hint is not None:
+        return whole_refusal(s, b"ERR SELECT is not allowed in cluster mode:", <int> database)
+    if s.key_prefix is not None or layout.spread == {0}:
+        return b"ERR SELECT is not allowed in cluster mode"
+    return b"ERR DB index is out of range"
+
+
 cdef int _select(Session s) except -1:
     cdef int64_t database = 0
     if not s.int64_at(1, &database):
@@ -80,8 +95,12 @@ cdef int _select(Session s) except -1:
         if s.engine.log_databases:
             own = own_database(s.keyspace, database, s.engine.log_databases)
             database = -1 if own is None else own
-    elif s.engine.cluster and database != 0 and (s.keyspace.shown_count == 1 or s.key_prefix is not None):
-        return s.reply_error("ERR SELECT is not allowed in cluster mode")
+    elif whole_database(s) >= 0 and (s.engine.cluster or s.proxy_layout is not None):
+        if database != whole_database(s):
+            return s.reply_error_bytes(b"ERR SELECT cannot leave database %d here, because it is whole" % whole_database(s))
+        return s.reply_ok()
+    elif database != 0 and (s.engine.cluster or s.proxy_layout is not None) and _select_refusal(s, database) is not None:
+        return s.reply_error_bytes(_select_refusal(s, database))
     elif database >= s.keyspace.shown_count:
         database = -1
     elif database >= s.engine.usable_databases:

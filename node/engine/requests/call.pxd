@@ -27,6 +27,7 @@ cdef class Call(HeldReplies):
     cdef Keyspace keyspace  # shortcut for engine.keyspace
     cdef public int database
     cdef KeyPrefix key_prefix  # prepended to each of the client's keys; None: no prefix
+    cdef public object proxy_layout  # on a proxy's connection: the DatabaseLayout that its clients see; otherwise None
     cdef public User user
     cdef public bint authenticated  # the client has logged in, or needs no password
     cdef int argc

@@ -186,6 +186,11 @@ cdef class Call(HeldReplies):
         self.key_prefix = KeyPrefix(text) if text else None
 
     @property
+    def database_number(self):
+        """The selected database as the client numbers it, whether it is spread or whole."""
+        return self.database if self.key_prefix is None or self.database else max(self.key_prefix.database, 0)
+
+    @property
     def last_command(self):
         """The command that runs or ran last, as "get" or "config|get"; "NULL" before the first."""
         return "NULL" if self.command is None else self.command.name

@@ -75,6 +75,12 @@ cdef class Engine:
     cdef readonly Gate gate
     cdef readonly bint cluster
     cdef public int usable_databases  # databases that clients may select; reduced while a replica has fewer
+    cdef readonly object database_layout  # the DatabaseLayout: which databases are spread, and which are whole
+    cdef readonly frozenset changing_databases  # those whose kind is being changed
+    cdef frozenset closed_whole  # the numbers whose whole database needs a closer look (databases.pyx)
+    cdef uint8_t closed_spread[1024]  # the same for spread databases, by number
+    cdef public bytes plain_clients_hint  # tells a cluster client where whole databases are; None: errors are Redis's
+    cdef public object on_moved  # callable(session), for each MOVED; or None
     cdef public int log_databases  # cluster-databases of the log file that is being loaded; else 0 (node/slots/databases.py)
     cdef readonly User default_user  # the user of connections that have not sent AUTH
     cdef public object acl_log  # denials are reported to its `denied` method; None: not logged

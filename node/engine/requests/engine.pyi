@@ -4,6 +4,7 @@ from typing import Any
 
 from node.context import ProcessContext
 from node.engine.data.compaction import Compactor
+from node.engine.data.database_layout import DatabaseLayout
 from node.engine.data.evictor import Evictor
 from node.engine.data.keyspace import Keyspace
 from node.engine.requests.acl import User
@@ -22,6 +23,10 @@ class Engine:
     gate: Gate
     cluster: bool
     usable_databases: int
+    database_layout: DatabaseLayout
+    changing_databases: frozenset[int]
+    plain_clients_hint: bytes | None
+    on_moved: Callable[[Session], None] | None
     log_databases: int
     default_user: User
     acl_log: Any  # receives the denials: node.acl.log.AclLog
@@ -78,6 +83,7 @@ class Engine:
     def set_clock_ms(self, now_ms: int, monotonic_ms: int = 0) -> None: ...
     @property
     def now_ms(self) -> int: ...
+    def set_database_layout(self, layout: DatabaseLayout, changing: frozenset[int] = ...) -> None: ...
     def set_owners(self, endpoints: list[bytes], secure_endpoints: list[bytes] | None = None) -> None: ...
     def set_slot_range(self, first: int, last: int, owner: int) -> None: ...
     def set_self_owner(self, owner: int, primary: bool) -> None: ...

@@ -29,6 +29,7 @@ import logging
 from collections import Counter
 
 from node.engine.data.compaction import Compactor
+from node.engine.data.database_layout import DatabaseLayout
 from node.engine.requests.reply import Failure
 
 log = logging.getLogger("grapevine.engine")
@@ -58,6 +59,7 @@ cdef class Engine:
             raise ValueError("databases must be 1..16384")
         self.cluster = cluster
         self.usable_databases = databases
+        self.set_database_layout(DatabaseLayout(databases, frozenset(range(databases))))
         self.default_user = User(b"default", open=True)
         self.registry = Registry()
         self.effects = Effects()
@@ -123,6 +125,14 @@ cdef class Engine:
         return self.keyspace.now_ms
 
     # ------------------------------------------------------------------------------------------- routing
+
+    def set_database_layout(self, layout not None, frozenset changing not None=frozenset()):
+        """Sets which databases are spread. Those in `changing` refuse writes, because they are about to change their kind."""
+        cdef int number
+        self.database_layout, self.changing_databases = layout, changing
+        self.closed_whole = changing | layout.spread if layout.isolated else changing
+        for number in range(<int> sizeof(self.closed_spread)):
+            self.closed_spread[number] = layout.is_whole(number) or number in changing
 
     def set_owners(self, list endpoints, list secure_endpoints=None):
         """Replaces the addresses that MOVED and ASK name, by owner index. At most 32,767.

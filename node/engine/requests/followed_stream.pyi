@@ -13,6 +13,7 @@ class StreamFilter:
     database: int
     """The source's selected database at `offset`."""
     leaves_keys: bool
+    sets_databases: bool
     """Some keys are left behind, so `rewrite` also gets our commands that may concern such a key."""
 
     def __init__(

@@ -72,6 +72,7 @@ cdef class StreamFilter:
     cdef bint _multi_written
     cdef bint _advancing
     cdef public bint leaves_keys
+    cdef public bint sets_databases  # our cluster takes `spread-databases` from this source, so no key can be hidden
 
     def __cinit__(self, Engine engine not None, rewrite, *, int64_t offset, int64_t database, int64_t hidden_from):
         self._engine = engine
@@ -236,6 +237,8 @@ cdef class StreamFilter:
         if database != self._output_database:
             if database >= self._engine.keyspace.shown_count:
                 raise CannotFollow(f"it writes to database {database}, which does not exist here")
+            if not self.sets_databases and self._engine.database_layout.is_whole(database):
+                raise CannotFollow(self._engine.database_layout.cannot_take(database))
             buf_append(&self._output, b"*2\r\n$6\r\nSELECT\r\n", 16)
             resp_bulk(&self._output, span_of(digits, int64_to_bytes(database, digits)))
             self._output_database = database

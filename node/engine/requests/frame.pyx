@@ -79,6 +79,7 @@ cdef class Frame:
         self.past_limit = engine.evictor.refuses_writes()
         session.database = caller.database
         session.key_prefix = None if caller.key_prefix is None else caller.key_prefix.for_called()
+        session.proxy_layout = caller.proxy_layout
         session.resp = 2
         session.user = caller.user
         session.authenticated = True  # the caller has been admitted

@@ -1,8 +1,8 @@
 """CLIENT PREFIX: a connection sees only the keys that begin with a prefix, and sees them without the prefix.
 
-    CLIENT PREFIX {db1}:            SET a 1   ->   SET {db1}:a 1            KEYS *   ->   a
+    CLIENT PREFIX {app}:            SET a 1   ->   SET {app}:a 1            KEYS *   ->   a
 
-A router uses this to give numbered databases to clients without cluster support (router/proxy/databases.py). The prefix has a
+A router uses this to give whole databases to clients without cluster support (data/whole_databases.pyx). The prefix has a
 hash tag, so all these keys are in one slot and can be combined in MULTI, scripts or SINTERSTORE. The prefix is added before a
 command is checked, so routing, ACL rules, replicas and MONITOR see the full names. Commands that a script calls are prefixed too,
 so key names that the script builds itself work.
@@ -13,6 +13,7 @@ Rejected: adding the prefix in the router. It would have to find key names in re
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.string cimport memcmp
 
+from node.engine.data.whole_databases cimport named_database
 from node.engine.memory.buf cimport buf_append, buf_free, buf_reserve
 from node.engine.memory.hashing cimport slot_of_span
 from node.engine.memory.span cimport span_bytes, span_is, span_of
@@ -42,7 +43,7 @@ cdef class KeyPrefix:
         if not text.partition(b"{")[2].partition(b"}")[0] or b"}" not in text.partition(b"{")[2]:
             raise ValueError(f"the prefix {text!r} has no hash tag")
         self.text = text
-        self.database = prefix_database_of(span_of(PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text)))
+        self.database = named_database(span_of(PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text)))
         self.slot = slot_of_span(span_of(PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text)))
 
     def __dealloc__(self):

@@ -6,9 +6,8 @@
     a key expired or was evicted  -> the same
 """
 
-import re
-
 from node.engine.data.entries cimport GONE_EVICTED
+from node.engine.data.whole_databases cimport named_database
 from node.engine.memory.checkpoints cimport ITEM_WORK, LOOKUP_WORK, checkpoint_quietly
 from node.engine.memory.span cimport span_bytes, span_of
 from node.engine.requests.engine cimport Engine
@@ -19,6 +18,7 @@ from node.engine.requests.replies cimport REPLIES_ON
 from node.engine.requests.session cimport Session
 from node.engine.requests.tracking cimport Tracker, Tracking
 
+from node.engine.data.whole_databases import prefix_of
 from node.engine.requests.key_events import events_of, events_of_write, field_messages, fields_of, with_overwrites
 from node.engine.requests.pubsub import publish_notification
 
@@ -31,8 +31,6 @@ cdef enum:
     QUOTED_BYTES_PER_BATCH = 4096
 
 
-# A router's clients see this key prefix as a database number (router/proxy/databases.py).
-cdef object ROUTERS_DATABASE = re.compile(rb"\{db([1-9][0-9]{0,4})\}:")
 cdef frozenset FIELD_CHANNELS = frozenset("STIV")
 cdef frozenset CHANNELS = FIELD_CHANNELS | {"K", "E"}
 cdef frozenset NO_COMMANDS = frozenset("xem")  # event classes that are not caused by a write command
@@ -197,7 +195,7 @@ cdef class Listeners(HotKeys):
         source = session.address.encode("utf-8", "surrogateescape") if session.id >= 0 else b"lua"
         if source.startswith(b"/"):
             source = b"unix:" + source.removesuffix(b":0")
-        line = bytearray(b"+%d.%06d [%d %b]" % (now_us // 1_000_000, now_us % 1_000_000, session.database, source))
+        line = bytearray(b"+%d.%06d [%d %b]" % (now_us // 1_000_000, now_us % 1_000_000, session.database_number, source))
         for word in words:
             _append_quoted(line, word)
         line += b"\r\n"
@@ -325,15 +323,16 @@ cdef class Listeners(HotKeys):
         return 0
 
     cdef int _notify(self, str kind, bytes event, bytes key, int database, list fields=None) except -1:
+        cdef int whole
         if kind not in self._classes or self.pubsub.subscription_count == 0:
             return 0
         if database >= self.engine.keyspace.shown_count:  # a hidden database, with the keys of a moving slot
             return 0
-        if self.engine.cluster and database == 0 and key.startswith(b"{db"):
-            own = ROUTERS_DATABASE.match(key)
-            if own is not None:
-                database = int(own[1])
-                key = key[own.end():]
+        whole = named_database(span_of(<const char *> key, len(key)))
+        if whole >= 0 and database == 0 and self.engine.cluster:
+            layout = self.engine.database_layout
+            if layout.is_whole(whole) if layout.isolated else whole > 0:  # without the setting, only routers know
+                database, key = whole, key.removeprefix(prefix_of(whole))
         if "K" in self.notified:
             publish_notification(self.pubsub, b"__keyspace@%d__:%b" % (database, key), event)
         if "E" in self.notified:

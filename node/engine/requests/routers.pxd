@@ -9,7 +9,6 @@ from node.engine.requests.session cimport Session
 
 cdef enum:
     EXECUTED_BYTES = 9  # the length of the mark "EXECUTED "
-    SAMPLE_KEYS = 4096  # a slot with more keys is taken for a prefix database
 
 
 cdef inline bint is_router(Session session) except -1:
@@ -95,21 +94,14 @@ cdef inline bytes partial_refusal(Session caller, Session session, Command comma
         if 0 <= session.engine.slot_owner[slot] != session.engine.self_owner:
             return (
                 b"ERR '%b' in a script would reach one shard only: send it to the router on its own, match a hash tag of the"
-                b" script's keys, or use a database that is on one shard (SELECT 1)" % command.name.encode()
+                b" script's keys, or use a whole database (spread-databases)" % command.name.encode()
             )
-    if command.name == "flushdb" and session.database == 0 and _may_have_prefix_databases(session):
-        return b"ERR 'flushdb' in a script would also empty the other databases: send it to the router on its own"
+    if command.name == "flushdb" and session.database == 0 and caller.proxy_layout is None:  # a router of 0.7 or older
+        from node.engine.commands.keys import count_whole_keys  # imported late to avoid a cycle
+
+        if count_whole_keys(session, session.engine.database_layout.whole, 1):
+            return b"ERR 'flushdb' in a script would also empty the other databases: send it to the router on its own"
     return None
-
-
-cdef inline bint _may_have_prefix_databases(Session session) except -1:
-    cdef bytes prefix
-    for number in range(1, session.engine.context.config.integer("databases")):
-        prefix = b"{db%d}:" % number
-        names = session.keyspace.keys_in_slot(0, slot_of_span(span_of(<const char *> prefix, len(prefix))), SAMPLE_KEYS)
-        if len(names) == SAMPLE_KEYS or [name for name in names if name.startswith(prefix)]:
-            return True
-    return False
 
 
 # The slot of all keys that the pattern of KEYS or SCAN can match; -1 if they may be in any.

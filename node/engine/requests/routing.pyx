@@ -7,8 +7,10 @@ Source: https://redis.io/docs/latest/operate/oss_and_stack/reference/cluster-spe
 from libc.stdint cimport int64_t, uint32_t
 
 from node.engine.requests.call cimport ROUTE_ASKING, ROUTE_READONLY, Call
+from node.engine.requests.databases cimport closed_refusal, database_refusal
 from node.engine.requests.engine cimport HOLDS_ALL, HOLDS_WRITES, LEAVING, Engine
 from node.engine.data.keyspace cimport Key
+from node.engine.data.whole_databases cimport may_name_database, named_database
 from node.engine.memory.hashing cimport slot_of_span
 from node.engine.memory.span cimport span_bytes, span_of, span_to_int64
 from node.engine.requests.hot_keys cimport HotKeys
@@ -29,11 +31,18 @@ cdef bytes NOT_PRIMARY = b"READONLY You can't write against a read only replica.
 cdef bytes LEASE_ENDED = b"CLUSTERDOWN The primary's lease has ended: it cannot reach a majority of the voters"
 
 
+# Spares the ordinary hash tags of a spread database the call of `database_refusal`.
+cdef inline bint _may_leave_database(Call call, bint has_several_keys) noexcept:
+    return has_several_keys or call.engine.closed_spread[call.database & 1023] or named_database(call.first_key.name) >= 0
+
+
 cdef bytes route_command(Call call, Command command, int modes):
     cdef KeyPositions keys
     cdef int index
     cdef int slot
     cdef list indices = None
+    cdef bint is_suspect
+    cdef bytes refusal
     if not find_keys(command, call.argv, call.argc, &keys):
         indices = listed_keys(command, call.argv, call.argc)
         keys.first = indices[0] if indices else 0
@@ -44,6 +53,7 @@ cdef bytes route_command(Call call, Command command, int modes):
         call.first_key = call.keyspace.locate(call.argv[keys.first])
         call.first_key_index = keys.first
     slot = <int> call.first_key.slot
+    is_suspect = call.engine.closed_spread[call.database & 1023] or may_name_database(call.first_key.name)
     if indices is not None or keys.last > keys.first:
         if call.engine.slot_owner[slot] < 0:  # before CROSSSLOT, as in Redis
             return b"CLUSTERDOWN Hash slot not served"
@@ -51,15 +61,21 @@ cdef bytes route_command(Call call, Command command, int modes):
             for index in indices:
                 if <int> slot_of_span(call.argv[index]) != slot:
                     return CROSSSLOT
+                is_suspect |= may_name_database(call.argv[index])
         else:
             index = keys.first + keys.step
             while index <= keys.last:
                 if <int> slot_of_span(call.argv[index]) != slot:
                     return CROSSSLOT
+                is_suspect |= may_name_database(call.argv[index])
                 index += keys.step
             indices = []  # route_slot reads them only while the slot moves
             if call.engine.migrating_to[slot] >= 0 or call.engine.importing[slot]:
                 indices = list(range(keys.first, keys.last + 1, keys.step))
+    if is_suspect and _may_leave_database(call, keys.first != keys.last):
+        refusal = database_refusal(call, command)
+        if refusal is not None:
+            return refusal
     # MIGRATE runs on a migrating slot even if keys are missing, and reports missing keys itself.
     if command.flags & FLAG_MOVABLEKEYS and command.name == "migrate":
         indices = []
@@ -84,6 +100,10 @@ cdef bytes route_transaction(Call call, Transaction transaction, int modes):
         return None
     if transaction.slot == SEVERAL_SLOTS:
         return CROSSSLOT
+    if transaction.database < 0:  # after a SELECT, each command is checked when it runs
+        refusal = closed_refusal(call, _route_flags(transaction))
+        if refusal is not None:
+            return refusal
     if call.engine.migrating_to[transaction.slot] >= 0 or call.engine.importing[transaction.slot]:
         return _route_moving(call, transaction, modes)
     return route_slot(call, transaction.slot, _route_flags(transaction), modes, [])
@@ -163,6 +183,8 @@ cdef bytes route_slot(Call call, int slot, uint32_t flags, int modes, list indic
             return None
     if engine.migrating_to[slot] == HOLDS_ALL and engine.monotonic_ms < engine.held_until_ms:
         return b""  # the slot was just handed over, and its new owner does not know yet
+    if engine.on_moved is not None:
+        engine.on_moved(call)
     return b"MOVED %d %b" % (slot, _endpoint(engine, owner, modes))
 
 

@@ -3,6 +3,7 @@ from typing import Any
 
 from typing_extensions import Buffer
 
+from node.engine.data.database_layout import DatabaseLayout
 from node.engine.requests.acl import User
 from node.engine.requests.engine import Engine
 from node.engine.requests.pubsub import Subscriptions
@@ -55,6 +56,9 @@ class Session:
     command_count: int
     notes: dict[str, Any] | None
     prefix: bytes
+    proxy_layout: DatabaseLayout | None
+    @property
+    def database_number(self) -> int: ...
     subscriptions: Subscriptions | None
     tracking: Tracker | None
     monitors: bool

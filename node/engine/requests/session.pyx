@@ -802,7 +802,7 @@ cdef class Session(Blocking):
         self.engine.observer.forget(self)
         self.resp = 2
         self.database = 0
-        self.key_prefix = None
+        self.key_prefix = self.proxy_layout = None
         self.user = self.engine.default_user
         self.authenticated = self.user.open
         self.name = b""

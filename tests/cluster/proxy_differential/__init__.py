@@ -4,5 +4,6 @@
 
 dialects  The random requests of each protocol, and how replies and data are read.
 clients   Sends each batch to both sides, and compares.
+databases One client that sees whole databases, and changes which are spread.
 faults    The cluster, and what is done to it.
 """

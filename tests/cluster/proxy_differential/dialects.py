@@ -12,6 +12,7 @@ from tests.support import memcached_packets as binary
 from tests.support.protocol import Incomplete, parse_reply, reply_end
 
 TAGS = ("{a}", "{b}", "{c}")  # all clients share these slots, and each has its own keys in them
+DATABASES = (0, 1, 2, 3)
 USER = ("app", "on", ">secret", "~*[0-9]", "+@all")  # not the keys named `private`
 SCRIPT = "redis.call('APPEND', KEYS[1], ARGV[1]) return redis.call('INCR', KEYS[2])"
 READERS = {"s": "GET", "n": "GET", "p": "GET", "l": "LRANGE", "h": "HGETALL", "e": "SMEMBERS", "z": "ZRANGE"}
@@ -44,9 +45,14 @@ def command(line: str) -> bytes:
 
 
 class Resp:
-    """One Redis client's requests."""
+    """One Redis client's requests.
+
+    Attributes:
+        spread: the databases in which the proxy splits a request by slot.
+    """
 
     name = "resp"
+    spread = frozenset({0})
 
     def __init__(self, chance: Random) -> None:
         self.chance, self.prefix, self.serial = chance, "", 0
@@ -127,7 +133,7 @@ class Resp:
                 self.protocol = self.chance.choice((2, 3))
                 line = f"HELLO {self.protocol}"
             case 2:
-                self.database = self.chance.choice((0, 0, 1))
+                self.database = self.chance.choice((0, *DATABASES))
                 line = f"SELECT {self.database}"
             case _:
                 line = "AUTH app wrong"
@@ -142,7 +148,9 @@ class Resp:
         half = len(words) // 2
         parts = [encode_command(name, *each) for each in (words[:half], words[half:])]
         splits = (
-            self.database == 0 and len(words) % 2 == 0 and (self.user != "app" or "private" not in template)
+            self.database in self.spread
+            and len(words) % 2 == 0
+            and (self.user != "app" or "private" not in template)
         )
         return Unit(encode_command(name, *words), [name.lower()], keys, parts if splits else [])
 

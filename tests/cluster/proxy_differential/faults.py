@@ -20,9 +20,11 @@ import redis
 
 from client.ports import free_ports
 from gossip.slots import slot_of
+from node.engine.data.whole_databases import home_of
 from tests.cluster.local import HERE, LocalCluster, running_cluster
 from tests.cluster.proxy_differential.clients import DEADLINE_S, Client
-from tests.cluster.proxy_differential.dialects import SCRIPT, TAGS, USER, Binary, Resp, Text
+from tests.cluster.proxy_differential.databases import Explorer
+from tests.cluster.proxy_differential.dialects import DATABASES, SCRIPT, TAGS, USER, Binary, Resp, Text
 from tests.cluster.slot_moves import until_over
 from tests.support.memcached import real_memcached
 from tests.support.oracle import RedisServer
@@ -31,7 +33,7 @@ from tests.support.waiting import wait_until
 MOVES = ("move_by_key", "move_at_once")
 BREAKS = ("cut_request", "cut_reply", "hand_over", "crash")
 SETTINGS = ("write-durability=quorum", "appendonly=no")
-SLOTS = [slot_of(tag.encode()) for tag in (*TAGS, "{db1}")]
+SLOTS = [*(slot_of(tag.encode()) for tag in TAGS), *map(home_of, DATABASES)]
 
 # A router whose connections to the nodes lead through the wires.
 WIRED_ROUTER = """
@@ -120,16 +122,37 @@ class Arena:
         self.cluster, self._wires, self._ports = cluster, wires, ports
         self.counts: Counter[str] = Counter()
         self._chance = Random()
+        self._spread = {0}
+
+    def explore(self, seed: int, *, steps: int) -> None:
+        """Lets one client use and change all databases. They are empty afterwards."""
+        with closing(
+            Explorer(seed, self._ports["resp"], changes_first="text" not in self._ports)
+        ) as explorer:
+            for _ in range(steps):
+                explorer.step()
+            explorer.compare_data()
+        self.counts += explorer.counts
+        self.set_spread(explorer.spread)
+
+    def set_spread(self, spread: set[int]) -> None:
+        """Empties all databases, and makes these spread."""
+        proxy, peer = (self.cluster.node(port, socket_timeout=DEADLINE_S) for port in self._ports["resp"])
+        assert proxy.flushall()
+        assert peer.flushall()
+        assert proxy.config_set("spread-databases", " ".join(map(str, spread)) or "none")
+        self._spread = spread
 
     def play(self, seed: int, faults: list[str], *, batches: int, pause_s: float = 0) -> None:
         """Injects the faults in turn. Before and after each, the clients send so many batches in all."""
         self._chance.seed(seed)
         moods = {"rough": not set(faults).isdisjoint(BREAKS), "moving": bool(faults)}
-        kinds = (Resp, Resp, Resp, Text, Binary)
+        kinds = [each for each in (Resp, Resp, Resp, Text, Binary) if each.name in self._ports]
         done, progress = threading.Event(), threading.Semaphore(0)
 
         def work(number: int) -> Counter[str]:
             dialect = kinds[number](Random(f"{seed} {number}"))
+            dialect.spread = self._spread
             try:
                 with closing(
                     Client(f"{seed}.{number}", dialect, self._ports[dialect.name], **moods)
@@ -198,8 +221,12 @@ class Arena:
         _insist(target, "CLUSTER SETSLOT", slot, "IMPORTING", _id_of(source))
         _insist(source, "CLUSTER SETSLOT", slot, "MIGRATING", _id_of(target))
         port = target.connection_pool.connection_kwargs["port"]
-        while keys := source.execute_command("CLUSTER GETKEYSINSLOT", slot, 3):
-            source.execute_command("MIGRATE", "127.0.0.1", port, "", 0, 60_000, "REPLACE", "KEYS", *keys)
+        for number in {0, *self._spread}:
+            node = self.cluster.node(source.connection_pool.connection_kwargs["port"], db=number)
+            while keys := node.execute_command("CLUSTER GETKEYSINSLOT", slot, 3):
+                node.execute_command(
+                    "MIGRATE", "127.0.0.1", port, "", number, 60_000, "REPLACE", "KEYS", *keys
+                )
         for node in (target, source):
             _insist(node, "CLUSTER SETSLOT", slot, "NODE", _id_of(target))
         self.cluster.whole(DEADLINE_S)
@@ -225,14 +252,19 @@ def _insist(node: redis.Redis, *words: object) -> None:
 
 
 @contextmanager
-def arena(directory: Path) -> Iterator[Arena]:
+def arena(directory: Path, *, memcached: bool = True) -> Iterator[Arena]:
+    """`memcached`: with memcached clients, which need database 0 spread."""
     with ExitStack() as stack:
         shape = {"shards": 2, "replicas": 1, "settings": SETTINGS, "secured": False}
         cluster = stack.enter_context(running_cluster(directory / "cluster", **shape))
         wires = stack.enter_context(closing(Wires(cluster.ports)))
         port, memcached_port = free_ports(2)
         words = [f"--port={port}", f"--join=127.0.0.1:{cluster.port}", f"--dir={directory / 'router'}"]
-        settings = ("router-mode=proxy", f"memcached-port={memcached_port}", "router-timeout-ms=60000")
+        settings = (
+            "router-mode=proxy",
+            f"memcached-port={memcached_port * memcached}",
+            "router-timeout-ms=60000",
+        )
         command = [sys.executable, "-c", WIRED_ROUTER, str(wires.offset), *words]
         log = stack.enter_context((directory / "router.log").open("wb"))
         router = stack.enter_context(
@@ -245,7 +277,8 @@ def arena(directory: Path) -> Iterator[Arena]:
             _insist(node, "SCRIPT LOAD", SCRIPT)
         for each in (*cluster.ports, port):
             wait_until(lambda each=each: USER[0] in cluster.node(each).acl_users(), "the user")
-        ports = {"resp": (port, peer.port), **dict.fromkeys(("text", "binary"), (memcached_port, cache.port))}
+        ports = dict.fromkeys(("text", "binary") * memcached, (memcached_port, cache.port))
+        ports["resp"] = port, peer.port
         yield Arena(cluster, wires, ports)
         assert router.poll() is None
         assert "Traceback" not in (directory / "router.log").read_text()

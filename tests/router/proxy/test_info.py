@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from client.topology import Address
+from node.engine.data.database_layout import DatabaseLayout
 from node.monitoring.info import collect, section_names
 from router.proxy.info import COUNTERS, FRESH_S, GAUGES, SAME_EVERYWHERE, WAIT_S, PrimaryReports
 from router.proxy.node_connections import SlotOwners
@@ -39,7 +40,7 @@ class Shards:
         await self.reports.refresh(SlotOwners(owners, slots=(0, 1)), self.ask)
         self.waited_s = trio.current_time() - began_s
         sections = collect(self.router, section_names(["all"]))
-        self.reports.add_to(sections, node_databases=2, forwarded={"get"})
+        self.reports.add_to(sections, layout=DatabaseLayout(16, frozenset({0, 1})), forwarded={"get"})
         return {name: value for fields in sections.values() for name, value in fields}
 
 

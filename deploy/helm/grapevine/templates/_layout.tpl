@@ -18,6 +18,7 @@ replicas: {{ $replicas }}
 nodes: {{ eq $kind "manage" | ternary 0 (mul $shards (add1 $replicas)) }}
 clusterMode: {{ $sharded | ternary "enabled" "disabled" }}
 memcached: {{ $memcached }}
+proxyPort: {{ $sharded | ternary (eq (int $port) 6378 | ternary 6377 6378) 0 }}
 hasRouters: {{ or $sharded (eq $kind "replication") }}
 {{- $hasRole := and .Values.rbac.create (not (has $kind (list "memcached" "manage"))) }}
 hasRole: {{ $hasRole }}
@@ -34,10 +35,16 @@ services:
   - {name: sentinel, port: 26379}
 {{- else if eq $kind "proxy" }}
 routerPorts:
+  - {name: proxy, port: 6378, parameter: router-proxy-port}
   - {name: reader, port: 6381, parameter: router-reader-port}
 services:
   - {name: client, port: {{ $port }}}
   - {name: reader, port: {{ $port }}}
+{{- else if eq $kind "cluster" }}
+routerPorts:
+  - {name: proxy, port: 6378, parameter: router-proxy-port}
+services:
+  - {name: client, port: {{ $port }}}
 {{- else if eq $kind "manage" }}
 services:
   - {name: manage, port: 4566}
@@ -68,6 +75,13 @@ services:
 {{/* The settings that all members must agree on, so that a rolling update cannot change them. */}}
 {{- define "grapevine.fixed" -}}
 architecture={{ .Values.architecture | replace "proxy" "cluster" }} auth.enabled={{ .Values.auth.enabled }} tls.enabled={{ .Values.tls.enabled }}
+{{- if hasKey .Values.config "spread-databases" }} config.spread-databases={{ get .Values.config "spread-databases" }}{{ end }}
+{{- end }}
+
+{{/* "true" if the nodes get room to spread each database. A release from before 0.8 keeps its nodes' format. */}}
+{{- define "grapevine.spreadsAny" -}}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "grapevine.fullname" .) }}
+{{- and (not (hasKey .Values.config "spread-databases-limit")) (or (not $installed) (contains "spread-databases-limit" (toJson $installed.spec))) }}
 {{- end }}
 
 {{/* The parameters from config, backups and namespaces as JSON: for each name, the values of its lines. */}}

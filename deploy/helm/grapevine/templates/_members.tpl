@@ -91,15 +91,15 @@ spec:
             - --set=http-port=9121
             - --set=cluster-announce-ip=$(POD_IP)
             - --set=zone=$(ZONE)
-            {{- if $values.zones.readFromNodes }}
-            - --zone-of-node=$(NODE)
+            {{- if and (not $router) (eq (include "grapevine.spreadsAny" $root) "true") }}
+            - --set=spread-databases-limit=16
             {{- end }}
             {{- if $router }}
-            {{- if eq $values.architecture "proxy" }}
-            - --set=router-mode=proxy
-            {{- end }}
             {{- range $layout.routerPorts }}
             - --set={{ .parameter }}={{ .port }}
+            {{- end }}
+            {{- if eq $values.architecture "proxy" }}
+            - --set=router-mode=proxy
             {{- end }}
             {{- else if $values.persistence.enabled }}
             - --set=save={{ $values.persistence.save }}

@@ -84,7 +84,7 @@
   "service" (list "port" "cluster-announce-ip")
   "metrics" (list "http-port")
   "zones" (list "zone")
-  "architecture" (list "cluster-enabled" "replication-group" "router-mode" "router-primary-port" "router-reader-port" "sentinel-port" "memcached-port")
+  "architecture" (list "cluster-enabled" "replication-group" "router-mode" "router-proxy-port" "router-primary-port" "router-reader-port" "sentinel-port" "memcached-port")
 }}
 {{- range $parameters }}
 {{- if hasKey $v.config . }}{{ fail (printf "the chart sets config.%s itself: see %s in values.yaml" . $instead) }}{{ end }}

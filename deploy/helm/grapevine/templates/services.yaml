@@ -28,5 +28,8 @@ spec:
   selector: {{- include "grapevine.selector" (list $ $component) | nindent 4 }}
   ports:
     - {name: {{ eq .name "sentinel" | ternary "sentinel" "client" }}, port: {{ .port }}, targetPort: {{ .name }}}
+    {{- if and $layout.proxyPort (eq .name "client") }}
+    - {name: proxy, port: {{ $layout.proxyPort }}, targetPort: proxy} # for clients without cluster support
+    {{- end }}
 {{- end }}
 {{- end }}

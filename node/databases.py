@@ -1,0 +1,191 @@
+"""A member's databases: the layout that its parameters give, and what it stores in each database.
+
+node/engine/data/database_layout.py explains spread and whole. node/cluster/spread_databases.py changes them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from node.engine.commands.keys import count_whole_keys
+from node.engine.data.database_layout import DatabaseLayout, Place
+from node.engine.data.whole_databases import home_of, prefix_of
+from node.engine.memory.checkpoints import is_halted
+
+if TYPE_CHECKING:
+    from node.config.config import Config
+    from node.engine.requests.engine import Engine
+    from node.engine.requests.session import Session
+
+SETTING: Final = "spread-databases"
+SNAPSHOT_FIELD: Final = b"spread-databases"  # the setting, in snapshots and backups
+_SAMPLED_KEYS: Final = 4_096  # for all whole databases together
+_AT_A_ROUTER: Final = b"connect to a router's port for them (router-proxy-port)"
+
+
+def stored_count(config: Config) -> int:
+    """The number of databases that a cluster node stores. Only these can be spread."""
+    return max(config.integer("cluster-databases"), config.integer("spread-databases-limit"))
+
+
+def layout_of(config: Config, text: str | None = None) -> DatabaseLayout:
+    """The layout of a cluster's member, with this value of the setting; None: with the present one."""
+    text = config.text(SETTING) if text is None else text
+    if text:
+        return DatabaseLayout.parse(config.integer("databases"), text)
+    spread = config.integer("cluster-databases")
+    return DatabaseLayout(max(spread, config.integer("databases")), frozenset(range(spread)))
+
+
+class MemberDatabases:
+    """Keeps a member's engine at the layout of its configuration.
+
+    Raises:
+        StartError: the configuration spreads a database that this member cannot store.
+    """
+
+    def __init__(self, config: Config, engine: Engine) -> None:
+        self._config, self._engine = config, engine
+        self._text = config.text(SETTING)
+        self._is_deciding = False
+        self._changing: frozenset[int] = frozenset()
+        config.watch([SETTING], self._take_setting)
+
+    @contextmanager
+    def deciding(self, changing: frozenset[int]) -> Iterator[None]:
+        """Apply the cluster's decision within this. `changing`: the databases that must refuse writes."""
+        self._is_deciding, self._changing = True, changing
+        try:
+            yield
+        finally:
+            self._is_deciding = False
+            self._install()
+
+    def why_not(self, text: str) -> str:
+        """Why this member cannot have this value of the setting; '' if it can."""
+        if not text:
+            return ""
+        if not self._engine.cluster:
+            return "it needs cluster mode. Without that, all databases are on one shard"
+        highest = max(layout_of(self._config, text).spread, default=0)
+        if highest >= self._config.integer("databases") and highest >= stored_count(self._config):
+            return f"there is no database {highest}"
+        if highest >= self._engine.keyspace.shown_count:
+            return (
+                f"this member has no room to spread database {highest}. First run grapevine restart --set"
+                f" spread-databases-limit={max(16, highest + 1)}"
+            )
+        return ""
+
+    def _take_setting(self) -> None:
+        text = self._config.text(SETTING)
+        if reason := self.why_not(text):
+            raise ValueError(f"{SETTING} {text}: {reason}")
+        if text != self._text and not self._is_deciding:
+            raise ValueError(f"all members must change it together: use grapevine config set {SETTING}")
+        self._text = text
+        self._install()
+
+    def _install(self) -> None:
+        engine, layout = self._engine, layout_of(self._config)
+        if not engine.cluster or (layout, self._changing) == (
+            engine.database_layout,
+            engine.changing_databases,
+        ):
+            return
+        engine.set_database_layout(layout, self._changing)
+        has_room = stored_count(self._config) > len(layout.spread)
+        if engine.plain_clients_hint is None and (layout.isolated or has_room):
+            engine.plain_clients_hint = _AT_A_ROUTER
+
+
+def used_places(session: Session, count: int) -> set[Place]:
+    """The places in which this node has keys, exactly. `count`: the number of databases."""
+    keyspace = session.engine.keyspace
+    prefixed = [number for number in range(count) if count_whole_keys(session, [number], 1)]
+    used = {Place(number, whole=True) for number in prefixed}
+    used |= {Place(number, whole=False) for number in range(1, keyspace.shown_count) if keyspace.size(number)}
+    size = keyspace.size(0)
+    at_homes = sum(keyspace.slot_size(0, slot) for slot in set(map(home_of, prefixed)))
+    if size > at_homes or size > count_whole_keys(session, prefixed, size):
+        used.add(Place(0, whole=False))
+    return used
+
+
+def hidden_by_restore(
+    used: Collection[Place], saved: DatabaseLayout | None, new: DatabaseLayout
+) -> list[int]:
+    """The databases of a backup whose keys clients would not find under the layout `new`.
+
+    Args:
+        used: the places of its keys.
+        saved: its layout. None if it records none, and then the places must tell.
+    """
+    if saved is not None:
+        return [each.number for each in saved.displaced(used, new)]
+    hidden = {each.number for each in used if new.reader_of(each) is None}
+    if new.isolated:
+        return sorted(
+            hidden | {each.number for each in used if each.whole and each.number in new.spread - {0}}
+        )
+    if Place(0, whole=True) in used and Place(0, whole=False) not in used:  # a log of a whole database 0
+        hidden.add(0)
+    return sorted(hidden)
+
+
+def snapshot_facts(engine: Engine) -> dict[bytes, bytes]:
+    """The auxiliary field that tells a restore how the keys of a snapshot are arranged."""
+    layout = engine.database_layout
+    return {SNAPSHOT_FIELD: layout.text.encode()} if layout.isolated else {}
+
+
+class _Whole(NamedTuple):
+    keys: int
+    expires: int
+    average_ttl_ms: int
+    bytes: int
+
+
+def _wholes(engine: Engine, now_ms: int) -> dict[int, _Whole]:
+    """The figures of the keys that have a database's prefix. Those of a large slot come from a sample."""
+    keyspace, layout = engine.keyspace, engine.database_layout
+    found = {}
+    for number in range(0 if layout.is_whole(0) else 1, layout.count if keyspace.size(0) else 0):
+        slot, prefix = home_of(number), prefix_of(number)
+        if not (size := keyspace.slot_size(0, slot)):
+            continue
+        sample = keyspace.keys_in_slot(0, slot, max(1, _SAMPLED_KEYS // layout.count))
+        if expiries := [keyspace.expiry_ms(0, name) for name in sample if name.startswith(prefix)]:
+            ttls_ms = [max(0, each - now_ms) for each in expiries if each != -1]
+            keys, expires = (size * len(each) // len(sample) for each in (expiries, ttls_ms))
+            if keys == keyspace.size(0) or expires > keyspace.expiring(0):
+                expires = keyspace.expiring(0)
+            size_bytes = keyspace.slot_bytes(0, slot) * keys // size
+            found[number] = _Whole(keys, expires, sum(ttls_ms) // (len(ttls_ms) or 1), size_bytes)
+    return found
+
+
+def prefix_fields(engine: Engine, now_ms: int) -> Iterator[tuple[str, object]]:
+    """The section `prefixes` of INFO, from which a proxy tells the whole databases from database 0."""
+    for number, each in _wholes(engine, now_ms).items() if engine.cluster and not is_halted() else ():
+        yield f"prefix_db{number}", f"keys={each.keys},expires={each.expires},avg_ttl={each.average_ttl_ms}"
+
+
+def database_fields(engine: Engine, now_ms: int) -> Iterator[tuple[str, object]]:
+    """The section `databases` of INFO: each database with keys here, and the keys that no client reaches."""
+    if not engine.cluster or is_halted():
+        return
+    keyspace, layout = engine.keyspace, engine.database_layout
+    wholes = _wholes(engine, now_ms)
+    if layout.isolated:  # otherwise a router with router-prefix-databases may have stored them
+        wholes = {number: each for number, each in wholes.items() if layout.is_whole(number)}
+    for number, each in wholes.items():
+        yield f"whole_db{number}", f"keys={each.keys},bytes={each.bytes}"
+    for number in filter(keyspace.size, range(keyspace.shown_count)):
+        inside = [] if number else list(wholes.values())
+        if keys := keyspace.size(number) - sum(each.keys for each in inside):
+            size_bytes = keyspace.database_bytes(number) - sum(each.bytes for each in inside)
+            kind = "spread" if number in layout.spread else "hidden"
+            yield f"{kind}_db{number}", f"keys={keys},bytes={size_bytes}"

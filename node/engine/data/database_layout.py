@@ -1,0 +1,87 @@
+"""Which databases of a cluster are spread, and which are whole.
+
+    spread    uses all shards. Database N is the nodes' database N.
+    whole     lives in one slot, under a prefix in the nodes' database 0 (whole_databases.pyx).
+
+So a key is stored in one of two places for each number, and the layout says which of them clients reach.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
+from typing import Final, NamedTuple
+
+from node.engine.data.whole_databases import database_of
+
+NONE: Final = "none"  # the value of `spread-databases` that makes all databases whole
+
+
+class Place(NamedTuple):
+    """Where keys are stored: under the prefix of database `number` if `whole`, else in that node database."""
+
+    number: int
+    whole: bool
+
+
+@dataclass(frozen=True, slots=True)
+class DatabaseLayout:
+    """
+    Attributes:
+        count: the number of databases. Those that are not in `spread` are whole.
+        isolated: database 0 neither lists nor reaches the stored names of whole databases.
+    """
+
+    count: int
+    spread: frozenset[int]
+    isolated: bool = False
+
+    @classmethod
+    def parse(cls, count: int, text: str, *, isolated: bool = True) -> DatabaseLayout:
+        """From a value of `spread-databases`. Raises ValueError unless it is numbers, or NONE."""
+        spread = frozenset(() if text == NONE else map(int, text.split()))
+        return cls(max(count, max(spread, default=0) + 1), spread, isolated)
+
+    @property
+    def text(self) -> str:
+        """As a value of `spread-databases`."""
+        return " ".join(map(str, sorted(self.spread))) or NONE
+
+    @property
+    def whole(self) -> list[int]:
+        """The numbers of the whole databases."""
+        return [number for number in range(self.count) if number not in self.spread]
+
+    def is_whole(self, number: int) -> bool:
+        return 0 <= number < self.count and number not in self.spread
+
+    def is_of_whole(self, name: bytes) -> bool:
+        """Whether this key of the nodes' database 0 belongs to a whole database."""
+        return self.is_whole(database_of(name))
+
+    def command_for(self, number: int, *, whole: bool) -> str:
+        """The command that gives this database that kind, and leaves the others as they are."""
+        text = replace(self, spread=self.spread - {number} if whole else self.spread | {number}).text
+        return "grapevine config set spread-databases " + (f'"{text}"' if " " in text else text)
+
+    def crossslot_remedy(self, number: int) -> str:
+        """What to do about CROSSSLOT in this database."""
+        command = self.command_for(number, whole=True)
+        return f"database {number} is spread. To use any keys together, empty it and run: {command}"
+
+    def cannot_take(self, number: int) -> str:
+        """Why a following cluster cannot copy this whole database from a source without the setting."""
+        command = self.command_for(number, whole=False)
+        return f"it has keys in database {number}, which is whole here, and must be spread: run {command}"
+
+    def reader_of(self, place: Place) -> Place | None:
+        """The database in which clients find the keys of this place; None if they are hidden."""
+        if place.whole and self.is_whole(place.number):
+            return place
+        number = 0 if place.whole else place.number  # without a whole database, its prefix means nothing
+        return Place(number, whole=False) if number in self.spread else None
+
+    def displaced(self, used: Iterable[Place], new: DatabaseLayout) -> list[Place]:
+        """The databases of this layout that would lose keys under `new`, if these places hold keys."""
+        readers = {self.reader_of(place) for place in used if self.reader_of(place) != new.reader_of(place)}
+        return sorted(each for each in readers if each is not None)

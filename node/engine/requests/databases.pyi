@@ -1,0 +1,11 @@
+from node.engine.data.database_layout import DatabaseLayout
+from node.engine.requests.session import Session
+
+def layout_for(call: Session) -> DatabaseLayout:
+    """The layout that applies to this session."""
+
+def hides(call: Session, name: bytes) -> bool:
+    """Whether this stored name, or any name that begins with it, belongs to another database."""
+
+def name_refusal(call: Session, name: bytes) -> bytes | None:
+    """The error for a key that belongs to another database; otherwise None."""

@@ -1,0 +1,184 @@
+"""spread-databases and the port for plain clients. proxy_differential/databases.py compares the commands."""
+
+from __future__ import annotations
+
+import json
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+
+import pytest
+import redis
+
+from router.proxy.databases import AT_ONCE
+from tests.cluster.access import PASSWORD, open_socket
+from tests.cluster.asking import ask, last, until
+from tests.cluster.local import grapevine, running_cluster
+from tests.support.oracle import Wire
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
+
+
+@pytest.fixture(scope="module")
+def running(tmp_path_factory):
+    with running_cluster(tmp_path_factory.mktemp("spread"), shards=2, replicas=0) as made:
+        yield made
+
+
+@pytest.fixture
+def cluster(running):
+    """Empty, with database 0 spread."""
+    assert ask(running.proxy_port, "FLUSHALL|CONFIG SET spread-databases 0") == ["OK", "OK"]
+    return running
+
+
+def run(cluster, *words):
+    return grapevine(*words, "--port", str(cluster.router_port))
+
+
+def status(cluster):
+    return json.loads(run(cluster, "status", "--json").stdout)
+
+
+def test_errors_lead_to_the_remedy(cluster):
+    plain, router = cluster.proxy_port, cluster.router_port
+    assert last(router, "SELECT 1").endswith(f"port {plain}")
+    assert last(router, "DBSIZE").endswith(f"(CLUSTER SLOTS names them), or to port {plain}")
+    refusal = last(plain, "SET a 1|RENAME a b")
+    assert refusal.startswith("CROSSSLOT Keys in request don't hash to the same slot")
+    remedy = refusal.partition("run: grapevine ")[2].split()
+    assert "grapevine delete --db 0" in run(cluster, *remedy).stderr
+    assert run(cluster, "delete", "--db", "0", "--match", "*", "--yes").returncode == 0
+    assert run(cluster, *remedy).returncode == 0
+    assert ask(plain, "SET a 1|RENAME a b|KEYS *") == ["OK", "OK", ["b"]]
+    assert "is whole" in last(cluster.port, "SET b 1")
+    assert "grapevine config set" in last(cluster.port, "CONFIG SET spread-databases 0")
+
+
+def test_cluster_clients_select_the_spread_databases(cluster):
+    assert run(cluster, "config", "set", "spread-databases", "0 15").returncode == 0
+    assert ask(cluster.port, "SELECT 15|SET b 15") == ["OK", "OK"]
+    assert "is whole" in last(cluster.port, "SELECT 14")
+    assert last(cluster.proxy_port, "SELECT 15|GET b") == "15"
+    assert "database 15 has keys" in run(cluster, "config", "reset", "spread-databases").stderr
+
+
+@pytest.mark.parametrize("number", [0, 1])
+def test_no_write_slips_between_the_check_and_the_change(cluster, number):
+    done = threading.Event()
+
+    def write():
+        """The database is mostly empty, so that the first check passes."""
+        with closing(cluster.node(cluster.proxy_port, db=number, socket_timeout=60)) as client:
+            while not done.wait(0.01):
+                client.set("a", 1)
+                assert client.getdel("a") == b"1"
+
+    with ThreadPoolExecutor() as pool:
+        writer, spread, changes = pool.submit(write), {0}, 0
+        try:
+            while changes < 6 and not writer.done():
+                wanted = " ".join(map(str, spread ^ {number})) or "none"
+                try:
+                    cluster.node(cluster.proxy_port, socket_timeout=60).config_set("spread-databases", wanted)
+                except redis.ResponseError as error:
+                    assert "has keys" in str(error)  # noqa: PT017
+                else:
+                    spread, changes = spread ^ {number}, changes + 1
+        finally:
+            done.set()
+        writer.result()
+    assert [each for port in cluster.ports for each in cluster.node(port).info("keyspace")] == []
+
+
+def test_database_0_reaches_no_other_database(cluster):
+    plain = cluster.proxy_port
+    ask(plain, "SELECT 2|SET secret 1")
+    assert cluster.node(plain).execute_command("ACL SETUSER one on >pw ~* +@all -select +select|1")
+    until(plain, "AUTH one pw|SELECT 1|SET a 1", ["OK"] * 3)
+    reads = "GET {db2}:secret|MGET a {db2}:secret|EVAL return(redis.call('get',ARGV[1])) 1 {db2} {db2}:secret"
+    assert all("reserved for database 2" in each for each in ask(plain, f"AUTH one pw|{reads}")[1:])
+    assert "reserved for database 2" in last(plain, "MSETEX 2 a 1 {db2}:secret 2")
+    assert last(plain, "AUTH one pw|SELECT 2").startswith("NOPERM")
+    for port in (plain, *cluster.ports):
+        assert ask(port, "KEYS *|DBSIZE|RANDOMKEY|FLUSHDB") == [[], 0, None, "OK"]
+    assert last(plain, "SELECT 2|GET secret") == "1"
+
+
+@pytest.mark.parametrize(("number", "rules"), [(0, ""), (1, ""), (0, "-unlink"), (1, "-scan")])
+def test_flushdb_of_a_large_database_spares_the_others(cluster, number, rules):
+    plain = cluster.proxy_port
+    assert last(plain, f"ACL SETUSER flusher reset on >pw{number}{rules} ~* +@all {rules}") == "OK"
+    fill = "for i = 0, ARGV[1] do redis.call('set', '{b}' .. i, i) end"
+    cluster.node(plain, db=number, socket_timeout=60).eval(fill, 1, "b", AT_ONCE)
+    ask(plain, "SELECT 2|SET a 1|SELECT 3|SET a 1")
+    until(plain, f"AUTH flusher pw{number}{rules}|SELECT {number}|FLUSHDB|DBSIZE", ["OK", "OK", "OK", 0])
+    assert ask(plain, "SELECT 2|GET a|SELECT 3|GET a")[1::2] == ["1", "1"]
+
+
+@pytest.mark.parametrize("spread", ["0", "1", "none"])
+def test_events_carry_the_number_of_their_database(cluster, spread):
+    plain = cluster.proxy_port
+    assert (
+        ask(plain, f"CONFIG SET spread-databases {spread}|CONFIG SET notify-keyspace-events KEA")
+        == ["OK"] * 2
+    )
+    with cluster.node(plain).pubsub() as events:
+        events.psubscribe("__key*")
+        assert events.get_message(timeout=30)["type"] == "psubscribe"
+        for number in range(3):
+            ask(plain, f"SELECT {number}|SET a 1")
+            heard = [events.get_message(timeout=30) for _ in range(2)]
+            assert [(each["channel"], each["data"]) for each in heard] == [
+                (b"__keyspace@%d__:a" % number, b"set"),
+                (b"__keyevent@%d__:set" % number, b"a"),
+            ]
+
+
+def test_a_client_that_waits_in_a_changed_database_is_disconnected(cluster):
+    with open_socket(cluster.proxy_port, 30) as link, closing(Wire(link)) as wire:
+        wire.call(b"SELECT", b"1")
+        link.sendall(b"BLPOP jobs 0\r\n")
+        wait_until(lambda: any(cluster.node(port).info()["blocked_clients"] for port in cluster.ports))
+        assert last(cluster.proxy_port, "CONFIG SET spread-databases 1") == "OK"
+        assert link.recv(100) == b""
+
+
+def test_status_and_delete_know_each_database(cluster):
+    plain = cluster.proxy_port
+    ask(plain, "CONFIG SET spread-databases 1|MSET a 1 b 2 c 3|SELECT 1|MSET a 1 b 2|SELECT 2|SET a 1")
+    found = status(cluster)
+    rows = [(each["number"], each["kind"], each["keys"], each["shard"] > 0) for each in found["databases"]]
+    assert rows == [(0, "whole", 3, True), (1, "spread", 2, False), (2, "whole", 1, True)]
+    assert found["routers"] == [
+        {"plain": f"127.0.0.1:{plain}", "cluster": f"127.0.0.1:{cluster.router_port}"}
+    ]
+    sizes = "DBSIZE|SELECT 1|DBSIZE|SELECT 2|DBSIZE"
+    for path, left in (("/1", [3, 0, 1]), ("", [0, 0, 1]), ("/2", [0, 0, 0])):
+        done = grapevine("delete", "--yes", "--match", "*", "-u", f"redis://127.0.0.1:{plain}{path}")
+        assert done.returncode == 0, done.stderr
+        assert ask(plain, sizes)[::2] == left
+
+
+def test_a_backup_carries_the_setting(cluster, tmp_path):
+    plain, saved = cluster.proxy_port, str(tmp_path / "saved")
+    ask(plain, "CONFIG SET spread-databases 1|SET a 0|SELECT 1|SET a 1")
+    assert run(cluster, "backup", "--to", saved).returncode == 0
+    assert ask(plain, "FLUSHALL|CONFIG SET spread-databases 0") == ["OK", "OK"]
+    refused = run(cluster, "restore", "--from", saved)
+    assert (refused.returncode, "spread-databases" in refused.stderr) == (1, True), refused.stderr
+    assert run(cluster, "config", "reset", "spread-databases").returncode == 0
+    restored = run(cluster, "restore", "--from", saved)
+    assert restored.returncode == 0, restored.stderr
+    assert ask(plain, "GET a|SELECT 1|GET a") == ["0", "OK", "1"]
+
+
+@pytest.mark.long
+def test_a_following_cluster_copies_the_setting(cluster, tmp_path):
+    ask(cluster.proxy_port, "CONFIG SET spread-databases 1|MSET a 0 b 0|SELECT 1|MSET a 1 b 1")
+    with running_cluster(tmp_path / "copy", shards=1, replicas=0) as copy:
+        source = (f"rediss://:{PASSWORD}@127.0.0.1:{cluster.port}", "--source-cacert")
+        started = run(copy, "follow", "--no-users", *source, str(cluster.directory / "tls" / "ca.crt"))
+        assert started.returncode == 0, started.stdout + started.stderr
+        until(copy.proxy_port, "MGET a b|SELECT 1|MGET a b", [["0", "0"], "OK", ["1", "1"]])
