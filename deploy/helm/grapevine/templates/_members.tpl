@@ -107,6 +107,9 @@ spec:
             {{- if $tier.size }}
             {{- include "grapevine.tieringArguments" $tier.size | nindent 12 }}
             {{- end }}
+            {{- if $values.zones.readFromNodes }}
+            - --zone-of-node=$(NODE)
+            {{- end }}
           ports:
             - {name: client, containerPort: {{ $port }}}
             - {name: bus, containerPort: {{ add 10000 $port }}}
