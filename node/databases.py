@@ -21,13 +21,20 @@ if TYPE_CHECKING:
 
 SETTING: Final = "spread-databases"
 SNAPSHOT_FIELD: Final = b"spread-databases"  # the setting, in snapshots and backups
+USUAL_COUNT: Final = 16  # as in a new cluster, so that a node which is started by hand fits in
 _SAMPLED_KEYS: Final = 4_096  # for all whole databases together
 _AT_A_ROUTER: Final = b"connect to a router's port for them (router-proxy-port)"
 
 
 def stored_count(config: Config) -> int:
-    """The number of databases that a cluster node stores. Only these can be spread."""
-    return max(config.integer("cluster-databases"), config.integer("spread-databases-limit"))
+    """The number of databases that a cluster node stores. Only these can be spread.
+
+    A value in its own configuration makes its own room. The cluster's value does not, because the number
+    would then change at the next start.
+    """
+    count = max(config.integer("cluster-databases"), config.integer("spread-databases-limit"))
+    highest = max(layout_of(config, str(config.from_cluster(SETTING, None).value)).spread, default=0)
+    return max(USUAL_COUNT, highest + 1) if count <= highest < config.integer("databases") else count
 
 
 def layout_of(config: Config, text: str | None = None) -> DatabaseLayout:
@@ -75,7 +82,7 @@ class MemberDatabases:
         if highest >= self._engine.keyspace.shown_count:
             return (
                 f"this member has no room to spread database {highest}. First run grapevine restart --set"
-                f" spread-databases-limit={max(16, highest + 1)}"
+                f" spread-databases-limit={max(USUAL_COUNT, highest + 1)}"
             )
         return ""
 

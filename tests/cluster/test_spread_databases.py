@@ -14,7 +14,7 @@ from router.proxy.databases import AT_ONCE
 from tests.cluster.access import PASSWORD, open_socket
 from tests.cluster.asking import ask, last, until
 from tests.cluster.local import grapevine, running_cluster
-from tests.support.oracle import Wire
+from tests.support.oracle import NodeServer, Wire
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended]
@@ -54,6 +54,17 @@ def test_errors_lead_to_the_remedy(cluster):
     assert ask(plain, "SET a 1|RENAME a b|KEYS *") == ["OK", "OK", ["b"]]
     assert "is whole" in last(cluster.port, "SET b 1")
     assert "grapevine config set" in last(cluster.port, "CONFIG SET spread-databases 0")
+
+
+def test_status_notices_a_plain_client_at_the_redirecting_port(cluster):
+    assert all(reply.startswith("MOVED") for reply in ask(cluster.router_port, "GET a|GET a"))
+    [warning] = [each for each in status(cluster)["warnings"] if "MOVED" in each]
+    assert warning.endswith(f"needs port {cluster.proxy_port}.")
+
+
+def test_a_value_in_the_configuration_makes_its_own_room():
+    with NodeServer("--cluster", "--set", "spread-databases=0 2") as node:
+        until(node.port, "CLUSTER ADDSLOTSRANGE 0 16383|SELECT 2|SET a 1", ["OK", "OK"])
 
 
 def test_cluster_clients_select_the_spread_databases(cluster):
