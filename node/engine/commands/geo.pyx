@@ -421,8 +421,7 @@ cdef int _store_found(Session s, const Search *search, const Sortable *rows, int
     elif not s.keyspace.remove(s.database, &target):
         return s.reply_int64(0)
     s.changed_at(search.store_index)
-    if search.shape.vertices != NULL:  # older replicas do not know BYPOLYGON
-        replicate_sorted(s, &target)
+    replicate_sorted(s, &target)  # another server would break ties, round distances or choose ANY in its own way
     return s.reply_int64(count)
 
 

@@ -215,7 +215,7 @@ cdef int _lrem(Session s) except -1:
     cdef Key key = s.key_at(1)
     cdef Entry *entry
     cdef int64_t most = 0, removed
-    cdef bint backwards
+    cdef bint backwards, is_lowest
     if not s.int64_at(2, &most):
         return 0
     entry = s.keyspace.find(s.database, &key)
@@ -223,13 +223,19 @@ cdef int _lrem(Session s) except -1:
         return s.reply_int64(0)
     if not check_type(s, entry, TYPE_LIST):
         return 0
-    backwards = most < 0
-    if most == 0 or most < -INT64_MAX:
+    backwards, is_lowest = most < 0, most < -INT64_MAX
+    if most == 0 or is_lowest:
         most = INT64_MAX
     elif backwards:
         most = -most
     removed = list_remove_equal(s.keyspace, s.database, &key, entry, s.argv[3], most, backwards)
     s.changed(removed)
+    if is_lowest and removed > 0:  # Valkey refuses that count
+        s.effect(4)
+        s.effect_arg_word("LREM")
+        s.effect_arg(key.name)
+        s.effect_arg_int64(0)
+        s.effect_arg(s.argv[3])
     return s.reply_int64(removed)
 
 

@@ -57,7 +57,7 @@ from node.engine.structures.zset cimport (
     zset_new,
 )
 from node.engine.commands.list_commands cimport whole_number
-from node.engine.commands.zset_edit cimport double_at, reply_scored_count, reply_with_score
+from node.engine.commands.zset_edit cimport double_at, is_portable_number, reply_scored_count, reply_with_score
 
 cdef enum:
     UNION = 0
@@ -419,6 +419,18 @@ cdef int _answer(Session s, Zset *result, bint with_scores) except -1:
     return 0
 
 
+# For a storing command with valid options.
+cdef bint _has_portable_weights(Session s, int source_count) noexcept:
+    cdef int index = 3 + source_count
+    while index < s.argc:
+        if span_is(s.argv[index], "AGGREGATE"):
+            index += 1
+        elif not span_is(s.argv[index], "WEIGHTS") and not is_portable_number(s.argv[index]):
+            return False
+        index += 1
+    return True
+
+
 cdef int _merge(Session s, int kind, bint storing) except -1:
     cdef Merge merge = Merge(kind, BY_SUM, False, 0, 0, NULL)
     cdef Zset *result = NULL
@@ -442,7 +454,9 @@ cdef int _merge(Session s, int kind, bint storing) except -1:
             return _answer(s, result, merge.with_scores)
         target = s.key_at(1)
         _store(s, target, &result)
-        return replicate_sorted(s, &target) if merge.aggregate == BY_COUNT else 0  # older replicas do not know COUNT
+        if merge.aggregate == BY_COUNT or not _has_portable_weights(s, merge.source_count):  # older replicas do not know COUNT
+            replicate_sorted(s, &target)
+        return 0
     finally:
         free(merge.source)
         if result != NULL:

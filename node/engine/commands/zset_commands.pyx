@@ -33,6 +33,7 @@ from node.engine.commands.zset_edit cimport (
     edit_put,
     edit_remove,
     edit_score,
+    is_portable_number,
     reply_scored_count,
     reply_with_score,
     sorted_at,
@@ -138,9 +139,33 @@ cdef int add_scores(Session s, int flags, int member_index, int step, int count,
         edit_close(s.keyspace, &editor)
         if added + updated > 0:
             s.changed(added + updated)
+    if added + updated > 0 and s.engine.effects.active and not s.apply_stream:
+        _replicate_scores(s, flags, member_index, step, count, scores)
     if flags & ADD_UP:
         return s.reply_double(score) if taken else s.reply_null()
     return s.reply_int64(added + updated if flags & COUNT_CHANGED else added)
+
+
+# Replicates the command as a ZADD with the parsed scores, unless all its numbers are portable.
+cdef int _replicate_scores(Session s, int flags, int member_index, int step, int count, const double *scores) except -1:
+    cdef uint8_t text[DOUBLE_TEXT_BYTES]
+    cdef int index
+    for index in range(count * step):
+        if index % step != step - 1 and not is_portable_number(s.argv[member_index - step + 1 + index]):
+            break
+    else:
+        return 0
+    options = [(ONLY_NEW, b"NX"), (ONLY_OLD, b"XX"), (ONLY_GREATER, b"GT"), (ONLY_LESS, b"LT"), (ADD_UP, b"INCR")]
+    words = [word for flag, word in options if flags & flag]
+    s.effect(2 + <int> len(words) + 2 * count)
+    s.effect_arg_word("ZADD")
+    s.effect_arg(s.argv[1])
+    for word in words:
+        s.effect_arg_word(word)
+    for index in range(count):
+        s.effect_arg(span_of(text, double_to_bytes(scores[index], text)))
+        s.effect_arg(s.argv[member_index + step * index])
+    return 0
 
 
 cdef int _zadd(Session s) except -1:

@@ -32,6 +32,7 @@ cdef int edit_close(Keyspace keyspace, Editor *editor) except -1
 
 # --- parsing arguments. False: invalid; functions that take the session then write the error ----------------
 cdef bint double_at(Session s, int index, double *value, const char *error) except -1
+cdef bint is_portable_number(Span text) noexcept
 cdef bint lex_bound_of(Span text, LexBound *bound) noexcept
 
 # --- replies ----------------------------------------------------------------------------------------------

@@ -24,7 +24,7 @@ from node.engine.structures.object cimport Object
 from node.engine.memory.run cimport run_at, run_count
 from node.engine.memory.scores cimport span_to_double
 from node.engine.requests.session cimport Session
-from node.engine.memory.span cimport Span, span_of
+from node.engine.memory.span cimport Span, span_is, span_of
 from node.engine.structures.zset cimport (
     LexBound,
     Sorted,
@@ -278,6 +278,18 @@ cdef int edit_close(Keyspace keyspace, Editor *editor) except -1:
 
 
 # --- arguments -------------------------------------------------------------------------------------------
+
+# Whether every version of Redis and Valkey reads this valid score or bound as we do. Some refuse hexadecimal digits, blanks, an empty
+# text, or an exponent that overflows. A command with such a number is replicated as its effect.
+cdef bint is_portable_number(Span text) noexcept:
+    cdef Py_ssize_t at, first = text.len_bytes > 0 and text.at[0] == c'('
+    cdef Span rest = span_of(text.at + first, text.len_bytes - first)
+    for at in range(first, text.len_bytes):
+        if c'0' <= text.at[at] <= c'9' or text.at[at] == c'.' or text.at[at] == c'-':
+            continue
+        return span_is(rest, "INF") or span_is(rest, "+INF") or span_is(rest, "-INF")
+    return 0 < rest.len_bytes <= 64
+
 
 cdef bint double_at(Session s, int index, double *value, const char *error) except -1:
     if span_to_double(s.argv[index], value):

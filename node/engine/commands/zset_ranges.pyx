@@ -29,6 +29,7 @@ from node.engine.commands.zset_edit cimport (
     edit_at,
     edit_close,
     edit_cut,
+    is_portable_number,
     lex_bound_of,
     reply_scored_count,
     reply_with_score,
@@ -59,6 +60,7 @@ cdef struct Range:
     double high
     bint low_open
     bint high_open
+    bint is_portable  # BY_SCORE: see is_portable_number
     LexBound low_text
     LexBound high_text
 
@@ -68,6 +70,7 @@ cdef bint _read_ends(Session s, Range *wanted, int low_index, int high_index) ex
     if wanted.kind == BY_RANK:
         return s.int64_at(low_index, &wanted.start) and s.int64_at(high_index, &wanted.stop)
     if wanted.kind == BY_SCORE:
+        wanted.is_portable = is_portable_number(s.argv[low_index]) and is_portable_number(s.argv[high_index])
         if span_to_bound(s.argv[low_index], &wanted.low, &wanted.low_open):
             if span_to_bound(s.argv[high_index], &wanted.high, &wanted.high_open):
                 return True
@@ -205,7 +208,7 @@ cdef int _zrevrangebylex(Session s) except -1:
 cdef bint _is_ambiguous(const Range *wanted, const Sorted *zset) noexcept:
     cdef Walk lowest, highest
     if wanted.kind != BY_TEXT:
-        return False
+        return wanted.kind == BY_SCORE and not wanted.is_portable
     walk_begin(&lowest, zset, 0, False)
     walk_begin(&highest, zset, zset.count - 1, False)
     return walk_next(&lowest) and walk_next(&highest) and lowest.score != highest.score

@@ -81,3 +81,26 @@ def test_a_flush_of_a_prefix_is_one_transaction():
     node = Watched()
     node.pipeline([[b"CLIENT", b"PREFIX", b"{p}"], *([b"SET", name, b"v"] for name in MANY)])
     assert node.effects_of([b"FLUSHDB"]) == ["MULTI", "DEL", "DEL", "DEL", "EXEC"]
+
+
+@pytest.mark.parametrize(
+    ("line", "effects"),
+    [
+        ("ZADD z GT CH 0x10 a 2 c", "ZADD z GT 16 a 2 c"),
+        ("ZINCRBY z 0x10 a", "ZADD z INCR 16 a"),
+        ("ZADD z -1.5 a +inf c", "ZADD z -1.5 a +inf c"),
+        ("ZREMRANGEBYSCORE z \t1 2", "ZREMRANGEBYRANK z 0 0"),
+        ("ZREMRANGEBYSCORE z (0 2", "ZREMRANGEBYSCORE z (0 2"),
+        ("ZRANGESTORE to z 0x1 2 BYSCORE", "MULTI DEL to ZADD to 1 a EXEC"),
+        ("ZUNIONSTORE to 1 z WEIGHTS 0x2", "MULTI DEL to ZADD to 2 a 10 b EXEC"),
+        ("GEOADD g 0x0 0 m", "ZADD g 3377699720527872 m"),
+        ("GEOSEARCHSTORE to z FROMMEMBER a BYRADIUS 1 km COUNT 1", "MULTI DEL to ZADD to 1 a EXEC"),
+        ("LREM list -9223372036854775808 a", "LREM list 0 a"),
+    ],
+)
+def test_what_another_server_could_read_differently_is_replicated_as_its_effect(line, effects):
+    node = Watched()
+    node.feed(b"ZADD z 1 a 5 b\r\nRPUSH list a b\r\n")
+    offset = node.engine.effects.offset
+    node.feed(request(line.encode().split(b" ")))
+    assert b" ".join(word for each in effects_since(node.engine, offset) for word in each).decode() == effects
