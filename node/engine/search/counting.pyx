@@ -9,7 +9,7 @@ A window's places are consecutive ids. If few documents have the rarest words th
 and the other terms are only looked up for them.
 """
 
-from libc.stdint cimport INT64_MAX, UINT32_MAX, uint16_t
+from libc.stdint cimport INT64_MAX, UINT32_MAX, UINT64_MAX, uint16_t
 from libc.stdlib cimport free, malloc
 from libc.string cimport memcpy, memset
 
@@ -408,7 +408,7 @@ cdef uint64_t _doubtful(Counting self, uint32_t number) noexcept:
     cdef uint64_t bits = page.doubtful
     cdef int place
     if self.hides_keys or not self.serves_all:
-        return page.used
+        return UINT64_MAX  # also free places: a key that had left may have been dropped since it was marked
     if page.earliest_ms < self.index.keyspace.now_ms:
         self.budget_ns -= RECORD_NS
         page.earliest_ms = INT64_MAX
@@ -542,6 +542,8 @@ cdef class Counting(Filter):
     cdef void begin_step(self, int64_t budget_ns) noexcept:
         Filter.begin_step(self, budget_ns)
         self.sources_open = False
+        if self.window != NULL and self.serves_all:  # slots may have begun to move since the last step
+            self.serves_all = self.index.serves_all()
 
     cdef bint begin_counting(self, bint keeps_matches) except -1:
         cdef Clause *root = <Clause *> self.clauses.data
