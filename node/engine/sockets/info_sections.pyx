@@ -154,7 +154,7 @@ def stats_lines(node, scripts):
     # Every payload is checked.
     lines.number("dump_payload_sanitizations", _calls(engine, "restore") + _calls(engine, "restore-asking"))
     lines.number("client_query_buffer_limit_disconnections", counters.query_limit_disconnections)
-    lines.number("client_output_buffer_limit_disconnections", counters.output_limit_disconnections)
+    lines.number("client_output_buffer_limit_disconnections", counters.output_limit_disconnections + events.get("replicas_over_limit", 0))
     lines.number("eventloop_cycles", meter.turns)
     lines.number("eventloop_duration_sum", meter.turns_us)
     lines.number("eventloop_duration_cmd_sum", meter.commands_us())

@@ -527,10 +527,11 @@ cdef class Outflow(Connections):
         if session.feed_offset == engine.effects.offset:
             return 0
         if not engine.effects.has(session.feed_offset):
+            engine.counters.output_limit_disconnections += 1
             self.close(
                 session,
                 f"the replica fell behind the backlog (wants {session.feed_offset}, "
-                f"oldest is {engine.effects.start}): raise repl-backlog-size",
+                f"oldest is {engine.effects.start}): raise client-output-buffer-limit replica, or repl-backlog-size",
             )
             return 0
         while session.feed_offset < engine.effects.offset:

@@ -806,6 +806,8 @@ async def test_a_feed_that_falls_behind_the_ring_is_closed(served: Served) -> No
         await receive_exactly(writer, 4)
     await until(lambda: bool(reasons))
     assert "fell behind the backlog" in reasons[0]
+    assert "client-output-buffer-limit" in reasons[0]
+    assert served.engine.statistics()["output_limit_disconnections"] == 1
 
 
 async def test_an_expired_lease_drops_replies(served: Served) -> None:
