@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import lru_cache
 from itertools import groupby
 from types import MappingProxyType
 from typing import Final, Literal, TypeAlias
@@ -90,6 +91,8 @@ class ShardView:
         synced: with `quorum`, each member must also have the write on disk.
         giving: slots that may be about to move to another shard, as '<migration name> <target shard>
             <first>-<last> ...'. The next primary must confirm their owner before it serves them.
+        emptied: slots that have left this shard with their keys, as '<first>-<last> ...'. Keys of them in an
+            older copy are outdated. The list may be incomplete.
     """
 
     id: str
@@ -100,11 +103,14 @@ class ShardView:
     quorum: bool = False
     synced: bool = False
     giving: str = ""
+    emptied: str = ""
 
     def given_slots(self) -> list[int]:
         """The slots that may be about to leave this shard."""
-        bounds = (word.partition("-") for word in self.giving.split()[2:])
-        return [slot for first, _, last in bounds for slot in range(int(first), int(last or first) + 1)]
+        return _slots_named(self.giving.split()[2:])
+
+    def emptied_slots(self) -> frozenset[int]:
+        return _emptied_slots(self.emptied)
 
     def to_data(self) -> Plain:
         """As content of the register `shard/<id>`."""
@@ -117,6 +123,8 @@ class ShardView:
             data["synced"] = True
         if self.giving:
             data["giving"] = self.giving
+        if self.emptied:
+            data["emptied"] = self.emptied
         return data
 
     @classmethod
@@ -152,7 +160,20 @@ class ShardView:
         giving = data.get("giving", "")
         if not isinstance(giving, str):
             raise MessageError(f"register 'shard/{shard_id}' holds slots to give that are no text")
-        return cls(shard_id, primary, members, epoch, successor, quorum, synced, giving)
+        emptied = data.get("emptied", "")
+        if not isinstance(emptied, str):
+            raise MessageError(f"register 'shard/{shard_id}' holds emptied slots that are no text")
+        return cls(shard_id, primary, members, epoch, successor, quorum, synced, giving, emptied)
+
+
+def _slots_named(words: list[str]) -> list[int]:
+    bounds = (word.partition("-") for word in words)
+    return [slot for first, _, last in bounds for slot in range(int(first), int(last or first) + 1)]
+
+
+@lru_cache(maxsize=16)  # a tool's move asks for each of its slots
+def _emptied_slots(text: str) -> frozenset[int]:
+    return frozenset(_slots_named(text.split()))
 
 
 def rules_from_data(data: Plain) -> str:

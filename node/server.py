@@ -540,7 +540,7 @@ class Node:
         follow.settings = self.settings
         self._close_listeners.append(cluster.shard_role.migrations.imports.on_close)
         cluster.shard_role.files = self.persistence
-        cluster.shard_role.remember(stored)
+        self.replication.begin_loading(stored)
         watch_announcement(config, service, port, cluster.prefer_endpoint)
         hot_keys = HotKeyNews(self.engine, self.replication, config, lambda: tags.serves)
         assert self.settings is not None

@@ -21,6 +21,7 @@ from node.engine.scripts.scripts import scripts_in
 from node.namespaces.manager import NAMESPACES_FIELD, manager_of
 from node.persistence.paced_snapshot import take_functions
 from node.search_hooks import take_indexes
+from node.slots.slot_marks import MARKS_FIELD, parse_marks, role_with_slots
 
 if TYPE_CHECKING:
     from node.engine.data.keyspace import Keyspace
@@ -62,7 +63,8 @@ class StateKind:
 
     Attributes:
         name: also identifies the kind in the slot migration protocol.
-        flush, snapshot, log_replay: FLUSHALL; writing a snapshot; applying the AOF or a primary's stream.
+        flush: a client has flushed a database, or all (-1).
+        snapshot, log_replay: writing a snapshot; applying the AOF or a primary's stream.
         load: a snapshot has been decoded, at a start or in a full sync. Returns what it left out.
         set_aside: another data set is about to be decoded. Returns the function that undoes this.
         discard: the data set is given up: the node leaves its shard, or a restore begins or fails.
@@ -70,7 +72,7 @@ class StateKind:
     """
 
     name: bytes
-    flush: Note
+    flush: Callable[[Engine, int], None] | Note
     snapshot: Note
     log_replay: Note
     load: Callable[[Engine, Decoder, bool], list[str]] | Note
@@ -176,6 +178,22 @@ def _load_namespaces(engine: Engine, decoder: Decoder, is_own_file: bool) -> lis
     return []
 
 
+def _flush_arrived(engine: Engine, database: int) -> None:
+    if (role := role_with_slots(engine)) is not None:
+        role.migrations.imports.flush(database)
+
+
+def _load_marks(engine: Engine, decoder: Decoder, _strict: bool) -> list[str]:
+    if (role := role_with_slots(engine)) is not None:
+        role.manual_moves.replace(parse_marks(decoder.aux.get(MARKS_FIELD, b"")))
+    return []
+
+
+def _discard_marks(engine: Engine) -> None:
+    if (role := role_with_slots(engine)) is not None:
+        role.manual_moves.replace(())
+
+
 _KEPT: Final = Note("unchanged")
 _IN_REGISTER: Final = Note("unchanged: the voters hold it, and gossip spreads it")
 
@@ -190,6 +208,21 @@ KINDS: Final = (
         discard=lambda engine: engine.keyspace.clear(-1),
         slot_move=Note("sent as commands into hidden databases (slots/slot_export.py)"),
         follow=Note("replaced slot by slot (follow/staged_copy.py)"),
+    ),
+    StateKind(
+        # The marks of slots that move key by key, and the hidden keys of slots that move whole. A promoted
+        # replica has both, and settles them with the voters (slots/slot_migrations.py, misplaced_keys.py).
+        name=b"MOVING-SLOTS",
+        flush=_flush_arrived,
+        snapshot=Note(
+            "marks are an aux field; a backup has no hidden keys, and waits for those that have left"
+        ),
+        log_replay=Note("changed by REPLCONF SLOTS and CLUSTER SYNCSLOTS SHIFT"),
+        load=_load_marks,
+        set_aside=Note("the marks are unchanged until `load`"),
+        discard=_discard_marks,
+        slot_move=Note("a slot moves in one way at a time (slots/move_rules.py)"),
+        follow=Note("not copied: the follower has a slot map of its own"),
     ),
     StateKind(
         name=b"FUNCTIONS",
@@ -269,6 +302,13 @@ KINDS: Final = (
         follow=Note("set when the copy is complete"),
     ),
 )
+
+
+def flush(engine: Engine, database: int) -> None:
+    """Completes a client's FLUSHDB, or FLUSHALL (`database` -1). What changes here is replicated."""
+    for kind in KINDS:
+        if not isinstance(kind.flush, Note):
+            kind.flush(engine, database)
 
 
 def load(engine: Engine, decoder: Decoder, *, strict: bool) -> list[str]:

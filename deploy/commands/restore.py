@@ -23,10 +23,12 @@ from deploy.backups.backup_files import BackupSource, SnapshotFile
 from deploy.backups.log_source import PartlyRestored, open_source
 from deploy.commands.backup import Members, find_primaries
 from deploy.commands.verify import read_source
-from node.backups.manifest import slot_set
+from node.backups.manifest import slot_set, write_slots
 from node.backups.primaries import Primary, all_learn, check_slots, close_all, first_failure
+from node.backups.restore import slots_to_load
 from node.config.config_file import split_words
 from node.config.s3_url import Location
+from node.version import is_at_least
 
 if TYPE_CHECKING:
     from deploy.local.report import Reporter
@@ -39,6 +41,7 @@ WRITE_MS: Final = 60_000
 POLL_INTERVAL_S: Final = 0.2
 SYNC_S: Final = 60.0  # time for the replicas to sync, plus one second per SYNC_BYTES
 SYNC_BYTES: Final = 10_000_000
+STRAYS_SINCE: Final = (0, 8)
 RETRY: Final = "send FLUSHALL and FUNCTION FLUSH to each primary and retry"
 
 
@@ -120,10 +123,9 @@ async def _fill(
     try:
         _check_databases(primaries, source)
         progress = _Progress(reporter, primaries, source)
-        with first_failure():
-            async with trio.open_nursery() as nursery:
-                for primary in primaries:
-                    nursery.start_soon(_feed, primary, source, progress)
+        await _feed_all(primaries, source, progress, strays=False)
+        if source.manifest is not None and _taken(primaries) < source.manifest.keys:
+            await _feed_all([*filter(_knows_strays, primaries)], source, progress, strays=True)
         _check_counts(primaries, source)
         await _adopt_databases(primaries, reporter)
         await _define_namespaces(primaries, source, reporter)
@@ -176,10 +178,25 @@ def _check_databases(primaries: Sequence[Primary], source: BackupSource) -> None
         )
 
 
-async def _feed(primary: Primary, source: BackupSource, progress: _Progress) -> None:
+async def _feed_all(
+    primaries: Sequence[Primary], source: BackupSource, progress: _Progress, *, strays: bool
+) -> None:
+    """One pass over the files; see node/backups/restore.py."""
+    with first_failure():
+        async with trio.open_nursery() as nursery:
+            for primary in primaries:
+                nursery.start_soon(_feed, primary, source, progress, strays)
+
+
+def _knows_strays(primary: Primary) -> bool:
+    return is_at_least(str(primary.facts["version"]), STRAYS_SINCE)
+
+
+async def _feed(primary: Primary, source: BackupSource, progress: _Progress, strays: bool) -> None:
     """Sends a primary the files that may hold keys of its slots."""
-    for part in _parts_for(primary, source):
-        await primary.ask("BACKUP", "FILE", str(part.path))
+    for part in _parts_for(primary, source, strays=strays):
+        slots = ("STRAYS" if strays else "OWNED", write_slots(part.ranges))
+        await primary.ask("BACKUP", "FILE", str(part.path), *(slots if _knows_strays(primary) else ()))
         try:
             # A hung store must not delay a cancellation. The generator closes its file when it is freed.
             content = part.pieces(PIECES_AHEAD * PIECE_BYTES)
@@ -202,13 +219,19 @@ async def _write(primary: Primary, pieces: Sequence[bytes]) -> None:
         primary.checked(reply)
 
 
-def _parts_for(primary: Primary, source: BackupSource) -> list[SnapshotFile]:
+def _parts_for(primary: Primary, source: BackupSource, *, strays: bool = False) -> list[SnapshotFile]:
     mine = slot_set(primary.ranges)
-    return [part for part in source.parts if mine & slot_set(part.ranges)]
+    return [part for part in source.parts if slots_to_load(mine, part.ranges, strays=strays)]
+
+
+def _taken(primaries: Sequence[Primary]) -> int:
+    return sum(
+        int(each.facts.get(name, 0)) for each in primaries for name in ("keys", "expired", "duplicates")
+    )
 
 
 def _check_counts(primaries: Sequence[Primary], source: BackupSource) -> None:
-    taken = sum(primary.number("keys") + primary.number("expired") for primary in primaries)
+    taken = _taken(primaries)
     if source.manifest is not None and taken != source.manifest.keys:
         raise Failed(
             f"{source.place} has {source.manifest.keys} keys, but {taken} were loaded: the cluster is empty"

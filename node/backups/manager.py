@@ -31,6 +31,7 @@ from node.persistence.paced_snapshot import PacedSnapshot, take_functions
 from node.replication.feeder import Sessions
 from node.replication.manager import ReplicationManager
 from node.search_hooks import search_service
+from node.slots.slot_marks import role_with_slots
 from node.version import GRAPEVINE_VERSION
 
 if TYPE_CHECKING:
@@ -127,7 +128,15 @@ class Backups:
 
     def begin(self, session: Session) -> Reply:
         """BACKUP BEGIN: starts the snapshot and resumes writes."""
-        return self._begin(session, self._check_place)
+        return self._begin(session, self._check_settled)
+
+    def _check_settled(self) -> Place:
+        """Like `_check_place`, and our keys must agree with the slots that it names."""
+        if (role := role_with_slots(self._engine)) is not None:
+            role.observe()  # slots that have just become ours may still be hidden
+            if role.election.leads and role.misplaced_keys.superseded():
+                raise CommandError("TRYAGAIN slots have just left this node, and it still has their old keys")
+        return self._check_place()
 
     def salvage(self, session: Session) -> Reply:
         """BACKUP SALVAGE: begins a snapshot of this node's copy, in any role and without a lease.
@@ -141,7 +150,7 @@ class Backups:
         if replication.loading or replication.is_syncing or not replication.complete:
             raise CommandError("TRYAGAIN this node has no complete copy of its data just now")
         shard = cluster.election.shard
-        epoch, ranges = cluster.election.position[0], cluster.topology.ranges_of(shard.id)
+        epoch, ranges = replication.copy.position[0], cluster.topology.ranges_of(shard.id)
         place = Place(cluster.service.cluster_id, cluster.id, shard.id, epoch, ranges)
         self._prepare(session, place)
         self._of(session).hold(self._clock_ms(), HOLD_MS_MAX)  # no other shard waits for this moment
@@ -192,10 +201,14 @@ class Backups:
 
     def keep(self, session: Session, name: str) -> Reply:
         """BACKUP KEEP: writes the snapshot to a local file."""
+        return self.local.keep(session, name, self.hand_over(session), lambda: self._session is session)
+
+    def hand_over(self, session: Session) -> PacedSnapshot:
+        """The snapshot that BACKUP BEGIN has started. The caller writes and closes it."""
         snapshot = self._of(session).hand_over()
         if snapshot is None:
             raise CommandError("ERR BACKUP KEEP comes right after BACKUP BEGIN")
-        return self.local.keep(session, name, snapshot, lambda: self._session is session)
+        return snapshot
 
     # --- restoring ------------------------------------------------------------------------------------------
     def restore(self, session: Session, skip_types: tuple[str, ...] = ()) -> Reply:
@@ -219,9 +232,9 @@ class Backups:
         log.info("a backup is being restored, from %s", session.address)
         return self._status(place)
 
-    def begin_file(self, session: Session, name: str) -> Reply:
+    def begin_file(self, session: Session, name: str, owned: Ranges | None, *, strays: bool) -> Reply:
         """BACKUP FILE: names the file that the following BACKUP WRITE commands carry."""
-        self._fill(session, lambda incoming: incoming.begin_file(name))
+        self._fill(session, lambda incoming: incoming.begin_file(name, owned, strays=strays))
         return OK
 
     def write(self, session: Session, data: bytes) -> Reply:
@@ -235,6 +248,7 @@ class Backups:
         self._fill(session, lambda incoming: incoming.check_databases(session))
         restored = incoming.restored
         counts = {b"keys": restored.keys, b"expired": restored.expired, b"others": restored.others}
+        counts |= {b"duplicates": restored.duplicates} if restored.duplicates else {}
         left_out = [*incoming.left_out, *take_functions(self._engine, [*incoming.functions])]
         flush_libraries(self._engine)  # that was a trial: the restore may still be called off
         texts = {b"left-out": "\n".join(left_out), b"namespaces": "\n".join(incoming.namespaces)}

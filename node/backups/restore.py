@@ -2,6 +2,10 @@
 
 The node starts empty and answers LOADING until the end, so no client sees partial data. After a failure, the
 node is empty again.
+
+A backup that was taken while a slot moved has *strays*: keys in the file of a shard that did not own their
+slot. A stray may be the only copy, or an older copy of what the owner has. So the owners' keys are loaded
+first. If the backup lists more keys than that, a second pass adds the strays that are still missing.
 """
 
 from __future__ import annotations
@@ -9,6 +13,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from gossip.slots import SLOT_COUNT
+from node.backups.manifest import Ranges, slot_set
 from node.databases import SNAPSHOT_FIELD, hidden_by_restore, used_places
 from node.engine.data.database_layout import DatabaseLayout
 from node.engine.data.rdb import Decoder, SnapshotError
@@ -24,11 +30,17 @@ class BadBackup(Exception):
 
 @dataclass(slots=True)
 class Restored:
-    """The counts of a restore. `others`: entries of other shards' slots."""
+    """The counts of a restore. `others`: entries of other shards' slots; `duplicates`: strays left out."""
 
     keys: int = 0
     expired: int = 0
     others: int = 0
+    duplicates: int = 0
+
+
+def slots_to_load(ours: set[int], owned: Ranges, *, strays: bool) -> set[int]:
+    """The slots that one pass takes from a file whose shard `owned` these."""
+    return ours - slot_set(owned) if strays else ours & slot_set(owned)
 
 
 class ShardRestore:
@@ -59,16 +71,28 @@ class ShardRestore:
         self._name = ""
         self._decoder: Decoder | None = None
 
-    def begin_file(self, name: str) -> None:
+    def begin_file(self, name: str, owned: Ranges | None = None, *, strays: bool = False) -> None:
         """Begins the next snapshot file.
+
+        Args:
+            owned: the slots of the shard that wrote it; None if they are unknown.
+            strays: this is the second pass.
 
         Raises:
             BadBackup: the previous file is incomplete.
         """
         self.end_file()
         self._name = name
+        slots = self._slots
+        if owned is not None:
+            ours = set(range(SLOT_COUNT) if slots is None else slots)
+            slots = sorted(slots_to_load(ours, owned, strays=strays))
         self._decoder = Decoder(
-            self._engine.keyspace, keep_expired=False, slots=self._slots, skip_types=self._skip_types
+            self._engine.keyspace,
+            keep_expired=False,
+            slots=None if slots is None or len(slots) == SLOT_COUNT else slots,
+            skip_types=self._skip_types,
+            keep_existing=strays,
         )
 
     def feed(self, data: bytes) -> None:
@@ -110,6 +134,7 @@ class ShardRestore:
         self.restored.keys += decoder.key_count
         self.restored.expired += decoder.expired_count
         self.restored.others += decoder.other_count
+        self.restored.duplicates += decoder.duplicate_count
         self.functions.update(dict.fromkeys(decoder.functions))
         if catalog := decoder.aux.get(CATALOG_FIELD):
             self.catalogs[catalog] = None

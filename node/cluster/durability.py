@@ -6,7 +6,9 @@ gate.
 
 The guarantee of `quorum` starts when the shard's register records that mode. The gate closes earlier, when
 the parameter is set. So a write that runs after the parameter changed is never acknowledged under the old
-mode. A switch to `async` has the opposite order: first the register changes, then the gate opens.
+mode. A switch to `async` has the opposite order: first the register changes, then the gate opens. The
+register takes a stricter mode only when the set has the earlier writes as that mode requires, so that a
+failover under it loses none of them either.
 
 A reply is held for at most twice write-quorum-timeout-ms plus one second. After one timeout (up to two,
 depending on when the tick falls) the primary proposes to remove the slow member. If nothing is committed
@@ -21,7 +23,7 @@ import logging
 from collections.abc import Callable, Iterator
 
 from gossip.topology import ShardView, Topology
-from node.cluster.in_sync import Copy, InSync
+from node.cluster.in_sync import LATE, Copy, InSync
 from node.config.config import Config
 from node.engine.requests.engine import Engine
 from node.replication.feeder import Sessions
@@ -44,6 +46,7 @@ class Durability:
 
     Attributes:
         write_refusal: the error for writes while there are too few copies; otherwise None.
+        awaits_catch_up: a replica's next acknowledgement may change the set or the mode.
     """
 
     def __init__(
@@ -58,6 +61,8 @@ class Durability:
         changed: Callable[[], None],
     ) -> None:
         self.write_refusal: bytes | None = None
+        self.awaits_catch_up = False
+        self._stricter_from = 0  # while a stricter mode is not decided yet: the offset at which it was set
         self._engine = engine
         self._pump = pump
         self._feeder = replication.feeder
@@ -133,7 +138,7 @@ class Durability:
             return
         now_ms = self._clock_ms()
         self._in_sync = InSync(self._member_id, deposed=deposed, began_offset=self._engine.effects.offset)
-        self._progress_ms = now_ms
+        self._progress_ms, self._stricter_from = now_ms, self._engine.effects.offset
         if self._engine.gate.closed:
             self._engine.gate.close(self._engine.effects.offset)  # nothing is committed yet in a new epoch
         self._take_over(shard, now_ms)
@@ -142,7 +147,7 @@ class Durability:
         """Stops leading. Held replies end with an error, because we may no longer acknowledge them."""
         if self._in_sync is None:
             return
-        self._in_sync = None
+        self._in_sync, self.awaits_catch_up = None, False
         self._shard = ShardView("")
         self._end_held(why)
         self._engine.gate.open()
@@ -182,11 +187,13 @@ class Durability:
             return False
         now_ms = self._clock_ms()
         self.replica_acknowledged()
+        behind = self._behind()
+        self.awaits_catch_up = bool(behind)
         if topology is not None:
             members, offsets = topology.members, self._acknowledgements()
             known = {*offsets, *in_sync.decided}
             usable = {name for name in known if name in members and members[name].usable}
-            copies = {name: Copy(ack_offset, name in usable) for name, ack_offset in offsets.items()}
+            copies = {name: Copy(offset, name in usable - behind) for name, offset in offsets.items()}
             in_sync.tick(copies, self._engine.effects.offset, now_ms, dead=frozenset(known - usable))
         gate = self._engine.gate
         if not gate.closed or gate.settled:
@@ -199,6 +206,10 @@ class Durability:
             self._end_held(short)
             self._pump.interrupt()
         self._refuse(short)
+        if self._wants_stricter:
+            lagging = behind | (set(in_sync.wanted[1:]) - self._acknowledgements().keys())
+            if any(in_sync.state(name) == LATE for name in lagging):
+                return False  # until it has caught up, or is overdue
         return not (
             in_sync.settled
             and frozenset(in_sync.wanted) == frozenset(self._shard.in_sync)
@@ -210,8 +221,25 @@ class Durability:
 
     def _configured(self) -> None:
         if self._in_sync is not None:
+            self._stricter_from = self._engine.effects.offset
             self._apply(self._in_sync)
+            if self._wants_stricter:
+                self._feeder.ask_offsets()
             self._changed()
+
+    @property
+    def _wants_stricter(self) -> bool:
+        return (self.quorum_wanted, self.synced_wanted) > (self._shard.quorum, self._shard.synced)
+
+    def _behind(self) -> set[str]:
+        """The online replicas whose acknowledgements do not prove yet that they have caught up."""
+        offsets = self._acknowledgements()
+        floor = self._stricter_from if self._wants_stricter else 0
+        return {
+            replica.member_id
+            for replica in self._feeder.source.attached()
+            if replica.member_id in offsets and offsets[replica.member_id] < max(floor, replica.proof_offset)
+        }
 
     def _apply(self, in_sync: InSync) -> None:
         """Configures the gate and the in-sync set from the parameters and the register."""

@@ -36,9 +36,10 @@ and may be elected. Candidates need not compare logs as in Raft.
    only after the removal is decided. So it always waits for every set that may be the decided one.
 4. A new primary has every acknowledged write (Raft's Leader Completeness). The promotion checks that the
    candidate is in the set of the very register value that it replaces. A member that has lost its copy, by a
-   restart or in a full sync, does not campaign. It refills its copy only from a primary that holds a lease
-   at that moment. By 2, no later epoch exists then, so the member has not confirmed, and forgotten, a write
-   that this primary lacks. The new set is a subset of the old one, so 3 holds in the new epoch.
+   restart or in a full sync, does not campaign until its offset proves that it has caught up (local_copy.py).
+   It refills its copy only from a primary that holds a lease at that moment. By 2, no later epoch exists
+   then, so the member has not confirmed, and forgotten, a write that this primary lacks. The new set is a
+   subset of the old one, so 3 holds in the new epoch.
 5. A deposed primary acknowledges no write that its successor lacks. By 3 it needs the successor's
    confirmation. The successor confirms only writes that it has applied, and closes the old stream before it
    leads. The old primary cannot remove the successor from the set instead, because the register orders the
@@ -75,12 +76,13 @@ reachable member has data and another member is unreachable, the shard waits, at
 `missing_copy_timeout_ms`. With `quorum` it waits without a limit for every member of the in-sync set, because
 that member may have acknowledged writes.
 
-Data loaded from disk is called *stored* until a primary confirms it or its owner leads. It may be older than
-the lost memory, so it counts only if no member of the in-sync set kept its memory. Then the highest (epoch,
-offset) leads, and the returning primary wins a tie. With `fsync`, a member whose stored data is of the
-current epoch has every acknowledged write and need not wait for the others. If the primary does not return
-within `return_wait_ms`, an in-sync replica campaigns with stored data: with `async` always, with `fsync` in
-the case just named, with `quorum` never. A copy in memory that may not campaign is announced as stored, too.
+Data loaded from disk is called *stored* until it has caught up with a primary, or its owner leads. It may be
+older than the lost memory, so it counts only if no member of the in-sync set kept its memory. Then the
+highest (epoch, offset) leads, and the returning primary wins a tie. With `fsync`, a member with an intact AOF
+of the current epoch has every acknowledged write and need not wait for the others. If the primary does not
+return within `return_wait_ms`, an in-sync replica campaigns with stored data: with `async` always, with
+`fsync` in the case just named, with `quorum` never. A copy in memory that may not campaign is announced as
+stored, too.
 
 Rejected: letting all replicas campaign at once and the voters choose. The voters would have to persist the
 offsets, which change all the time.
@@ -101,6 +103,7 @@ from gossip.register import Change
 from gossip.topology import MemberView, ShardView, Topology
 from node.cluster.failover_record import FORCED, HANDED_OVER, RECOVERED, UNKNOWN, FailoverRecord
 from node.cluster.shard_register import promotion, renewal, step_down_change
+from node.replication.local_copy import CopyState, LocalCopy
 
 # The reaction to each event in each state. A test checks that every pair is listed.
 #
@@ -279,11 +282,8 @@ class Election:
     So a returning primary waits before it concludes that no copy exists.
 
     Attributes:
-        offset: the replication offset of our data. The shell keeps it current.
-        data_epoch: the epoch in which we led, or of whose primary we hold a complete copy; 0 without a copy.
+        copy: our data. While it is loading we may hand over to a member that has more, but never lead.
         heard_ms: when the replication stream last delivered data.
-        stored, stored_shard: the (epoch, offset) and the shard of the data from our disk.
-        loading: that data is still loading. We may hand over to a member that has more, but never lead.
         keyless: this node holds no key.
         slotless: the shard that we are to lead owns no slots, so it has no data to lose.
         missing_copy_timeout_ms: the parameter of that name; 0 for no limit.
@@ -303,11 +303,7 @@ class Election:
     policy: ElectionPolicy = ElectionPolicy()
     state: str = "alone"
     shard: ShardView = NO_SHARD
-    offset: int = 0
-    data_epoch: int = 0
-    stored: tuple[int, int] = NOTHING_STORED
-    stored_shard: str = ""
-    loading: bool = False
+    copy: LocalCopy = field(default_factory=LocalCopy)
     keyless: bool = False
     slotless: bool = False
     missing_copy_timeout_ms: int = 0
@@ -330,7 +326,6 @@ class Election:
     _refused: bool = False
     _attempts: int = 0
     _verdict: Verdict = "yes"
-    _led_epoch: int = 0  # after a step-down: the epoch of the data that we still hold
     _returned_ms: int = 0
     _called_off: FailoverRecord | None = None  # the last cancelled election since the link was up
     _record: FailoverRecord | None = None
@@ -365,21 +360,9 @@ class Election:
         """Handles evidence against our primary: its process has ended, or it reports that it cannot serve."""
         return self._happens(ElectionEvent("refused", now_ms, self.shard, why))
 
-    def remember(self, shard_id: str, epoch: int, offset: int) -> None:
-        """Records the position of the data that this process loads from its disk."""
-        self.stored_shard, self.stored = shard_id, (epoch, offset)
-
-    def sync_started(self) -> None:
-        """A full sync has begun to replace our data. We hold no copy until it completes."""
-        self.data_epoch = self._led_epoch = 0
-        self.stored = NOTHING_STORED
-
-    def synced(self, epoch: int) -> None:
-        """We hold a complete copy of that epoch's primary and apply its stream."""
-        self.data_epoch = epoch
-        self.stored = NOTHING_STORED
-        self._refused, self._called_off = False, None
-        self._attempts = self._led_epoch = 0
+    def link_up(self) -> None:
+        """Our primary has accepted us, so earlier evidence against it is void."""
+        self._refused, self._called_off, self._attempts = False, None, 0
 
     def pre_voted(self, verdict: Verdict, now_ms: int) -> list[Action]:
         """Handles the pre-vote's current verdict. Call it before `tick`. We campaign only after a yes."""
@@ -416,28 +399,17 @@ class Election:
     @property
     def announced_offset(self) -> int:
         """The replication offset to announce by gossip."""
-        whole = self.data_epoch > 0 and not self._reason_not_to_campaign()
-        return self.offset if whole or self.state == "leading" else -1
-
-    @property
-    def position(self) -> tuple[int, int]:
-        """The epoch and offset of our data, however old it is; NOTHING_STORED without data."""
-        epoch = self.data_epoch or self._led_epoch
-        return (epoch, self.offset) if epoch else self.stored
+        whole = self.copy.is_current and not self.copy.why_not_electable(self.shard, self.member_id)
+        return self.copy.offset if whole or self.state == "leading" else -1
 
     @property
     def announced_stored(self) -> tuple[int, int]:
         """The (epoch, offset) to announce for data that `announced_offset` omits: a last resort."""
-        return self.position if self.announced_offset < 0 else self.stored
+        return self.copy.position if self.announced_offset < 0 else NOTHING_STORED
 
     @property
     def is_candidate(self) -> bool:
         return self.state in ("waiting", "standing")
-
-    @property
-    def has_data(self) -> bool:
-        """Whether we hold any data of the shard, even an old copy."""
-        return self.data_epoch > 0 or self.stored != NOTHING_STORED
 
     @property
     def _floor(self) -> int:
@@ -483,7 +455,7 @@ class Election:
         self._close_record("left the shard", event.now_ms)
         self.state, self.shard, self.wake_ms = "alone", NO_SHARD, None
         self._followed = None
-        self.data_epoch = self._led_epoch = 0
+        self.copy.lose()
         self._refused = self.invited = self.stand_in = False
         self._actions.append(Detach())
 
@@ -494,7 +466,7 @@ class Election:
             self._refused = self.invited = self.stand_in = False
             self._attempts = 0
             self._accusers = {}
-        self._enter(shard)
+        self.copy.enter(shard.id)
         self.state, self.shard, self.wake_ms = "following", shard, None
         self._ask_for_stream()
         if event.kind == "primary_down":
@@ -505,13 +477,6 @@ class Election:
         if wanted != self._followed:
             self._followed = wanted
             self._actions.append(Replicate(*wanted))
-
-    def _enter(self, shard: ShardView) -> None:
-        """Forgets our copy if it belongs to another shard, even if the epoch is the same."""
-        if shard.id != self.shard.id:
-            self.data_epoch = self._led_epoch = 0
-        if shard.id != self.stored_shard:
-            self.stored = NOTHING_STORED
 
     def _consider(self, event: ElectionEvent) -> None:
         """Our primary seems to have failed. Becomes a candidate if eligible, and schedules our turn."""
@@ -524,7 +489,7 @@ class Election:
         rank, rivals = self._rank()
         self.state = "waiting"
         self.wake_ms = event.now_ms + rank * self.policy.turn_ms + self._backoff_ms()
-        if self.data_epoch == 0:  # the primary may be restarting, with more data than we have
+        if not self.copy.is_current:  # the primary may be restarting, with more data than we have
             self.wake_ms += self.policy.return_wait_ms
         if self._record is None:
             reason = event.why if event.kind == "refused" else "dead by gossip"
@@ -533,35 +498,14 @@ class Election:
     def _reason_to_stand_back(self) -> str:
         if self.ending:
             return "this replica is shutting down"
-        return self._reason_not_to_campaign() if self.promotable else NOT_PROMOTABLE
-
-    def _reason_not_to_campaign(self) -> str:
-        shard = self.shard
-        if self.data_epoch == 0:
-            return self._reason_not_to_campaign_with_stored()
-        if shard.quorum:
-            return "" if self.member_id in shard.in_sync else "this replica is not in the in-sync set"
-        if self.data_epoch != shard.epoch:
-            return f"this replica's data is of epoch {self.data_epoch}, the shard is at {shard.epoch}"
-        return ""
-
-    def _reason_not_to_campaign_with_stored(self) -> str:
-        if self.stored == NOTHING_STORED:
-            return "this replica holds no complete copy"
-        if self.loading:
-            return "this replica is loading its data from disk"
-        if self.member_id not in self.shard.in_sync:
-            return "this replica's data is from its disk, and it was not in sync"
-        if self.shard.quorum and not self._stored_is_whole:
-            return "this replica's data is from its disk: others may have more acknowledged writes"
-        return ""
+        return self.copy.why_not_electable(self.shard, self.member_id) if self.promotable else NOT_PROMOTABLE
 
     def _rank(self) -> tuple[int, tuple[tuple[str, int, bool], ...]]:
         """Returns how many usable replicas rank before us, and (id, offset, in sync) for all of them."""
         assert self._topology is not None
         in_sync = self.shard.in_sync
-        mine = (self.member_id not in in_sync, -self.offset, self.member_id)
-        if self.data_epoch == 0:  # replicas that kept their memory rank first
+        mine = (self.member_id not in in_sync, -self.copy.offset, self.member_id)
+        if not self.copy.is_current:  # replicas that kept their memory rank first
             mine = (True, 1, self.member_id)
         rank = 0
         rivals: list[tuple[str, int, bool]] = []
@@ -574,7 +518,10 @@ class Election:
                 self.last_choice or (sibling.id not in in_sync, -sibling.offset, sibling.id) < mine
             ):
                 rank += 1
-            elif self.data_epoch == 0 and (_stored(sibling), self.member_id) > (self.stored, sibling.id):
+            elif not self.copy.is_current and (_stored(sibling), self.member_id) > (
+                self.copy.stored,
+                sibling.id,
+            ):
                 rank += sibling.id in in_sync
         return rank, tuple(rivals)
 
@@ -624,7 +571,7 @@ class Election:
                 event.now_ms if self._record.campaigned_ms < 0 else self._record.campaigned_ms
             )
             self._record.attempts = self._attempts
-            self._record.offset = self.offset
+            self._record.offset = self.copy.offset
             if self.heard_ms >= 0:
                 self._record.silent_ms = event.now_ms - self.heard_ms
         self._actions.append(StopStream())
@@ -683,8 +630,8 @@ class Election:
             self._close_record("ended by a recovery", event.now_ms)
         promoted = event.shard.id == self.shard.id and not (founded or recovered)
         self.stand_in = promoted and not (self.promotable or self.invited)
-        self._enter(event.shard)
-        if founded or self.data_epoch > 0:
+        self.copy.enter(event.shard.id)
+        if founded or self.copy.is_current:
             if self._record is None and not founded:
                 reason = RECOVERED if recovered else FORCED if self.forced else HANDED_OVER
                 self._open_record(self.shard, reason, event.now_ms)
@@ -692,17 +639,16 @@ class Election:
             self._lead(event.shard)
             return
         before, self.state, self.shard = self.shard, "returning", event.shard
-        if self._led_epoch:
-            self.remember(event.shard.id, self._led_epoch, self.offset)
+        self.copy.recall()
         self._returned_ms = event.now_ms
         self._attempts = 0
         me = self._topology.members.get(self.member_id)
         joins = me is not None and me.shard_id != event.shard.id
-        new_shard = joins and self.slotless and not self.has_data
+        new_shard = joins and self.slotless and not self.copy.has_data
         if recovered:
             self._open_record(before, RECOVERED, event.now_ms)
         elif not new_shard:
-            what = "without data" if self.stored == NOTHING_STORED else "with what was on its disk"
+            what = "without data" if self.copy.stored == NOTHING_STORED else "with what was on its disk"
             reason = "this node was given a shard without data" if joins else f"this primary came back {what}"
             self._open_record(event.shard, reason, event.now_ms, 0, self._successors_known())
         self._actions.append(Withhold(event.shard.id, new_shard))
@@ -711,8 +657,7 @@ class Election:
     def _lead(self, shard: ShardView, deposed: str = "") -> None:
         self.deposed = "" if deposed == self.member_id else deposed
         self.state, self.shard, self.wake_ms = "leading", shard, None
-        self.data_epoch, self._led_epoch = shard.epoch, 0
-        self.stored = NOTHING_STORED
+        self.copy.lead(shard.id, shard.epoch)
         self.why_not = ""
         self._founded, self._followed = "", None
         self._refused, self._attempts = False, 0
@@ -727,7 +672,7 @@ class Election:
         moved = (event.shard.id, event.shard.epoch) != (self.shard.id, self.shard.epoch)
         self.shard = event.shard
         if moved:
-            self.data_epoch = event.shard.epoch
+            self.copy.lead(event.shard.id, event.shard.epoch)
             self._actions.append(Lead(event.shard.id, event.shard.epoch))
 
     def _step_down(self, event: ElectionEvent) -> None:
@@ -739,18 +684,8 @@ class Election:
         self._founded = self.why_not = ""
         counted_on = event.shard.quorum and self.member_id in event.shard.in_sync
         if self.state in ("leading", "returning", "ceding") and not counted_on:
-            self._led_epoch = self.data_epoch
-            self.data_epoch = 0  # our history may have diverged; `synced` makes us eligible again
+            self.copy.depose()
         self._replicate(event)
-
-    @property
-    def _stored_is_whole(self) -> bool:
-        """Whether the data from our disk contains every acknowledged write.
-
-        An incomplete append-only file is loaded with an older epoch, so it does not qualify.
-        """
-        ours = self.stored[0] == self.shard.epoch and self.member_id in self.shard.in_sync
-        return ours and self.shard.synced
 
     # -- the returning primary
 
@@ -772,7 +707,7 @@ class Election:
         deadline_ms = self._returned_ms + self.policy.return_wait_ms
         late = event.now_ms >= deadline_ms
         # The offset of stored data from an older epoch is not comparable: that history may have forked.
-        enough = self.stored[1] if self.stored[0] == self.shard.epoch else -1
+        enough = self.copy.stored[1] if self.copy.stored[0] == self.shard.epoch else -1
         # An offset that we know from other members or from our state file may predate that member's restart.
         # We rely on it only after the deadline. Otherwise, after a restart of all nodes, primaries would hand
         # over to replicas that are empty too.
@@ -787,7 +722,7 @@ class Election:
         copies = {member.id: _stored(member) for member in there}
         copies |= {member.id: (self.shard.epoch, member.offset) for member in fuller}
         unheard = [other for other in others if other not in copies or not members[other].epoch_seen]
-        set_has_data = max((self.stored, *copies.values())) != NOTHING_STORED
+        set_has_data = max((self.copy.stored, *copies.values())) != NOTHING_STORED
         on_disks = self.shard.synced and set_has_data  # the disks have every acknowledged write
         if not on_disks and not self.slotless:
             outside = self._copies_outside()
@@ -795,17 +730,17 @@ class Election:
             unheard += [other for other, copy in outside.items() if copy is None]
         barred = {other: copies.pop(other) for other in list(copies) if not members[other].promotable}
         best = max(copies, key=lambda other: (copies[other], other), default="")
-        successor_id = best if best and copies[best] > self.stored else ""
-        fullest = max((self.stored, *copies.values()))
+        successor_id = best if best and copies[best] > self.copy.stored else ""
+        fullest = max((self.copy.stored, *copies.values()))
         unheard += [other for other, copy in barred.items() if copy > fullest and other not in unheard]
-        has_keys = bool(successor_id) or (self.has_data and not self.keyless)
+        has_keys = bool(successor_id) or (self.copy.has_data and not self.keyless)
         usable = self.slotless or (has_keys and (set_has_data or not self.shard.quorum))
         awaited = self._awaited(unheard, event.now_ms, usable=usable)
         self.why_not = f"no current data, and {', '.join(awaited)} may have it" if late and awaited else ""
         if self.why_not and (reachable := [other for other in awaited if other in barred]):
             self.why_not += f"; {reachable[0]} is promoted only by CLUSTER FAILOVER FORCE on it"
-        settled = not awaited if late else not unheard and (self.has_data or not others)
-        if settled and (successor_id or not self.loading):
+        settled = not awaited if late else not unheard and (self.copy.has_data or not others)
+        if settled and (successor_id or not self.copy.loading):
             if self._record is not None:
                 self._record.given_up = tuple(unheard)
             # No in-sync replica has more in memory. The new epoch outranks every copy of the old one.
@@ -840,7 +775,7 @@ class Election:
 
     def _awaited(self, unheard: list[str], now_ms: int, *, usable: bool) -> list[str]:
         """The members in `unheard` that the shard still waits for. `usable`: a suitable copy exists."""
-        if self._stored_is_whole:
+        if self.copy.has_acknowledged(self.shard, self.member_id):
             return []
         if usable or 0 < self.missing_copy_timeout_ms <= now_ms - self._returned_ms:
             return [other for other in unheard if self.shard.quorum and other in self.shard.in_sync]
@@ -887,7 +822,7 @@ class Election:
             reason=reason,
             noticed_ms=now_ms,
             rank=rank,
-            offset=self.offset,
+            offset=self.copy.offset,
             rivals=rivals,
             quorum=shard.quorum,
             primary_offset=UNKNOWN if primary is None else primary.offset,
@@ -904,16 +839,20 @@ class Election:
 
     def _may_lack(self, record: FailoverRecord) -> str:
         """Describes the acknowledged writes that our data may lack at promotion; '' for a current copy."""
-        if not self.has_data and not self._led_epoch:
+        if self.copy.state is CopyState.EMPTY:
             return "" if self.slotless else "all earlier writes: this node had no copy of the shard"
-        behind = f"any writes after offset {self.offset}, acknowledged ones too"
-        if self.data_epoch == 0:
-            return "" if self._stored_is_whole else f"{behind}: no current copy was left in memory"
+        behind = f"any writes after offset {self.copy.offset}, acknowledged ones too"
+        if self.copy.has_acknowledged(self.shard, self.member_id):
+            return ""
+        if not self.copy.is_current:
+            return f"{behind}: no current copy was left in memory"
         appointed = record.campaigned_ms < 0
         if self.member_id not in self.shard.in_sync and (self.shard.quorum or appointed):
             return f"{behind}: this copy was not in sync"
         handed_over = appointed and record.reason not in (FORCED, RECOVERED)
-        if handed_over and record.primary_offset < 0 and not self.shard.quorum and not self.shard.successor:
+        # A primary that hands over with its data keeps our link up until we have all of it.
+        is_drained = self.copy.linked and (record.primary_offset >= 0 or bool(self.shard.successor))
+        if handed_over and not is_drained:
             return f"{behind}: the old primary had lost its data"
         return ""
 

@@ -12,7 +12,7 @@ needs the members of both.
     overdue   a member that has timed out: propose to remove it, if enough others remain
 
 With `quorum` off (write-durability async) no write waits for acknowledgements. A member then keeps up as long
-as it is connected, and the set only shows which replicas would lose least.
+as it is connected and has caught up once, and the set only shows which replicas would lose least.
 
 The set never shrinks below `copies_min`, so that enough electable copies have every acknowledged write. If
 that rule keeps an overdue member in the set, nothing can be committed and writes are refused (`short`). Only
@@ -71,7 +71,10 @@ TABLE: Final[Mapping[tuple[str, str], str]] = {
 
 @dataclass(frozen=True, slots=True)
 class Copy:
-    """A replica that receives the stream: its acknowledged offset, and whether gossip considers it alive."""
+    """A replica that receives the stream: its acknowledged offset, and whether it may count at all.
+
+    It may if gossip considers it alive and its offset has proven it complete (local_copy.py).
+    """
 
     ack_offset: int
     usable: bool = True

@@ -13,13 +13,14 @@ import logging
 import random
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
 import trio
 
-from client.resp import encode_command
-from client.tls import open_stream
+from client.connection import NoAnswer
+from client.topology import Address
 from gossip.alarm import Alarm
 from gossip.register import ChangeRefused, NoMajority
 from gossip.service import Service
@@ -28,13 +29,14 @@ from node.cluster.background_jobs import BackgroundJobs
 from node.cluster.durability import Durability
 from node.cluster.election import Election
 from node.cluster.member import ClusterMember
+from node.cluster.member_requests import open_member
 from node.cluster.shard_change import holds_keys, join_shard, leave_shard, until_seen
 from node.cluster.shard_role import ShardRole
 from node.config.config import Config
 from node.engine.requests.engine import Engine
 from node.engine.requests.reply import OK, CommandError, Reply, Status
 from node.replication.manager import ReplicationManager
-from node.slots.setslot import IMPORTING
+from node.slots.slot_marks import IMPORTING
 from node.slots.slot_register import assignment, assignments, new_epoch, release
 from node.write_refusals import WriteRefusals
 
@@ -77,6 +79,7 @@ class ClusterNode(ClusterMember):
             on_lease=self._notify_lease,
         )
         super().__init__(service, self.shard_role, background_jobs)
+        self._config = config
         self.engine = engine
         self.replication = replication
         self.search_jobs = BackgroundJobs(SEARCHES_MAX)
@@ -175,8 +178,7 @@ class ClusterNode(ClusterMember):
             for first, last in topology.ranges_of(self.election.shard.id)
             for slot in range(first, last + 1)
         ]
-        login = self.replication.settings.login
-        if not owned or not alone or self.holds_keys or await _has_any(host, port, owned, login):
+        if not owned or not alone or self.holds_keys or await self._has_any(Address(host, port), owned):
             await super().meet(host, port, bus_port)
             return
         await self.reset()
@@ -184,6 +186,18 @@ class ClusterNode(ClusterMember):
             await super().meet(host, port, bus_port)
         finally:  # if the meeting failed, this restores our slots
             await self.add_slots(owned)
+
+    async def _has_any(self, address: Address, slots: Sequence[int]) -> bool:
+        """Whether that member's cluster has assigned any of these slots. Also True without a valid reply."""
+        text: object = None
+        with trio.move_on_after(SEEN_TIMEOUT_S), suppress(NoAnswer):
+            connection = await open_member(self._config, address, SEEN_TIMEOUT_S * 1000)
+            try:
+                connection.on_received = _limit_size()
+                text = await connection.request("CLUSTER", "NODES")
+            finally:
+                connection.abandon()
+        return not isinstance(text, bytes) or _names_any(text, set(slots))
 
     async def add_slots(self, slots: Sequence[int]) -> Reply:
         """CLUSTER ADDSLOTS: assigns free slots to our shard, and founds the shard if we have none."""
@@ -320,30 +334,20 @@ def _has_shard(shard_id: str, topology: Topology) -> bool:
     return shard_id in topology.shards
 
 
-async def _has_any(host: str, port: int, slots: Sequence[int], login: tuple[bytes, ...]) -> bool:
-    """Whether that member's cluster has assigned any of these slots. Also True without a valid reply.
+def _limit_size() -> Callable[[int], None]:
+    received_bytes = 0
 
-    Args:
-        login: the AUTH command; empty without a password.
-    """
-    question, text = b"CLUSTER NODES\r\n", b""
-    if login:
-        question = encode_command(*login) + question
-    with trio.move_on_after(SEEN_TIMEOUT_S):
-        try:
-            async with await open_stream(host, port) as stream:
-                await stream.send_all(question)
-                while not text.endswith(b"\n\r\n") and (more := await stream.receive_some()):
-                    text += more
-                    if len(text) > NODES_BYTES_MAX:
-                        return True
-        except (OSError, trio.BrokenResourceError):
-            return True
-    if login:  # skip the reply to AUTH; a failed login makes the next reply an error
-        text = text.partition(b"\r\n")[2]
-    if not text.startswith(b"$") or not text.endswith(b"\n\r\n"):
-        return True
-    wanted = set(slots)
+    def count(more_bytes: int) -> None:
+        nonlocal received_bytes
+        received_bytes += more_bytes
+        if received_bytes > NODES_BYTES_MAX:
+            raise NoAnswer("its reply is too long")
+
+    return count
+
+
+def _names_any(text: bytes, wanted: set[int]) -> bool:
+    """Whether a reply to CLUSTER NODES assigns any of these slots."""
     for line in text.decode("utf-8", "replace").splitlines():
         for word in line.split()[8:]:
             owned = re.fullmatch(r"(\d{1,5})(?:-(\d{1,5}))?", word)

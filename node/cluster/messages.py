@@ -25,6 +25,7 @@ from client.tls import Stream, open_stream
 from gossip.service import Service
 from gossip.topology import MemberView, Topology
 from node.cluster.endpoints import member_address
+from node.cluster.member_requests import member_login
 from node.commands.table import command
 from node.config.config import Config
 from node.engine.requests.engine import Engine
@@ -103,10 +104,8 @@ class MessageLinks:
             link.send(data)
 
     def _greeting(self) -> bytes:
-        user, password = self._config.text("masteruser"), self._config.text("masterauth")
-        if not password:
-            return _GREETING
-        return encode_command(b"AUTH", *([user] if user else []), password) + _GREETING
+        login = member_login(self._config).words()
+        return encode_command(*login) + _GREETING if login else _GREETING
 
     async def _watch_topology(self) -> None:
         topology = self._service.topology

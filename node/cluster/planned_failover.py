@@ -27,7 +27,7 @@ from typing import TYPE_CHECKING, Final
 from client.resp import encode_command
 from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import ShardView, shard_register
-from node.cluster.endpoints import member_address
+from node.cluster.member_requests import dial_within
 from node.cluster.shard_register import step_down_change
 from node.halting import recent_halt_ms
 from node.slots.slot_register import nomination
@@ -109,19 +109,11 @@ class PlannedFailover:
         halted_ms = recent_halt_ms(node.engine, self._began_ms)
         if halted_ms:
             self._hold_clients()
-        await node.background_jobs.within(CATCH_UP_MS, self._dial())
-        if self._line is None:
-            raise NotReady("it cannot be reached")
-        await self._catch_up(min(2 * halted_ms, LONG_CATCH_UP_MS))
-
-    async def _dial(self) -> None:
-        successor = self._node.topology.members.get(self._successor)
-        if successor is None:
-            return
         try:
-            self._line = await self._node.background_jobs.dial(*member_address(successor))
+            self._line = await dial_within(node, self._successor, CATCH_UP_MS)
         except OSError as error:
-            log.info("%s:%d: %s", successor.host, successor.port, error)
+            raise NotReady(f"it cannot be reached: {error}") from None
+        await self._catch_up(min(2 * halted_ms, LONG_CATCH_UP_MS))
 
     async def _catch_up(self, more_ms: int = 0) -> None:
         """`more_ms`: the time that the successor may need to apply long requests."""
@@ -162,15 +154,10 @@ class PlannedFailover:
             raise NotReady("this node cannot write its state file, and the successor was not elected in time")
         return node.topology.shards[self._shard.id]
 
-    async def _log_in(self, line: PeerConnection) -> None:
-        if login := self._node.replication.settings.login:
-            await line.ask(encode_command(*login), b"\r\n")  # a refusal shows in the next reply
-
     async def _until_forced(self) -> None:
         node, line = self._node, self._line
         assert line is not None
         try:
-            await self._log_in(line)
             answer = await line.ask(encode_command(*FORCE, b"RELEASED"), b"\r\n")
             if answer.startswith(b"-ERR syntax"):  # a member of 0.6, which never asks its primary first
                 answer = await line.ask(encode_command(*FORCE), b"\r\n")
@@ -214,7 +201,6 @@ class PlannedFailover:
         """
         assert self._line is not None
         try:
-            await self._log_in(self._line)
             while b"\r\nmaster\r\n" not in await self._line.ask(QUESTION, b"\r\n"):
                 await self._node.background_jobs.pause(POLL_INTERVAL_MS)
         except OSError:

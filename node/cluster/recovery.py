@@ -34,14 +34,14 @@ def survivor_report(member: ClusterHealth) -> SurvivorReport:
 def data_copy(role: ShardRole) -> DataCopy:
     role.note_data()
     election, keyspace = role.election, role.engine.keyspace
-    epoch, offset = election.position
+    epoch, offset = role.copy.position
     return DataCopy(
         election.shard.id,
         epoch,
         offset,
         sum(map(keyspace.size, range(keyspace.shown_count))) if role.replication.complete else 0,
-        from_disk=election.stored != NOTHING_STORED,
-        loading=election.loading,
+        from_disk=role.copy.stored != NOTHING_STORED,
+        loading=role.copy.loading,
         copies_min=role.durability.copies_min if role.durability.quorum_wanted else 1,
     )
 

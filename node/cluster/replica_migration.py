@@ -22,12 +22,12 @@ def destination(topology: Topology, member_id: str, barrier: int) -> str:
     """The primary that this member should replicate instead of its own; '' when it stays.
 
     Args:
-        barrier: how many replicas must remain in the shard that it leaves.
+        barrier: how many replicas that have caught up must remain in the shard that it leaves.
     """
     me = topology.members.get(member_id)
     if me is None or topology.shard_led_by(member_id) is not None or me.shard_id not in topology.shards:
         return ""
-    if len(_working(topology, me.shard_id)) <= barrier:
+    if not _can_spare(topology, me.shard_id, barrier):
         return ""
     replicas = {shard_id: _working(topology, shard_id) for shard_id in topology.shards}
     orphans = sorted(
@@ -38,7 +38,7 @@ def destination(topology: Topology, member_id: str, barrier: int) -> str:
     spare = [
         shard_id
         for shard_id in topology.shards
-        if len(replicas[shard_id]) > max(barrier, 0) and _led(topology, shard_id)
+        if _can_spare(topology, shard_id, barrier) and _led(topology, shard_id)
     ]
     if not orphans or not spare:
         return ""
@@ -50,6 +50,12 @@ def destination(topology: Topology, member_id: str, barrier: int) -> str:
 
 def _working(topology: Topology, shard_id: str) -> list[MemberView]:
     return [replica for replica in topology.replicas_of(shard_id) if replica.usable]
+
+
+def _can_spare(topology: Topology, shard_id: str, barrier: int) -> bool:
+    """Whether enough copies stay without the replica with the lowest id. A living one may still be empty."""
+    working = sorted(replica.id for replica in _working(topology, shard_id))
+    return bool(working) and len(set(working[1:]).intersection(topology.shards[shard_id].in_sync)) >= barrier
 
 
 def _led(topology: Topology, shard_id: str) -> bool:

@@ -37,7 +37,6 @@ from node.cluster.election import (
     Action,
     Detach,
     Election,
-    ElectionPolicy,
     Lead,
     Propose,
     Replicate,
@@ -63,7 +62,6 @@ from node.halting import STOP_AFTER_MS
 from node.persistence.data_files import DataFiles
 from node.replication.actions import Cause, Report, Target
 from node.replication.events import ReplicationListener
-from node.replication.history import StreamPosition
 from node.replication.manager import ReplicationManager
 from node.slots.misplaced_keys import MisplacedKeys
 from node.slots.reconciler import Reconciler
@@ -131,7 +129,8 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         super().__init__(service, full_coverage=config.flag("cluster-require-full-coverage"))
         self.engine = engine
         self.replication = replication
-        self.election = Election(service.id, random.Random(rng.getrandbits(64)), ElectionPolicy())
+        self.copy = replication.copy
+        self.election = Election(service.id, random.Random(rng.getrandbits(64)), copy=self.copy)
         self.routes = Routes(engine)
         self.durability = Durability(
             engine,
@@ -239,16 +238,10 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         yield from self.durability.info_fields(election.shard)
         yield "grapevine_failovers_told", len(election.failover_records)
 
-    def remember(self, stream_position: StreamPosition | None) -> None:
-        """Notes that data is being loaded from disk. Call it before the first `observe`."""
-        self.election.loading = True
-        if stream_position is not None:
-            self.election.remember(stream_position.shard_id, stream_position.epoch, stream_position.offset)
-            self.misplaced_keys.remember(stream_position.misplaced)
-
     def loaded(self) -> None:
         """Called when the data from disk is in memory."""
-        self.election.loading = False
+        if self.election.state == "alone":  # the files are another node's
+            self.manual_moves.replace(())
         self.observe()
         self.wake()
 
@@ -323,24 +316,19 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         return silence_ms <= self.service.config.lease_ms * 3 // 2
 
     def link_up(self, target: Target) -> None:
-        self.election.synced(target.epoch)
+        del target
+        self.election.link_up()
         self.note_data()
         self._publish()
         self.serve_or_not()
-
-    def sync_started(self) -> None:
-        self.election.sync_started()
-        self.manual_moves.forget()
-        self.misplaced_keys.forget()
-
-    def misplaced_slots(self) -> frozenset[int] | None:
-        return self.misplaced_keys.slots() if self.engine.cluster else None
 
     def replica_online(self) -> None:
         self.durability.replica_online()
 
     def replica_acknowledged(self) -> None:
         self.durability.replica_acknowledged()
+        if self.durability.awaits_catch_up:
+            self.wake()
 
     def replica_returned(self, member_id: str, dropped_bytes: int) -> None:
         self._failover_log.returned(member_id, dropped_bytes)
@@ -396,16 +384,14 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
 
     def note_data(self) -> None:
         self.replication.note_durability(self.election.shard.quorum)
-        self.election.offset = self.replication.offset
+        self.copy.advance(self.replication.offset)
         self.election.heard_ms = self.replication.heard_ms or UNKNOWN
-        if self.election.data_epoch == 0:
+        if not self.copy.is_current:
             led = self.topology.shard_led_by(self.id)
             self.election.slotless = led is not None and not self.topology.ranges_of(led.id)
             self.election.keyless = not holds_keys(self)
             self.election.missing_copy_timeout_ms = self._config.integer("missing-copy-timeout-ms")
         self.election.ending = self.replication.ending
-        if not self.replication.has_copy:
-            self.election.sync_started()
 
     def _publish(self) -> None:
         self.service.update_self(offset=self.election.announced_offset, stored=self.election.announced_stored)
@@ -448,7 +434,6 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
 
     def replicate(self, action: Replicate) -> None:
         self.route()  # first, so that a deposed primary serves nothing more
-        self.misplaced_keys.forget()
         self.durability.step_down(f"shard {action.shard_id} epoch {action.epoch} has another primary")
         self._end_withholding()
         self.service.update_self(shard_id=action.shard_id)
@@ -490,7 +475,6 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self.replication.identify(member_id=self.id, shard_id=action.shard_id, epoch=action.epoch)
         if self.replication.is_replica or self.replication.resumed:
             self.replication.become_primary()
-        self.replication.data_of = (action.shard_id, action.epoch)
         self.service.update_self(shard_id=action.shard_id)
         if self.service.lease_valid_until_ms() <= self.service.now_ms():
             self.pause_clients(self.service.now_ms() + FIRST_LEASE_MS)
@@ -559,8 +543,9 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         election, topology = self.election, self.topology
         if not topology.ranges_of(election.shard.id):
             return not (election.leads and self.misplaced_keys.slots())
-        primary = topology.members.get(election.shard.primary)
-        return election.state == "following" and primary is not None and primary.usable
+        return election.state == "following" and self.copy.is_spare(
+            topology.members.get(election.shard.primary)
+        )
 
     def removed(self) -> None:
         when_open(self.forget_shard)
@@ -571,7 +556,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self.observe()
         if was_replica:
             self.replication.discard_data()
-        self.manual_moves.forget()
+        self.manual_moves.replace(())
         self.route()
 
     # -- the engine
@@ -588,7 +573,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self.routes.unsettled = self.migrations.withheld() | self.manual_moves.withheld() if moving else set()
         follows = election.state in ("following", "waiting")
         self.routes.apply(self.service.client_topology, election.shard, leads=election.leads, follows=follows)
-        if moving and not election.loading:
+        if moving and not self.copy.loading:
             self.misplaced_keys.check()
         self.manual_moves.pass_on()
         self.on_route()
@@ -732,7 +717,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         if self.election.shard.quorum:
             barrier = max(barrier, self._config.integer("write-quorum") - 1)
         primary = self._migration.tick(self.topology, self.id, barrier, now_ms)
-        if primary:
+        if primary and self.may_go():
             log.info("moving to primary %s, which has no replica left", primary)
             self.background_jobs.start_own(partial(self._migrate, primary))
 
@@ -750,7 +735,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
                 while another has).
             ChangeRefused, NoMajority: as `Membership.propose`.
         """
-        if self.election.loading or (self.engine.loading and not self._withholding):
+        if self.copy.loading or (self.engine.loading and not self._withholding):
             raise CommandError("LOADING Redis is loading the dataset in memory")
         if self.replication.ending:
             raise CommandError("ERR this node is shutting down")
@@ -762,7 +747,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         if asks_first and await self._ask_to_hand_over():
             return
         shard, takeover, floor = self.election.shard, mode == "takeover", self.topology.epoch
-        if not self.replication.complete or not (self.election.has_data or (takeover and holds_keys(self))):
+        if not self.replication.complete or not (self.copy.has_data or (takeover and holds_keys(self))):
             holders = self._who_has_data(shard.id) if takeover else []
             if holders or not takeover:
                 others = f"; {', '.join(holders)} does" if holders else ""

@@ -22,9 +22,9 @@ from typing import TYPE_CHECKING, Final, Protocol
 import trio
 
 from client.connection import Connection, ConnectionLost, NotConnected
-from client.login import Login, acting_as
 from client.resp import ErrorReply, Reply
 from node.cluster.endpoints import member_address
+from node.cluster.member_requests import open_member
 from node.commands.arguments import integer
 from node.commands.table import command
 from node.commands.tags import invalidate_here, is_stale
@@ -272,10 +272,8 @@ class _Peer:
                 kept = connection is not None and connection.usable
                 try:
                     if connection is None or not kept:
-                        with acting_as(
-                            Login(self._config.text("masteruser"), self._config.text("masterauth"))
-                        ):
-                            connection = self._connection = await Connection.open(self.address, ANSWER_MS)
+                        connection = await open_member(self._config, self.address, ANSWER_MS)
+                        self._connection = connection
                     return await connection.request(*words, timeout_ms=ANSWER_MS)
                 except (NotConnected, ConnectionLost) as error:
                     if not kept:  # a reused connection may have been closed meanwhile, so it gets a retry

@@ -6,6 +6,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from node.backups.manager import HOLD_MS_MAX
+from node.backups.manifest import parse_slots
 from node.commands.arguments import SYNTAX_ERROR, integer, shown
 from node.commands.help import help_row
 from node.commands.table import command
@@ -71,7 +72,14 @@ def restore(session: Session, args: list[bytes]) -> Reply:
 
 
 def begin_file(session: Session, args: list[bytes]) -> Reply:
-    return node_of(session).backups.begin_file(session, shown(args[2]))
+    if len(args) > 3 and (len(args) != 5 or args[3].lower() not in (b"owned", b"strays")):
+        raise CommandError(SYNTAX_ERROR)
+    try:
+        owned = parse_slots(args[4].decode("latin-1")) if len(args) > 3 else None
+    except ValueError:
+        raise CommandError("ERR write the slots as in the manifest, such as 0-5460,7000") from None
+    strays = owned is not None and args[3].lower() == b"strays"
+    return node_of(session).backups.begin_file(session, shown(args[2]), owned, strays=strays)
 
 
 def write(session: Session, args: list[bytes]) -> Reply:
@@ -109,7 +117,8 @@ COMMANDS = (
                 summary="Deletes this node's part of a backup that was kept.",
             ),
             _backup(
-                "backup|file", 3, _IN, handler=begin_file, arguments="name:string",
+                "backup|file", -3, _IN, handler=begin_file,
+                arguments="name:string [part=(OWNED slots:string | STRAYS slots:string)]",
                 summary="Names the snapshot file whose bytes come next.",
             ),
             _backup(

@@ -54,7 +54,8 @@ from node.engine.requests.authorization import forbids_like
 from node.engine.requests.databases import hides
 from node.engine.requests.reply import OK, CommandError, Failure, Reply, Verbatim
 from node.slots.databases import slot_size
-from node.slots.setslot import IMPORTING, MIGRATING, SLOT_HAS_KEYS, STABLE
+from node.slots.setslot import SLOT_HAS_KEYS
+from node.slots.slot_marks import IMPORTING, MIGRATING, STABLE
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session

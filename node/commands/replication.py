@@ -189,9 +189,9 @@ def replconf(session: Session, args: list[bytes]) -> Reply:
 
 
 def _on_slot_mark(session: Session, kind: bytes, slot: int, member_id: str) -> None:
-    """REPLCONF SLOTS kind slot member: our primary's mark on a migrating slot (node/slots/setslot.py)."""
+    """REPLCONF SLOTS kind slot member: a mark from our primary or our AOF (node/slots/slot_marks.py)."""
     role = getattr(node_of(session).cluster, "shard_role", None)
-    if role is not None and role.is_replica:  # otherwise the mark is replayed from our own AOF
+    if role is not None and session.engine.cluster:
         role.manual_moves.on_mark(kind, slot, member_id)
 
 

@@ -310,14 +310,14 @@ class AppendLog:
             self._files.sync_directory(self.directory)
 
     async def adopt(self, path: Path) -> None:
-        """Makes a snapshot file the base of a new log. It must hold exactly the data in memory.
+        """Copies a snapshot file as the base of a new log. It must hold exactly the data in memory.
 
         Raises:
             OSError: the directory cannot be written to.
         """
         await self._blocking(self._files.make_directory, self.directory)
         base = await self.claim(self.manifest.next_base(self._config.text("appendfilename")))
-        await self._blocking(self._files.link, path, self.directory / base.name)
+        await self._blocking(self._files.copy, path, self.directory / base.name)
         self.manifest = LogManifest(base)
         self._other_bytes = self._rewritten_bytes = await self._blocking(self._files.size, path) or 0
 
@@ -618,7 +618,7 @@ class AppendLog:
             head += encode_command(b"SELECT", b"%d" % replication.replicator.stream_database)
         else:
             effects.reselect()
-        shard_id, epoch = replication.data_of
+        shard_id, epoch = replication.copy.label
         if shard_id:
             head += b"#gv1-of %s %d\r\n" % (shard_id.encode(), epoch)
         self._history_id, self._begun_breaks = replication.history.id, effects.breaks
@@ -632,7 +632,7 @@ class AppendLog:
         if history_id != self._history_id:
             self._history_id = history_id
             writer.rename(self._engine.effects, history_id.encode())
-        shard_id, epoch = self._replication.data_of
+        shard_id, epoch = self._replication.copy.label
         if shard_id:
             writer.note(self._engine.effects, b"gv1-of %s %d" % (shard_id.encode(), epoch))
 
@@ -691,9 +691,11 @@ class AppendLog:
     async def _write_base(self, rewrite: _Rewrite, writer: EffectsWriter) -> None:
         await self._read_manifest()
         base = await self.claim(self.manifest.next_base(self._config.text("appendfilename")))
-        if self._failures and self.has_all and not writer.broken:
+        had_all = self.has_all and not writer.broken
+        # A writer that cannot finish its file would keep the next one open too, after each attempt.
+        if self._failures and (had_all or writer.trouble):
             with closing(await self._take_snapshot()) as trial:
-                await self._write_file(trial, base, lambda: rewrite.wanted and self.has_all)
+                await self._write_file(trial, base, lambda: rewrite.wanted and (self.has_all or not had_all))
             await self.claim(base)
         increment, fd = await self._new_increment()
         continuous = self._complete and not writer.lost and not writer.broken

@@ -110,7 +110,12 @@ class Files:
         try:
             os.link(source.resolve(), target)
         except OSError:  # another user's file, another file system, or one without hard links
-            Files().copy_end(source, 0, target)  # a subclass would decrypt it
+            self.copy(source, target)
+
+    def copy(self, source: Path, target: Path) -> None:
+        """Replaces `target` with a flushed copy, which a later write to `source` does not change."""
+        self.remove(target)
+        Files().copy_end(source, 0, target)  # a subclass would decrypt it
 
     def copy_end(self, path: Path, begin: int, target: Path) -> None:
         """Copies the file from byte `begin` on into the new file `target`."""

@@ -249,7 +249,13 @@ class LogLoader:
             # Each failed start leaves a copy of `path` there, and those must not pile up.
             if not await self._blocking(_is_copy, self._files, target, path):
                 await claim(base)
-            await self._blocking(self._files.link, path, target)
+            try:
+                await self._blocking(self._files.copy, path, target)
+            except OSError as error:
+                if error.errno not in NO_ROOM:
+                    raise
+                log.warning("no room to copy %s: do not write to it until the log is rewritten", path)
+                await self._blocking(self._files.link, path, target)
         return await self.load(LogManifest(base))
 
     # --- inside -------------------------------------------------------------------------------------------
@@ -423,7 +429,7 @@ class LogLoader:
         return self._directory / f"{file.name}.cut-{self._now_s}"
 
 
-def lacking(stream_position: StreamPosition | None) -> StreamPosition | None:
+def _lacking(stream_position: StreamPosition | None) -> StreamPosition | None:
     """Lowers the epoch of a position whose files may lack writes that were reported as flushed.
 
     An election then treats the data as older, and does not compare its offset with current copies.
@@ -438,7 +444,7 @@ def _position_after(
 ) -> StreamPosition | None:
     """The replication position after a file, given the position before it."""
     if found.damaged and found.stream_position is None:  # damaged from the start: nothing is loaded
-        return lacking(before)
+        return _lacking(before)
     if found.stream_position is None:  # another server's file, or cut before its first mark (only a SELECT)
         return None if found.scan.command_count > 1 else before
     history, offset = found.stream_position
@@ -448,5 +454,7 @@ def _position_after(
     words = found.scan.data_of.split()
     if len(words) == 2 and words[1].isdigit():
         shard_id, epoch = words[0].decode("latin-1"), int(words[1])
-    stream_position = StreamPosition(history.decode("latin-1"), offset, database, shard_id, epoch)
-    return lacking(stream_position) if found.damaged else stream_position
+    stream_position = StreamPosition(
+        history.decode("latin-1"), offset, database, shard_id, epoch, logged=True
+    )
+    return _lacking(stream_position) if found.damaged else stream_position

@@ -33,7 +33,7 @@ from node.persistence.append_log import AppendLog, EffectsWriter
 from node.persistence.data_files import DataFiles
 from node.persistence.disk import NO_ROOM, Blocking, Files
 from node.persistence.loading import Loader, LoadError, adopt_state, loading_file
-from node.persistence.log_loading import LogLoader, lacking
+from node.persistence.log_loading import LogLoader
 from node.persistence.manifest import BadLogManifest, LogManifest
 from node.persistence.paced_snapshot import PacedSnapshot
 from node.persistence.rules import RETRY_S, due, parse_rules
@@ -148,7 +148,6 @@ class Persistence(DataFiles):
         self._single: Path | None = None  # or a single-file AOF from before Redis 7
         self._save: _Save | None = None
         self._loading: _Loading | None = None
-        self._whole = True  # False while files are only partly loaded
         self._torn = False  # see LoadedLog
         self._ending = False
         self._refused_to_end = False
@@ -181,6 +180,8 @@ class Persistence(DataFiles):
         replication.on_replaced = self.save_soon
         config.on_change("save", self._rules_changed, now=False)
         config.on_change("appendonly", self._switch_log, now=False)
+        for name in ("stop-writes-on-bgsave-error", "write-durability"):
+            config.after_change(name, self._judge_writes)
 
     # --- queries ------------------------------------------------------------------------------------------
     @property
@@ -297,12 +298,15 @@ class Persistence(DataFiles):
 
         self._jobs.start_own(job, urgent=True)
 
-    def flushed_all(self, session: Session) -> bool:
-        """FLUSHALL has run. With `save` rules the snapshot file is replaced, or a crash would undo it.
+    def flushed(self, session: Session, database: int) -> bool:
+        """FLUSHDB has run, or FLUSHALL (`database` -1).
 
-        Returns whether the client gets its reply later, when the new file is in place.
+        After FLUSHALL with `save` rules the snapshot file is replaced, or a crash would undo it. Returns
+        whether the client gets its reply later, when the new file is in place.
         """
-        if not self._rules or not self._is_whole:
+        if not session.apply_stream:
+            shard_state.flush(self._engine, database)
+        if database >= 0 or not self._rules or not self._is_whole:
             return False
         self._flushes += 1
         self.save_soon()
@@ -415,8 +419,6 @@ class Persistence(DataFiles):
             if self._manifest is not None:
                 with self._saying_how_to_go_without(log=True):
                     self.found = await self._log_loader.scan(self._manifest)
-                if not self._manifest.increments:  # written while the log was off: later changes are missing
-                    self.found = lacking(self.found)
                 return True
             try:
                 paths = await self._blocking(self._log_files, single)
@@ -449,7 +451,7 @@ class Persistence(DataFiles):
             self._loading = None
             return False
         with self._saying_how_to_go_without(log=False):
-            self.found = self._as_log(await self._loader.peek(self.path))
+            self.found = await self._loader.peek(self.path)
         return True
 
     async def load(self, *, keep_expired: bool) -> None:
@@ -474,10 +476,7 @@ class Persistence(DataFiles):
                 # The AOF's base and replicas that resume have the expired keys too, and need a DEL for each.
                 shared = logged or self.found is not None
                 began_ms, decoder = await self._load(keep_expired=keep_expired or shared)
-                stream_position, keys = (
-                    self._as_log(StreamPosition.from_facts(decoder.aux)),
-                    decoder.key_count,
-                )
+                stream_position, keys = StreamPosition.from_facts(decoder.aux), decoder.key_count
         try:
             no_room = os.strerror(errno.ENOSPC) if self._torn else ""
             appendable = False
@@ -512,10 +511,6 @@ class Persistence(DataFiles):
         names = [name for name in self._files.names(self.log.directory) if name.startswith(f"{single.name}.")]
         paths = [self.log.directory / name for name in names if name.endswith((".aof", ".rdb"))]
         return list(filter(self._files.size, [single, *paths]))
-
-    def _as_log(self, stream_position: StreamPosition | None) -> StreamPosition | None:
-        """A snapshot file's position. If it stands in for a missing AOF, it may lack flushed writes."""
-        return lacking(stream_position) if self._config.flag("appendonly") else stream_position
 
     @contextmanager
     def _saying_how_to_go_without(self, *, log: bool) -> Iterator[None]:
@@ -635,7 +630,7 @@ class Persistence(DataFiles):
 
     @property
     def _is_whole(self) -> bool:
-        return self._whole and self._replication.complete and not self._engine.loading
+        return self._replication.complete and not self._engine.loading
 
     def _begin(self, *, hurry: bool = False) -> _Save:
         if self._save is not None:
@@ -735,12 +730,11 @@ class Persistence(DataFiles):
         assert self._loading is not None
         self._loading.total_bytes = total_bytes
         self._replication.begin_loading()
-        self._whole = False
         log.info("loading %s: %d bytes", what, total_bytes)
         return self._clock_ms()
 
     def _end_loading(self, stream_position: StreamPosition | None, keys: int, began_ms: int) -> None:
-        self._whole, self._loading = True, None
+        self._loading = None
         self._saved_changes = self._engine.keyspace.changes
         self._status.loaded_keys = keys
         self._replication.end_loading(stream_position)
@@ -770,8 +764,7 @@ class Persistence(DataFiles):
         self.log.loaded(loaded.manifest, loaded.total_bytes)
         self._status.dropped_bytes, self._torn = loaded.dropped_bytes, loaded.torn
         keys = sum(map(keyspace.size, range(keyspace.database_count)))
-        base_only = manifest is not None and not manifest.increments
-        return lacking(loaded.stream_position) if base_only else loaded.stream_position, keys, began_ms
+        return loaded.stream_position, keys, began_ms
 
     async def _reload(self, save: bool) -> Reply:
         engine = self._engine

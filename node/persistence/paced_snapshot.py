@@ -20,6 +20,7 @@ from node.engine.scripts.functions import flush_libraries, library_codes, load_l
 from node.lifecycle.throttle import Throttle
 from node.namespaces.manager import namespace_facts
 from node.search_hooks import CATALOG_FIELD, GRAPH_FIELD, catalog_fields, graph_fields
+from node.slots.slot_marks import mark_facts
 from node.version import GRAPEVINE_VERSION, REDIS_VERSION
 
 SLICE_BYTES: Final = 8 << 10  # the bytes encoded between two reads of the clock
@@ -233,6 +234,7 @@ class PacedSnapshot(Paced):
                 {SLOTS_ARRIVING if shown == 1 else CLUSTER_DATABASES: b"%d" % shown} if engine.cluster else {}
             ),
             **facts,
+            **mark_facts(engine),
             **catalog_fields(engine),
             **namespace_facts(engine),
             **snapshot_facts(engine),

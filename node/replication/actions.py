@@ -101,10 +101,16 @@ class Load:
 
 @dataclass(frozen=True, slots=True)
 class Stream:
-    """Apply the stream from `position` on. `leftover` holds its first bytes."""
+    """Apply the stream from `position` on. `leftover` holds its first bytes.
+
+    Attributes:
+        proof_offset: where the primary's stream ended when it accepted us (local_copy.py); 0 if it has sent a
+            snapshot, or does not say.
+    """
 
     position: Position
     leftover: bytes
+    proof_offset: int = 0
 
 
 @dataclass(frozen=True, slots=True)

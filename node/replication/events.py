@@ -19,14 +19,7 @@ class ReplicationListener:
         """Our primary has changed, or we have none any more. See `ReplicationManager.target`."""
 
     def link_up(self, target: Target) -> None:
-        """Our primary's stream has started or resumed, so our copy is complete."""
-
-    def sync_started(self) -> None:
-        """Our copy is incomplete from now until `link_up`, so it must not be elected."""
-
-    def misplaced_slots(self) -> frozenset[int] | None:
-        """Other shards' slots for which we may hold the only copy of some keys; None without slots."""
-        return None
+        """Our primary's stream has started or resumed. Our copy may still have to catch up."""
 
     def replica_online(self) -> None:
         """A replica starts to receive the stream."""

@@ -45,7 +45,7 @@ from node.persistence.paced_snapshot import PacedSnapshot
 from node.replication.capabilities import FIELD_EXPIRY, IDEMPOTENCY, Capabilities, Feature, capabilities_of
 from node.replication.events import ReplicationListener
 from node.replication.history import Continue, Full, History, Ring
-from node.replication.link import RANKING_CAPABILITY
+from node.replication.link import END_CAPABILITY, RANKING_CAPABILITY
 from node.replication.replicator import STREAM_DATABASE
 from node.replication.settings import ReplicationSettings
 from node.replication.source import Replica, ReplicaAction, ReplicaEvent, Source, SyncStage
@@ -177,7 +177,7 @@ class Feeder:
         self.kept_for: dict[object, int] = {}
         self._round: _Round | None = None
         self._waiters: list[Waiter] = []
-        self._ping_due_ms = 0
+        self._pinged_ms: int | None = None
         self._refusals_noted: set[str] = set()
         # The offset since which the stream has not used each feature. An entry is deleted when the feature is
         # used, and added again when a replica that lacks the feature is admitted.
@@ -370,8 +370,9 @@ class Feeder:
             text = f"the replica was silent for more than {settings.timeout_ms} ms (repl-timeout)"
             self._drop(session_id, ReplicaEvent.SILENT, text)
         self.check_ring()
-        if pings and now_ms >= self._ping_due_ms and any(True for _ in self.source.attached()):
-            self._ping_due_ms = now_ms + settings.ping_period_ms
+        is_due = self._pinged_ms is None or now_ms >= self._pinged_ms + settings.ping_period_ms
+        if pings and is_due and any(True for _ in self.source.attached()):
+            self._pinged_ms = now_ms
             self._append([b"PING"])
             for replica in self.source.waiting() if self._round is not None else []:  # they may wait long
                 session = self._pump.sessions.get(replica.session_id)
@@ -469,13 +470,17 @@ class Feeder:
     def _continue(self, session: Session, replica: Replica, decision: Continue) -> Reply:
         if self.source.happened(session.id, ReplicaEvent.ASKS_CONTINUE) is ReplicaAction.REFUSE:
             return NO_REPLY
-        line = b"+CONTINUE"
+        line, replica.proof_offset = b"+CONTINUE", self._engine.effects.offset
         if "psync2" in replica.capabilities:
             line += b" " + self._history().id.encode()
+            if END_CAPABILITY in replica.capabilities:
+                line += b" %d" % replica.proof_offset
         session.write(line + b"\r\n")
         replica.offset = decision.offset
         replica.ack_offset = decision.offset
         session.start_feed(decision.offset)
+        if replica.epoch >= 0 and decision.offset < replica.proof_offset:
+            self.ask_offsets()  # so that it reports as soon as it has caught up
         self.listener.replica_online()
         self.partial_sync_count += 1
         log.info("replica %s resumes from offset %d", session.address, decision.offset)
@@ -495,7 +500,7 @@ class Feeder:
             return
         effects = self._engine.effects
         if not effects.can_continue_from(replica.offset):
-            self._drop(session.id, ReplicaEvent.OVERRUN, _overrun_text(replica, effects.start))
+            self._drop_overrun(replica)
             return
         session.start_feed(replica.offset)
         self.listener.replica_online()
@@ -508,12 +513,20 @@ class Feeder:
             log.warning("replica %s dropped: %s", session.address, text)
             self._pump.close(session, text)
 
+    def _drop_overrun(self, replica: Replica) -> None:
+        self._engine.event_counts["replicas_over_limit"] += 1
+        text = (
+            f"its full sync took too long: it needs offset {replica.offset}, the backlog begins at"
+            f" {self._engine.effects.start} (its limit is that of client-output-buffer-limit replica)"
+        )
+        self._drop(replica.session_id, ReplicaEvent.OVERRUN, text)
+
     def check_ring(self) -> None:
         """Reserves the backlog that full syncs need, drops overrun replicas, and shrinks a grown ring."""
         effects = self._engine.effects
         for replica in self.source.syncing():
             if not effects.can_continue_from(replica.offset):
-                self._drop(replica.session_id, ReplicaEvent.OVERRUN, _overrun_text(replica, effects.start))
+                self._drop_overrun(replica)
         needed = [*(replica.offset for replica in self.source.syncing()), *self.kept_for.values()]
         effects.keep_for_syncs(min(needed, default=None))
         backlog_bytes = self._settings().backlog_bytes
@@ -585,7 +598,7 @@ class Feeder:
         effects = self._engine.effects
         effects.reselect()
         for replica in taking:
-            replica.offset = effects.offset
+            replica.offset = replica.proof_offset = effects.offset
             replica.heard_ms = self._clock_ms()
             self.source.happened(replica.session_id, ReplicaEvent.BEGINS)
             line = b"+FULLRESYNC %s %d\r\n" % (self._history().id.encode(), effects.offset)
@@ -669,10 +682,3 @@ class Feeder:
             self._waiters.remove(waiter)
         if waiter.session.notes is not None:
             waiter.session.notes.pop(UNBLOCK_NOTE, None)
-
-
-def _overrun_text(replica: Replica, start: int) -> str:
-    return (
-        f"its full sync took too long: it needs offset {replica.offset}, the backlog begins at {start} "
-        "(its limit is that of client-output-buffer-limit replica)"
-    )

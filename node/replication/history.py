@@ -18,10 +18,9 @@ On the wire Redis counts from one: `PSYNC id n` asks for the n-th byte, which is
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 ID_LENGTH = 40
-FACT_BYTES_MAX = 1_024  # a longer auxiliary field of a snapshot is not read
 NO_ID = "0" * ID_LENGTH  # what INFO shows for a second id that does not exist
 
 
@@ -38,7 +37,7 @@ class StreamPosition:
         id, offset: the data set contains everything before byte `offset` of history `id`.
         database: the selected database of the stream at that offset.
         shard_id, epoch: the shard and epoch of the data; '' and -1 on a stand-alone node.
-        misplaced: the slots of other shards that have keys in this data set; None if unknown.
+        logged: the position is the end of an intact AOF.
     """
 
     id: str
@@ -46,14 +45,11 @@ class StreamPosition:
     database: int = 0
     shard_id: str = ""
     epoch: int = -1
-    misplaced: frozenset[int] | None = None
+    logged: bool = field(default=False, compare=False)
 
     def facts(self) -> dict[bytes, bytes]:
         """The position as auxiliary fields of a snapshot. The `repl-` fields are Redis's."""
-        misplaced = b" ".join(b"%d" % slot for slot in sorted(self.misplaced or ()))
-        known = self.misplaced is not None and len(misplaced) <= FACT_BYTES_MAX
         return {
-            **({b"grapevine-misplaced": misplaced} if known else {}),
             b"repl-stream-db": b"%d" % self.database,
             b"repl-id": self.id.encode(),
             b"repl-offset": b"%d" % self.offset,
@@ -68,16 +64,8 @@ class StreamPosition:
         if not is_replication_id(id) or offset < 0:
             return None
         shard_id = facts.get(b"grapevine-shard", b"").decode("latin-1")
-        words = facts.get(b"grapevine-misplaced")
-        known = words is not None and all(word.isdigit() for word in words.split())
-        return cls(
-            id,
-            offset,
-            max(0, _number(facts, b"repl-stream-db")),
-            shard_id,
-            _number(facts, b"grapevine-epoch"),
-            frozenset(map(int, words.split())) if words is not None and known else None,
-        )
+        database = max(0, _number(facts, b"repl-stream-db"))
+        return cls(id, offset, database, shard_id, _number(facts, b"grapevine-epoch"))
 
 
 def _number(facts: Mapping[bytes, bytes], name: bytes) -> int:

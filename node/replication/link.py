@@ -46,6 +46,7 @@ RDB_13_CAPABILITY = "rdb-13"  # for a Grapevine primary; other servers ignore it
 # Ours: the replica keeps search indexes. There is one for each SEARCH_LEVEL.
 SEARCH_CAPABILITIES = ("search-1", "search-2", "search-3", "search-4")
 RANKING_CAPABILITY = SEARCH_CAPABILITIES[1]
+END_CAPABILITY = "stream-end"  # ours: +CONTINUE also names the offset at which the stream ends
 LINE_BYTES_MAX = 8 << 10  # handshake replies have about a hundred bytes, but errors may quote input
 OFFSET_MAX = (1 << 63) - 1
 
@@ -294,7 +295,7 @@ class Link:
         if self._myself.announced_host:
             commands.append((b"REPLCONF", b"ip-address", as_bytes(self._myself.announced_host)))
             self._awaited.append("REPLCONF")
-        names = (RDB_13_CAPABILITY, *SEARCH_CAPABILITIES)
+        names = (RDB_13_CAPABILITY, *SEARCH_CAPABILITIES, END_CAPABILITY)
         ours = [word for name in names for word in (b"capa", name.encode())]
         commands.append((b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", *ours))
         self._awaited.append("REPLCONF")
@@ -426,13 +427,14 @@ class Link:
 
     def _on_continue(self, words: list[str], text: str, facts: _Facts) -> list[Action]:
         position = self.position
-        if position is None or len(words) > 2 or (len(words) == 2 and not is_replication_id(words[1])):
+        proof_offset = _offset(words[2]) if len(words) == 3 else 0
+        is_valid = len(words) <= 3 and all(map(is_replication_id, words[1:2]))
+        if position is None or proof_offset is None or not is_valid:
             return self._failed(Cause.PROTOCOL, f"answered PSYNC with {text[:120]!r}", facts.now_ms)
-        if len(words) == 2:
-            position = Position(words[1], position.offset)
-            self.position = position
+        if len(words) > 1:
+            position = self.position = Position(words[1], position.offset)
         self._go_online(facts.now_ms)
-        return [Stream(position, facts.rest)]
+        return [Stream(position, facts.rest, proof_offset)]
 
     def _on_preparing_line(self, facts: _Facts) -> list[Action]:
         assert self._offered is not None

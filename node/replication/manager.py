@@ -27,6 +27,7 @@ from node import shard_state
 from node.cluster.background_jobs import pause
 from node.config.config import Config
 from node.engine.commands.slot_writer import SlotWriter
+from node.engine.data.tag_metadata import sweep_again
 from node.engine.requests.engine import Engine
 from node.engine.requests.session import Session
 from node.engine.sockets.pump import boottime_ms
@@ -36,6 +37,7 @@ from node.replication.events import ReplicationListener
 from node.replication.feeder import Feeder, Sessions
 from node.replication.history import History, StreamPosition
 from node.replication.link import Link, LinkState
+from node.replication.local_copy import LocalCopy
 from node.replication.replicator import Replicator, Wire
 from node.replication.report import info_fields
 from node.replication.settings import ReplicationSettings
@@ -46,6 +48,7 @@ log = logging.getLogger("grapevine.replication")
 
 FOREVER_MS: Final = 1 << 62  # for a pause that only `unpause` ends
 DRAIN_POLL_MS: Final = 1
+CATCH_UP_POLL_MS: Final = 5  # compiled code applies the stream, and does not report its progress
 EXCUSED_MS_MIN: Final = 100  # timeouts are whole seconds, and must still end behind many shorter requests
 
 
@@ -53,6 +56,7 @@ class ReplicationManager:
     """The replication of one node.
 
     Attributes:
+        copy: what our data holds.
         history: the replication id of our stream.
         feeder: serves the replicas attached to us.
         replicator: replicates from our primary.
@@ -62,7 +66,6 @@ class ReplicationManager:
         on_history: called when our replication id, or the shard or epoch of our data, has changed.
         on_replaced: called when our data was restored or discarded, which the stream does not show.
         resumed: the data came from our disk, and keeps its old history until we become primary.
-        loading: the data is being loaded from disk, so we do not connect to our primary yet.
         ending: this process is shutting down, so it does not connect to a new primary.
         wake: called when `tick` must run earlier than it last returned. The driver sets it.
     """
@@ -98,11 +101,10 @@ class ReplicationManager:
         self.member_id = ""
         self.shard_id = ""
         self.epoch = -1
-        self._data_of = ("", -1)
         self.on_history: Callable[[], None] = lambda: None
+        self.copy = LocalCopy(on_change=lambda: self.on_history())  # noqa: PLW0108 (it is set later)
         self.on_replaced: Callable[[], None] = lambda: None
         self.resumed = False
-        self.loading = False
         self._take_back: Callable[[], None] = lambda: None  # undoes the beginning of a full sync or restore
         self._replaying = self._has_source = False
         self._withheld = False
@@ -116,7 +118,6 @@ class ReplicationManager:
         self._target: Target | None = None
         self.failover = StandaloneFailover()
         self._failures_logged: Report | None = None
-        self._was_up = False  # the link was up, and its loss is not recorded yet
         self._down_since_ms: int | None = None
         self._counted_on = False
         # Clients may read our data: it is our own, or a possibly stale copy of our shard.
@@ -171,15 +172,9 @@ class ReplicationManager:
         return self._engine.effects.offset
 
     @property
-    def data_of(self) -> tuple[str, int]:
-        """The shard and epoch of our data; '' and -1 on a stand-alone node."""
-        return self._data_of
-
-    @data_of.setter
-    def data_of(self, shard_and_epoch: tuple[str, int]) -> None:
-        if shard_and_epoch != self._data_of:
-            self._data_of = shard_and_epoch
-            self.on_history()
+    def loading(self) -> bool:
+        """Whether the data is being loaded from disk. We do not connect to our primary until then."""
+        return self.copy.loading
 
     @property
     def stream_position(self) -> StreamPosition | None:
@@ -188,8 +183,7 @@ class ReplicationManager:
         if not effects.active:
             return None
         database = self.replicator.stream_database if self.is_replica else max(0, effects.database)
-        misplaced = self._listener.misplaced_slots()
-        return StreamPosition(self.history.id, effects.offset, database, *self.data_of, misplaced)
+        return StreamPosition(self.history.id, effects.offset, database, self.copy.shard_id, self.copy.epoch)
 
     @property
     def link_up(self) -> bool:
@@ -212,14 +206,9 @@ class ReplicationManager:
         return self._link.complete and not self._restoring
 
     @property
-    def has_copy(self) -> bool:
-        """Whether we have a whole data set, or would return to one. Only then may we be elected."""
-        return self._link.complete
-
-    @property
     def in_sync(self) -> bool:
-        """Whether our data is complete and, on a replica, the link is up."""
-        return self.complete and (self.link_up or not self.is_replica)
+        """Whether our data is complete and, on a replica, has caught up over a link that is up."""
+        return self.complete and (not self.is_replica or (self.link_up and not self.copy.is_catching_up))
 
     def info_fields(self) -> Iterator[tuple[str, object]]:
         """The section `replication` of INFO."""
@@ -385,7 +374,7 @@ class ReplicationManager:
         """Whether we have none of that shard's data, so that reads would wrongly find no keys."""
         if self._target is not None:
             return self._target.shard_id != shard_id
-        if self.resumed and self.data_of[0] != shard_id:
+        if self.resumed and self.copy.shard_id != shard_id:
             return True
         keyspace = self._engine.keyspace
         return not any(keyspace.size(number) for number in range(keyspace.database_count))
@@ -395,9 +384,11 @@ class ReplicationManager:
         self._withheld = withheld
         self._update_loading()
 
-    def begin_loading(self) -> None:
-        """Notes that our data is being loaded from disk."""
-        self.loading = True
+    def begin_loading(self, found: StreamPosition | None = None) -> None:
+        """Notes that our data is being loaded from disk. `found`: its position, once that is known."""
+        self.copy.loading = True
+        if found is not None:
+            self.copy.found(found.shard_id, found.epoch, found.offset, logged=found.logged)
         self._update_loading()
 
     def begin_replay(self) -> None:
@@ -409,7 +400,7 @@ class ReplicationManager:
         """Finishes loading, at this position (None: without a history), and connects to the configured
         primary.
         """
-        self.loading = self._replaying = False
+        self.copy.loading = self._replaying = False
         self._update_replica_mode()
         if stream_position is not None:
             self._resume(stream_position)
@@ -431,7 +422,10 @@ class ReplicationManager:
 
     def _update_replica_mode(self) -> None:
         """The only place that decides whether this node may expire and evict keys by itself."""
-        self._engine.keyspace.replica_mode = self.is_replica or self._replaying or self._has_source
+        keyspace, replica_mode = self._engine.keyspace, self.is_replica or self._replaying or self._has_source
+        if keyspace.replica_mode and not replica_mode:
+            sweep_again(keyspace)  # earlier sweeps have left invalidated keys to our primary
+        keyspace.replica_mode = replica_mode
         if self.is_replica and self._engine.leases is not None:
             self._engine.leases.end_all(-1)  # no primary tells us that it has deleted a missing key
 
@@ -452,7 +446,6 @@ class ReplicationManager:
             self._move_stream(stream_position.offset)
         self.history = History(stream_position.id)
         self.replicator.resume(stream_position.database)
-        self.data_of = (stream_position.shard_id, stream_position.epoch)
         self.resumed = True
 
     def stop_replicating(self) -> None:
@@ -472,7 +465,7 @@ class ReplicationManager:
         if not self._link.complete:  # our replicas and the AOF have data that we have given up
             self._move_stream(self.offset + 1)
         self._link.complete = True
-        self._was_up, self._down_since_ms = False, None
+        self.copy.linked, self._down_since_ms = False, None
         self._engine.read_only = False
         self._show_data()
         self._update_replica_mode()
@@ -579,6 +572,9 @@ class ReplicationManager:
         if rest_ms is not None:
             due_ms = min(due_ms, now_ms + rest_ms)
         link_due_ms = self.replicator.tick(now_ms)
+        self.copy.advance(self.offset)
+        if self.copy.is_catching_up:
+            due_ms = min(due_ms, now_ms + CATCH_UP_POLL_MS)
         if link_due_ms is not None:
             due_ms = min(due_ms, link_due_ms)
         self._hand(self.failover.tick(self.feeder.source.attached(), self.offset, now_ms))
@@ -650,11 +646,8 @@ class ReplicationManager:
 
     def on_close(self, session: Session) -> None:
         """The pump calls this for every session that ends."""
-        if self.replicator.on_close(session):
-            if session.applied_failure:
-                self._listener.sync_started()
-            return
-        self.feeder.on_close(session)
+        if not self.replicator.on_close(session):
+            self.feeder.on_close(session)
 
     # --- DataOwner: events from the replicator ------------------------------------------------------------
     def replacing(self, keep: bool) -> None:
@@ -667,11 +660,10 @@ class ReplicationManager:
         if keep:
             self._take_back = shard_state.set_aside(engine)
         else:
+            self.copy.lose()
             shard_state.discard(engine)
             self._take_back = partial(shard_state.discard, engine)
         engine.touch_database(-1)
-        if not keep:
-            self._listener.sync_started()
 
     def replaced(self, position: Position) -> None:
         """The full sync is complete."""
@@ -717,7 +709,7 @@ class ReplicationManager:
         shard_state.discard(self._engine)
         self._engine.touch_database(-1)
         self._break_stream("this node has left its shard")
-        self.data_of = ("", -1)
+        self.copy.discard()
 
     def _break_stream(self, why: str) -> None:
         """Follows a change of the data that the stream does not hold. The AOF writes a new base."""
@@ -737,7 +729,7 @@ class ReplicationManager:
         if self._link.complete:
             log.warning("the full sync did not end: back to our own data, up to offset %d", self.offset)
 
-    def continues(self, position: Position) -> None:
+    def continues(self, position: Position, proof_offset: int) -> None:
         """Our primary's stream starts or resumes."""
         effects = self._engine.effects
         self._show_data()
@@ -748,22 +740,22 @@ class ReplicationManager:
             self.on_history()
             self.feeder.drop_all("the primary goes on under a new history")
         self._failures_logged = None
-        self._was_up, self._down_since_ms = True, None
+        self._down_since_ms = None
         target = self._target
         assert target is not None
         log.info("in sync with %s from offset %d on", target.address, position.offset)
-        self.data_of = (target.shard_id, target.epoch)
+        self.copy.follow(target.shard_id, target.epoch, proof_offset, position.offset)
         self._note_acceptance()
         self._listener.link_up(target)
 
     def _note_loss(self) -> None:
-        if self._was_up:
-            self._was_up, self._down_since_ms = False, self._clock_ms()
+        if self.copy.linked:
+            self.copy.linked, self._down_since_ms = False, self._clock_ms()
         self._engine.stale |= self._hides_stale_data
 
     @property
     def _hides_stale_data(self) -> bool:
-        return self.is_replica and not self._was_up and not self._config.flag("replica-serve-stale-data")
+        return self.is_replica and not self.copy.linked and not self._config.flag("replica-serve-stale-data")
 
     def _apply_stale_data_rule(self) -> None:
         if self.is_replica and not self._syncing:
@@ -776,6 +768,9 @@ class ReplicationManager:
 
     def link_failed(self, report: Report) -> None:
         """The link broke or could not be made; the core tries again."""
+        self.copy.advance(self.offset)
+        if not self._link.complete:
+            self.copy.lose()
         self._note_loss()
         if self._failures_logged != report:  # do not log the same failure repeatedly
             self._failures_logged = report

@@ -80,8 +80,8 @@ class DataOwner(Protocol):
         """The full sync failed. Delete the partial data, and restore the old data if it was kept."""
         ...
 
-    def continues(self, position: Position) -> None:
-        """The stream starts or resumes at the position of our data."""
+    def continues(self, position: Position, proof_offset: int) -> None:
+        """The stream starts or resumes at the position of our data. See `Stream`."""
         ...
 
     def link_failed(self, report: Report) -> None:
@@ -328,7 +328,7 @@ class Replicator:
 
     def _hand_over(self, stream: Stream) -> None:
         assert self.link.state is LinkState.ONLINE
-        self._owner.continues(stream.position)
+        self._owner.continues(stream.position, stream.proof_offset)
         if self.link.state is not LinkState.ONLINE:
             return  # the owner has stopped or redirected the link in that call
         target = self.link.target

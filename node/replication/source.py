@@ -119,6 +119,7 @@ class Replica:
             replicas.
         capabilities: from REPLCONF capa.
         offset: where its stream starts: the snapshot's offset, or the offset that it requested.
+        proof_offset: where our stream ended when we accepted it. It has caught up from there on.
         ack_offset: the offset that it has acknowledged.
         synced_offset: the offset on its disk; -1 if it has no AOF.
         heard_ms: the time of its last acknowledgement, or of the last traffic during its full sync.
@@ -137,6 +138,7 @@ class Replica:
     capabilities: frozenset[str] = frozenset()
     version: str = ""  # from REPLCONF version
     offset: int = 0
+    proof_offset: int = 0
     ack_offset: int = 0
     synced_offset: int = -1
     moved_bytes: int = 0

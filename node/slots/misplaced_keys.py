@@ -4,30 +4,29 @@ Such keys remain if a tool started to move them here and stopped, or if their sl
 shard while they were here. A primary that finds some marks their slot as IMPORTING, as Redis does at startup.
 `redis-cli --cluster check` then reports the slot, and `--cluster fix` moves the keys to their owner.
 
-Keys are deleted in only two cases:
-
-- Their whole slot was migrated (slot_migrations.py).
-- They were loaded from a file that was saved while we owned their slot, and the slot has another owner now.
-  The voters must confirm that owner first, because our topology may be older than the file.
+An old snapshot or a lagging replica also has keys of slots that have left since, and those must not return.
+No file can tell the two cases apart, because it was written before the slot left. So the shard's register
+records the slots that have left *with* their keys (`ShardView.emptied`), until they come back. Only keys of
+those slots are deleted, and only after the voters have confirmed that another shard owns them.
 """
 
 from __future__ import annotations
 
 import logging
-from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from gossip.register import ChangeRefused, NoMajority
-from node.slots.databases import filled_slots, used_databases
+from gossip.topology import shard_register
+from node.slots.databases import filled_slots, slot_size
 from node.slots.shape_planner import some
-from node.slots.slot_register import confirmed_owners
+from node.slots.slot_register import await_owners, emptying
 
 if TYPE_CHECKING:
     from node.cluster.shard_role import ShardRole
 
 log = logging.getLogger("grapevine.cluster")
 
-RETRY_INTERVAL_MS: Final = 200
+GATHER_MS: Final = 100  # between two votes, so that one covers many slots of a tool's move
 
 
 class MisplacedKeys:
@@ -36,42 +35,67 @@ class MisplacedKeys:
     def __init__(self, node: ShardRole) -> None:
         self._node = node
         self._seen: tuple[object, ...] = ()
-        self._saved: frozenset[int] | None = None
-        self._outdated: frozenset[int] = frozenset()  # slots whose keys come from an old file
+        self._term = ("", 0)
+        self._owned: tuple[tuple[int, int], ...] = ()
+        self._unrecorded: dict[int, bool] = {}  # slots that have left empty (True), or have come back
+        self._must_confirm = self._is_settling = False
 
     def slots(self) -> frozenset[int]:
         """The slots of other shards for which this node may hold the only copy of some keys."""
+        return self._foreign() - self.superseded()
+
+    def superseded(self) -> frozenset[int]:
+        """The slots whose keys here are old copies of what their new owner has. They are deleted soon."""
         node = self._node
-        keyspace, topology, ours = node.engine.keyspace, node.topology, node.election.shard.id
-        if not used_databases(keyspace):
-            return frozenset()
-        gone = node.migrations.leaving() | self._outdated
-        return frozenset(
-            slot
-            for slot in filled_slots(keyspace)
-            if topology.slot_owner(slot) not in ("", ours) and slot not in gone
-        )
+        emptied = {slot for slot in node.election.shard.emptied_slots() if self._unrecorded.get(slot, True)}
+        gone = node.migrations.leaving() | (emptied - node.routes.importing.keys())
+        return self._foreign() & gone if gone else frozenset()
 
-    def remember(self, saved: frozenset[int] | None) -> None:
-        """Records the value of `slots` stored in the file that we loaded; None if the file has none."""
-        self._saved = saved
+    def _foreign(self) -> frozenset[int]:
+        topology, ours = self._node.topology, self._node.election.shard.id
+        filled = filled_slots(self._node.engine.keyspace)
+        return frozenset(slot for slot in filled if topology.slot_owner(slot) not in ("", ours))
 
-    def forget(self) -> None:
-        """Called when a full sync replaces our data."""
-        self._saved, self._outdated = None, frozenset()
+    def note_import(self, slot: int) -> None:
+        """Keys of this slot may arrive one by one from now on."""
+        if slot in self._node.election.shard.emptied_slots() or slot in self._unrecorded:
+            self._unrecorded[slot] = False
+            self._settle_soon()
+
+    def note_import_ended(self, slot: int) -> None:
+        """The slot stays with its owner. If no key of it is left here, a tool has brought them there."""
+        node = self._node
+        is_foreign = node.topology.slot_owner(slot) not in ("", node.election.shard.id)
+        if is_foreign and not slot_size(node.engine.keyspace, slot):
+            self._unrecorded[slot] = True
+            self._settle_soon()
 
     def check(self) -> None:
         """Looks for misplaced keys. A loaded primary calls it when the slot map or epoch may have changed."""
-        node = self._node
-        seen = (node.topology.ranges(), node.election.shard.id, node.election.shard.epoch)
+        node, shard = self._node, self._node.election.shard
+        seen = (node.topology.ranges(), shard.id, shard.epoch)
         if seen == self._seen:
             return
         self._seen = seen
-        found, (saved, self._saved) = self.slots(), (self._saved, None)
-        if saved is not None and found - saved:
-            self._outdated = found - saved
-            node.background_jobs.start_own(partial(self._drop, self._outdated), urgent=True)
-        self._mark(sorted(found - self._outdated - node.routes.importing.keys()))
+        before, self._owned = self._owned, node.topology.ranges_of(shard.id)
+        if self._term != (shard.id, shard.epoch):
+            self._term, self._unrecorded = (shard.id, shard.epoch), {}
+            emptied = shard.emptied_slots()
+            self._unrecorded |= dict.fromkeys(emptied & node.routes.importing.keys(), False)
+            self._must_confirm = any(node.topology.slot_owner(slot) == shard.id for slot in emptied)
+        elif before != self._owned:
+            self._note_change(_slots_in(before), _slots_in(self._owned))
+        self._must_confirm |= bool(self.superseded() - node.migrations.leaving())
+        self._settle_soon()
+        self._mark(sorted(self.slots() - node.routes.importing.keys()))
+
+    def _note_change(self, before: set[int], owned: set[int]) -> None:
+        node = self._node
+        recorded = node.election.shard.emptied_slots() | self._unrecorded.keys()
+        self._unrecorded |= dict.fromkeys((owned - before) & recorded, False)
+        # The end of a migration records its own slots.
+        left = before - owned - node.migrations.leaving() - set(filled_slots(node.engine.keyspace))
+        self._unrecorded |= {slot: True for slot in left if node.topology.slot_owner(slot)}
 
     def _mark(self, slots: list[int]) -> None:
         topology, routes = self._node.topology, self._node.routes
@@ -89,18 +113,40 @@ class MisplacedKeys:
                 some([str(slot) for slot in slots]),
             )
 
-    async def _drop(self, slots: frozenset[int]) -> None:
+    def _settle_soon(self) -> None:
+        if (self._unrecorded or self._must_confirm) and not self._is_settling:
+            self._is_settling = self._node.background_jobs.start_own(self._settle, urgent=True)
+
+    async def _settle(self) -> None:
         node = self._node
-        while node.election.leads and self._outdated is slots:
-            try:
-                owners = await confirmed_owners(node.service)
-            except (NoMajority, ChangeRefused) as error:
-                log.info("the owner of %d slots is not known yet: %s", len(slots), error)
-                await node.background_jobs.pause(RETRY_INTERVAL_MS)
-                continue
-            if node.election.leads and self._outdated is slots:
-                ours = node.election.shard.id
-                node.migrations.imports.dismiss(
-                    [slot for slot in sorted(slots) if owners[slot] not in ("", ours)]
-                )
-                self._outdated = frozenset()
+        while node.election.leads and (self._unrecorded or self._must_confirm):
+            if self._must_confirm:
+                await self._drop_superseded()
+            if news := dict(self._unrecorded):
+                shard = node.election.shard
+                try:
+                    await node.service.propose(shard_register(shard.id), emptying(node.id, shard, news))
+                except (NoMajority, ChangeRefused) as error:
+                    log.info("cannot record yet that %d slots have moved: %s", len(news), error)
+                    news = {}
+                await node.background_jobs.pause(GATHER_MS)
+                self._unrecorded = dict(self._unrecorded.items() - news.items())
+        self._is_settling = False
+
+    async def _drop_superseded(self) -> None:
+        node, term = self._node, self._term
+        self._must_confirm = False
+        owners = await await_owners(node, lambda: node.election.leads and self._term == term)
+        if owners is None:
+            return
+        emptied = node.election.shard.emptied_slots()
+        self._unrecorded |= {slot: False for slot in emptied if owners[slot] == term[0]}
+        gone = [slot for slot in self.superseded() & emptied if owners[slot] not in ("", term[0])]
+        if gone:
+            names = some([str(slot) for slot in sorted(gone)])
+            log.info("dropping old keys of slots %s, which have moved to other shards since", names)
+            node.migrations.imports.dismiss(gone)
+
+
+def _slots_in(ranges: tuple[tuple[int, int], ...]) -> set[int]:
+    return {slot for first, last in ranges for slot in range(first, last + 1)}

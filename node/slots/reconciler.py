@@ -110,7 +110,7 @@ class Reconciler:
         node = self._node
         topology = node.topology
         wish = topology.wish
-        if wish is None or self._busy or node.replication.ending or node.election.loading:
+        if wish is None or self._busy or node.replication.ending or node.replication.loading:
             return None
         if topology.version != self._version:
             our_turn_may_come = node.election.leads and topology.slots_version != self._slots_version
@@ -164,15 +164,16 @@ class Reconciler:
             node.wake()
 
     async def _check_copy(self) -> None:
-        """Refuses to leave a shard that has no slots but still has keys.
+        """Refuses to leave a shard while ours may be the last copy of some keys.
 
-        A tool may have moved those keys here by hand. They exist in no other shard, and ours may be the last
-        copy.
+        A shard without slots may have keys that a tool has moved here by hand.
 
         Raises:
-            CommandError: there are such keys.
+            CommandError: there are such keys, or our primary is not known to have the shard's data.
         """
         node = self._node
+        if node.is_replica and not node.may_go():
+            raise CommandError("this replica may have the last copy of its shard")
         shard, keyspace = node.election.shard, node.engine.keyspace
         if shard.primary and not node.topology.ranges_of(shard.id) and used_databases(keyspace):
             slots = some([str(slot) for slot in filled_slots(keyspace)])

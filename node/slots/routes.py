@@ -95,7 +95,10 @@ class Routes:
         engine.set_owners(endpoints, secure_endpoints)
         for first, last, shard_id in ranges:
             engine.set_slot_range(first, last, index_of.get(shard_id, -1))
-        self._end_moves(topology, mine.id)
+        if leads:  # other copies hear of it in the stream, and their topology may lag behind that
+            self._end_moves(topology, mine.id)
+        else:
+            self.leaving.clear()
         self._marked = set()
         if not follows:
             for slot in (*self.migrating, *self.importing, *self.leaving, *self.unsettled):

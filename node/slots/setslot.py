@@ -6,8 +6,8 @@
     SETSLOT NODE                        the voters assign the slot to the target's shard
 
 **Marks** (IMPORTING and MIGRATING) go into the replication stream before any key moves, so a promoted replica
-redirects clients like its predecessor. They are sent as REPLCONF SLOTS, which older members and redis-server
-ignore.
+redirects clients like its predecessor, and so does a restarted primary (slot_marks.py). They are sent as
+REPLCONF SLOTS, which redis-server ignores.
 
 **One vote covers many slots.** While both sides have their marks, the exact moment of the change of owner
 does not matter: the old owner has no keys of the slot, and redirects clients. So SETSLOT NODE is answered at
@@ -27,22 +27,19 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from gossip.register import ChangeRefused, NoMajority
-from gossip.topology import SLOTS_REGISTER, MemberView
+from gossip.topology import SLOT_COUNT, SLOTS_REGISTER, MemberView
+from node.cluster.member_requests import ask_member
 from node.engine.requests.reply import CommandError
 from node.slots.databases import slot_size
-from node.slots.member_requests import ask_member
 from node.slots.move_rules import check_mark, check_setslot
-from node.slots.slot_register import confirmed_owners, transfer, transfers
+from node.slots.slot_import import QUIET_MS
+from node.slots.slot_marks import IMPORTING, LEAVING, MIGRATING, STABLE
+from node.slots.slot_register import await_owners, transfer, transfers
 
 if TYPE_CHECKING:
     from node.cluster.shard_role import ShardRole
 
 log = logging.getLogger("grapevine.cluster")
-
-MIGRATING: Final = b"migrating"
-IMPORTING: Final = b"importing"
-LEAVING: Final = b"leaving"  # the slot's transfer is being voted on, without the other marks
-STABLE: Final = b"stable"
 
 GATHER_MS: Final = 100  # a vote waits this long for further slots, and again as long as more arrive
 GATHER_MS_MAX: Final = 500
@@ -98,19 +95,21 @@ class ManualMoves:
         """
         check_mark(self._node, slot, importing=kind == IMPORTING)
         routes = self._node.routes
-        if kind != IMPORTING:
-            routes.importing.pop(slot, None)
+        if kind != IMPORTING and routes.importing.pop(slot, None) is not None:
+            self._node.misplaced_keys.note_import_ended(slot)
         if kind != MIGRATING:
             routes.migrating.pop(slot, None)
         if kind in (MIGRATING, IMPORTING):
             (routes.migrating if kind == MIGRATING else routes.importing)[slot] = member_id
         routes.mark(slot, self._node.topology)
+        if kind == IMPORTING:
+            self._node.misplaced_keys.note_import(slot)
         self.pass_on()
 
     def pass_on(self) -> None:
         """Sends new marks to our replicas. Call it before anything else changes."""
         node = self._node
-        marks = self._marks()
+        marks = self.marks()
         if not node.election.leads:
             self._sent = marks
             return
@@ -122,6 +121,8 @@ class ManualMoves:
         attached = frozenset(each.session_id for each in source.attached() if each not in waiting)
         known = self._sent if attached <= self._sent_to else {}  # a new replica needs all marks
         news += [(slot, mark) for slot, mark in marks.items() if known.get(slot) != mark]
+        if marks != self._sent:
+            node.files.save_soon(QUIET_MS)
         self._sent, self._sent_to = marks, attached
         if node.engine.effects.active:
             for slot, (kind, member_id) in news:
@@ -129,8 +130,14 @@ class ManualMoves:
                 node.engine.effects.append(0, words)
 
     def on_mark(self, kind: bytes, slot: int, member_id: str) -> None:
-        """Records a mark from our primary's stream."""
+        """Records a mark from our primary's stream, or from a file."""
+        if not 0 <= slot < SLOT_COUNT:
+            return
         routes = self._node.routes
+        if kind == STABLE:
+            self._sent.pop(slot, None)
+        else:  # the other copies have it too, and must hear when it ends
+            self._sent[slot] = (kind, member_id)
         for marks in (routes.migrating, routes.importing):
             marks.pop(slot, None)
         self._inherited.discard(slot)
@@ -141,13 +148,18 @@ class ManualMoves:
         elif kind == LEAVING:
             self._inherited.add(slot)
 
-    def forget(self) -> None:
-        """Drops all marks at the start of a full sync or on leaving the shard. A primary resends its own."""
-        self._node.routes.migrating.clear()
-        self._node.routes.importing.clear()
-        self._inherited.clear()
+    def replace(self, marks: Iterable[tuple[bytes, int, str]]) -> None:
+        """Replaces all marks, because the data was replaced."""
+        node = self._node
+        for each in (node.routes.migrating, node.routes.importing, self._inherited, self._sent):
+            each.clear()
+        for mark in marks:
+            self.on_mark(*mark)
+        if node.election.leads:
+            node.route()
 
-    def _marks(self) -> dict[int, Mark]:
+    def marks(self) -> dict[int, Mark]:
+        """The kind and the other member of each marked slot."""
         routes = self._node.routes
         return {
             **{slot: (IMPORTING, member_id) for slot, member_id in routes.importing.items()},
@@ -170,12 +182,7 @@ class ManualMoves:
         node = self._node
         while self._inherited and node.election.leads:
             slots = set(self._inherited)
-            try:
-                await confirmed_owners(node.service)
-            except (NoMajority, ChangeRefused) as error:
-                log.info("the owner of slots %s is not known yet: %s", sorted(slots), error)
-                await node.background_jobs.pause(RETRY_INTERVAL_MS)
-            else:
+            if await await_owners(node, lambda: node.election.leads):
                 self._inherited -= slots
         self._settling = False
         node.observe()
@@ -272,7 +279,7 @@ class ManualMoves:
         questions = ((b"CLUSTER", b"COUNTKEYSINSLOT"), (b"CLUSTER", b"SYNCSLOTS", b"COUNT"))
         commands = [(*words, b"%d" % slot) for slot in slots for words in questions]
         try:
-            replies = await ask_member(self._node, primary, commands)
+            replies = await ask_member(self._node, primary.id, commands)
         except OSError as error:
             log.info("member %s did not report its key counts: %s", primary.id, error)
             counts.update(dict.fromkeys(slots, 0))

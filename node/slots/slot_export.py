@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Final
 from client.resp import encode_command
 from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import SLOTS_REGISTER, shard_register
-from node.cluster.endpoints import member_address
+from node.cluster.member_requests import LoginRefused, dial_within
 from node.engine.data.rdb import SnapshotError
 from node.engine.data.snapshot import SnapshotBusy
 from node.engine.requests.reply import CommandError
@@ -34,7 +34,7 @@ from node.halting import recent_halt_ms
 from node.shard_state import sent_with_slots
 from node.slots.databases import spread_count
 from node.slots.move_rules import may_export, too_old
-from node.slots.slot_register import confirmed_owners, gift, handover
+from node.slots.slot_register import await_owners, gift, handover
 
 if TYPE_CHECKING:
     from node.cluster.background_jobs import PeerConnection
@@ -174,10 +174,12 @@ class SlotExport:
     async def _establish(self) -> None:
         node = self._node
         self._check()
-        await node.background_jobs.within(CONNECT_MS, self._dial())
-        if self._line is None:
-            raise MigrationAborted("the target cannot be reached")
-        await self._log_in()
+        try:
+            self._line = await dial_within(node, self.target_id, CONNECT_MS, insist=True)
+        except LoginRefused as error:
+            raise MigrationAborted(f"the target refuses masteruser and masterauth: {error}") from None
+        except OSError as error:
+            raise MigrationAborted(f"the target cannot be reached: {error}") from None
         words = [b"ESTABLISH", self._shard.id.encode(), write_ranges(self.ranges).encode()]
         if (count := spread_count(node.engine)) > 1:
             words.append(b"%d" % count)
@@ -192,22 +194,6 @@ class SlotExport:
         if not answer.startswith(b"+"):
             raise MigrationAborted(f"the target refuses: {_text(answer)}")
         self._target_shard = _text(answer)
-
-    async def _dial(self) -> None:
-        target = self._node.topology.members.get(self.target_id)
-        if target is None:
-            return
-        address = member_address(target)
-        try:
-            self._line = await self._node.background_jobs.dial(*address)
-        except OSError as error:
-            log.info("%s: %s", address, error)
-
-    async def _log_in(self) -> None:
-        if login := self._node.replication.settings.login:
-            answer = await self._ask(encode_command(*login))
-            if answer.startswith(b"-WRONGPASS"):
-                raise MigrationAborted(f"the target refuses masteruser and masterauth: {_text(answer)}")
 
     async def _send_request(self, word: bytes, *more: bytes) -> bytes:
         return await self._ask(encode_command(b"CLUSTER", b"SYNCSLOTS", word, self.name.encode(), *more))
@@ -389,6 +375,7 @@ class SlotExport:
         if not await node.background_jobs.within(DRAIN_MS, self._drain()):
             raise MigrationAborted(f"the target did not catch up within {DRAIN_MS} ms")
         self._check()
+        self._collect()  # a flush has no slot, so it was not held
         node.engine.hold_slots(list(self.ranges), True, began_ms + HOLD_MS)
 
     async def _drain(self) -> None:
@@ -404,15 +391,8 @@ class SlotExport:
 
         The slots are not served until the answer is known.
         """
-        node = self._node
-        while True:
-            try:
-                owners = await confirmed_owners(node.service)
-            except (NoMajority, ChangeRefused) as error:
-                log.warning("the owner of slots %s is not known yet: %s", write_ranges(self.ranges), error)
-                await node.background_jobs.pause(RETRY_INTERVAL_MS)
-                continue
-            return owners[self._slots[0]] == self._target_shard
+        owners = await await_owners(self._node, lambda: True)
+        return owners is not None and owners[self._slots[0]] == self._target_shard
 
     async def _until_owned(self) -> None:
         try:

@@ -252,6 +252,20 @@ class SlotImports:
             self._shift(ARRIVED, SERVED, slots)
             node.files.save_soon(QUIET_MS)
 
+    def flush(self, database: int) -> None:
+        """Deletes the ARRIVED keys of a flushed database (-1: of all). They may be ours already.
+
+        If the migration fails after all, the source still has them.
+        """
+        keyspace = self._node.engine.keyspace
+        if database < 0 or keyspace.shown_count == 1:
+            self._shift(ARRIVED, ARRIVING, filled_slots(keyspace, ARRIVED))
+            return
+        number = databases_of(keyspace, ARRIVED)[database]
+        for slot in keyspace.filled_slots(number):
+            count = keyspace.slot_size(number, slot)
+            self._drop_some(number, keyspace.keys_in_slot(number, slot, count, ended=True))
+
     # -- exported slots
 
     def dismiss(self, slots: Iterable[int]) -> None:

@@ -13,7 +13,7 @@ from node.engine.requests.reply import CommandError
 from node.slots.move_rules import check_export
 from node.slots.slot_export import Ranges, SlotExport, slots_in
 from node.slots.slot_import import SlotImport, SlotImports
-from node.slots.slot_register import confirmed_owners, gift
+from node.slots.slot_register import await_owners, gift
 
 if TYPE_CHECKING:
     from node.cluster.shard_role import ShardRole
@@ -129,7 +129,7 @@ class SlotMigrations:
         if gone and node.election.leads and node.election.shard.epoch == shard.epoch:
             self.imports.dismiss(gone)
             await node.manual_moves.until_replicas_know()
-        await node.service.propose(shard_register(shard.id), gift(node.id, shard, ""))
+        await node.service.propose(shard_register(shard.id), gift(node.id, shard, "", gone))
 
     # -- unfinished migrations of a former primary
 
@@ -148,9 +148,12 @@ class SlotMigrations:
     async def _settle(self, shard: ShardView) -> None:
         """Reads the slot map with a new ballot, after which the former primary's proposal cannot succeed."""
         node = self._node
-        while node.election.leads and node.election.shard.epoch == shard.epoch:
+
+        def leads() -> bool:
+            return node.election.leads and node.election.shard.epoch == shard.epoch
+
+        while owners := await await_owners(node, leads):
             try:
-                owners = await confirmed_owners(node.service)
                 went = [slot for slot in shard.given_slots() if owners[slot] not in ("", shard.id)]
                 await self.conclude(shard, went)
             except (CommandError, NoMajority) as error:

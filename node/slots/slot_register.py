@@ -6,11 +6,14 @@ it.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
+from typing import TYPE_CHECKING, Final
 
 from gossip.membership import Membership
-from gossip.register import Change, ChangeRefused
+from gossip.register import Change, ChangeRefused, NoMajority
+from gossip.slots import slot_ranges
 from gossip.topology import (
     SLOTS_REGISTER,
     ShardView,
@@ -20,10 +23,31 @@ from gossip.topology import (
 )
 from gossip.votes import Plain
 
+if TYPE_CHECKING:
+    from node.cluster.shard_role import ShardRole
+
+log = logging.getLogger("grapevine.cluster")
+
+RETRY_INTERVAL_MS: Final = 100
+EMPTIED_RANGES_MAX: Final = 32  # so that a shard's register fits into a datagram
+
 
 async def confirmed_owners(service: Membership) -> list[str]:
     """Each slot's shard. No earlier proposal can be decided after this. Raises as `Membership.propose`."""
     return owners_from_ranges(ranges_from_data(await service.propose(SLOTS_REGISTER, lambda data: data)))
+
+
+async def await_owners(node: ShardRole, wanted: Callable[[], bool]) -> list[str] | None:
+    """Repeats `confirmed_owners` until the voters answer. Returns None once the answer is not `wanted`."""
+    while wanted():
+        try:
+            owners = await confirmed_owners(node.service)
+        except (NoMajority, ChangeRefused) as error:
+            log.info("the owners of moving slots are not known yet: %s", error)
+            await node.background_jobs.pause(RETRY_INTERVAL_MS)
+        else:
+            return owners if wanted() else None
+    return None
 
 
 def _edited(edit: Callable[[list[str]], None]) -> Change:
@@ -167,10 +191,25 @@ def nomination(successor: str, seen: ShardView) -> Change:
     return change
 
 
-def gift(member_id: str, seen: ShardView, giving: str) -> Change:
-    """A change by which the primary records the slots that may be about to leave; '' for none. See
-    ShardView."""
-    return lambda data: replace(_still_led(member_id, seen, data), giving=giving).to_data()
+def gift(member_id: str, seen: ShardView, giving: str, gone: Iterable[int] = ()) -> Change:
+    """Records the slots that may be about to leave ('' for none), and those that are `gone`."""
+    news = dict.fromkeys(gone, True)
+    return lambda data: replace(_emptied(_still_led(member_id, seen, data), news), giving=giving).to_data()
+
+
+def emptying(member_id: str, seen: ShardView, news: Mapping[int, bool]) -> Change:
+    """Adds slots to `ShardView.emptied` (True), or removes them."""
+    return lambda data: _emptied(_still_led(member_id, seen, data), news).to_data()
+
+
+def _emptied(shard: ShardView, news: Mapping[int, bool]) -> ShardView:
+    """Beyond the limit, the newest ranges stay, then the longest. Keys of a forgotten one are only kept."""
+    if not news:
+        return shard
+    ranges = slot_ranges(sorted(slot for slot in shard.emptied_slots() | news.keys() if news.get(slot, True)))
+    ranked = sorted(ranges, key=lambda each: (each[0] not in news and each[1] not in news, each[0] - each[1]))
+    kept = sorted(ranked[:EMPTIED_RANGES_MAX])
+    return replace(shard, emptied=" ".join(f"{first}-{last}" for first, last in kept))
 
 
 def new_epoch(member_id: str, seen: ShardView, *, floor: int = 0) -> Change:

@@ -62,6 +62,7 @@ def test_functions_that_cannot_be_loaded_keep_the_first_slots_away() -> None:
 # The kind of the lifecycle test that covers each row, or the reason why none does.
 COVERED_BY = {
     b"KEYS": "string",
+    b"MOVING-SLOTS": None,  # the simulator's swarm takes them through restarts, flushes and backups
     b"FUNCTIONS": "function",
     b"SCRIPTS": None,  # a cache: it may be empty after any event
     b"TAGS": "tagged",

@@ -465,7 +465,7 @@ cdef int _flush(Session s, int database, bint own) except -1:
         s.engine.search.on_flush(database)
     s.changed(1)
     persistence = getattr(s.engine.context, "persistence", None)
-    if database < 0 and persistence is not None and persistence.flushed_all(s):
+    if persistence is not None and persistence.flushed(s, database):
         s.blocked = True
         return 0
     return s.reply_ok()

@@ -57,6 +57,8 @@ cdef class Decoder(ValueReader):
     cdef str _skipped_type
     cdef bytes _head  # the first bytes, while they may begin a compressed file; None afterwards
     cdef object _compressed  # a CompressedRdb; None for a plain file
+    cdef readonly int64_t duplicate_count  # entries left out because the key exists
+    cdef bint _keeps_existing
     cdef bint _choosing  # only some slots are wanted
     cdef uint8_t _chosen[2048]  # one bit a slot
     cdef uint8_t _met[2048]  # with a slot filter: the slots in which the file has keys

@@ -40,6 +40,8 @@ class Decoder:
     """Descriptions of the skipped auxiliary data of modules, at most 64."""
     other_count: int
     """Entries left out because of their slots."""
+    duplicate_count: int
+    """Entries left out because of `keep_existing`."""
     skipped_count: int
     """Entries left out because of their types."""
 
@@ -51,6 +53,7 @@ class Decoder:
         slots: Iterable[int] | None = None,
         skip_types: Iterable[str] = (),
         on_skip: Callable[[int, bytes, str], object] | None = None,
+        keep_existing: bool = False,
     ) -> None:
         """
         Args:
@@ -58,6 +61,7 @@ class Decoder:
             slots: load only entries of these slots; None: all. If empty, the file is only checked.
             skip_types: entries of these types are left out (structures/foreign_types.py).
             on_skip: gets the database, the key and the type of each such entry, whatever its slot.
+            keep_existing: an entry does not replace a key that exists.
         """
 
     @property

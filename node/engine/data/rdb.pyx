@@ -133,8 +133,9 @@ VALKEY_VERSIONS_READ = range(VERSION_VALKEY, 82)
 
 
 cdef class Decoder(ValueReader):
-    def __cinit__(self, Keyspace keyspace not None, *, bint keep_expired, slots=None, skip_types=(), on_skip=None):
+    def __cinit__(self, Keyspace keyspace not None, *, bint keep_expired, slots=None, skip_types=(), on_skip=None, bint keep_existing=False):
         cdef uint32_t slot
+        self._keeps_existing = keep_existing
         self._skip_types = frozenset(skip_types)
         self._on_skip = on_skip
         self._head = b""
@@ -145,7 +146,8 @@ cdef class Decoder(ValueReader):
         self._choosing = slots is not None
         if slots is not None:
             for slot in slots:
-                keyspace.check_slot(slot)
+                if slot >= 8 * sizeof(self._chosen):
+                    raise ValueError(f"slot {slot} is out of range")
                 self._chosen[slot >> 3] |= <uint8_t> (1 << (slot & 7))
         self._expecting = EXPECT_MAGIC
         self._expire_ms = EXPIRY_NONE
@@ -334,6 +336,8 @@ cdef class Decoder(ValueReader):
                 self.aux[b"search-indexes"] = span_bytes(value)
             elif span_is(span_of(self._key.data, self._key.used_bytes), b"NAMESPACES-1"):
                 self.aux[b"namespaces-1"] = span_bytes(value)
+            elif span_is(span_of(self._key.data, self._key.used_bytes), b"SLOT-MARKS-1"):
+                self.aux[b"slot-marks-1"] = span_bytes(value)
             elif span_is(span_of(self._key.data, self._key.used_bytes), b"SEARCH-GRAPH"):
                 if not self._choosing:  # a reader of some slots has no use for it
                     self.aux[b"search-graph-%d" % len(self.aux)] = span_bytes(value)
@@ -566,6 +570,10 @@ cdef class Decoder(ValueReader):
             self.expired_count += 1
             return 0
         key = self.keyspace.locate(span_of(self._key.data, self._key.used_bytes))
+        if self._keeps_existing and self.keyspace.find_key(self.database, &key) != NULL:
+            self._builder.drop()
+            self.duplicate_count += 1
+            return 0
         self.key_count += self.put_value(self.database, &key, self._expire_ms)
         if noted and self._kind == KIND_STRING:
             put_notes(self.keyspace, self.database, &key, self._client_flags, self._cas, self._item_state)

@@ -337,11 +337,24 @@ def learn_invalidated(Entries entries not None, bytes text not None):
 
 def sweep_tag_metadata(Entries entries not None, int64_t budget_keys):
     """Checks about budget_keys keys and deletes those with invalidated tags. Returns True if the budget ran out."""
-    if entries.keeps_expired or entries.tag_sweep_done == entries.tags.version:
+    if entries.keeps_expired or (entries.tag_sweep_done == entries.tags.version and entries.tag_sweep_target == 0):
         return False
     if 0 < entries.tag_sweep_due_ms - entries.now_ms < REST_MS_MAX and not _waits_for_sweep(entries):
         return False
     return _sweep(entries, budget_keys, not entries.replica_mode)
+
+
+def sweep_again(Entries entries not None):
+    """Begins a sweep of all keys. Call it when this node starts to delete keys by itself."""
+    _begin_sweep(entries)
+    entries.tag_sweep_due_ms = 0
+
+
+cdef void _begin_sweep(Entries entries) noexcept:
+    entries.tag_sweep_begun_ms = entries.now_ms
+    entries.tag_sweep_target = entries.tags.version
+    entries.tag_sweep_database = 0
+    entries.tag_sweep_cursor = 0
 
 
 # Begins or continues a sweep. Returns 1 if the budget ran out.
@@ -350,10 +363,7 @@ cdef bint _sweep(Entries entries, int64_t budget_keys, bint deletes) except -1:
     cdef Database *database
     cdef uint32_t count, index
     if entries.tag_sweep_target == 0:
-        entries.tag_sweep_begun_ms = entries.now_ms
-        entries.tag_sweep_target = entries.tags.version
-        entries.tag_sweep_database = 0
-        entries.tag_sweep_cursor = 0
+        _begin_sweep(entries)
     while entries.tag_sweep_database < entries.database_count:
         database = entries.databases[entries.tag_sweep_database]
         if _tagged_count(entries, entries.tag_sweep_database) > 0:

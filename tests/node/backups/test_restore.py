@@ -4,6 +4,7 @@ import pytest
 
 from client.call import connect
 from node.backups.restore import BadBackup, ShardRestore
+from node.engine.data.rdb import SnapshotWriter
 from node.engine.scripts.functions import functions_snapshot, library_codes
 from tests.support.foreign_formats import snapshot, text
 from tests.support.in_process import start_node
@@ -45,3 +46,24 @@ async def test_a_library_that_does_not_load_is_reported(nursery, tmp_path) -> No
         assert library_codes(node.engine) == []
         assert await client.request("BACKUP", "COMMIT") == b"OK"
     assert library_codes(node.engine) == codes[:1]
+
+
+def test_the_owners_key_wins_over_a_stray_and_a_stray_fills_a_gap() -> None:
+    def file(**values: bytes) -> bytes:
+        ours, pieces = Ours(), []
+        ours.pipeline([[b"SET", b"{b}" + name.encode(), value] for name, value in values.items()])
+        writer = SnapshotWriter(ours.engine.keyspace, {}, limit_bytes=1 << 20)
+        while writer.step(1 << 20):
+            pieces.append(writer.take())
+        return b"".join([*pieces, writer.take()])
+
+    files = {((0, 8191),): file(both=b"owner"), ((8192, 16383),): file(both=b"stray", moved=b"stray")}
+    ours = Ours()
+    restore = ShardRestore(ours.engine, None)
+    for strays, moved in ((False, None), (True, b"stray")):
+        for owned, content in files.items():
+            restore.begin_file("dump.rdb", owned, strays=strays)
+            restore.feed(content)
+        restore.end_file()
+        assert ours.value(b"MGET", b"{b}both", b"{b}moved") == [b"owner", moved]
+    assert (restore.restored.keys, restore.restored.duplicates) == (2, 1)

@@ -39,12 +39,22 @@ UP = topology(SHARD, member(P), member(Q), member(R))
 DOWN = topology(SHARD, member(P, status="dead"), member(Q), member(R))
 
 
+def synced(election: Election, epoch: int) -> None:
+    """The link to that epoch's primary is up, and we have all of its stream."""
+    election.copy.follow(election.shard.id, epoch, 0, election.copy.offset)
+    election.link_up()
+
+
+def current_epoch(election: Election) -> int:
+    return election.copy.epoch if election.copy.is_current else 0
+
+
 def replica(member_id: str = Q, *, offset: int = 100, policy: ElectionPolicy = POLICY) -> Election:
     """A replica in sync with P at epoch 1."""
     election = Election(member_id, random.Random(1), policy)
     assert election.observe(UP, 0) == [Replicate("s", P, 1)]
-    election.synced(1)
-    election.offset = offset
+    synced(election, 1)
+    election.copy.offset = offset
     return election
 
 

@@ -31,10 +31,12 @@ from tests.node.cluster.elections import (
     Q,
     R,
     X,
+    current_epoch,
     in_state,
     member,
     primary,
     replica,
+    synced,
     topology,
 )
 
@@ -76,7 +78,7 @@ def test_every_event_in_every_state(state: str, event: str) -> None:
     if Lead("s", 2) in happened:
         assert event in ("chosen", "won")
         assert election.leads
-        assert election.data_epoch == 2
+        assert current_epoch(election) == 2
     for action in happened:
         if (
             isinstance(action, Propose)
@@ -131,7 +133,7 @@ def test_never_stands_with_other_data_than_the_decided_epochs(data_epoch: int, r
     election = replica()
     shard = replace(SHARD, epoch=3)
     election.observe(topology(shard, member(P), member(Q)), 5)
-    election.data_epoch = data_epoch
+    synced(election, data_epoch) if data_epoch else election.copy.lose()
     assert election.observe(topology(shard, member(P, status="dead"), member(Q)), 10) == []
     assert election.state == "following"
     assert reason in election.why_not
@@ -148,7 +150,7 @@ def test_the_copy_of_another_shard_is_no_copy_though_the_epochs_are_equal() -> N
     assert election.observe(topology(other, dead, mine), 20) == []
     assert election.link_refused(30) == []
     assert election.why_not == "this replica holds no complete copy"
-    election.synced(1)
+    synced(election, 1)
     election.observe(topology(other, dead, mine), 40)
     assert election.state == "waiting"
 
@@ -161,7 +163,7 @@ def test_a_member_that_left_a_shard_and_is_elected_there_after_all_comes_without
     moved = replica()
     other = ShardView("t", X, (X,), 3)
     moved.observe(topology(other, member(X, shard_id="t"), member(Q, shard_id="t")), 10)
-    moved.synced(3)
+    synced(moved, 3)
     for election in (left, moved):
         actions = election.observe(topology(chosen, member(Q, shard_id="t"), member(R, offset=-1)), 20)
         assert actions == [Withhold("s")]
@@ -172,10 +174,10 @@ def test_a_member_that_left_a_shard_and_is_elected_there_after_all_comes_without
 
 def test_full_sync_in_progress_makes_unelectable_until_complete() -> None:
     election = replica()
-    election.sync_started()
+    election.copy.lose()
     election.observe(DOWN, 10)
     assert election.state == "following"
-    election.synced(1)
+    synced(election, 1)
     election.observe(DOWN, 20)
     assert election.state == "waiting"
 
@@ -183,7 +185,7 @@ def test_full_sync_in_progress_makes_unelectable_until_complete() -> None:
 def test_full_sync_that_begins_while_waiting_ends_the_candidacy() -> None:
     election = replica()
     election.observe(DOWN, 10)
-    election.sync_started()
+    election.copy.lose()
     assert election.tick(10) == []
     assert election.state == "following"
     assert "no complete copy" in election.failover_records[-1].outcome
@@ -279,7 +281,7 @@ def test_lagging_gossip_does_not_unseat_a_fresh_winner() -> None:
 
 def test_deposed_primary_follows_and_its_data_counts_no_more() -> None:
     election = primary()
-    assert election.data_epoch == 1
+    assert current_epoch(election) == 1
     shard = replace(SHARD, primary=Q, epoch=2, in_sync=(Q,))
     assert election.observe(topology(shard, member(P), member(Q)), 10) == [Replicate("s", Q, 2)]
     election.observe(topology(shard, member(P), member(Q, status="dead")), 20)
@@ -387,9 +389,9 @@ def test_own_cession_heard_twice_does_not_void_the_copy_made_since() -> None:
     election = in_state("ceding")
     shard = replace(SHARD, primary=Q, epoch=2, in_sync=(Q,))
     election.observe(topology(shard, member(P), member(Q)), 10)  # gossip was faster than the answer
-    election.synced(2)
+    synced(election, 2)
     assert election.won(shard, 20) == []
-    assert election.data_epoch == 2
+    assert current_epoch(election) == 2
     assert election.observe(topology(replace(shard, primary=P, epoch=3), member(P), member(Q)), 30) == [
         Lead("s", 3)
     ]
@@ -459,7 +461,7 @@ def test_accounts_are_bounded() -> None:
     for number in range(FAILOVER_RECORDS_MAX + 10):
         election.observe(DOWN, 10 * number)
         election.observe(UP, 10 * number + 5)
-        election.synced(1)
+        synced(election, 1)
     assert len(election.failover_records) == FAILOVER_RECORDS_MAX
 
 
@@ -544,7 +546,7 @@ def test_with_quorum_a_successor_keeps_the_others_in_the_set() -> None:
 def test_with_quorum_a_deposed_primary_keeps_the_claim_of_its_data() -> None:
     """It stood still, its successor died with its memory, and nothing was acknowledged in between."""
     election = primary()
-    election.offset = 100
+    election.copy.offset = 100
     deposed = replace(SHARD, primary=Q, epoch=2, in_sync=(Q, P), quorum=True)
     there = topology(deposed, member(P), member(Q))
     assert election.observe(there, 50) == [Replicate("s", Q, 2)]

@@ -19,7 +19,7 @@ from node.cluster.election import (
     Lead,
     Propose,
 )
-from tests.node.cluster.elections import POLICY, member, topology
+from tests.node.cluster.elections import POLICY, current_epoch, member, synced, topology
 
 # -- whole shards --------------------------------------------------------------------------------------------
 
@@ -101,13 +101,13 @@ class ShardWorld:
             shard, _ = self.believed[name]
             source = self.nodes.get(shard.primary)
             if election.state == "following" and source is not None and source.up and source.election.leads:
-                if election.data_epoch != shard.epoch and source.election.shard.epoch == shard.epoch:
-                    election.synced(shard.epoch)
-                election.offset = source.election.offset
+                if current_epoch(election) != shard.epoch and source.election.shard.epoch == shard.epoch:
+                    synced(election, shard.epoch)
+                election.copy.offset = source.election.copy.offset
             elif election.state == "following" and source is not None and not source.up:
                 self.act(name, election.link_refused(self.now_ms))
             if election.leads:
-                election.offset += 1
+                election.copy.offset += 1
 
     def settle(self, name: str, proposal: Propose) -> None:
         election = self.nodes[name].election
@@ -157,7 +157,8 @@ def test_one_winner_per_epoch_and_always_one_in_the_end(seed: int, size: int) ->
         leaders = [name for name in world.names if world.nodes[name].election.leads]
         shard = ShardView.from_data("s", world.value)
         if leaders == [shard.primary] and all(
-            node.election.leads or node.election.data_epoch == shard.epoch for node in world.nodes.values()
+            node.election.leads or current_epoch(node.election) == shard.epoch
+            for node in world.nodes.values()
         ):
             break
     else:
@@ -174,7 +175,7 @@ def test_data_survives_an_empty_restart_while_a_replica_has_it(seed: int, size: 
     for _ in range(30):
         world.step()
     old = ShardView.from_data("s", world.value).primary
-    replicated = min(world.nodes[name].election.offset for name in world.names)
+    replicated = min(world.nodes[name].election.copy.offset for name in world.names)
     assert replicated > 0
     world.stop(old)
     for _ in range(world.random.randint(0, 30)):
@@ -186,7 +187,7 @@ def test_data_survives_an_empty_restart_while_a_replica_has_it(seed: int, size: 
     leader = world.nodes[shard.primary].election
     assert leader.leads
     assert shard.primary != old
-    assert leader.offset >= replicated
+    assert leader.copy.offset >= replicated
 
 
 @pytest.mark.extended
@@ -199,20 +200,20 @@ def test_an_emptied_replica_is_never_elected(seed: int) -> None:
         world.step()
     primary = ShardView.from_data("s", world.value).primary
     emptied, whole = (name for name in world.names if name != primary)
-    replicated = world.nodes[whole].election.offset
+    replicated = world.nodes[whole].election.copy.offset
     world.restart(emptied)
     world.stop(primary)
     world.loss = 0.4  # gossip may well tell the emptied one that nobody else is left
     for _ in range(200):
         world.step()
         leader = world.nodes[ShardView.from_data("s", world.value).primary].election
-        assert leader.leads <= (leader.offset >= replicated), f"{leader.member_id[0]} leads without the data"
+        assert leader.leads <= (leader.copy.offset >= replicated), f"{leader.member_id[0]} leads without the data"
     world.loss = 0.0
     for _ in range(100):
         world.step()
     leader = world.nodes[ShardView.from_data("s", world.value).primary].election
     assert leader.leads
-    assert leader.offset >= replicated
+    assert leader.copy.offset >= replicated
 
 
 # -- planted bugs: the worlds above have to notice -----------------------------------------------------------
@@ -221,7 +222,7 @@ def test_an_emptied_replica_is_never_elected(seed: int) -> None:
 class CampaignsWithAnything(Election):
     """A replica that stands with whatever data it has."""
 
-    def _reason_not_to_campaign(self) -> str:
+    def _reason_to_stand_back(self) -> str:
         return ""
 
 

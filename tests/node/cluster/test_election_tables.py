@@ -18,10 +18,12 @@ from tests.node.cluster.elections import (
     Q,
     R,
     X,
+    current_epoch,
     in_state,
     member,
     primary,
     replica,
+    synced,
     topology,
 )
 
@@ -39,10 +41,11 @@ def disk(offset, epoch=2):
     return EMPTY | {"stored_epoch": epoch, "stored_offset": offset}
 
 
-def restarted(member_id, stored=None, shard_id="s", **fields):
+def restarted(member_id, stored=None, shard_id="s", loading=False, **fields):
     election = Election(member_id, random.Random(1), POLICY, **fields)
+    election.copy.loading = loading
     if stored:
-        election.remember(shard_id, *stored)
+        election.copy.found(shard_id, *stored, logged=True)
     return election
 
 
@@ -103,8 +106,8 @@ def test_a_restarted_primary_yields_to_the_best_copy_and_waits_for_a_missing_one
         first_proposal(election, replace(SHARD, epoch=2, **shard), member(P), member(Q, **q), member(R, **r))
         == decision
     )
-    assert ("may have it" in election.why_not) == (decision is None and not election.loading)
-    assert ("on its disk" in election.failover_records[0].reason) == election.has_data
+    assert ("may have it" in election.why_not) == (decision is None and not election.copy.loading)
+    assert ("on its disk" in election.failover_records[0].reason) == election.copy.has_data
     assert election.failover_records[0].attempts == bool(decision)
 
 
@@ -130,10 +133,10 @@ def test_a_replica_with_data_from_its_disk_stands_last(ours, shard, r, wait_ms):
 
 
 def test_a_sync_replaces_what_came_from_the_disk():
-    started, synced = restarted(Q, **STORED), restarted(Q, **STORED)
-    started.sync_started()
-    synced.synced(2)
-    assert started.stored == synced.stored == restarted(Q).stored
+    started, done = restarted(Q, **STORED), restarted(Q, **STORED)
+    started.copy.lose()
+    synced(done, 2)
+    assert started.copy.stored == done.copy.stored == restarted(Q).copy.stored
 
 
 @pytest.mark.parametrize(
@@ -173,7 +176,7 @@ def test_a_restarted_primary_reports_what_it_may_lack(ours, shard, missing):
     first_proposal(election, replace(SHARD, epoch=2, **ALONE, **shard), member(P))
     election.won(replace(SHARD, epoch=3), START_MS)
     assert election.failover_records[-1].missing.partition(": ")[2] == missing
-    assert (election.deposed, election.stored) == ("", restarted(P).stored)
+    assert (election.deposed, election.copy.stored) == ("", restarted(P).copy.stored)
 
 
 def test_a_primary_acts_on_newer_decisions_only():
@@ -183,12 +186,12 @@ def test_a_primary_acts_on_newer_decisions_only():
         ({"epoch": 3}, [Lead("s", 3)], 3), ({"epoch": 3}, [], 3), ({"epoch": 2, "primary": Q}, [], 3),
         ({"id": "t"}, [Lead("t", 1)], 1), ({"id": "t", "epoch": 2, "primary": Q}, [Replicate("t", Q, 2)], 0),
     ):  # fmt: skip
-        assert (election.won(replace(SHARD, **change), 0), election.data_epoch) == (actions, data_epoch)
+        assert (election.won(replace(SHARD, **change), 0), current_epoch(election)) == (actions, data_epoch)
 
 
 def test_a_deposed_primary_that_is_chosen_again_still_has_its_data():
     election = primary()
-    election.offset = 70
+    election.copy.offset = 70
     election.won(replace(SHARD, primary=Q, epoch=2), 0)
     assert first_proposal(
         election, replace(SHARD, epoch=3, **WITHOUT_R), member(P), member(Q, **disk(60, 1))
@@ -210,7 +213,7 @@ def test_turns_begin_when_the_voters_agree_and_shorten_when_a_rival_dies():
 def test_a_candidate_keeps_its_proposal_and_a_new_epoch_resets_its_backoff():
     election = in_state("waiting")
     election.note_accusers([R], 5)
-    election.offset, election.heard_ms = 120, 0
+    election.copy.offset, election.heard_ms = 120, 0
     election.tick(10)
     record = election.failover_records[-1]
     assert (election.observe(UP, 11), election.observe(DOWN, 12), election.state) == ([], [], "standing")

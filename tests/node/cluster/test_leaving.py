@@ -10,15 +10,17 @@ from gossip.topology import ShardView
 from node.cluster.replica_migration import WAIT_MS, ReplicaMigration, destination
 from node.cluster.shard_role import ShardRole
 from node.config.config import Config
+from node.replication.local_copy import CopyState, LocalCopy
 from tests.support.views import topology_of
 
 HALVES = ((0, 8191, "s"), (8192, 16383, "t"))
-DEAD = {"status": "dead"}
+DEAD, EMPTY = {"status": "dead"}, {"offset": -1}
 
 
 def replica(members="abc", *settings, state="following", quorum=False, **view):
     """What the decisions of a ShardRole read, for the member b. The shard t has no replica."""
-    return SimpleNamespace(
+    node = SimpleNamespace(
+        copy=LocalCopy(CopyState.CURRENT),
         id="b",
         topology=topology_of({"s": members, "t": "z"}, HALVES, **view),
         background_jobs=Mock(),
@@ -29,6 +31,8 @@ def replica(members="abc", *settings, state="following", quorum=False, **view):
         _migration=ReplicaMigration(),
         _migrate=Mock(),
     )
+    node.may_go = lambda: ShardRole.may_go(node)
+    return node
 
 
 def moves(node):
@@ -51,12 +55,20 @@ def test_a_replica_leaves_enough_copies_for_the_barrier_and_the_write_quorum(bar
 def test_a_replica_stays_when_it_is_needed_or_told_to():
     assert moves(replica())
     assert not moves(replica("abc", "cluster-allow-replica-migration=no"))
-    for reason in ({"state": "waiting"}, {"wish": Wish(Shape(2, 1))}, {"a": DEAD}, {"c": DEAD}, {"z": DEAD}):
+    for reason in (
+        {"state": "waiting"},
+        {"wish": Wish(Shape(2, 1))},
+        {"a": DEAD},
+        {"a": EMPTY},
+        {"c": DEAD},
+        {"z": DEAD},
+    ):
         assert not moves(replica(**reason)), reason
     assert destination(replica().topology, "unknown", 1) == ""
 
 
 def test_only_a_replica_of_a_living_primary_may_leave_a_shard_with_slots():
     assert ShardRole.may_go(replica())
-    for node in (replica(state="leading"), replica(state="waiting"), replica(a=DEAD), replica("cb")):
+    assert not ShardRole.may_go(replica("cb"))
+    for node in (replica(state="leading"), replica(state="waiting"), replica(a=DEAD), replica(a=EMPTY)):
         assert not ShardRole.may_go(node)

@@ -13,7 +13,9 @@ from node.cluster.replica_migration import WAIT_MS, ReplicaMigration, destinatio
 VERSIONS = itertools.count(1)
 
 
-def topology(shards: dict[str, list[str]], *, dead: str = "", slots: str = "xyz") -> Topology:
+def topology(
+    shards: dict[str, list[str]], *, dead: str = "", slots: str = "xyz", behind: str = ""
+) -> Topology:
     """Shards by name: their members by single letters, the primary first. `slots`: shards that own some."""
     members = {
         letter: MemberView(
@@ -28,7 +30,10 @@ def topology(shards: dict[str, list[str]], *, dead: str = "", slots: str = "xyz"
         version=next(VERSIONS),
         cluster_id="k",
         members=members,
-        shards={shard: ShardView(shard, letters[0], (letters[0],), 1) for shard, letters in shards.items()},
+        shards={
+            shard: ShardView(shard, letters[0], tuple(each for each in letters if each not in behind), 1)
+            for shard, letters in shards.items()
+        },
         ranges=tuple((size * n, size * (n + 1) - 1, shard) for n, shard in enumerate(owners)),
         voter_set=VoterSet(1, ("a",)),
     )
@@ -58,6 +63,12 @@ def test_only_a_spare_replica_migrates(
     everybody = list(itertools.chain.from_iterable(shards.values()))
     found = {letter: destination(seen, letter, barrier) for letter in everybody if letter not in dead}
     assert {letter: primary for letter, primary in found.items() if primary} == moves
+
+
+def test_a_replica_that_has_not_caught_up_is_no_copy_that_stays() -> None:
+    shards = {"x": ["a"], "y": ["c", "d", "e"]}
+    assert destination(topology(shards, behind="e"), "d", 1) == ""
+    assert destination(topology(shards, behind="d"), "d", 1) == "a"
 
 
 def test_a_primary_without_slots_needs_no_replica() -> None:

@@ -9,7 +9,18 @@ import pytest
 
 from gossip.topology import ShardView
 from node.cluster.election import Action, Election, Lead, Propose, Replicate, Withhold
-from tests.node.cluster.elections import POLICY, SHARD, P, Q, R, member, primary, replica, topology
+from tests.node.cluster.elections import (
+    POLICY,
+    SHARD,
+    P,
+    Q,
+    R,
+    member,
+    primary,
+    replica,
+    synced,
+    topology,
+)
 
 QUORUM = replace(SHARD, quorum=True)
 EMPTY = {"offset": -1}
@@ -21,7 +32,7 @@ def returning(
     """The primary P came back with this on its disk; and what it does at once, but for holding clients."""
     election = Election(P, random.Random(1), POLICY)
     if offset is not None:
-        election.remember("s", epoch, offset)
+        election.copy.found("s", epoch, offset)
     first = election.observe(topology(shard, member(P, **EMPTY), *others), 0)  # type: ignore[arg-type]
     assert first[0] == Withhold("s")
     return election, first[1:]
@@ -80,14 +91,14 @@ def test_a_member_that_is_silent_is_waited_for_a_while_and_with_quorum_for_ever(
 
 def test_an_old_copy_of_another_shard_is_none() -> None:
     election = Election(P, random.Random(1), POLICY)
-    election.remember("other", 1, 100)
+    election.copy.found("other", 1, 100)
     election.observe(topology(SHARD, member(P), member(Q, status="dead"), member(R, status="dead")), 0)
-    assert not election.has_data
+    assert not election.copy.has_data
 
 
 def waiting_replica(shard: ShardView) -> Election:
     election = Election(Q, random.Random(1), POLICY)
-    election.remember("s", 1, 100)
+    election.copy.found("s", 1, 100)
     assert election.announced_offset == -1
     gone = topology(shard, member(P, status="dead"), stored(Q, 100), stored(R, 90))  # type: ignore[arg-type]
     assert election.observe(gone, 0) == [Replicate("s", P, 1)]
@@ -101,7 +112,7 @@ def test_a_replica_waits_for_its_primary_before_it_stands_with_stored_data() -> 
     assert chosen([proposal]) == Q
     leads = replace(SHARD, primary=Q, in_sync=(Q,), epoch=2)
     assert election.won(leads, 3_000) == [Lead("s", 2)]
-    assert election.announced_offset == election.offset
+    assert election.announced_offset == election.copy.offset
 
 
 def test_it_does_not_stand_where_others_may_have_what_was_acknowledged() -> None:
@@ -111,10 +122,10 @@ def test_it_does_not_stand_where_others_may_have_what_was_acknowledged() -> None
 
 def test_data_is_stored_no_more_once_a_primary_confirmed_it() -> None:
     election = waiting_replica(SHARD)
-    election.synced(1)
-    election.offset = 120
+    synced(election, 1)
+    election.copy.offset = 120
     assert election.announced_offset == 120
-    assert election.stored == (0, -1)
+    assert election.copy.stored == (0, -1)
 
 
 @pytest.mark.parametrize("mode", [SHARD, QUORUM, replace(QUORUM, synced=True)])
@@ -142,8 +153,8 @@ def test_a_copy_outside_the_set_announces_its_data_and_says_what_it_may_lack() -
 
 def test_a_deposed_primary_announces_its_data_until_a_sync_replaces_it() -> None:
     election = primary()
-    election.offset = 70
+    election.copy.offset = 70
     election.observe(topology(ShardView("s", Q, (Q,), 2), member(P), member(Q)), 10)
     assert election.announced_stored == (1, 70)
-    election.sync_started()
+    election.copy.lose()
     assert election.announced_stored == (0, -1)

@@ -6,6 +6,7 @@ import os
 import re
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -238,3 +239,17 @@ def test_a_hole_of_version_0_5_is_skipped_only_if_nothing_is_missing(tmp_path, e
         assert node.start().call(b"STRLEN", b"text") == before
         assert int(node.info("grapevine_aof_dropped_bytes")) > 0
         assert "DATA LOSS" in node.log
+
+
+@pytest.mark.long
+def test_attempts_to_write_a_base_on_a_full_disk_leave_no_file_open(tmp_path):
+    with small_disk(tmp_path / "disk") as data, OnDisk(tmp_path, data) as node:
+        node.start().call(b"SET", b"k", b"1")
+        (data / "appendonlydir").mkdir()
+        fill(data)
+        node.call(b"CONFIG", b"SET", b"appendonly", b"yes")
+        for failures in range(1, 6):
+            wait_until(lambda least=failures: int(node.info("aof_rewrites_consecutive_failures")) >= least)
+            node.call(b"BGREWRITEAOF")
+        opened = Path(f"/proc/{node.info('process_id')}/fd").iterdir()
+        assert sum("incr.aof" in os.path.realpath(each) for each in opened) <= 2

@@ -159,6 +159,7 @@ def test_a_snapshot_is_the_beginning_of_a_log_and_so_is_an_old_one(tmp_path: Pat
         node.start()
         node.call(b"SET", b"b", b"1")
         node.kill()
+        (directory / "dump.rdb").write_bytes(b"overwritten in place")
         node.start()
         assert node.call(b"DBSIZE") == 2
         node.kill()
@@ -168,6 +169,7 @@ def test_a_snapshot_is_the_beginning_of_a_log_and_so_is_an_old_one(tmp_path: Pat
         assert node.call(b"KEYS", b"*") == [b"old"]
         node.call(b"SET", b"new", b"1")
         node.kill()
+        (directory / "appendonly.aof").write_bytes(b"overwritten in place")
         node.start()
         assert node.call(b"DBSIZE") == 2
 

@@ -18,6 +18,7 @@ from node.engine.sockets.pump import Pump
 from node.engine_factory import assemble_engine
 from node.replication.actions import Cause, Report, Target
 from node.replication.events import ReplicationListener
+from node.replication.local_copy import CopyState
 from node.replication.manager import ReplicationManager
 from node.replication.wire import Sockets
 from tests.support.waiting import until
@@ -72,11 +73,11 @@ class Client:
 
 
 class Heard(ReplicationListener):
-    """What replication tells: links that failed, and whether the copy was complete as a sync began."""
+    """What replication tells: links that failed, and the state of the copy at each failure."""
 
     def __init__(self, replication: ReplicationManager) -> None:
         self.reports: list[Report] = []
-        self.syncs: list[bool] = []
+        self.states: list[CopyState] = []
         self._replication = replication
         replication.report_to(self)
 
@@ -87,9 +88,7 @@ class Heard(ReplicationListener):
     def link_broken(self, target: Target, report: Report) -> None:
         del target
         self.reports.append(report)
-
-    def sync_started(self) -> None:
-        self.syncs.append(self._replication.complete)
+        self.states.append(self._replication.copy.state)
 
 
 class PartsNode:

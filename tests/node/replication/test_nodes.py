@@ -17,6 +17,7 @@ from node.engine.requests.session import Session
 from node.engine.sockets.pump import boottime_ms
 from node.replication.actions import Cause
 from node.replication.link import LinkState
+from node.replication.local_copy import CopyState
 from node.replication.report import sync_fields
 from node.replication.source import SyncStage
 from tests.node.replication.parts import Client, Heard, PartsNode, caught_up, clients, running
@@ -155,7 +156,7 @@ async def test_a_command_that_fails_on_a_replica_costs_it_a_full_sync() -> None:
         await caught_up(primary, replica)
         assert [str(error) for error in replica.broken] == ["not enough"]
         replica.broken.clear()
-        assert heard.syncs[0] is False
+        assert heard.states == [CopyState.EMPTY]
         (report,) = heard.reports
         assert report.cause is Cause.DAMAGED
         assert "broke 'breaks', so this replica needs a new full copy: not enough" in report.text
@@ -360,7 +361,7 @@ async def test_a_full_sync_that_is_cut_off_leaves_nothing_electable() -> None:
         heard = Heard(replica.replication)
         async with half_a_sync(replica):
             assert str(await client(b"GET", b"k")).startswith("LOADING")
-        assert len(heard.syncs) == 1
+        assert set(heard.states) == {CopyState.EMPTY}
         assert not replica.replication.complete
         assert not replica.replication.in_sync
         assert str(await client(b"GET", b"k")).startswith("MASTERDOWN")
@@ -386,7 +387,7 @@ async def test_a_full_sync_that_is_cut_off_leaves_the_old_data_where_that_was_ke
             assert b"grapevine_old_data_kept:1" in bytes(await to_replica(b"INFO", b"replication"))
             assert manager.complete
             assert not manager.in_sync
-        assert not heard.syncs
+        assert set(heard.states) == {CopyState.CURRENT}
         assert (manager.history, manager.offset) == before
         assert await to_replica(b"GET", b"old") == b"data"
         assert await to_replica(b"GET", b"k") is None

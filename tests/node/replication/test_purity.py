@@ -14,6 +14,7 @@ CORES = (
     "events",
     "history",
     "link",
+    "local_copy",
     "quota",
     "settings",
     "source",

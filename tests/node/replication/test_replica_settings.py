@@ -4,6 +4,7 @@ from pathlib import Path
 
 import trio
 
+from node.engine.data.tag_metadata import invalidated, learn_invalidated, sweep_tag_metadata
 from tests.support.in_process import call, code_of, start_node
 from tests.support.waiting import until
 
@@ -43,3 +44,27 @@ async def test_stale_data_is_served_only_if_allowed(tmp_path: Path, nursery: tri
     await until(lambda: reads(b"v"))
     await call(replica, "REPLICAOF NO ONE")
     assert await reads(b"v")
+
+
+async def test_a_shorter_ping_period_applies_at_once(tmp_path: Path, nursery: trio.Nursery) -> None:
+    node, primary = await start_node(nursery, tmp_path, "repl-ping-replica-period=600", "repl-timeout=900")
+    await start_node(nursery, tmp_path, f"replicaof=127.0.0.1 {primary.port}")
+    await until(lambda: node.replication.offset > 0)
+    first = node.replication.offset
+    await call(primary, "CONFIG SET repl-ping-replica-period 1")
+    await until(lambda: node.replication.offset > first)
+
+
+async def test_a_promoted_replica_frees_invalidated_keys(tmp_path: Path, nursery: trio.Nursery) -> None:
+    source, primary = await start_node(nursery, tmp_path)
+    node, replica = await start_node(nursery, tmp_path, f"replicaof=127.0.0.1 {primary.port}")
+    await call(primary, "SET k v TAGS 1 t")
+    await until(lambda: node.engine.keyspace.size(0) == 1)
+    node.replication.stop_replicating()
+    await call(primary, "INVALIDATE GONE t")
+    learn_invalidated(node.engine.keyspace, invalidated(source.engine.keyspace))
+    while sweep_tag_metadata(node.engine.keyspace, 100):
+        continue
+    assert node.engine.keyspace.size(0) == 1
+    await call(replica, "REPLICAOF NO ONE")
+    await until(lambda: node.engine.keyspace.size(0) == 0)

@@ -217,9 +217,19 @@ async def test_a_move_waits_until_a_snapshot_can_begin(shards, autojump_clock):
     assert trio.current_time() >= 0.15
 
 
-async def test_a_flush_during_a_move_brings_no_key_back(shards, autojump_clock):
-    shards.at("DATA", lambda: [shards.source.call(each) for each in ("SET k a", "FLUSHALL", "SET k old")])
-    await assert_stayed(shards, await move(shards), "")
+@pytest.mark.parametrize("step", dict.fromkeys(STEPS))
+@pytest.mark.parametrize("database", [0, -1])
+async def test_a_flush_at_any_step_of_a_move_brings_no_key_back(shards, autojump_clock, step, database):
+    def flush():
+        for node in (shards.target, shards.source):
+            assert node.call("FLUSHALL" if database else "FLUSHDB") == "+OK"
+            node.imports.flush(database)
+
+    shards.at(step, flush)
+    await move(shards)
+    for node in (shards.source, shards.target):
+        await node.tend()
+        assert node.key_counts() == (0, 0, 0)
 
 
 async def test_a_member_that_is_too_old_stops_a_move_whenever_it_comes(shards, autojump_clock):

@@ -19,6 +19,7 @@ from gossip.topology import SLOTS_REGISTER, ShardView, ranges_from_data, shard_r
 from node.cluster.background_jobs import BackgroundJobs
 from node.cluster.shard_role import ShardRole
 from node.persistence.data_files import DataFiles
+from node.replication.local_copy import LocalCopy
 from node.replication.manager import ReplicationManager
 from node.slots.misplaced_keys import MisplacedKeys
 from node.slots.routes import Routes
@@ -112,7 +113,8 @@ class Primary:
     def __init__(self, voters, shard):
         self.id, self.service, self.node = SHARDS[shard][0], voters, Ours("cluster-enabled=yes")
         self.engine, self.has_lease, self.handing_over = self.node.engine, True, False
-        self.election = SimpleNamespace(shard=ShardView(shard), leads=True, state="leading", loading=False)
+        self.election = SimpleNamespace(shard=ShardView(shard), leads=True, state="leading")
+        self.copy = LocalCopy()
         self.wake, self.serve_or_not = Mock(), lambda: self.engine.set_serving(True)
         self.on_route = lambda: None
         self.files, self.why_not_keeping = DataFiles(), ""
@@ -170,6 +172,9 @@ class Line:
     async def close(self):
         self.closed = True
         self._voters.target.imports.on_close(self.session)
+
+    def abandon(self):
+        self.closed = True
 
 
 @pytest.fixture
