@@ -164,6 +164,7 @@ class Client:
 
     def _refused(self, address: Address) -> None:
         self._attempt += 1
+        self._sent_on = None
         self._owners = {slot: owner for slot, owner in self._owners.items() if owner != address}
         self._again()
 
@@ -233,7 +234,7 @@ class Client:
         operation.ended = self._cluster.moment()
         if operation.kind in ("read", "increment"):
             operation.value = _value(reply)
-        elif reply != b"+OK\r\n":
+        elif reply not in ((b":0\r\n", b":1\r\n") if operation.kind == "delete" else (b"+OK\r\n",)):
             raise Violation(f"replies: {self._request!r} was answered with {reply[:80]!r}")
         self._note_answer(operation, address, end)
         self._rest(self._rest_ms)

@@ -12,6 +12,7 @@ from chaos.sim.checkers import Violation
 from chaos.sim.checkers.epochs import EpochsRise
 from chaos.sim.checkers.invalidations import Invalidations
 from chaos.sim.checkers.lapses import Lapses
+from chaos.sim.checkers.ledger import Ledger
 from chaos.sim.checkers.owners import one_owner
 from chaos.sim.checkers.serving import OneServing
 from chaos.sim.checkers.terms import MovingKeys, Term, Terms
@@ -22,6 +23,7 @@ from chaos.sim.disk import DataDisk
 from chaos.sim.events import Events
 from chaos.sim.histories import Histories, Key, Leadership
 from chaos.sim.network import Network
+from chaos.sim.operator import Operator
 from chaos.sim.process import CLUSTER_ID, Process
 from chaos.sim.scenario import Options
 from chaos.sim.streams import OUTSIDE, End, Streams
@@ -31,7 +33,7 @@ from gossip.messages import Address, Envelope
 from gossip.saved_state import SavedState
 from gossip.slots import slot_of
 from gossip.state import StateError, decode_state, encode_state
-from gossip.topology import SLOT_COUNT, SLOTS_REGISTER
+from gossip.topology import SLOT_COUNT, SLOTS_REGISTER, Topology
 from gossip.votes import Plain, VoterSet
 from node.cluster.replies import to_do
 from node.config.config import Config
@@ -42,6 +44,7 @@ KEYS_PER_SHARD: Final = 6
 DEPARTED_MAX: Final = 8
 MISSING_COPY_TIMEOUT_MS: Final = 10_000  # shorter than the time that scenarios allow for recovery
 JOIN_RETRY_MS: Final = 300
+NOTHING_LOST: Final = ("nothing acknowledged", "nothing: ")  # how the failover log rules a loss out
 EMPTY: Final = SavedState(True, "", CLUSTER_ID)
 
 
@@ -68,6 +71,12 @@ class Machine:
         """Its disk is an old copy, or lost what it had confirmed."""
         self.rotten = False
         """Its data disk has flipped bits, or has lost confirmed data."""
+        self.feed_bytes = 0
+        """While its replication links are slow: the bytes that each carries in one step."""
+        self.overrides: tuple[str, ...] = ()
+        """Parameters that only its next process has."""
+        self.snapshots: list[bytes] = []
+        """Copies that an operator has made of its snapshot file."""
         self.paused = False
         self.abandoned = False
         """A recovery has left it out. Its process may run, but no longer counts as a member."""
@@ -93,6 +102,8 @@ class Cluster:
         one_machine: one kernel runs all processes, and knows at once when one has exited.
         moving: slots migrate between shards.
         reshaping: nodes also change shards, and shards are added and removed.
+        checked_as: the weakest durability of the run, if an operator lowers it.
+        deletes: the ledger checks the clients' keys (operator.py).
         bugs: the bugs to plant in every process.
         prefix, subnet: of its processes' names and addresses. A second cluster needs other ones.
     """
@@ -111,6 +122,8 @@ class Cluster:
         one_machine: bool = False,
         moving: bool = False,
         reshaping: bool = False,
+        checked_as: str = "",
+        deletes: bool = False,
         bugs: frozenset[str] = frozenset(),
         prefix: str = "n",
         subnet: int = 0,
@@ -122,9 +135,14 @@ class Cluster:
         """Connects to the cluster that this one follows."""
         self.events, self.network = events, network
         self.streams = Streams(events, network)
-        self.serving, self.epochs, self.terms = OneServing(), EpochsRise(), Terms(durability)
-        if moving:
+        self.serving, self.epochs = OneServing(), EpochsRise()
+        self.durability = durability
+        self._durability = checked_as or durability
+        self.terms = Terms(self._durability, compares_keys=not deletes)
+        if moving and not deletes:
             self.terms = MovingKeys(durability)
+        self.ledger = Ledger()
+        self.operator: Operator | None = None
         self.write_gaps = WriteGaps()
         self.histories = Histories()
         self.lapses = Lapses(durability)
@@ -138,12 +156,12 @@ class Cluster:
             *settings,
             f"write-durability={durability}",
         )
-        self._durability = durability
         self._one_machine = one_machine
         self._departed: deque[Process] = deque(maxlen=DEPARTED_MAX)
         self._bugs = bugs
         self._rng = self.rng("cluster")
         self._moment = 0
+        self._disks_lied = False  # no node can know what that has lost
         self._leaderships: dict[tuple[int, str], Leadership] = {}
         self._moving = moving
         self.reshaping = reshaping
@@ -218,12 +236,25 @@ class Cluster:
         ]
         return self.machines[-max(leaderships)[1]] if leaderships else None
 
+    def newest_topology(self) -> Topology:
+        """The topology with the newest slot map that any process knows."""
+        known = (*self.processes(), *self._departed)
+        return max(known, key=lambda process: process.topology.slots_version).topology
+
+    def all_lead(self) -> bool:
+        """Whether every shard has a primary that runs and serves."""
+        shards = [each.id for each in self.newest_topology().shards.values() if each.primary]
+        running = [each for each in self.processes() if not each.machine.paused]
+        if any(each.leadership is not None and each.machine.paused for each in self.processes()):
+            return False
+        return all(any(process.serves(shard) for process in running) for shard in shards)
+
     def primaries(self) -> list[Machine | None]:
         """The primary's machine for each shard; None for a shard without a primary."""
         if not self.reshaping:
             return [self.primary_of(shard) for shard in self.shards]
-        newest = max(self.processes(), key=lambda process: process.topology.slots_version).topology
-        return [self.primary_of(shard) for shard in sorted({shard for _, _, shard in newest.ranges()})]
+        owners = {shard for _, _, shard in self.newest_topology().ranges()}
+        return [self.primary_of(shard) for shard in sorted(owners)]
 
     def replicas_of(self, machine: Machine) -> list[Machine]:
         """The machines whose processes replicate this machine's."""
@@ -261,13 +292,18 @@ class Cluster:
     def _boot(self, machine: Machine, disk: SavedState) -> Process:
         machine.lives += 1
         life = f"{self.prefix}{machine.number}/{machine.lives}"
-        # Replica migration is off: its job has to wait, which needs trio.
         fixed = [f"port={7000 + machine.formats}", "cluster-allow-replica-migration=no", "dir=/"]
-        config = Config.load(None, [*fixed, *self._settings])
+        config = Config.load(None, [*fixed, *self._settings, *machine.overrides])
+        machine.overrides = ()
         process = machine.process = Process(self, machine, life, disk, config, self._bugs)
         self._by_address[process.address] = self._machine_of[process.id] = machine
         self._by_client_address[process.client_address] = machine
         return process
+
+    def reset_parameters(self, process: Process, names: tuple[str, ...]) -> None:
+        """CONFIG SET of these parameters to the values that the scenario has drawn."""
+        own = Config.load(None, self._settings)
+        process.configure({name: own.show(name) or "" for name in names})
 
     def kill(self, machine: Machine) -> None:
         if machine.process is not None:
@@ -315,7 +351,7 @@ class Cluster:
         self.kill(machine)
         if machine.data.lied:
             self.terms.excused |= set(self.shards)
-            machine.rotten = True
+            machine.rotten = self._disks_lied = True
         machine.data.lose_power(rng)
 
     def ends_damaged(self, process: Process, why: str) -> None:
@@ -487,15 +523,26 @@ class Cluster:
 
         self.events.at(self.events.now_ms + self.streams.delay_ms(), attempt)
 
+    def connect_at_once(self, process: Process) -> tuple[End, End]:
+        """The client's and the node's end of a new connection to a process that runs."""
+        here, there = self.streams.pair(OUTSIDE, process.machine.number)
+        process.own(there)
+        process.node.accept(there, "10.1.0.255:1")
+        return here, there
+
     # -- clients ---------------------------------------------------------------------------------------------
 
     def start_clients(self, options: Options) -> None:
         """Starts the scenario's number of clients."""
         self._foreign_keys = self._moving or bool(options.lasts_ms[1]) or options.tagged
         self.write_gaps.begin(self.shards, options.write_gap_ms_max, self.events.now_ms)
-        for number in range(options.clients):
-            client = (TagClient if options.tagged else Client)(self, number, self.keys, options)
-            self._clients.append(client)
+        if options.deletes:
+            self.operator, self._foreign_keys = Operator(self, options), True
+            self._clients += self.operator.clients
+        else:
+            kind = TagClient if options.tagged else Client
+            self._clients += [kind(self, number, self.keys, options) for number in range(options.clients)]
+        for client in self._clients:
             client.start()
 
     def stop_clients(self) -> None:
@@ -546,7 +593,7 @@ class Cluster:
         continued, offset = history.id, node.engine.effects.offset
         if not self.terms.knows(history.id) and history.second_id:
             continued, offset = history.second_id, history.second_end
-        in_sync = self.epochs.counted_on(shard, epoch)
+        in_sync, lost_before = self.epochs.counted_on(shard, epoch), self.terms.lost
         self.terms.begins(
             Term(shard, epoch, process.life, history.id, keys),
             continued=continued,
@@ -555,6 +602,19 @@ class Cluster:
             alive=frozenset(other.life for other in self.processes()),
             counted_on=frozenset(other.life for other in self.processes() if self.name(other.id) in in_sync),
         )
+        records = [each for each in node.cluster.election.failover_records if each.new_epoch == epoch]
+        statement = records[-1].lost if records else "nothing: no failover"
+        self.events.trace(f"{process.life} reports as lost, at moment {self._moment}: {statement}")
+        if not statement.startswith(NOTHING_LOST):
+            if self.operator is not None:
+                self.operator.admits_loss(process, shard)
+        elif self.terms.lost > lost_before and not self._disks_lied:
+            raise Violation(
+                f"failover-log: {process.life} lacks {self.terms.lost - lost_before} acknowledged writes of"
+                f" shard {shard} in epoch {epoch}, and reports as lost: {statement}"
+            )
+        elif self.operator is not None and self._disks_lied:
+            self.operator.admits_loss(process, shard)
 
     def holders(self, history: str, offset: int) -> tuple[str, ...]:
         """The process runs that have this history up to `offset`. It includes those that died recently,
@@ -581,7 +641,7 @@ class Cluster:
             return ""
         for other in self.processes():
             replication = other.node.replication
-            belongs = other.node.cluster.election.shard.id == replication.data_of[0] == shard
+            belongs = other.node.cluster.election.shard.id == replication.copy.shard_id == shard
             if (
                 other is not process
                 and belongs
@@ -633,8 +693,8 @@ class Cluster:
             return False
         for process in processes:
             election = process.node.cluster.election
-            entitled = process.id in view.in_sync if view.quorum else election.data_epoch == view.epoch
-            whole = process.node.replication.complete and election.data_epoch > 0
+            entitled = process.id in view.in_sync if view.quorum else election.copy.epoch == view.epoch
+            whole = process.node.replication.complete and election.copy.is_current
             if election.shard.id == shard_id and whole and entitled:
                 return False
         return True
@@ -643,7 +703,7 @@ class Cluster:
         """Slots and their shards that must be served in the end."""
         homes = list(zip(self.slots(), self.shards, strict=True))
         if self._moving:
-            newest = max(self.processes(), key=lambda process: process.topology.slots_version).topology
+            newest = self.newest_topology()
             homes = [(key.slot, newest.slot_owner(key.slot)) for key in self.keys]
         return [(slot, shard_id) for slot, shard_id in homes if not self.waits_for_operator(shard_id)]
 
@@ -706,6 +766,7 @@ class Cluster:
         # A key may change its shard when slots migrate. With `async` they migrate without faults, so nothing
         # is lost.
         durability = "quorum" if self._moving else self._durability
+        self.ledger.check()
         self.histories.check(durability, self.terms.bereft | self.terms.excused)
 
     def check_copies(self) -> None:

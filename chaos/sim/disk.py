@@ -135,6 +135,15 @@ class DataDisk:
         self.room_bytes = PLENTY_BYTES
         self.broken = self.lies = False
 
+    def overwrite(self, path: Path, content: bytes | None) -> None:
+        """Copies `content` over a file as cp does, which keeps its inode. None deletes the file."""
+        for names in (self.names, self._kept_names):
+            if content is None:
+                names.pop(path, None)
+            else:
+                inode = names[path] = self.names.get(path) or Inode()
+                inode.content[:], inode.kept_bytes = content, len(content)
+
     def wipe(self) -> None:
         """Deletes all files."""
         self.names.clear()
@@ -196,6 +205,10 @@ class MountedDisk(Files):
     def link(self, source: Path, target: Path) -> None:
         inode = self._at(source)
         self._change(target, lambda names: names.__setitem__(target, inode))
+
+    def copy(self, source: Path, target: Path) -> None:
+        self.remove(target)
+        self.copy_end(source, 0, target)
 
     def truncate(self, path: Path, keep_bytes: int) -> None:
         fd = self.open(path)

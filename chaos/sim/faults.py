@@ -3,6 +3,7 @@
     kill, freeze           a process dies or is paused; later it restarts or resumes
     kill-in-turn           it dies after executing a command, after replicating it, or after the reply
     freeze-in-turn         it is paused between execution and reply
+    freeze-in-catch-up     a primary is paused while a replica is far behind it, or restarts
     kill-many              just under half of the primaries die at once
     kill-voters            voters die one by one, until no majority is left
     partition              a minority of the machines is cut off
@@ -38,6 +39,14 @@
     reshape                the wanted numbers of shards and replicas change (CLUSTER SHAPE)
     setting                a parameter of the whole cluster is set or reset (grapevine config)
     reshard                one slot moves key by key, as with redis-cli --cluster reshard (resharding.py)
+    reshard-partly, fix    such a move stops at a random step; redis-cli --cluster fix runs
+    take-slot              CLUSTER SETSLOT NODE takes a slot without its keys (operator.py)
+    flush, backup          FLUSHALL or FLUSHDB on all primaries; a backup, which is then restored (backups.py)
+    save                   BGSAVE, after a copy of the file was made; or an earlier copy is put back
+    restart-changed        a process restarts with its AOF off or deleted, or with an older snapshot, or none
+    restart-shard          all processes of a shard die at once, and restart one by one
+    slow-feed              all replication links carry so little that catching up takes time
+    durability             CONFIG SET write-durability on all nodes
     move                   a machine returns with its disk under another address
 
 A cluster that loses a majority of its voters for good needs a recovery (disaster.py). So at most a minority
@@ -49,14 +58,17 @@ start and an operator removes the file.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 from chaos.sim.cluster import Cluster, Machine
 from chaos.sim.cuts import Cut
+from chaos.sim.operator import Operator
 from chaos.sim.process import Process
 from chaos.sim.resharding import Resharding
-from chaos.sim.scenario import Fault
+from chaos.sim.scenario import DURABILITIES, Fault
 from gossip.config import GossipConfig
 from gossip.register import RegisterError
 from gossip.settings_register import SETTINGS_REGISTER, Settings
@@ -77,6 +89,11 @@ SETTINGS: Final = {
     "repl-backlog-size": ("16384", "1048576"),
     "lfu-log-factor": ("1", "2", "3"),
 }
+FEED_BYTES: Final = (150, 1_500)
+BEHIND_BYTES: Final = 1_500
+POLL_MS: Final = 10
+SNAPSHOT: Final = Path("/dump.rdb")
+CHANGED: Final = ("appendonly", "write-durability")  # the parameters that faults change on single nodes
 FAREWELL_MS: Final = 2 * GossipConfig().gossip_interval_ms
 
 
@@ -112,9 +129,13 @@ class Faults:
             machine.busy_disk = False
             machine.disk_fails = False
             machine.unflushed = None
+            machine.feed_bytes, machine.overrides = 0, ()
             machine.data.mend()
             self._cluster.resume(machine)
             self._cluster.restart(machine, lose_disk=False)
+        if any(fault.kind in ("restart-changed", "durability") for fault in self._faults):
+            for process in self._cluster.processes():
+                self._cluster.reset_parameters(process, CHANGED)
         self._resharding.mend()
 
     def _plan(self, fault: Fault) -> None:
@@ -289,6 +310,25 @@ class Faults:
             return True
 
         self._strike(fault, target, strike)
+
+    def _freeze_in_catch_up(self, fault: Fault, _target: Machine) -> None:
+        self._freeze_when(fault, self._rng.choice((self._has_replica_behind, self._has_replica_down)))
+
+    def _freeze_when(self, fault: Fault, condition: Callable[[Process], bool]) -> None:
+        for machine in filter(None, self._cluster.primaries()):
+            if machine.process and not machine.paused and self._may_hurt and condition(machine.process):
+                self._freeze(fault, machine)
+                return
+        self._after(POLL_MS, partial(self._freeze_when, fault, condition))
+
+    def _has_replica_behind(self, primary: Process) -> bool:
+        replicas = [each.process.node for each in self._cluster.replicas_of(primary.machine) if each.process]
+        far = primary.node.replication.offset - BEHIND_BYTES
+        return any(each.replication.link_up and each.replication.offset < far for each in replicas)
+
+    def _has_replica_down(self, primary: Process) -> bool:
+        in_sync = primary.node.cluster.election.shard.in_sync
+        return len(self._cluster.replicas_of(primary.machine)) < len(in_sync) - 1
 
     def _strike(self, fault: Fault, target: Machine, strike: Callable[[Process], bool]) -> None:
         """Arms `strike` for the target's next command. If none comes in time, it plans another fault."""
@@ -492,6 +532,8 @@ class Faults:
             owned = [
                 key.slot for key in self._cluster.keys if process.topology.slot_owner(key.slot) == shard_id
             ]
+            operator = self._cluster.operator
+            owned = [slot for slot in owned if operator is None or slot not in operator.avoided]
             if owned:
                 slots = sorted({*self._rng.sample(owned, self._rng.randint(1, len(owned)))})
                 name = f"{self._rng.getrandbits(160):040x}"
@@ -524,7 +566,61 @@ class Faults:
 
     def _reshard(self, fault: Fault, target: Machine) -> None:
         if target.process is not None and not target.paused:
-            self._resharding.begin(target.process)
+            self._resharding.begin(target.process, partly=fault.kind == "reshard-partly")
+        self._plan(fault)
+
+    def _fix(self, fault: Fault, _target: Machine) -> None:
+        self._resharding.fix()
+        self._plan(fault)
+
+    def _operate(self, fault: Fault, _target: Machine) -> None:
+        assert self._cluster.operator is not None
+        OPERATIONS[fault.kind](self._cluster.operator)
+        self._plan(fault)
+
+    def _save(self, fault: Fault, target: Machine) -> None:
+        if (inode := target.data.names.get(SNAPSHOT)) is not None and not target.rotten:
+            target.snapshots.append(bytes(inode.content))
+        if target.snapshots and self._rng.random() < 0.3:
+            target.data.overwrite(SNAPSHOT, self._rng.choice(target.snapshots))
+        elif target.process is not None and not target.paused:
+            target.process.node.update_time()
+            with suppress(CommandError):  # it is saving already, or has only a part of its data
+                target.process.node.persistence.save_beside()
+            target.process.settle()
+        self._plan(fault)
+
+    def _restart_changed(self, fault: Fault, target: Machine) -> None:
+        self._cluster.kill(target)
+        if self._rng.random() < 0.3:
+            for path in [path for path in target.data.names if path.parent != SNAPSHOT.parent]:
+                target.data.overwrite(path, None)
+        elif self._rng.random() < 0.5:
+            logs = self._rng.random() < 0.3
+            weaker = ("write-durability=quorum",) if self._cluster.durability == "fsync" else ()
+            target.overrides = ("appendonly=yes",) if logs else ("appendonly=no", *weaker)
+        if self._rng.random() < 0.6:
+            target.data.overwrite(SNAPSHOT, self._rng.choice((None, *target.snapshots)))
+        self._events.trace(f"machine {target.number} will start with {target.overrides} and any snapshot")
+        self._restart_later(fault, target)
+
+    def _restart_shard(self, fault: Fault, target: Machine) -> None:
+        self._all_end(fault, [target, *self._cluster.replicas_of(target)], power=False)
+
+    def _slow_feed(self, fault: Fault, _target: Machine) -> None:
+        self._limit_feeds(self._rng.randint(*FEED_BYTES))
+        self._until(fault, partial(self._limit_feeds, 0))
+
+    def _limit_feeds(self, feed_bytes: int) -> None:
+        for machine in self._cluster.machines:
+            machine.feed_bytes = feed_bytes
+
+    def _durability(self, fault: Fault, _target: Machine) -> None:
+        mode = self._rng.choice(DURABILITIES)
+        self._events.trace(f"write-durability becomes {mode}")
+        values = {**({"appendonly": "yes"} if mode == "fsync" else {}), "write-durability": mode}
+        for process in self._cluster.processes():
+            process.at_once(partial(process.configure, values))
         self._plan(fault)
 
     def _disk_errors(self, fault: Fault, target: Machine) -> None:
@@ -656,6 +752,11 @@ class Faults:
         self._after(pause_ms, lambda: self._swizzle_on(fault, steps[1:], numbers))
 
 
+OPERATIONS: Final[Mapping[str, Callable[[Operator], None]]] = {
+    "flush": Operator.flush,
+    "backup": Operator.back_up,
+    "take-slot": Operator.take_slot,
+}
 BEGIN: Final[Mapping[str, Callable[[Faults, Fault, Machine], None]]] = {
     "kill": Faults._kill,
     "freeze": Faults._freeze,
@@ -666,6 +767,7 @@ BEGIN: Final[Mapping[str, Callable[[Faults, Fault, Machine], None]]] = {
     "swizzle": Faults._swizzle,
     "kill-in-turn": Faults._kill_in_turn,
     "freeze-in-turn": Faults._freeze_in_turn,
+    "freeze-in-catch-up": Faults._freeze_in_catch_up,
     "kill-many": Faults._kill_many,
     "kill-voters": Faults._kill_voters,
     "kill-all": Faults._kill_all,
@@ -698,4 +800,12 @@ BEGIN: Final[Mapping[str, Callable[[Faults, Fault, Machine], None]]] = {
     "reshape": Faults._reshape,
     "setting": Faults._setting,
     "reshard": Faults._reshard,
+    "reshard-partly": Faults._reshard,
+    "fix": Faults._fix,
+    "save": Faults._save,
+    "restart-changed": Faults._restart_changed,
+    "restart-shard": Faults._restart_shard,
+    "slow-feed": Faults._slow_feed,
+    "durability": Faults._durability,
+    **dict.fromkeys(OPERATIONS, Faults._operate),
 }

@@ -21,6 +21,8 @@ from chaos.sim.tasks import Pending, SimulatedJobs
 from gossip.register import RegisterError
 from gossip.shape import Shape, Wish
 from gossip.topology import SLOTS_REGISTER, Topology
+from node.backups.backup_commands import BackupCommands
+from node.backups.manager import Backups
 from node.cluster.applied_settings import AppliedSettings
 from node.cluster.health import ClusterHealth
 from node.cluster.shard_change import join_shard, leave_shard
@@ -39,7 +41,7 @@ from node.follow.manager import FollowManager
 from node.follow.positions import LastCheckpoint
 from node.persistence.append_log import EffectsWriter
 from node.persistence.manager import Persistence
-from node.replication.actions import Cause
+from node.replication.actions import Cause, Position
 from node.replication.link import LinkState
 from node.replication.manager import ReplicationManager
 from node.slots.reconciler import NodeTask, Reconciler
@@ -55,6 +57,7 @@ if TYPE_CHECKING:
     from chaos.sim.process import Process
 
 FEED_BYTES: Final = 1 << 20
+SLOW_FEED_MS: Final = 20
 NOBODY: Final = 1 << 62
 CACHE_MS: Final = 30
 TWICE: Final = 0.01
@@ -269,6 +272,22 @@ class _Forgetful(ManualMoves):
         del kind, slot, member_id
 
 
+class _Unmarked(ManualMoves):
+    """Planted: a restart forgets which slots are migrating."""
+
+    def on_mark(self, kind: bytes, slot: int, member_id: str) -> None:
+        if not self._node.copy.loading:
+            super().on_mark(kind, slot, member_id)
+
+
+class _Trusting(ReplicationManager):
+    """Planted: a copy counts as complete as soon as its link is up."""
+
+    def continues(self, position: Position, proof_offset: int) -> None:
+        del proof_offset
+        super().continues(position, 0)
+
+
 class Node:
     """Implements replication.feeder.Sessions and, for the commands that run here, node.context.NodeContext.
 
@@ -289,6 +308,7 @@ class Node:
         self.on_lease_check: Callable[[], None] | None = None
         self._ends: dict[int, End] = {}
         self._sent: dict[int, int] = {}  # the stream offset sent to each replica, by session id
+        self._fed_ms: dict[int, int] = {}  # when each replica was last fed, while that is slow
         self._replies: list[tuple[Session, bytes]] = []
         self._errors: list[BaseException] = []
         self._cache: dict[bytes, tuple[int, bytes]] = {}
@@ -307,7 +327,7 @@ class Node:
             on_error=self._errors.append,
         )
         self.update_time()
-        self.replication = ReplicationManager(
+        self.replication = (_Trusting if "trust-link" in process.bugs else ReplicationManager)(
             self.engine,
             self,
             SimulatedWire(process, self),
@@ -340,6 +360,8 @@ class Node:
             migrations.imports = _ShowsEarly(self.cluster, migrations.history.append)
         if "forget-marks" in process.bugs:
             self.cluster.manual_moves = _Forgetful(self.cluster)
+        if "forget-stored-marks" in process.bugs:
+            self.cluster.manual_moves = _Unmarked(self.cluster)
         for bug in process.bugs & RECONCILERS.keys():
             self.cluster.reconciler = RECONCILERS[bug](self.cluster, self._move, Random(rng.getrandbits(64)))
         self._log: SimulatedWriter | None = None
@@ -362,6 +384,17 @@ class Node:
             attach=self._attach,
         )
         self.cluster.files = self.persistence
+        self.backups = Backups(
+            self.engine,
+            self,
+            self.replication,
+            config,
+            lambda: cast("Any", self.cluster),
+            BackupCommands(config, jobs, self._disk, self._blocking),
+            clock_ms=process.now_ms,
+            now_s=lambda: clock.wall_ms / 1000,
+            work_us=lambda: 0,
+        )
         self._settings = AppliedSettings(config)
         self._loaded = self._persists = False
         self.glue_woken = self.replication_woken = True
@@ -476,8 +509,7 @@ class Node:
         with self.persistence.before_loading():
             self._settings.follow(self._process.topology)
         found = await self.persistence.find(log_is_switched=self._settings.decides("appendonly"))
-        self.replication.begin_loading()
-        self.cluster.remember(self.persistence.found)
+        self.replication.begin_loading(self.persistence.found)
         return found
 
     async def load(self, found: bool) -> None:
@@ -563,6 +595,7 @@ class Node:
             session.close_reason = reason
         del self.sessions[session.id]
         self._sent.pop(session.id, None)
+        self._fed_ms.pop(session.id, None)
         self._ends.pop(session.id).close()
         session.unwatch()
         resume, session.on_resume, session.on_drained = session.on_resume, None, None
@@ -659,8 +692,9 @@ class Node:
             end = self._ends[session.id]
             self._say(session, end)
             at = self._sent.setdefault(session.id, session.feed_offset)
-            if at < effects.offset and end.flying_bytes < FULL_BYTES and not session.output_pending_bytes:
-                data = effects.read(at, FEED_BYTES)
+            has_room = end.flying_bytes < FULL_BYTES and not session.output_pending_bytes
+            if at < effects.offset and has_room and (feed_bytes := self._feed_bytes(session)):
+                data = effects.read(at, feed_bytes)
                 if data is None:
                     self.close(session, f"the replica fell behind the backlog (wants {at})")
                     continue
@@ -668,6 +702,17 @@ class Node:
                 at = self._sent[session.id] = at + len(data)
             oldest = at if oldest is None else min(oldest, at)
         effects.keep_for_feeds(oldest)
+
+    def _feed_bytes(self, session: Session) -> int:
+        """How much of the stream this replica may get now."""
+        process, limit_bytes = self._process, self._process.machine.feed_bytes
+        if not limit_bytes:
+            return FEED_BYTES
+        if process.events.now_ms < self._fed_ms.get(session.id, 0) + SLOW_FEED_MS:
+            return 0
+        self._fed_ms[session.id] = process.events.now_ms
+        process.later(SLOW_FEED_MS, process.settle)
+        return limit_bytes
 
     def let_replies_leave(self) -> None:
         """Sends the replies. If the lease has expired meanwhile, it closes those connections instead, so the

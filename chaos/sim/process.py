@@ -7,7 +7,7 @@ side is in node.py.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Final
@@ -538,6 +538,13 @@ class Process(Membership):
         """Enters the cluster that has these voters, members and registers."""
         self.joined = True
         self.core.move(self.cluster.ids[-1], records, voters, decided, self.now_ms())
+
+    def configure(self, values: Mapping[str, str]) -> None:
+        """CONFIG SET."""
+        self.node.update_time()
+        self.node.config.set_many(values.items())
+        self.node.follow_settings()
+        self.settle()
 
     def change_voters(self, voters: tuple[str, ...]) -> None:
         """Proposes this voter set, and ignores the outcome."""

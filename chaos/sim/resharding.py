@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING, Final
 from client.resp import encode_command
 from gossip.register import RegisterError
 from node.engine.requests.reply import CommandError
-from node.slots.setslot import IMPORTING, MIGRATING, STABLE, ManualMoves
+from node.slots.setslot import ManualMoves
+from node.slots.slot_marks import IMPORTING, MIGRATING, STABLE
 
 if TYPE_CHECKING:
     from chaos.sim.cluster import Cluster
@@ -24,6 +25,7 @@ STEP_MS: Final = (0, 200)  # between two commands
 KEYS: Final = 10
 MIGRATE_MS: Final = 1_000
 TRIES: Final = 20  # attempts for a key that keeps changing
+STEPS_MAX: Final = 4  # IMPORTING, MIGRATING, some keys, all keys
 REPAIR_INTERVAL_MS: Final = 500
 
 
@@ -35,23 +37,26 @@ class Resharding:
         self._open: dict[int, tuple[str, str]] = {}  # (source, target) shard of each migrating slot
         self._busy: dict[int, Process] = {}  # the process that runs each move; the move ends with it
 
-    def begin(self, source: Process) -> None:
-        """Starts moving one of this primary's slots to another shard."""
+    def begin(self, source: Process, *, partly: bool = False) -> None:
+        """Starts moving one of this primary's slots to another shard. `partly`: it stops at some step."""
         if source.leadership is None:
             return
         shard = source.leadership[0]
         others = [each for each in self._shards() if each != shard]
+        operator = self._cluster.operator
         owned = [
             key.slot
-            for key in self._cluster.keys
+            for key in (self._cluster.keys if operator is None else operator.keys)
             if source.topology.slot_owner(key.slot) == shard
             and key.slot not in self._open
+            and (operator is None or key.slot not in operator.avoided)
             # redis-cli requires a fix of an open slot first.
             and key.slot not in source.node.cluster.routes.migrating
         ]
         if owned and others:
             ending = [each for each in others if not source.topology.ranges_of(each)]
-            self._move(self._rng.choice(owned), shard, self._rng.choice(ending or others))
+            steps = self._rng.randint(1, STEPS_MAX) if partly else None
+            self._move(self._rng.choice(owned), shard, self._rng.choice(ending or others), steps)
 
     def _shards(self) -> Sequence[str]:
         """The shards that have a primary, including an empty one that is about to be removed."""
@@ -63,26 +68,25 @@ class Resharding:
 
     def mend(self) -> None:
         """After healing: completes the open slots, and retries until none is left."""
-        if self._cluster.reshaping:
-            self._fix()
+        events = self._cluster.events
+        if self._cluster.reshaping or self._cluster.operator is not None:
+            events.at(events.now_ms + REPAIR_INTERVAL_MS, self.mend)
+            self.fix()
             return
         for slot, (source, target) in list(self._open.items()):
             if slot not in self._busy or not self._busy[slot].alive:
                 self._move(slot, source, target)
-        events = self._cluster.events
         if self._open:
             events.at(events.now_ms + REPAIR_INTERVAL_MS, self.mend)
 
-    def _fix(self) -> None:
+    def fix(self) -> None:
         """Continues the moves that both sides have marked, and returns other keys to their owner.
 
         Like redis-cli, it waits until all shards have a primary: a shard without one may hold some of the
         keys.
         """
-        events = self._cluster.events
-        events.at(events.now_ms + REPAIR_INTERVAL_MS, self._fix)
-        newest = max(self._cluster.processes(), key=lambda each: each.topology.slots_version).topology
-        if not all(self._cluster.primary_of(each.id) for each in newest.shards.values() if each.primary):
+        newest = self._cluster.newest_topology()
+        if not self._cluster.all_lead():
             return
         leaders = [each for each in self._cluster.processes() if each.leadership is not None]
         marks = [each.node.cluster.routes for each in leaders]
@@ -93,9 +97,14 @@ class Resharding:
                 continue
             takers = [each for each in leaders if slot in each.node.cluster.routes.importing]
             awaited = slot in giver.node.cluster.routes.migrating
+            if giver in takers:
+                continue  # it has not heard yet that the move is over
             if awaited and len(takers) == 1 and takers[0].leadership is not None:
                 self._move(slot, owner, takers[0].leadership[0])
             else:
+                if self._cluster.operator is not None:
+                    self._cluster.operator.avoid(slot)
+                self._cluster.events.trace(f"slot {slot} is brought back to {owner}")
                 self._busy[slot] = giver
                 giver.node.jobs.start_own(partial(self._bring_back, giver, takers, slot))
 
@@ -117,22 +126,31 @@ class Resharding:
         finally:
             self._busy.pop(slot, None)
 
-    def _move(self, slot: int, source: str, target: str) -> None:
+    def _move(self, slot: int, source: str, target: str, steps: int | None = None) -> None:
         giver = self._primary(source)
+        if self._cluster.operator is not None:
+            self._cluster.operator.opens(slot, target)
         self._open[slot] = source, target
         if giver is None:
             return
         self._busy[slot] = giver
         self._cluster.events.trace(f"slot {slot} goes key by key from {source} to {target}")
-        giver.node.jobs.start_own(partial(self._carry_out, giver, slot, source, target))
+        giver.node.jobs.start_own(partial(self._carry_out, giver, slot, source, target, steps))
 
     def _primary(self, shard: str) -> Process | None:
         machine = self._cluster.primary_of(shard)
         return None if machine is None or machine.paused else machine.process
 
-    async def _carry_out(self, giver: Process, slot: int, source: str, target: str) -> None:
-        """Moves one slot. It runs in the source's process, and ends with it."""
+    async def _carry_out(
+        self, giver: Process, slot: int, source: str, target: str, steps: int | None
+    ) -> None:
+        """Moves one slot, or stops after `steps`. It runs in the source's process, and ends with it."""
         jobs = giver.node.jobs
+
+        def stop_after(step: int) -> None:
+            if step == steps:
+                raise CommandError(f"ERR the tool is stopped after step {step}")
+
         try:
             if giver.topology.slot_owner(slot) != target:
                 taker = self._primary(target)
@@ -140,9 +158,13 @@ class Resharding:
                     raise CommandError("ERR nobody leads the other shard")
                 there = taker.id
                 self._say(target, lambda moves: moves.mark(IMPORTING, slot, giver.id))
+                stop_after(1)
                 await jobs.pause(self._rng.randint(*STEP_MS))
                 self._say(source, lambda moves: moves.mark(MIGRATING, slot, there))
-                await self._move_keys(giver, taker, slot)
+                stop_after(2)
+                await self._move_keys(giver, taker, slot, only_some=steps == 3)
+                stop_after(3)
+                stop_after(4)
                 for shard in (target, source):
                     await jobs.pause(self._rng.randint(*STEP_MS))
                     self._say(shard, lambda moves: moves.assign_soon(slot, there))
@@ -161,18 +183,26 @@ class Resharding:
             raise CommandError(f"ERR {process.life} does not have the marks")
         process.later(0, process.settle)
 
-    async def _move_keys(self, giver: Process, taker: Process, slot: int) -> None:
+    async def _move_keys(self, giver: Process, taker: Process, slot: int, *, only_some: bool = False) -> None:
         line = await giver.node.jobs.dial(*giver.client_address)
         host, port = taker.client_address
         try:
             for _ in range(TRIES):
-                keys = giver.node.engine.keyspace.keys_in_slot(0, slot, KEYS)
+                keys = giver.node.engine.keyspace.keys_in_slot(0, slot, 2 if only_some else KEYS)
                 if not keys:
                     return
                 words = [b"MIGRATE", host.encode(), b"%d" % port, b"", b"0", b"%d" % MIGRATE_MS, b"REPLACE"]
+                # As in Redis, a MIGRATE that does not succeed may leave a copy, which a deletion then misses.
+                ledger, moment = self._cluster.ledger, self._cluster.moment()
+                for key in keys:
+                    ledger.excuse(key, moment)
                 answer = await line.ask(encode_command(*words, b"KEYS", *keys), b"\r\n")
+                for key in keys if answer.startswith(b"+") else ():
+                    ledger.withdraw_excuse(key, moment)
                 if answer.startswith(b"-") and b"reading from target" not in answer:
                     raise CommandError(answer[1:-2].decode())
+                if only_some:
+                    return
         finally:
             await line.close()
         raise CommandError("ERR its keys change all the time")

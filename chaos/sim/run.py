@@ -16,7 +16,7 @@ from chaos.sim.disaster import Disaster
 from chaos.sim.events import Events
 from chaos.sim.faults import Faults
 from chaos.sim.network import Network, Weather
-from chaos.sim.scenario import ANY_NUMBER, Options, draw
+from chaos.sim.scenario import ANY_NUMBER, MOVING, Options, draw
 from chaos.sim.second_region import SecondRegion
 from chaos.sim.switches import Switches
 
@@ -39,6 +39,8 @@ PLANTED: Final[Mapping[str, tuple[str, str]]] = {
     "drop-early": ("row-18-migration-failover", "linearizable"),
     "show-early": ("row-18-migration-failover", "linearizable"),
     "forget-marks": ("reshard", "linearizable"),
+    "forget-stored-marks": ("half-moved", "kept"),
+    "trust-link": ("old-snapshot", "acknowledged"),
     "serve-unheard": ("tags", "invalidated"),
     "end-early": ("wanted-shape", "one-owner"),
     "give-bare": ("wanted-shape", "linearizable"),
@@ -139,9 +141,10 @@ def _run(
         clocks=options.clocks,
         durability=options.durability,
         one_machine=options.one_machine,
-        moving=any(fault.kind in ("migrate", "reshard", "reshape") for fault in options.faults)
-        or bool(options.followers),
-        reshaping=any(fault.kind == "reshape" for fault in options.faults),
+        moving=bool(options.kinds & MOVING or options.followers),
+        reshaping="reshape" in options.kinds,
+        checked_as=_weakest_durability(options),
+        deletes=options.deletes,
         bugs=bugs,
     )
     faults = Faults(cluster, options.faults)
@@ -177,6 +180,8 @@ def _run(
             raise Violation(
                 f"calm: {cluster.failed_over} failovers, at most {options.failovers_max} are needed"
             )
+        if cluster.operator is not None:
+            cluster.operator.check_served(options.liveness_ms)
         cluster.stop_clients()
         events.run_until(events.now_ms + DRAIN_MS)
         cluster.check_owners()
@@ -198,12 +203,19 @@ def _run(
         events=events.count,
         acknowledged=cluster.histories.count
         + cluster.invalidations.count
+        + cluster.ledger.count
         + (switches.writes if switches else 0),
         faults=faults.injected + (switches.kills if switches else 0),
         failovers=cluster.failed_over,
         lost=cluster.terms.lost,
         write_gap_ms=cluster.write_gaps.longest_ms,
     )
+
+
+def _weakest_durability(options: Options) -> str:
+    if "durability" in options.kinds:
+        return "async"
+    return "quorum" if options.durability == "fsync" and "restart-changed" in options.kinds else ""
 
 
 def _works_within(events: Events, cluster: Cluster, bound_ms: int) -> bool:

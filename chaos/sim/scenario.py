@@ -25,6 +25,7 @@
     write_gap_ms_max = 2000         # and a shard that acknowledges no write for longer
     patience_ms = [300, 1500]       # the timeout of an operation
     tagged = true                   # they write keys with tags, and invalidate those
+    deletes = 0.5                   # the probability that they also delete, and the ledger checks them
     lasts_ms = [500, 5000]          # the TTL of each client's own keys; no such keys when missing
 
     [clocks]                        # drawn for each machine
@@ -41,6 +42,8 @@
 
     [[fault]]                       # any number of them
     kind = "kill"                   # chaos/sim/faults.py lists them
+    chance = 0.2                    # the probability that a run has this fault; 1 when missing
+    group = "voters"                # a run has at most one fault of a group
     target = "primary"              # or "replica", or "any"
     every_ms = [3000, 6000]         # pause before each one
     for_ms = [200, 4000]            # how long each one lasts
@@ -59,7 +62,7 @@ Unknown keys are refused: a misspelt fault would silently never happen.
 
 import tomllib
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from random import Random
 from typing import Final
@@ -75,8 +78,11 @@ KINDS: Final = (
     "firewall", "busy-disks", "old-disk", "lost-fsync", "hand-over", "give-back", "force", "change-voters",
     "leave", "replace", "remove", "kill-all", "power", "power-of-shard", "data-full", "data-errors",
     "data-lies", "rot", "migrate", "reshape", "reshard", "cut", "restart-empty", "slow-processors",
-    "setting",
+    "setting", "save", "restart-changed", "restart-shard", "slow-feed", "durability", "flush", "backup",
+    "reshard-partly", "fix", "take-slot", "freeze-in-catch-up",
 )  # fmt: skip
+MOVING: Final = frozenset({"migrate", "reshard", "reshape", "reshard-partly", "take-slot"})
+NEED_LEDGER: Final = MOVING | {"flush", "backup", "durability"}
 BETWEEN: Final = ("replicas", "others", "everybody", "replicas-from-all")
 TARGETS: Final = ("primary", "replica", "any")
 
@@ -140,6 +146,11 @@ class Options:
     followers: int = 0
     redis_source: bool = False
     recovery: bool = False
+    deletes: bool = False
+
+    @property
+    def kinds(self) -> frozenset[str]:
+        return frozenset(fault.kind for fault in self.faults)
 
     def __str__(self) -> str:
         weather = self.weather
@@ -157,6 +168,7 @@ class Options:
             + (f" follower_shards={self.follower_shards}" if self.follower_shards else "")
             + (f" followers={self.followers} redis_source={self.redis_source}" if self.followers else "")
             + (" recovery" if self.recovery else "")
+            + (" deletes" if self.deletes else "")
             + (" tagged" if self.tagged else "")
             + f" one_machine={'yes' if self.one_machine else 'no'}"
             f" settings={','.join(self.settings) or 'none'}"
@@ -225,12 +237,18 @@ def draw_from(name: str, content: Mapping[str, object], rng: Random) -> Options:
             network.chance("duplicate"),
             network.chance("late"),
         ),
-        faults=tuple(_fault(name, table, rng) for table in top.tables("fault")),
+        faults=_faults(name, top.tables("fault"), rng),
         follower_shards=cluster.integer("follower_shards", None) if cluster.has("follower_shards") else 0,
         followers=followers,
         redis_source=bool(followers) and cluster.flag("redis_source", default=None),
         recovery=top.flag("recovery"),
     )
+    if clients.has("deletes"):
+        deletes = rng.random() < clients.chance("deletes") or bool(options.kinds & NEED_LEDGER)
+        options = replace(options, deletes=deletes)
+    if options.durability == "fsync" and "appendonly=no" in options.settings:
+        settings_left = (each for each in options.settings if each != "appendonly=no")
+        options = replace(options, settings=(*settings_left, "appendonly=yes"))
     for table in (top, cluster, network, clients, clocks):
         table.refuse_rest()
     if not 1 <= options.shards <= options.nodes or not 1 <= options.voters <= min(7, options.nodes):
@@ -239,8 +257,19 @@ def draw_from(name: str, content: Mapping[str, object], rng: Random) -> Options:
     return options
 
 
-def _fault(name: str, content: Mapping[str, object], rng: Random) -> Fault:
-    table = _Table(name, "fault.", content, rng)
+def _faults(name: str, contents: list[Mapping[str, object]], rng: Random) -> tuple[Fault, ...]:
+    """The faults that this run has."""
+    groups: dict[str, list[Fault]] = {}
+    for number, content in enumerate(contents):
+        table = _Table(name, "fault.", content, rng)
+        is_drawn = not table.has("chance") or rng.random() < table.chance("chance")
+        group, fault = table.text("group", None, str(number)), _fault(table, content)
+        if is_drawn:
+            groups.setdefault(group, []).append(fault)
+    return tuple(each[0] if len(each) == 1 else rng.choice(each) for each in groups.values())
+
+
+def _fault(table: "_Table", content: Mapping[str, object]) -> Fault:
     fault = Fault(
         table.text("kind", KINDS),
         table.text("target", TARGETS, "any"),

@@ -77,7 +77,8 @@ class Terms:
     """Gets the start of every term, and every executed write.
 
     Args:
-        durability: the value of `write-durability`.
+        durability: the weakest `write-durability` of the run.
+        compares_keys: False if a shard's data does not follow from its clients' writes alone.
 
     Attributes:
         lost: acknowledged writes that a successor does not have.
@@ -85,7 +86,8 @@ class Terms:
         excused: shards in which a disk has lost data that it had confirmed.
     """
 
-    def __init__(self, durability: str) -> None:
+    def __init__(self, durability: str, *, compares_keys: bool = True) -> None:
+        self._compares_keys = compares_keys
         self.lost = 0
         self.bereft: set[str] = set()
         self.excused: set[str] = set()
@@ -146,7 +148,7 @@ class Terms:
                     f" nothing, though {witness} has a copy"
                 )
             self._count_lost(before, term, alive & counted_on)
-        if dict(term.initial) != expected:
+        if self._compares_keys and dict(term.initial) != expected:
             raise Violation(
                 f"prefix: {term.life} takes over shard {term.shard} epoch {term.epoch} at offset"
                 f" {offset}: {_difference(term.initial, expected)}"
@@ -198,7 +200,7 @@ class Terms:
             Violation: the keys differ from the history at that offset.
         """
         term = self._present.get(shard)
-        if term is None or term.history != history:
+        if term is None or term.history != history or not self._compares_keys:
             return
         expected = term.state_at(offset)
         if dict(keys) != expected:

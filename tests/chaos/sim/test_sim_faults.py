@@ -7,10 +7,10 @@ import pytest
 
 from chaos.sim.cluster import Cluster, Machine
 from chaos.sim.events import Events
-from chaos.sim.faults import Faults
+from chaos.sim.faults import SNAPSHOT, Faults
 from chaos.sim.network import Network, Weather
 from chaos.sim.process import CLUSTER_ID
-from chaos.sim.run import options_of
+from chaos.sim.run import options_of, run
 from chaos.sim.scenario import KINDS, Fault
 from gossip.members import MemberStatus
 from gossip.removal import LEAP
@@ -193,11 +193,44 @@ EFFECTS: Mapping[str, Callable[[Scene], bool]] = {
     "reshape": lambda scene: scene.cluster.processes()[0].topology.wish is not None,
     "setting": lambda scene: scene.cluster.processes()[0].topology.settings.revision > 0,
     "reshard": Scene.migrated,
+    "reshard-partly": lambda scene: any(
+        each.node.cluster.routes.importing for each in scene.cluster.processes()
+    ),
+    "save": lambda scene: any(SNAPSHOT in machine.data.names for machine in scene.cluster.machines),
+    "restart-changed": lambda scene: any(machine.overrides for machine in scene.cluster.machines),
+    "restart-shard": lambda scene: scene.down() == 2,
+    "slow-feed": lambda scene: any(machine.feed_bytes for machine in scene.cluster.machines),
+    "durability": lambda scene: any(
+        each.node.cluster.election.shard.quorum for each in scene.cluster.processes()
+    ),
+}
+
+
+# The scenario whose clients it needs, the other faults, and what the trace then shows.
+IN_COMPANY = {
+    "flush": ("half-moved", (), "FLUSH"),
+    "backup": ("half-moved", (), "a backup succeeded"),
+    "take-slot": ("half-moved", (), "without its keys"),
+    "fix": ("half-moved", ("take-slot",), "is brought back"),
+    "freeze-in-catch-up": ("old-snapshot", ("slow-feed", "cut-link"), "stands still"),
 }
 
 
 def test_every_kind_has_an_effect_to_look_for() -> None:
-    assert set(EFFECTS) == set(KINDS)
+    assert set(EFFECTS) | set(IN_COMPANY) == set(KINDS)
+
+
+@pytest.mark.slow
+@pytest.mark.long
+@pytest.mark.parametrize("kind", IN_COMPANY)
+def test_kinds_that_need_others_have_an_effect(kind: str) -> None:
+    scenario, company, text = IN_COMPANY[kind]
+    faults = tuple(Fault(each, "any", (200, 600), (500, 900), 0.0, torn=False) for each in (kind, *company))
+    lines: list[str] = []
+    outcome = run(replace(options_of(scenario, 1), faults=faults, safety_ms=5_000), 1, trace_to=lines.append)
+    assert outcome.violation == ""
+    healed = next(number for number, line in enumerate(lines) if "everything heals" in line)
+    assert any(text in line for line in lines[:healed])
 
 
 @pytest.mark.slow
@@ -214,7 +247,7 @@ def test_without_faults_there_are_none_of_their_effects() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", EFFECTS)
 @pytest.mark.long
 def test_every_kind_of_fault_has_an_effect(kind: str) -> None:
     scene = Scene()

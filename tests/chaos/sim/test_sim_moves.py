@@ -18,7 +18,7 @@ from gossip.register import RegisterError
 from gossip.shape import SHAPE_REGISTER, Shape, wanting
 from node.engine.requests.reply import CommandError
 from node.engine.requests.session import Session
-from node.slots.setslot import IMPORTING, MIGRATING, STABLE
+from node.slots.slot_marks import IMPORTING, MIGRATING, STABLE
 from tests.chaos.sim.scenes import process_of
 
 pytestmark = pytest.mark.slow

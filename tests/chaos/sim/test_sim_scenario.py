@@ -1,11 +1,13 @@
 """chaos/sim/scenario.py: what a file may say, and that seeds draw."""
 
+import tomllib
 from random import Random
 
 import pytest
 
+from chaos.sim.faults import BEGIN
 from chaos.sim.run import options_of
-from chaos.sim.scenario import KINDS, BadScenario, draw_from, names
+from chaos.sim.scenario import DIRECTORY, KINDS, BadScenario, draw_from, names
 
 LEAST: dict[str, object] = {"safety_ms": 1000, "liveness_ms": 1000}
 FAULT = {"kind": "kill", "every_ms": [1, 2], "for_ms": [1, 2]}
@@ -14,8 +16,13 @@ FAULT = {"kind": "kill", "every_ms": [1, 2], "for_ms": [1, 2]}
 def test_every_file_can_be_drawn() -> None:
     rows = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 21, 22, 23, 37, 38, 40]
     assert {name[:6] for name in names()} >= {f"row-{row:02}" for row in rows}
-    kinds = {fault.kind for name in names() for fault in options_of(name, 1).faults}
-    assert kinds == set(KINDS)
+    assert all(options_of(name, 1).scenario == name for name in names())
+
+
+def test_the_swarm_draws_every_kind_of_fault() -> None:
+    faults = tomllib.loads((DIRECTORY / "swarm.toml").read_text())["fault"]
+    assert {fault["kind"] for fault in faults} == set(KINDS) == set(BEGIN)
+    assert len({options_of("swarm", seed).kinds for seed in range(10)}) == 10
 
 
 def test_seeds_draw_and_the_options_say_what() -> None:

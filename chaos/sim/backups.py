@@ -1,0 +1,132 @@
+"""Takes a backup of a simulated cluster with the nodes' real commands, and restores it into new engines."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from itertools import product
+from random import Random
+from typing import TYPE_CHECKING, Any, Final, cast
+
+from chaos.sim.checkers import Violation
+from client.errors import NotYet
+from client.topology import Address
+from gossip.slots import SLOT_COUNT
+from node.backups.manifest import Ranges, slot_set
+from node.backups.primaries import Primary, check_slots
+from node.backups.restore import BadBackup, ShardRestore
+from node.engine.data.keyspace import Keyspace
+from node.engine.requests.engine import Engine
+from node.engine.requests.reply import CommandError
+from node.engine.requests.session import Session
+
+if TYPE_CHECKING:
+    from chaos.sim.cluster import Cluster
+    from chaos.sim.histories import Key
+    from chaos.sim.process import Process
+
+HOLD_MS: Final = 500
+STEP_MS: Final = (0, 6)
+STEPS: Final = ("prepare", "hold", "begin")
+
+
+class SimulatedBackup:
+    """One attempt. As in `take_moment`, all primaries finish a step before any gets the next."""
+
+    def __init__(self, cluster: Cluster, keys: Sequence[Key], rng: Random) -> None:
+        self._cluster, self._keys, self._rng = cluster, keys, rng
+        self._sessions: dict[Process, Session] = {}
+        self._primaries: dict[Process, Primary] = {}
+        self._files: dict[Process, bytes] = {}
+        self._waiting = 0
+        self._began = cluster.moment()
+
+    def begin(self) -> None:
+        for machine in self._cluster.primaries():
+            if machine is None or machine.process is None:
+                return
+            process = machine.process
+            self._sessions[process] = Session(process.node.engine)
+            self._primaries[process] = Primary(Address(*process.client_address), cast("Any", None))
+        self._later(2 * HOLD_MS, self._close)
+        self._ask_all(0)
+
+    def _later(self, delay_ms: int, then: Callable[[], None]) -> None:
+        self._cluster.events.at(self._cluster.events.now_ms + delay_ms, then)
+
+    def _ask_all(self, step: int) -> None:
+        self._waiting = len(self._sessions)
+        for process in self._sessions:
+            process.later(self._rng.randint(*STEP_MS), partial(self._ask, process, step))
+
+    def _ask(self, process: Process, step: int) -> None:
+        if process not in self._sessions:
+            return
+        backups, session = process.node.backups, self._sessions[process]
+        process.node.update_time()
+        try:
+            if STEPS[step] == "hold":
+                backups.hold(session, HOLD_MS)
+            else:
+                reply = backups.prepare(session) if STEPS[step] == "prepare" else backups.begin(session)
+                facts = cast("Mapping[bytes, bytes | int]", reply).items()
+                self._primaries[process].facts |= {
+                    name.decode(): fact if isinstance(fact, int) else fact.decode() for name, fact in facts
+                }
+            if STEPS[step] == "begin":
+                self._files[process] = _read(process, session)
+            self._waiting -= 1
+            if not self._waiting:
+                check_slots(list(self._primaries.values()))
+                self._later(1, partial(self._ask_all, step + 1) if step + 1 < len(STEPS) else self._restore)
+        except (CommandError, NotYet):
+            self._later(1, self._close)
+        process.settle()
+
+    def _close(self) -> None:
+        def close(process: Process, session: Session) -> None:
+            process.node.backups.on_close(session)
+            process.settle()
+
+        sessions, self._sessions = self._sessions, {}
+        for process, session in sessions.items():
+            process.at_once(partial(close, process, session))
+
+    def _restore(self) -> None:
+        """Restores into one or two shards, and reports their keys to the ledger."""
+        cluster, ended = self._cluster, self._cluster.moment()
+        cluster.events.trace(f"a backup succeeded at moment {ended}")
+        self._close()
+        split = self._rng.choice((0, self._rng.randrange(SLOT_COUNT)))
+        files = [(self._primaries[process].ranges, data) for process, data in self._files.items()]
+        listed = sum(primary.number("keys") for primary in self._primaries.values())
+        try:
+            shards = _restored(files, listed, [((0, split),), ((split + 1, SLOT_COUNT - 1),)])
+        except BadBackup as error:
+            raise Violation(f"restores: a backup that succeeded is refused: {error}") from None
+        for key in self._keys:
+            value = shards[key.slot > split].get(0, key.name)
+            cluster.ledger.read(key.name, value, self._began, ended, "a restored backup")
+
+
+def _read(process: Process, session: Session) -> bytes:
+    snapshot, pieces = process.node.backups.hand_over(session), list[bytes]()
+    while snapshot.step(pieces.append):
+        continue
+    snapshot.close()
+    return b"".join(pieces)
+
+
+def _restored(files: Sequence[tuple[Ranges, bytes]], listed: int, shards: Sequence[Ranges]) -> list[Keyspace]:
+    """As `grapevine restore`: the owners' keys, and then the strays if keys are missing."""
+    engines = [Engine(cluster=True, hash_key=bytes(16), clock_ms=0) for _ in shards]
+    restores = [ShardRestore(*each) for each in zip(engines, map(sorted, map(slot_set, shards)), strict=True)]
+    for strays in (False, True):
+        for restore, (owned, data) in product(restores, files):
+            restore.begin_file("file", owned, strays=strays)
+            restore.feed(data)
+            restore.end_file()
+        taken = sum(each.restored.keys + each.restored.duplicates for each in restores)
+        if taken == listed:
+            return [engine.keyspace for engine in engines]
+    raise BadBackup(f"it has {listed} keys, but {taken} were loaded")
