@@ -312,14 +312,18 @@ class Faults:
         self._strike(fault, target, strike)
 
     def _freeze_in_catch_up(self, fault: Fault, _target: Machine) -> None:
-        self._freeze_when(fault, self._rng.choice((self._has_replica_behind, self._has_replica_down)))
+        condition = self._rng.choice((self._has_replica_behind, self._has_replica_down))
+        self._freeze_when(fault, condition, self._events.now_ms + STRIKE_PATIENCE_MS)
 
-    def _freeze_when(self, fault: Fault, condition: Callable[[Process], bool]) -> None:
+    def _freeze_when(self, fault: Fault, condition: Callable[[Process], bool], until_ms: int) -> None:
         for machine in filter(None, self._cluster.primaries()):
             if machine.process and not machine.paused and self._may_hurt and condition(machine.process):
                 self._freeze(fault, machine)
                 return
-        self._after(POLL_MS, partial(self._freeze_when, fault, condition))
+        if self._events.now_ms < until_ms:
+            self._after(POLL_MS, partial(self._freeze_when, fault, condition, until_ms))
+        else:
+            self._plan(fault)
 
     def _has_replica_behind(self, primary: Process) -> bool:
         replicas = [each.process.node for each in self._cluster.replicas_of(primary.machine) if each.process]

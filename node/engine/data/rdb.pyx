@@ -133,7 +133,9 @@ VALKEY_VERSIONS_READ = range(VERSION_VALKEY, 82)
 
 
 cdef class Decoder(ValueReader):
-    def __cinit__(self, Keyspace keyspace not None, *, bint keep_expired, slots=None, skip_types=(), on_skip=None, bint keep_existing=False):
+    def __cinit__(
+        self, Keyspace keyspace not None, *, bint keep_expired, slots=None, skip_types=(), on_skip=None, bint keep_existing=False
+    ):
         cdef uint32_t slot
         self._keeps_existing = keep_existing
         self._skip_types = frozenset(skip_types)

@@ -212,7 +212,7 @@ IN_COMPANY = {
     "backup": ("half-moved", (), "a backup succeeded"),
     "take-slot": ("half-moved", (), "without its keys"),
     "fix": ("half-moved", ("take-slot",), "is brought back"),
-    "freeze-in-catch-up": ("old-snapshot", ("slow-feed", "cut-link"), "stands still"),
+    "freeze-in-catch-up": ("old-snapshot", ("restart-changed",), "stands still"),
 }
 
 
@@ -227,7 +227,11 @@ def test_kinds_that_need_others_have_an_effect(kind: str) -> None:
     scenario, company, text = IN_COMPANY[kind]
     faults = tuple(Fault(each, "any", (200, 600), (500, 900), 0.0, torn=False) for each in (kind, *company))
     lines: list[str] = []
-    outcome = run(replace(options_of(scenario, 1), faults=faults, safety_ms=5_000), 1, trace_to=lines.append)
+    outcome = run(
+        replace(options_of(scenario, 1), faults=faults, nodes=5, clocks=(), safety_ms=8_000),
+        1,
+        trace_to=lines.append,
+    )
     assert outcome.violation == ""
     healed = next(number for number, line in enumerate(lines) if "everything heals" in line)
     assert any(text in line for line in lines[:healed])

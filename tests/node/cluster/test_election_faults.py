@@ -207,7 +207,9 @@ def test_an_emptied_replica_is_never_elected(seed: int) -> None:
     for _ in range(200):
         world.step()
         leader = world.nodes[ShardView.from_data("s", world.value).primary].election
-        assert leader.leads <= (leader.copy.offset >= replicated), f"{leader.member_id[0]} leads without the data"
+        assert leader.leads <= (leader.copy.offset >= replicated), (
+            f"{leader.member_id[0]} leads without the data"
+        )
     world.loss = 0.0
     for _ in range(100):
         world.step()
