@@ -301,8 +301,10 @@ class Cluster:
         return process
 
     def reset_parameters(self, process: Process, names: tuple[str, ...]) -> None:
-        """CONFIG SET of these parameters to the values that the scenario has drawn."""
-        own = Config.load(None, self._settings)
+        """CONFIG SET of these parameters to the values of the cluster's settings, or else of the scenario."""
+        decided = process.topology.settings.by_name.items()
+        settings = [f"{name}={each.value}" for name, each in decided if each.value]
+        own = Config.load(None, [*self._settings, *settings])
         process.configure({name: own.show(name) or "" for name in names})
 
     def kill(self, machine: Machine) -> None:

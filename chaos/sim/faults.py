@@ -110,6 +110,7 @@ class Faults:
         self._leaving: dict[Machine, None] = {}
         self._disks_lost = 0
         self._over = False
+        self._needs_log = cluster.durability == "fsync" or any(each.kind == "durability" for each in faults)
         self._resharding = Resharding(cluster, self._rng)
 
     def start(self) -> None:
@@ -564,6 +565,8 @@ class Faults:
         if process is not None and not target.paused:
             names = self._rng.sample(sorted(SETTINGS), self._rng.randint(1, 2))
             values = {name: self._rng.choice((None, *SETTINGS[name])) for name in names}
+            if self._needs_log and "appendonly" in values:
+                values["appendonly"] = "yes"
             self._events.trace(f"{process.life} is told to set {values}")
             process.ask(SETTINGS_REGISTER, lambda data: Settings.from_data(data).changed(values).to_data())
         self._plan(fault)
