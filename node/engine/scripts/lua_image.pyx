@@ -47,8 +47,10 @@ cdef bint is_lua_code(const void *instruction) noexcept:
 # The offsets of each `length >> 5` of 64 bits, and of each `h >> 2` and `h << 5` of 32 bits.
 cdef tuple _find_shifts(bytes code, str processor):
     if processor == "x86_64":
-        forms = rb"[\x48\x49]\xc1[\xe8-\xef]\x05", rb"(?<![\x48\x49])\xc1[\xe8-\xef]\x02", rb"(?<![\x48\x49])\xc1[\xe0-\xe7]\x05"
-        return tuple([[each.start() for each in re.finditer(form, code)] for form in forms])
+        # A pattern that begins with a literal byte is found many times faster. H and I are the prefixes for 64 bits.
+        forms = rb"\xc1[\xe8-\xef]\x05(?<=[HI]...)", rb"\xc1[\xe8-\xef]\x02(?<![HI]...)", rb"\xc1[\xe0-\xe7]\x05(?<![HI]...)"
+        lengths, rights, lefts = [[each.start() for each in re.finditer(form, code)] for form in forms]
+        return [at - 1 for at in lengths], rights, lefts
     lengths, rights, lefts = [], [], []
     if processor == "aarch64":
         for at, word in enumerate(memoryview(code).cast("I")):

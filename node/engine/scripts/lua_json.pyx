@@ -21,11 +21,13 @@ from node.engine.scripts.lua cimport (
     LUA_TSTRING,
     LUA_TTABLE,
     LuaApi,
+    lua_CFunction,
     lua_load,
     lua_State,
+    lua_upvalue,
 )
 from node.engine.scripts.lua_sandbox cimport JsonRules, Text, machine_of, machine_poll
-from node.engine.scripts.lua_text cimport raise_here, set_function, text_begin, text_push, text_put, text_put_byte
+from node.engine.scripts.lua_text cimport raise_here, text_begin, text_push, text_put, text_put_byte
 
 cdef extern from "strings.h":
     int strncasecmp(const char *left, const char *right, size_t len_bytes) noexcept
@@ -41,6 +43,12 @@ cdef const char *ARRAY_MARK = b"__is_cjson_array"  # the metatable field that ma
 
 cdef LuaApi lua
 lua_load(&lua)
+
+
+# A copy from cjson.new() has its settings in an upvalue of each function.
+cdef inline JsonRules *_rules(lua_State *L) noexcept:
+    cdef JsonRules *own = <JsonRules *> lua.touserdata(L, lua_upvalue(1))
+    return &machine_of(L).json if own == NULL else own
 
 
 cdef int json_rules_begin(JsonRules *rules) noexcept:
@@ -198,7 +206,7 @@ cdef int _encode(lua_State *L) noexcept:
     if lua.gettop(L) != 1:
         return lua.argerror(L, 1, b"expected 1 argument")
     text = text_begin(L)
-    _put(L, text, &machine_of(L).json, 0)
+    _put(L, text, _rules(L), 0)
     text_push(L, text)
     return 1
 
@@ -453,7 +461,7 @@ cdef int _decode(lua_State *L) noexcept:
     if len_bytes >= 2 and (reader.data[0] == 0 or reader.data[1] == 0):
         return raise_here(L, b"JSON parser does not support UTF-16 or UTF-32")
     reader.at = reader.data
-    reader.rules = &machine_of(L).json
+    reader.rules = _rules(L)
     reader.text = text_begin(L)
     reader.depth = 0
     _next(L, &reader)
@@ -505,7 +513,7 @@ cdef int _push_choice(lua_State *L, int rule) noexcept:
 
 
 cdef int _encode_sparse_array(lua_State *L) noexcept:
-    cdef JsonRules *rules = &machine_of(L).json
+    cdef JsonRules *rules = _rules(L)
     lua.settop(L, 3)
     rules.sparse_convert = _choice(L, 1, rules.sparse_convert, False)
     lua.pushboolean(L, rules.sparse_convert)
@@ -515,15 +523,15 @@ cdef int _encode_sparse_array(lua_State *L) noexcept:
 
 
 cdef int _encode_max_depth(lua_State *L) noexcept:
-    return _integer_rule(L, 1, &machine_of(L).json.encode_depth_max, 1, INT_MAX)
+    return _integer_rule(L, 1, &_rules(L).encode_depth_max, 1, INT_MAX)
 
 
 cdef int _decode_max_depth(lua_State *L) noexcept:
-    return _integer_rule(L, 1, &machine_of(L).json.decode_depth_max, 1, INT_MAX)
+    return _integer_rule(L, 1, &_rules(L).decode_depth_max, 1, INT_MAX)
 
 
 cdef int _encode_number_precision(lua_State *L) noexcept:
-    return _integer_rule(L, 1, &machine_of(L).json.digits, 1, DIGITS_MAX)
+    return _integer_rule(L, 1, &_rules(L).digits, 1, DIGITS_MAX)
 
 
 cdef int _encode_keep_buffer(lua_State *L) noexcept:
@@ -531,36 +539,56 @@ cdef int _encode_keep_buffer(lua_State *L) noexcept:
 
 
 cdef int _encode_invalid_numbers(lua_State *L) noexcept:
-    cdef JsonRules *rules = &machine_of(L).json
+    cdef JsonRules *rules = _rules(L)
     rules.encode_invalid = _choice(L, 1, rules.encode_invalid, True)
     return _push_choice(L, rules.encode_invalid)
 
 
 cdef int _decode_invalid_numbers(lua_State *L) noexcept:
-    cdef JsonRules *rules = &machine_of(L).json
+    cdef JsonRules *rules = _rules(L)
     rules.decode_invalid = _choice(L, 1, rules.decode_invalid, False)
     return _push_choice(L, rules.decode_invalid)
 
 
 cdef int _decode_array_with_array_mt(lua_State *L) noexcept:
-    cdef JsonRules *rules = &machine_of(L).json
+    cdef JsonRules *rules = _rules(L)
     rules.marks_arrays = _choice(L, 1, rules.marks_arrays, False)
     return _push_choice(L, rules.marks_arrays)
 
 
 cdef int open_cjson(lua_State *L) noexcept:
+    lua.pushnil(L)
+    _push_module(L)
+    lua.remove(L, -2)
+    return 1
+
+
+cdef int _new(lua_State *L) noexcept:
+    json_rules_begin(<JsonRules *> lua.newuserdata(L, sizeof(JsonRules)))
+    return _push_module(L)
+
+
+cdef int _set_method(lua_State *L, const char *name, lua_CFunction function) noexcept:
+    lua.pushvalue(L, -2)
+    lua.pushcclosure(L, function, 1)
+    lua.setfield(L, -2, name)
+    return 0
+
+
+# The settings are on top of the stack; nil stands for those of the running script.
+cdef int _push_module(lua_State *L) noexcept:
     lua.createtable(L, 0, 16)
-    set_function(L, b"encode", _encode)
-    set_function(L, b"decode", _decode)
-    set_function(L, b"encode_sparse_array", _encode_sparse_array)
-    set_function(L, b"encode_max_depth", _encode_max_depth)
-    set_function(L, b"decode_max_depth", _decode_max_depth)
-    set_function(L, b"encode_number_precision", _encode_number_precision)
-    set_function(L, b"encode_keep_buffer", _encode_keep_buffer)
-    set_function(L, b"encode_invalid_numbers", _encode_invalid_numbers)
-    set_function(L, b"decode_invalid_numbers", _decode_invalid_numbers)
-    set_function(L, b"decode_array_with_array_mt", _decode_array_with_array_mt)
-    set_function(L, b"new", open_cjson)
+    _set_method(L, b"encode", _encode)
+    _set_method(L, b"decode", _decode)
+    _set_method(L, b"encode_sparse_array", _encode_sparse_array)
+    _set_method(L, b"encode_max_depth", _encode_max_depth)
+    _set_method(L, b"decode_max_depth", _decode_max_depth)
+    _set_method(L, b"encode_number_precision", _encode_number_precision)
+    _set_method(L, b"encode_keep_buffer", _encode_keep_buffer)
+    _set_method(L, b"encode_invalid_numbers", _encode_invalid_numbers)
+    _set_method(L, b"decode_invalid_numbers", _decode_invalid_numbers)
+    _set_method(L, b"decode_array_with_array_mt", _decode_array_with_array_mt)
+    _set_method(L, b"new", _new)
     lua.pushlightuserdata(L, NULL)
     lua.setfield(L, -2, b"null")
     lua.pushlstring(L, b"cjson", 5)
