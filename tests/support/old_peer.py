@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from tests.support.protocol import Words, request
 
-CHANGED = frozenset({b"bitcount", b"bitpos", b"xreadgroup", b"xclaim", b"xautoclaim"})
+CHANGED = frozenset({b"bitcount", b"bitpos", b"lpos", b"xreadgroup", b"xclaim", b"xautoclaim"})
 _ARGUMENT_ERRORS = (b"-ERR syntax error", b"-ERR value is not an integer")
 
 
@@ -21,6 +21,8 @@ def request_for_old_peer(words: Words, our_reply: bytes) -> bytes:
             rest[:2] = [b"0" if word[:1] == b"-" and word[1:].isdigit() else word for word in rest[:2]]
         key = b"a string for the old peer"
         return _silent(b"SET", key, b"x") + request([name, key, *rest]) + _silent(b"DEL", key)
+    if name == b"lpos" and b"must between" in our_reply:  # 7.0 takes the lowest rank for -1
+        return request([b"SRANDMEMBER", b"none", b"%d" % -(2**63)])
     if our_reply.startswith((b"-", b"+QUEUED")):
         return request(words)
     # A consumer exists from its first command on, even if that delivers nothing.

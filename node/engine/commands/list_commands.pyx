@@ -329,7 +329,7 @@ cdef int64_t _reply_positions(Session s, Entry *entry, int64_t rank, int64_t cou
     cdef EndWalk walk
     cdef Item item, wanted = item_of(s.argv[2])
     cdef int64_t length = list_length(entry), replied = 0, step
-    cdef int64_t skip = 0 if rank < -INT64_MAX else (rank if rank > 0 else -rank) - 1  # Redis 7.0 treats INT64_MIN as -1
+    cdef int64_t skip = (rank if rank > 0 else -rank) - 1
     _walk_from_end(entry, rank > 0, &walk)
     for step in range(length if most == 0 else min(most, length)):
         checkpoint(ITEM_WORK)
@@ -358,6 +358,8 @@ cdef int _lpos(Session s) except -1:
         if span_is(s.argv[index], "RANK"):
             if not s.int64_at(index + 1, &rank):
                 return 0
+            if rank < -INT64_MAX:
+                return s.reply_error("ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807")
             if rank == 0:
                 return s.reply_error(
                     "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... "
