@@ -18,7 +18,7 @@ def _library_path():
     importlib.import_module("_ssl")  # loads OpenSSL; if _ssl links it statically, the system's library is used
     with open("/proc/self/maps") as maps:
         for line in maps:
-            path = line.rpartition(" ")[2].strip()
+            path = line.split(maxsplit=5).pop().strip()
             if "/libssl" in path:
                 return path
     return ctypes.util.find_library("ssl") or "libssl.so.3"
