@@ -7,6 +7,7 @@ from functools import lru_cache
 from typing import Final, TypeAlias
 
 from node.engine.search.documents import EMPTY_TERM, split_words
+from node.engine.search.folding import folded
 from node.search.languages import STEM_MARK, stemmer
 from node.search.query import Filter, Near, Or, Pattern, TextMatch, Word
 from node.search.schema import Schema, TextField
@@ -36,7 +37,7 @@ def literally(text: bytes) -> bytes:
 def stored_form(text: bytes, *, folds: bool = True) -> bytes:
     """The bytes that an index stores for this text."""
     if folds:
-        text = text.decode("utf-8", "surrogateescape").casefold().encode("utf-8", "surrogateescape")
+        text = folded(text)
     return text.replace(b"\xfe", b"\xfe\x00").replace(b"\xff", b"\xfe\x01")
 
 

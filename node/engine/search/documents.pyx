@@ -60,6 +60,8 @@ from node.engine.vectors.index cimport (
     vector_replace,
 )
 
+from node.engine.search.folding import folded as _folded
+
 cdef enum:
     ESCAPE = 0xFE  # FE 00 and FE 01 stand for the bytes FE and FF, which UTF-8 does not use
     BACKSLASH = 92  # in TEXT it makes the next byte part of the word, as in Redis
@@ -97,10 +99,6 @@ cdef inline bint _is_ascii(Span text) noexcept nogil:
     for at in range(text.len_bytes):
         all_bits |= text.at[at]
     return all_bits < ASCII_END
-
-
-cdef bytes _folded(bytes text):
-    return text.decode("utf-8", "surrogateescape").casefold().encode("utf-8", "surrogateescape")
 
 
 cdef int _write_term(Buf *out, Span term, bint folds, bint unescapes) except -1:

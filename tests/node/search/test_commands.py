@@ -48,6 +48,13 @@ def client(port: int, request: pytest.FixtureRequest) -> Iterator[Redis]:
             client.ft(name).dropindex(delete_documents=True)
 
 
+def test_a_sharp_s_is_no_double_s(client: Redis) -> None:
+    for number, brand in enumerate(("Groß", "Gross", "GRO\u1e9e")):
+        client.hset(f"item:{number}", "brand", brand)
+    found = [client.ft("i").search(f"@brand:{{{each}}}").total for each in ("gross", "groß")]
+    assert found == [1, 2]
+
+
 @PROTOCOLS
 def test_redis_py_reads_searches(client: Redis) -> None:
     search = client.ft("i").search
