@@ -13,6 +13,7 @@ from client.connection import NoAnswer
 from client.discovery import discover, explain_no_answer
 from client.errors import Failed
 from client.health import SPARES_ALLOWED, STATUS, find_troubles
+from client.namespace_usage import node_usage
 from client.node_view import NodeView
 from client.slot_moves import Interrupted, move_slots
 from client.topology import Address
@@ -129,7 +130,8 @@ async def room_warning(
     nodes: Sequence[PlannedNode], moves: Sequence[Move], views: Collection[NodeView]
 ) -> str:
     """Says which shards will evict or refuse keys after these moves; '' if all have room."""
-    if not any(view.data_bytes_max for view in views):
+    has_quotas = any(usage.maxmemory for view in views for _, usage in node_usage(view.info))
+    if not has_quotas and not any(view.data_bytes_max for view in views):
         return ""
     sources = {move.source for move in moves}
     try:
@@ -141,7 +143,8 @@ async def room_warning(
     ):  # the user may lack the right to CLUSTER SLOT-STATS. Equal slots are the next best estimate
         slot_bytes = [1.0] * SLOT_COUNT
     found = shortages(nodes, moves, views, slot_bytes)
-    return f"warning: {some(found)}. To keep all keys, raise maxmemory first" if found else ""
+    limit = "maxmemory or the quota" if has_quotas else "maxmemory"
+    return f"warning: {some(found)}. To keep all keys, raise {limit} first" if found else ""
 
 
 async def see(

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
+from client.namespace_usage import node_usage
 from client.node_view import NodeView
 from client.topology import Address, NodeLine
 from deploy.local.formation import Command
@@ -94,7 +95,7 @@ def shortages(
     views: Collection[NodeView],
     slot_bytes: Sequence[float],
 ) -> list[str]:
-    """Describes each shard that would receive more data than it has room for.
+    """Describes each shard that would receive more data than it, or one of its quotas, has room for.
 
     Args:
         slot_bytes: the size of each slot. Only the proportions within a shard count.
@@ -102,6 +103,7 @@ def shortages(
     by_id, names = {view.id: view for view in views}, {node.id: node.name for node in nodes}
     owned = {node.id: node.slots for node in nodes}
     change: Counter[str] = Counter()
+    namespace_change: Counter[tuple[str, str]] = Counter()
     models: dict[str, NodeView] = {}  # a node that is yet to start will be set up like the one that feeds it
     for move in moves:
         source = by_id[move.source]
@@ -109,6 +111,9 @@ def shortages(
         part = sum(slot_bytes[slot] for slot in move.slots) / whole if whole else 0
         change[move.source] -= round(source.data_bytes * part)
         change[move.target] += round(source.data_bytes * part)
+        for name, usage in node_usage(source.info):
+            namespace_change[move.source, name] -= round(usage.bytes * part)
+            namespace_change[move.target, name] += round(usage.bytes * part)
         models[move.target] = by_id.get(move.target, source)
     found = []
     for target, model in models.items():
@@ -128,6 +133,15 @@ def shortages(
                 f"about {_megabytes(held_bytes)} do not fit into the {_megabytes(model.data_bytes_max)} of"
                 f" {names[target]}, so {outcome}"
             )
+        for name, usage in node_usage(model.info):
+            held_bytes = namespace_change[target, name] + (usage.bytes if target in by_id else 0)
+            if namespace_change[target, name] > 0 and 0 < usage.maxmemory < held_bytes:
+                evicts = usage.evict and model.info.get("maxmemory_policy") != "noeviction"
+                found.append(
+                    f"about {_megabytes(held_bytes)} of namespace '{name}' do not fit into its quota of"
+                    f" {_megabytes(usage.maxmemory)} on {names[target]}, so it will"
+                    f" {'evict the rest' if evicts else 'refuse writes'}"
+                )
     return found
 
 

@@ -24,6 +24,7 @@ from typing import Final, Literal, TypeAlias
 
 from node.config.config_file import ConfigFile, UnreadableFile, split_words
 from node.config.config_text import parameter_line, user_line
+from node.config.namespace_definitions import replaced_names
 from node.config.parameter_kinds import (
     BadSize,
     BadValue,
@@ -117,6 +118,7 @@ class Config:
         self.file: Path | None = file
         self._values: dict[str, Value] = {parameter.name: parameter.default for parameter in EVERY_PARAMETER}
         self._rendered: dict[Callable[[Config], str], str] = {}
+        self._replaced_namespaces: list[str] = []
         self.given: set[str] = set()  # names set by the file or the command line
         self.on_command_line: set[str] = set()
         self._changed: set[str] = set()  # names changed since the file was read or rewritten
@@ -263,6 +265,11 @@ class Config:
             *(
                 f"the included line for the user {name} is ignored, because {self.file} has one too."
                 for name in self._replaced_users
+            ),
+            *(
+                f"an earlier line for the namespace '{name}' is ignored: a later one replaces all of it."
+                " Give all options in one line."
+                for name in self._replaced_namespaces
             ),
             *(["save is ignored, because dbfilename is empty."] if saves_nowhere else []),
             *(
@@ -600,6 +607,8 @@ class Config:
             if isinstance(reason, BadSize):
                 problems[where] = f"{problems[where].removesuffix('.')}; {size_advice(text)}"
         else:
+            if parameter.name == "namespace":
+                self._replaced_namespaces += replaced_names(self.text("namespace"), str(value))
             self._store({parameter.name: value})
             self.given.add(parameter.name)
             if not in_file:

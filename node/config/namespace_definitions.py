@@ -187,6 +187,12 @@ class NamespaceLines(Kind):
         return value
 
 
+def replaced_names(before: str, after: str) -> list[str]:
+    """The names whose definition differs in two values."""
+    kept = {part.partition(" ")[0]: part for part in _parts(after)}
+    return [name for part in _parts(before) if kept.get(name := part.partition(" ")[0], part) != part]
+
+
 NAMESPACE_PARAMETERS: Final = (
     Parameter(
         "namespace", NamespaceLines(), "", runtime=False,

@@ -13,6 +13,7 @@ import logging
 from typing import TYPE_CHECKING
 
 from node.config.config import Config, StartError
+from node.config.config_text import quote
 from node.config.namespace_definitions import Definition, Definitions, check_size, from_text, to_text
 from node.config.parameter_kinds import BadValue
 from node.namespaces.layout import Layout
@@ -89,6 +90,13 @@ class Catalog:
                 layout.check_quota(each)
         except BadValue as reason:
             found.add(f"a part of a namespace has no effect on this node: {reason}")
+        found |= {
+            f"the prefix {quote(prefix)} of namespace '{each.name}' is taken literally: it is no pattern"
+            " and no list. Leave out the *, and give one PREFIX for each"
+            for each in definitions
+            for prefix in each.prefixes
+            if "*" in prefix or "," in prefix
+        }
         if not layout.memory_bytes and any(each.maxmemory.endswith("%") for each in definitions):
             found.add("a namespace with a percentage as MAXMEMORY has no quota until maxmemory is set")
         return found

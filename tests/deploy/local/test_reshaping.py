@@ -198,6 +198,19 @@ def test_a_shard_that_would_overflow_is_named(used_mb: int, policy: str, shards:
     assert [said in each for each in found] == [True] * bool(said)
 
 
+@pytest.mark.parametrize(("evict", "said"), [("yes", "evict the rest"), ("no", "refuse writes")])
+def test_a_quota_that_would_overflow_is_named(evict: str, said: str) -> None:
+    model = Model({1: None, 2: None}, {1: set(range(8192)), 2: set(range(8192, SLOT_COUNT))})
+    others = "".join(
+        f"{name}=0," for name in ["keys", "hits", "misses", "writes", "evictions", "expirations", "refusals"]
+    )
+    info = {"namespace_a": f"{others}counting=0,bytes={3 << 20},maxmemory={4 << 20},evict={evict}"}
+    views = {port: replace(model.view(port), info=info) for port in (1, 2)}
+    nodes, moves = foresee(nodes_of(views, {}), Shape(1, 0))
+    (found,) = shortages(nodes, moves, views.values(), [1.0] * SLOT_COUNT)
+    assert found.endswith(f"'a' do not fit into its quota of 4.0 MB on h:1, so it will {said}")
+
+
 def test_large_slots_count_by_their_size() -> None:
     model = Model({1: None, 2: None}, {1: set(range(8192)), 2: set(range(8192, SLOT_COUNT))})
     views = {port: replace(model.view(port), data_bytes=15 << 20, data_bytes_max=20 << 20) for port in (1, 2)}
