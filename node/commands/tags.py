@@ -37,7 +37,7 @@ def invalidate_here(
     """Invalidates tags on this node and its replicas. Returns the version; see `invalidate`."""
     keyspace = session.engine.keyspace
     version = invalidate(keyspace, tags, stale, version, settled)
-    session.propagate([b"PING", invalidated_word(keyspace, tags)])
+    session.propagate([b"PING", invalidated_word(keyspace, tags)], changes_keys=False)
     return version
 
 

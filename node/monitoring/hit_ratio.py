@@ -24,6 +24,8 @@ COVERED_READS_MIN: Final = 0.75  # a cluster has a curve if shards with this sha
 _STATUS: Final = "hit_ratio_status"
 _READS: Final = "hit_ratio_window_reads"
 _REFUSED: Final = "hit_ratio_refused_writes"
+# They compare the sample with the exact counters. Members of 0.7.0 lack them.
+UNSAMPLED: Final = ("hit_ratio_unsampled_misses", "hit_ratio_unsampled_bytes")
 _ACTUAL: Final = "hit_ratio_actual"
 _AGE: Final = "eviction_age_seconds"
 
@@ -72,14 +74,25 @@ def _luck(counts: Counts) -> float:
     return factor if 1 / LUCK_MAX <= factor <= LUCK_MAX else 1.0
 
 
+def _unsampled_misses(counts: Counts) -> float:
+    """The real misses beyond the sample's estimate and its luck. Negative if the sample has a hot key."""
+    return counts.misses - sum(counts.reasons) * _luck(counts)
+
+
 def _reasons(counts: Counts) -> list[float]:
-    """Divides the real misses. A hot key is not evicted, so only the other reasons absorb its misses."""
-    new, evicted, expired, deleted = counts.reasons
-    evicted = min(evicted * _luck(counts), counts.misses)
-    rest, others = counts.misses - evicted, new + expired + deleted
-    if not others:
-        return [rest, evicted, 0, 0]
-    return [rest * new / others, evicted, rest * expired / others, rest * deleted / others]
+    """Divides the real misses.
+
+    What the sample does not explain are the misses of a few hot keys. Only a key that nobody writes goes on
+    missing so often. So such keys are not evicted ones, and outside the sample they count as new.
+    """
+    new, evicted, expired, deleted = (each * _luck(counts) for each in counts.reasons)
+    evicted, excess = min(evicted, counts.misses), -_unsampled_misses(counts)
+    others = [new, expired, deleted]
+    hot = others.index(max(others)) if excess > 0 else 0
+    others[hot] = max(others[hot] - excess, 0)
+    rest = counts.misses - evicted
+    new, expired, deleted = (rest * each / sum(others) for each in others) if any(others) else (rest, 0, 0)
+    return [new, evicted, expired, deleted]
 
 
 def _fields(report: Report, figures: Figures) -> dict[str, str]:
@@ -98,6 +111,8 @@ def _fields(report: Report, figures: Figures) -> dict[str, str]:
         _ACTUAL: _share(counts.hits, reads),
         **(dict(zip(CURVE, curve, strict=True)) if is_enough else {}),
         **{name: str(round(count)) for name, count in zip(REASONS, _reasons(counts), strict=True)},
+        UNSAMPLED[0]: str(max(round(_unsampled_misses(counts)), 0)),
+        UNSAMPLED[1]: str(max(figures.data_bytes - round(figures.estimated_bytes * LUCK_MAX), 0)),
         "never_read_ratio": _share(figures.never_read_bytes, figures.data_bytes),
         "never_read_bytes": str(figures.never_read_bytes),
         _AGE: f"{counts.eviction_ages_s / (counts.evictions or 1):.2f}",
@@ -123,6 +138,7 @@ def _combined(shards: Sequence[Mapping[str, str]]) -> dict[str, str]:
         **{name: str(total(name)) for name in ("hit_ratio_base_bytes", "hit_ratio_data_bytes")},
         **{name: hit_ratio(name) for name in (_ACTUAL, *(CURVE if is_enough else ()))},
         **{name: str(total(name)) for name in REASONS},
+        **{name: str(sum(int(each.get(name, 0)) for each in shards)) for name in UNSAMPLED},
         "never_read_ratio": _share(total("never_read_bytes"), total("hit_ratio_data_bytes")),
         "never_read_bytes": str(total("never_read_bytes")),
         _AGE: f"{sum(ages_s) / (len(ages_s) or 1):.2f}",

@@ -23,7 +23,6 @@ if TYPE_CHECKING:
     from node.replication.manager import ReplicationManager
 
 REMOVE_S: Final = 2.0  # a hanging disk must not keep the process from ending
-FULL_BYTES: Final = 1 << 20  # with less room than this, the state is `full`
 
 log = logging.getLogger("grapevine.tiering")
 
@@ -100,8 +99,7 @@ class Tiering:
         yield "tiering_enabled", int(tier is not None)
         if tier is None or self._file is None:
             return
-        is_full = tier.is_file_system_full or tier.stored_bytes + FULL_BYTES > tier.capacity_bytes
-        yield "tiering_state", "failed" if tier.problem else "full" if is_full else "ok"
+        yield "tiering_state", "failed" if tier.problem else "full" if tier.is_full else "ok"
         yield "tiering_problem", tier.problem
         yield "tiering_file_system_full", int(tier.is_file_system_full)
         yield "tiering_direct_io", int(self._file.is_direct)

@@ -33,7 +33,6 @@ from node.engine.bloom.value_type cimport (
 from node.engine.commands.stream_ids cimport close_array
 from node.engine.data.keyspace cimport EXPIRY_NONE, Edit, Key
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
-from node.engine.memory.alloc cimport ARENA_BYTES, heap_admits
 from node.engine.memory.entry cimport TYPE_BLOOM, Entry, entry_object, entry_type
 from node.engine.memory.scores cimport DOUBLE_TEXT_BYTES, double_to_bytes, span_to_double
 from node.engine.memory.span cimport Span, span_is, span_of, span_to_int64
@@ -210,6 +209,13 @@ cdef int _created(Session s, const Creation *creation, int item_count) except -1
     return s.effect_arg_word("ITEMS") if item_count > 0 else 0
 
 
+# Each item has a reply of its own, so each growth is judged as a first change is.
+cdef bytes _growth_refusal(Session s, Key *key, int64_t size_bytes, int64_t old_bytes):
+    if s.apply_stream or not s.engine.evictor.guards:
+        return None
+    return s.engine.evictor.value_refusal(s.database, key, size_bytes, 0) or s.engine.evictor.room_refusal(size_bytes - old_bytes)
+
+
 # Adds one item and writes its reply. False: the reply is an error.
 cdef bint _add_item(Session s, Key *key, Entry *entry, Span item) except -1:
     cdef Bloom *bloom = <Bloom *> entry_object(entry)
@@ -225,11 +231,9 @@ cdef bint _add_item(Session s, Key *key, Entry *entry, Span item) except -1:
         growth = extend(&bloom.settings, &extent, _limit_bytes(s))
         if growth != GROWS:
             return _refuse_growth(s, growth)
-        # Check the memory before the edit begins, because a failure within the edit would force the replicas into a full sync.
-        if not heap_admits(
-            s.keyspace.store.heap, <size_t> extent.size_bytes, <size_t> (extent.size_bytes - bloom.extent.size_bytes + 2 * ARENA_BYTES)
-        ):
-            s.reply_error_bytes(s.engine.evictor.too_large())
+        refusal = _growth_refusal(s, key, extent.size_bytes, bloom.extent.size_bytes)
+        if refusal is not None:
+            s.reply_error_bytes(refusal)
             return False
     if full or s.dirty == 0:  # one edit covers all further items that do not grow the filter
         s.keyspace.begin_edit(s.database, key, entry, &edit)

@@ -12,8 +12,9 @@ from libc.string cimport memcpy, memset
 
 from node.engine.data.items cimport has_notes
 from node.engine.commands.common cimport check_type, effect_delete, read_key
+from node.engine.memory.buf cimport Buf, buf_free, buf_reserve
 from node.engine.memory.checkpoints cimport checkpoint, checkpoint_quietly
-from node.engine.memory.long_copy cimport PIECE_BYTES, copy_long
+from node.engine.memory.long_copy cimport PIECE_BYTES, copy_long, zero_long
 from node.engine.memory.entry cimport (
     ENCODING_LARGE,
     ENCODING_RAW,
@@ -31,7 +32,7 @@ from node.engine.memory.entry cimport (
 from node.engine.data.keyspace cimport EXPIRY_NONE, Key
 from node.engine.requests.registry cimport Registry
 from node.engine.requests.session cimport Session
-from node.engine.memory.span cimport Span, span_bytes, span_is, span_of, span_slice, span_to_int64
+from node.engine.memory.span cimport Span, span_bytes, span_equal, span_is, span_of, span_slice, span_to_int64
 
 # The four inner loops are in C, because they need two things that Cython cannot express. One is an unaligned vector type. The other
 # is a function compiled for a CPU feature: POPCNT is ten times faster than the table lookup that baseline x86-64 calls. That
@@ -362,8 +363,9 @@ cdef struct Operand:
 
 
 cdef int _bitop(Session s) except -1:
-    cdef int how
+    cdef int how, count
     cdef Operand *operands
+    cdef Buf folded[2]
     if span_is(s.argv[1], "AND"):
         how = OP_AND
     elif span_is(s.argv[1], "OR"):
@@ -389,14 +391,109 @@ cdef int _bitop(Session s) except -1:
     operands = <Operand *> malloc(<size_t> (s.argc - 3) * sizeof(Operand))
     if operands == NULL:
         raise MemoryError(f"no memory for {s.argc - 3} operands")
+    memset(folded, 0, sizeof(folded))
     try:
-        return _bitop_over(s, how, operands, s.argc - 3)
+        count = _fold_operands(s, how, operands, folded) if s.keyspace.tier is not None and s.argc > 5 else _read_operands(s, operands)
+        return _bitop_over(s, how, operands, count) if count > 0 else 0
     finally:
         free(operands)
+        buf_free(&folded[0])
+        buf_free(&folded[1])
+
+
+cdef bint _read_operand(Session s, Key *key, Operand *operand) except -1:
+    operand.entry = read_key(s, key)
+    if not check_type(s, operand.entry, TYPE_STRING):
+        return False
+    operand.value = span_of(NULL, 0) if operand.entry == NULL else entry_string(operand.entry, operand.digits)
+    return True
+
+
+# These two return the number of operands, or 0 after an error reply.
+cdef int _read_operands(Session s, Operand *operands) except -1:
+    cdef Key key
+    cdef int index
+    for index in range(3, s.argc):
+        key = s.key_at(index)
+        if not _read_operand(s, &key, &operands[index - 3]):
+            return 0
+    return s.argc - 3
+
+
+# With tiering, the operands may not fit into RAM together. This reads one at a time, and leaves at most two with the same result:
+#
+#     AND, OR, XOR          all of them combined. The target stays an operand of its own, because it is changed in place
+#     DIFF, DIFF1, ANDOR    the first, and the OR of the others
+#     ONE                   the bits that any has, and those that several have
+cdef int _fold_operands(Session s, int how, Operand *operands, Buf *folded) except -1:
+    cdef int index, count = 0, folded_count = 0
+    cdef uint8_t digits[24]
+    cdef Entry *entry
+    cdef Entry *copy
+    cdef Span value
+    cdef Key key
+    for index in range(3, s.argc):
+        key = s.key_at(index)
+        if how < OP_ONE and span_equal(key.name, s.argv[2]):
+            if not _read_operand(s, &key, &operands[count]):
+                return 0
+            count += 1
+            continue
+        entry = s.keyspace.read_briefly(s.database, &key, not s.no_touch, &copy)
+        try:
+            if not check_type(s, entry, TYPE_STRING):
+                return 0
+            value = span_of(NULL, 0) if entry == NULL else entry_string(entry, digits)
+            if how == OP_ONE:
+                _fold_repeated(&folded[1], &folded[0], value)
+            _fold(how if how < OP_ONE and folded_count > 0 else OP_OR, &folded[how > OP_ONE and folded_count > 0], value)
+            folded_count += 1
+        finally:
+            if copy != NULL:
+                s.keyspace.free_copy(copy)
+    for index in range(min(folded_count, 1 if how < OP_ONE else 2)):
+        operands[count].entry, operands[count].value = NULL, span_of(folded[index].data, folded[index].used_bytes)
+        count += 1
+    return count
+
+
+cdef int _pad(Buf *buffer, Py_ssize_t len_bytes) except -1:
+    if len_bytes > buffer.used_bytes:
+        buf_reserve(buffer, len_bytes - buffer.used_bytes)
+        zero_long(buffer.data + buffer.used_bytes, <size_t> (len_bytes - buffer.used_bytes))
+        buffer.used_bytes = len_bytes
+    return 0
+
+
+cdef int _fold(int how, Buf *into, Span value) except -1:
+    cdef Py_ssize_t at = 0
+    cdef Span piece
+    _pad(into, value.len_bytes)
+    while at < value.len_bytes:
+        piece = part_of(value, at, PIECE_BYTES)
+        checkpoint_quietly(piece.len_bytes // 4)
+        bits_combine(how, into.data + at, into.data + at, piece.at, <size_t> piece.len_bytes)
+        at += piece.len_bytes
+    if how == OP_AND and into.used_bytes > at:
+        zero_long(into.data + at, <size_t> (into.used_bytes - at))
+    return 0
+
+
+# Adds the bits that `value` and `seen` have in common.
+cdef int _fold_repeated(Buf *into, const Buf *seen, Span value) except -1:
+    cdef uint8_t common[BLOCK_BYTES]
+    cdef Py_ssize_t at = 0, size, len_bytes = min(value.len_bytes, seen.used_bytes)
+    _pad(into, len_bytes)
+    while at < len_bytes:
+        size = min(<Py_ssize_t> BLOCK_BYTES, len_bytes - at)
+        checkpoint_quietly(size // 4)
+        bits_combine(OP_AND, common, seen.data + at, value.at + at, <size_t> size)
+        bits_combine(OP_OR, into.data + at, into.data + at, common, <size_t> size)
+        at += size
+    return 0
 
 
 cdef int _bitop_over(Session s, int how, Operand *operands, int count) except -1:
-    cdef Key key
     cdef Key target = s.key_at(2)
     cdef Entry *old
     cdef Entry *result
@@ -404,13 +501,6 @@ cdef int _bitop_over(Session s, int how, Operand *operands, int count) except -1
     cdef bint in_place = False
     cdef int index
     for index in range(count):
-        key = s.key_at(index + 3)
-        operands[index].entry = read_key(s, &key)
-        if not check_type(s, operands[index].entry, TYPE_STRING):
-            return 0
-        operands[index].value = span_of(NULL, 0)
-        if operands[index].entry != NULL:
-            operands[index].value = entry_string(operands[index].entry, operands[index].digits)
         longest = max(longest, operands[index].value.len_bytes)
     # This lookup may delete an expired target. That cannot be one of the operands, which were just found to be live.
     old = s.keyspace.find(s.database, &target)
@@ -426,11 +516,9 @@ cdef int _bitop_over(Session s, int how, Operand *operands, int count) except -1
         in_place = in_place or (old != NULL and operands[index].entry == old)
     if in_place:
         # The target is also an operand. Grow it in place; the zero padding does not change the result.
-        if entry_expiry_ms(old) != EXPIRY_NONE:
-            result = s.keyspace.set_expiry(s.database, &target, old, EXPIRY_NONE)
-        else:
-            result = old
-        result = s.keyspace.resize_string(s.database, &target, result, longest)
+        result = s.keyspace.resize_string(s.database, &target, old, longest)  # first, because it may be refused
+        if entry_expiry_ms(result) != EXPIRY_NONE:
+            result = s.keyspace.set_expiry(s.database, &target, result, EXPIRY_NONE)
         for index in range(count):
             if operands[index].entry == old:
                 operands[index].value = span_of(entry_mutable_bytes(result), longest)

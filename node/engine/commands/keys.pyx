@@ -30,7 +30,8 @@ from node.engine.memory.entry cimport (
 )
 from node.engine.memory.glob cimport glob_matches_long, glob_matches_within
 from node.engine.memory.hashing cimport SLOT_COUNT
-from node.engine.structures.recency cimport HEAT_FREQUENCY, HEAT_QUEUE, heat_frequency, heat_idle, heat_touch
+from node.engine.structures.recency cimport HEAT_FREQUENCY, HEAT_QUEUE, USE_READ, heat_frequency, heat_idle
+from node.engine.data.entries cimport note_use
 from node.engine.data.keyspace cimport EXPIRY_NONE, Key
 from node.engine.data.tag_metadata cimport attach_tag_meta, is_word, tag_meta_text
 from node.engine.data.lists cimport list_is_quicklist
@@ -99,7 +100,7 @@ cdef int _touch(Session s) except -1:
         key = s.key_at(index)
         entry = s.keyspace.peek_key(s.database, &key)
         if entry != NULL:
-            heat_touch(&s.keyspace.heat, entry)
+            note_use(s.keyspace, s.database, &key, entry, USE_READ)
             found += 1
     return s.reply_int64(found)
 
@@ -202,6 +203,9 @@ cdef int _expire_at(Session s, int64_t base_ms, bint seconds, bytes name) except
             s.keyspace.remove(s.database, &key)  # ends a lease
         return s.reply_int64(0)
     present_ms = entry_expiry_ms(entry)
+    if conditions & IF_NONE and when_ms < present_ms and s.keyspace.namespaces is not None and not s.apply_stream:
+        if s.keyspace.namespaces.has_given_ttl(s.database, &key, present_ms):  # the client takes the key to have none
+            present_ms = EXPIRY_NONE
     if (
         (conditions & IF_NONE and present_ms != EXPIRY_NONE)
         or (conditions & IF_ANY and present_ms == EXPIRY_NONE)

@@ -36,7 +36,8 @@ from node.engine.requests.expiry_options cimport ABSOLUTE, ANY_TIME, IN_MS, IN_S
 from node.engine.requests.leases cimport Lease, leases_of
 from node.engine.requests.registry cimport Registry
 from node.engine.requests.session cimport Session
-from node.engine.structures.recency cimport heat_touch
+from node.engine.structures.recency cimport USE_READ
+from node.engine.data.entries cimport note_use
 from node.engine.memory.span cimport Span, int64_to_bytes, span_bytes, span_is, span_of, span_to_int64
 from node.engine.memory.value cimport VALUE_BYTES_MIN, Value
 from node.engine.structures.tags cimport TAG_META_FRESH, TagMetadata, tag_meta_find
@@ -547,7 +548,7 @@ cdef int _strlen(Session s) except -1:
     if entry == NULL:
         return s.reply_int64(0)
     if not s.no_touch:
-        heat_touch(&s.keyspace.heat, entry)
+        note_use(s.keyspace, s.database, &key, entry, USE_READ)
     if not check_type(s, entry, TYPE_STRING):
         return 0
     return s.reply_int64(entry_string_bytes(entry))

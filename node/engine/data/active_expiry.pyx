@@ -28,7 +28,6 @@ from node.engine.memory.table cimport (
     word_has_expiry,
 )
 from node.engine.structures.database cimport GROUP_SLOTS, Database, database_count_expiries, database_forget_fields
-from node.engine.structures.recency cimport heat_end
 from node.engine.structures.reclaim cimport reclaim_entry
 
 
@@ -72,7 +71,6 @@ cdef int64_t _expire_segment(Keyspace keyspace, Database *database, uint32_t slo
                 keyspace.namespaces.replaced(database.number, &key, entry, NULL, GONE_EXPIRED)
             table.used_bytes -= keyspace.entry_held_bytes(entry)
             segment_take_out(table, segment, word)
-            heat_end(&keyspace.heat, entry)
             reclaim_entry(&keyspace.reclaim, entry)
             keyspace.expired += 1
     segment.next_expiry_ms = bound

@@ -11,7 +11,7 @@ never verifies them. This module checks that:
 - no entry expires before the bounds that let active expiry skip it, and no hash field expires before the
   scheduled check of its hash;
 - every bucket's overflow count matches the entries that probed past it, unless the count is saturated;
-- the count of the S3-FIFO small queue is not negative (entries marked by another policy were never counted).
+- the tallies of the namespaces, the sums of the forecast, and the bytes and values on disk are those of the keys.
 
 A segment with impossible counts is reported but not entered, because reading it would be unsafe.
 """
@@ -37,6 +37,7 @@ from node.engine.memory.entry cimport (
     TYPE_ZSET,
     Entry,
     entry_bytes,
+    entry_cold,
     entry_encoding,
     entry_expiry_ms,
     entry_key,
@@ -53,6 +54,7 @@ from node.engine.structures.members cimport Members, members_count, members_find
 from node.engine.structures.object cimport Object
 from node.engine.memory.run cimport run_count
 from node.engine.structures.stream cimport Stream
+from node.engine.structures.tier_space cimport TierSpace
 from node.engine.memory.span cimport Span
 from node.engine.memory.table cimport (
     BUCKET_WAYS,
@@ -99,6 +101,8 @@ cdef class _Audit:
     cdef int64_t tagged  # entries with tag metadata in the database
     # The total that the heap should have allocated.
     cdef uint64_t heap_bytes
+    cdef uint64_t cold_bytes
+    cdef int64_t cold_count
 
     cdef int report(self, str what) except -1:
         if len(self.problems) < PROBLEMS_MAX:
@@ -246,6 +250,9 @@ cdef class _Audit:
             block_bytes += value_held_bytes(entry_value(entry))
             if not entry_value(entry).stored or entry_value(entry).len_bytes > entry_value(entry).room_bytes:
                 self.report("a large string that no entry owns, or longer than its block")
+        elif entry_encoding(entry) == ENCODING_COLD:
+            self.cold_bytes += entry_cold(entry).record_bytes
+            self.cold_count += 1
         self.table_bytes += block_bytes
         self.heap_bytes += block_bytes
         if key.slot != self.slot:
@@ -309,6 +316,7 @@ cdef class _Audit:
 
 def audit(Keyspace keyspace not None):
     cdef _Audit auditor = _Audit()
+    cdef TierSpace *space = keyspace.reclaim.tier_space
     cdef int number
     auditor.keyspace = keyspace
     auditor.problems = []
@@ -322,6 +330,12 @@ def audit(Keyspace keyspace not None):
         auditor.problems.append(
             f"the heap has given out {keyspace.store.heap.used_bytes} bytes, tables, replies and arguments hold {auditor.heap_bytes}"
         )
-    if keyspace.heat.small_count < 0:
-        auditor.problems.append(f"the small queue of the eviction holds {keyspace.heat.small_count} entries")
+    # The tier's file and the keyspace own the space. A further owner is a snapshot, or a copy that is being loaded.
+    if space != NULL and space.owners == 2 and keyspace.reclaim.cleared == NULL:
+        if (space.live_bytes, space.value_count) != (auditor.cold_bytes, auditor.cold_count):
+            auditor.problems.append(
+                f"the disk counts {space.value_count} values, {space.live_bytes} bytes; the keys {auditor.cold_count}, {auditor.cold_bytes}"
+            )
+    for part in (keyspace.namespaces, keyspace.forecast) if not auditor.problems else ():  # they rely on sound tables
+        auditor.problems += [] if part is None else part.problems()
     return auditor.problems

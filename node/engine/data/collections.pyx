@@ -11,7 +11,7 @@ from libc.string cimport memcpy, memmove
 
 from node.engine.memory.alloc cimport BLOCK_BYTES_MAX, SMALL_BYTES_MAX, heap_block_bytes, heap_give, heap_resize, heap_take
 from node.engine.structures.database cimport SWEEP_SOON, database_forget_fields, database_note_fields, database_note_stream
-from node.engine.data.entries cimport EXPIRY_KEEP, EXPIRY_NONE, begun_anew, count_edit
+from node.engine.data.entries cimport EXPIRY_KEEP, EXPIRY_NONE, begun_anew, count_edit, lift_guard, note_use, require_fit
 from node.engine.data.tag_metadata cimport attach_tag_meta, tag_meta_text
 from node.engine.memory.entry cimport (
     ENCODING_INT,
@@ -43,7 +43,7 @@ from node.engine.memory.entry cimport (
     fits_entry,
     is_inline,
 )
-from node.engine.structures.recency cimport heat_write
+from node.engine.structures.recency cimport USE_WRITE
 from node.engine.structures.large cimport object_copy, object_count
 from node.engine.structures.members cimport Members
 from node.engine.structures.reclaim cimport reclaim_object
@@ -62,6 +62,7 @@ cdef Entry *_new_entry(
     cdef Entry *entry
     if not fits_entry(key.name.len_bytes) or not fits_entry(value.len_bytes):
         raise OverflowError(f"a key of {key.name.len_bytes} and a value of {value.len_bytes} bytes: 4 GiB is the limit of each")
+    require_fit(keyspace, opened.number, key, <uint64_t> value.len_bytes, 0)
     word[0] = table_find(&opened.table[key.slot], key.hash, key.name)
     if word[0] != NULL:
         keyspace.before_change(opened, key.slot, word_entry(word[0][0]))
@@ -149,8 +150,9 @@ cdef class Collections(Entries):
         cdef uint64_t *word
         cdef Entry *moved
         cdef uint64_t before
+        require_fit(self, database, key, <uint64_t> new_len_bytes, 0)
         self.before_change(opened, key.slot, entry)
-        heat_write(&self.heat, entry)
+        note_use(self, database, key, entry, USE_WRITE)
         if old_len_bytes == new_len_bytes:
             count_edit(self, opened, key, entry, 0)
             return entry
@@ -182,7 +184,7 @@ cdef class Collections(Entries):
         cdef Entry *moved = entry
         cdef Entry *shorter
         self.before_change(opened, key.slot, entry)
-        heat_write(&self.heat, entry)
+        note_use(self, database, key, entry, USE_WRITE)
         if gone_bytes == 0:
             return entry
         if need <= BLOCK_BYTES_MAX and heap_block_bytes(entry, need) != before:
@@ -208,6 +210,7 @@ cdef class Collections(Entries):
         cdef Entry *entry
         try:
             opened = self.open_database(database)
+            require_fit(self, database, key, value.used_bytes, value.used_bytes)
             entry = _new_entry(self, opened, key, value.type, ENCODING_OBJECT, span_of(NULL, 0), expire_ms, &word)
         except BaseException:
             self.release_value(value)
@@ -232,7 +235,8 @@ cdef class Collections(Entries):
     cdef int begin_edit(self, int database, Key *key, Entry *entry, Edit *edit) except -1:
         cdef Database *opened = self.open_database(database)
         self.before_change(opened, key.slot, entry)
-        heat_write(&self.heat, entry)
+        note_use(self, database, key, entry, USE_WRITE)
+        lift_guard(self)  # an edit cannot be undone
         edit.database, edit.key, edit.entry = opened, key[0], entry
         edit.object = <Object *> entry_object(entry)
         edit.before_bytes = edit.object.used_bytes

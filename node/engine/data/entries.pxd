@@ -4,7 +4,7 @@ from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from node.engine.structures.database cimport Database
 from node.engine.structures.effects cimport Effects
 from node.engine.memory.entry cimport ENTRY_TAGGED, Entry
-from node.engine.structures.recency cimport Heat
+from node.engine.structures.recency cimport Heat, Use, heat_use
 from node.engine.structures.object cimport Object
 from node.engine.structures.reclaim cimport Reclaim
 from node.engine.structures.tags cimport Tags
@@ -49,6 +49,7 @@ cdef class KeyIndexer:
     cdef void hash_moved(self, Database *database, Entry *entry) noexcept  # called after compaction has moved some of a hash's blocks
     cpdef bint work_some(self) except -1  # a slice of background work; True: there is more
     cdef bint covers(self, int database, Entry *entry) noexcept  # whether an index needs this key's value in RAM
+    cdef dict bytes_by_namespace(self)  # (database, BaseNamespaces.number_of) -> the share of used_bytes for those keys
 
 
 # The outcome of an attempt to move values to disk.
@@ -60,6 +61,16 @@ cdef enum:
 
 
 cdef class Entries
+
+
+cdef enum:
+    JUDGED_BYTES_MIN = 8192  # a smaller value passes with the admission of its request
+
+
+# Refuses a value that cannot fit (evictor.pyx).
+cdef class WriteGuard:
+    # Raises DoesNotFit. `held_bytes` is the part of the value's size that `wanted_bytes` includes already.
+    cdef int judge(self, int database, Key *key, int64_t size_bytes, int64_t held_bytes) except -1
 
 
 # Keeps cold values on disk. tiering/tier.pyx has the implementation, which is imported only if tiering is on.
@@ -93,7 +104,7 @@ cdef enum:
 # Counts and limits the keys of each namespace (namespaces/). It hears only of the databases that clients see.
 cdef class BaseNamespaces:
     cdef void *writer  # the Session whose write command runs; borrowed. NULL: none
-    cdef bint owes_ttls  # `end_write` must follow that command
+    cdef bint owes_ttls  # `end_write` must follow that command, and its transaction or script
 
     cdef int number_of(self, int database, const Key *key) noexcept  # 0: the default namespace; else 1 + its index in `limits`
     cdef void read(self, int database, const Key *key, bint hit) noexcept
@@ -109,14 +120,18 @@ cdef class BaseNamespaces:
     cdef bytes admit(self, object session, object command)
     cdef bytes refusal(self, object session, object command, bint is_full)  # `is_full`: the node refuses writes
     cdef bytes declared_refusal(self, object session)  # as if the command added to each key that it names
-    cdef int end_write(self, object session, bint changed) except -1
+    # The error for a value of this size, which adds `grown_bytes` to its key; or None.
+    cdef bytes value_refusal(self, int database, const Key *key, int64_t size_bytes, int64_t grown_bytes, int64_t held_bytes)
+    cdef int end_write(self, object session, bint ends_request) except -1  # gives the TTLs that are owed, if the request ends
+    cdef bint has_given_ttl(self, int database, const Key *key, int64_t expiry_ms) noexcept  # just now, as its default
 
 
 # Follows a sample of the keys, to forecast hit ratios. It hears only of the databases that clients see, and changes nothing.
 cdef class BaseForecast:
     cdef uint64_t sampled_below  # it follows the keys whose hash has less in its low 32 bits. Call `choose_reported` after a change
 
-    cdef void read(self, int database, const Key *key, Entry *entry, bint touches) noexcept  # NULL: a miss
+    cdef void read(self, int database, const Key *key, Entry *entry) noexcept  # a hit; NULL: a miss
+    cdef void used(self, int database, const Key *key, Entry *entry, Use use, bint counts) noexcept  # after `read`, before `written`
     cdef void written(self, int database, const Key *key, Entry *entry) noexcept  # after each step of a change
     # The entry is NULL if a command deletes a missing key. The active expiry cycle reports nothing.
     cdef void removed(self, int database, const Key *key, Entry *entry, int why) noexcept
@@ -162,6 +177,8 @@ cdef class Entries:
     cdef uint8_t epoch  # stamped on every entry that is written
     cdef list observers  # copy-on-write, so that an observer can leave during an iteration
     cdef Heat heat  # the recency and frequency state for eviction
+    cdef uint64_t used_hash  # of the key whose use was noted last. Each command begins with 0
+    cdef void *guard  # a WriteGuard, borrowed; valid while store.heap.used_bytes_max is not 0
     cdef readonly int64_t evicted  # entries deleted to make room
     cdef Tags tags  # the invalidated tags; owned
     # The tag metadata sweep (tag_metadata.pyx): it has finished for tag version `done`, and is running for `target`.
@@ -232,7 +249,8 @@ cdef class Entries:
     cdef int drop(self, Database *database, Key *key, uint64_t *word, int why) except -1
     cdef int announce_gone(self, Database *database, Entry *entry, int why) except -1
     cdef void choose_reported(self) noexcept
-    cdef void report_read(self, int database, const Key *key, Entry *entry, bint touches) noexcept
+    cdef void report_read(self, int database, const Key *key, Entry *entry) noexcept
+    cdef void report_use(self, int database, const Key *key, Entry *entry, Use use, bint counts) noexcept
     cdef void report_replaced(self, Database *database, const Key *key, Entry *old, Entry *fresh, int why) noexcept
     cdef void report_edited(self, Database *database, const Key *key, Entry *entry, int64_t grown_bytes) noexcept
     cdef Entry *put_new(self, Database *database, Key *key, Entry *fresh, uint64_t *word) except NULL
@@ -273,9 +291,35 @@ cdef inline bint is_shown(Entries entries, const Database *database) noexcept:
     return 0 <= database.number < entries.shown_count and entries.databases[database.number] == database
 
 
+# The one place that notes a use of an existing key, for eviction, tiering and the forecast. A command counts once, in however
+# many steps it reads and changes the key. `entry` must be the one in the table.
+cdef inline void note_use(Entries entries, int database, const Key *key, Entry *entry, Use use) noexcept:
+    cdef bint counts
+    if key.hash == entries.used_hash:
+        return
+    counts = heat_use(&entries.heat, entry, use)
+    if counts or not entries.heat.only_writes:  # under the lrm policies, a write may follow the read
+        entries.used_hash = key.hash
+    if is_reported(entries, key):
+        entries.report_use(database, key, entry, use, counts)
+
+
+# Call it before a key's value gets this size. It raises DoesNotFit if that is the first change of a guarded write, and too large.
+cdef inline int require_fit(Entries entries, int database, Key *key, uint64_t size_bytes, uint64_t held_bytes) except -1:
+    if size_bytes >= JUDGED_BYTES_MIN and entries.store.heap.used_bytes_max != 0:
+        (<WriteGuard> entries.guard).judge(database, key, <int64_t> size_bytes, <int64_t> held_bytes)
+    return 0
+
+
+# The running write has changed something, so it must run to its end.
+cdef inline void lift_guard(Entries entries) noexcept:
+    entries.store.heap.used_bytes_max = 0
+
+
 # The last step of every change that keeps its entry.
 cdef inline void count_edit(Entries entries, Database *database, const Key *key, Entry *entry, uint64_t grown_bytes) noexcept:
     database.table[key.slot].used_bytes += grown_bytes  # it wraps around if the entry has shrunk
+    lift_guard(entries)
     if is_reported(entries, key):
         entries.report_edited(database, key, entry, <int64_t> grown_bytes)
 

@@ -58,7 +58,7 @@ from node.engine.memory.entry cimport (
 )
 from node.engine.memory.hashing cimport SLOT_COUNT, hash_key_of, hash_span, slot_of_span
 from node.engine.structures.large cimport object_free_some
-from node.engine.structures.recency cimport heat_begin, heat_end, heat_free, heat_set_clock, heat_touch, heat_write
+from node.engine.structures.recency cimport USE_READ, USE_TTL, USE_WRITE, heat_begin, heat_free, heat_set_clock
 from node.engine.structures.reclaim cimport reclaim_all, reclaim_database, reclaim_entry, reclaim_pinned_bytes
 from node.engine.structures.tags cimport TAG_META_GONE, TagMetadata, tag_meta_find, tag_meta_remove, tag_meta_state, tags_free
 from node.engine.structures.tier_space cimport tier_leave, tier_retain
@@ -107,6 +107,15 @@ class SilentDisk(UnreadableValue):
     """The disk has not answered in time. The value may be readable later."""
 
 
+class DoesNotFit(MemoryError):
+    """A write is refused before its first change. Its argument is the client's error, as bytes."""
+
+
+cdef class WriteGuard:
+    cdef int judge(self, int database, Key *key, int64_t size_bytes, int64_t held_bytes) except -1:
+        return 0
+
+
 cdef class EntryObserver:
     cdef int entry_changes(self, Database *database, uint32_t slot, Entry *entry) except -1:
         raise NotImplementedError("an observer says what it does with an entry that changes")
@@ -144,6 +153,9 @@ cdef class KeyIndexer:
 
     cdef bint covers(self, int database, Entry *entry) noexcept:
         return False
+
+    cdef dict bytes_by_namespace(self):
+        return {}
 
     def is_behind(self):
         return False
@@ -225,14 +237,23 @@ cdef class BaseNamespaces:
     cdef bytes declared_refusal(self, object session):
         return None
 
-    cdef int end_write(self, object session, bint changed) except -1:
+    cdef bytes value_refusal(self, int database, const Key *key, int64_t size_bytes, int64_t grown_bytes, int64_t held_bytes):
+        return None
+
+    cdef int end_write(self, object session, bint ends_request) except -1:
         return 0
+
+    cdef bint has_given_ttl(self, int database, const Key *key, int64_t expiry_ms) noexcept:
+        return False
 
 
 cdef class BaseForecast:
     """The interface, with the behaviour of a forecast that follows no key."""
 
-    cdef void read(self, int database, const Key *key, Entry *entry, bint touches) noexcept:
+    cdef void read(self, int database, const Key *key, Entry *entry) noexcept:
+        pass
+
+    cdef void used(self, int database, const Key *key, Entry *entry, Use use, bint counts) noexcept:
         pass
 
     cdef void written(self, int database, const Key *key, Entry *entry) noexcept:
@@ -274,11 +295,11 @@ cdef inline Entry *_live_entry(Entries entries, int database, Key *key) except? 
 # Counts a hit or a miss.
 cdef inline Entry *_counted(Entries entries, int database, Key *key, Entry *entry, bint touches) except? NULL:
     if is_reported(entries, key):
-        Entries.report_read(entries, database, key, entry, touches)
+        Entries.report_read(entries, database, key, entry)
     if entry != NULL:
         entries.hits += 1
         if touches:
-            heat_touch(&entries.heat, entry)
+            note_use(entries, database, key, entry, USE_READ)
         return entry
     entries.misses += 1
     if entries.on_missed is not None:
@@ -395,6 +416,9 @@ cdef class Entries:
         copy[0] = NULL
         if entry != NULL and is_cold(entry):
             entry = self.tier.fetch(self, database, key, copy)
+        if copy[0] != NULL:
+            _counted(self, database, key, _live_entry(self, database, key), touches)
+            return entry
         return _counted(self, database, key, entry, touches)
 
     # It frees a large value now, because the background does not run before the command ends.
@@ -450,7 +474,8 @@ cdef class Entries:
             self.remove_tag_meta(database, entry)
         if is_reported(self, key):
             self.report_replaced(database, key, entry, NULL, why)
-        heat_end(&self.heat, entry)
+        if why == GONE_DELETED:  # an expiry is no change of the write that has met it
+            lift_guard(self)
         database_forget_fields(&self.store, database, entry)
         table.used_bytes -= self.entry_held_bytes(entry)
         table_take_out(&self.store, table, key.hash, word)
@@ -491,14 +516,15 @@ cdef class Entries:
             database.count += 1
             database.group_count[key.slot // GROUP_SLOTS] += 1
             heat_begin(&self.heat, fresh, key.hash, database.count)
+            self.used_hash = key.hash
             if is_reported(self, key):
                 self.report_replaced(database, key, NULL, fresh, GONE_DELETED)
             if self.on_new is not None:
                 self.on_new(database.number, span_bytes(key.name))
         else:
             old = word_entry(word[0])
+            note_use(self, database.number, key, old, USE_WRITE)
             entry_set_recency(fresh, entry_recency(old))
-            heat_write(&self.heat, fresh)
             if self.is_expired(old) and entry_expiry_ms(fresh) != entry_expiry_ms(old):  # SET does not look the key up first
                 self.expired += 1
                 why = GONE_EXPIRED
@@ -518,6 +544,7 @@ cdef class Entries:
             table.used_bytes -= self.entry_held_bytes(old)
             reclaim_entry(&self.reclaim, old)
         table.used_bytes += self.entry_held_bytes(fresh)
+        lift_guard(self)
         fresh.epoch = self.epoch
         if self.indexer is not None:
             self.indexer.key_changes(database, key.slot, fresh)
@@ -573,7 +600,7 @@ cdef class Entries:
                         entry_set_raw_len(entry, value.len_bytes)
                         memcpy(entry_mutable_bytes(entry), value.at, <size_t> value.len_bytes)
                         entry.flags &= <uint8_t> ~ENTRY_EDITED
-                    heat_write(&self.heat, entry)
+                    note_use(self, database, key, entry, USE_WRITE)
                     if expiry != EXPIRY_NONE and expire_ms != EXPIRY_KEEP:
                         entry_set_expiry_ms(entry, expiry)
                         self.account_expiry(opened, key, expiry)
@@ -600,6 +627,7 @@ cdef class Entries:
         cdef uint64_t before, grown_bytes = 0
         if not fits_entry(key.name.len_bytes) or not fits_entry(new_len_bytes):
             raise OverflowError(f"a key of {key.name.len_bytes} and a value of {new_len_bytes} bytes: 4 GiB is the limit of each")
+        require_fit(self, database, key, <uint64_t> new_len_bytes, 0)
         if new_len_bytes >= VALUE_BYTES_MIN or (entry != NULL and entry_encoding(entry) == ENCODING_LARGE):
             return self.resize_value(opened, key, entry, new_len_bytes)
         if entry == NULL or entry_encoding(entry) == ENCODING_INT:
@@ -630,7 +658,7 @@ cdef class Entries:
         entry.flags |= ENTRY_EDITED
         if entry_encoding(entry) == ENCODING_ITEM:
             entry_item(entry).cas = 0
-        heat_write(&self.heat, entry)
+        note_use(self, database, key, entry, USE_WRITE)
         if old.len_bytes != new_len_bytes:
             word = table_find(table, key.hash, key.name)
             old_need = entry_bytes(entry)
@@ -690,6 +718,7 @@ cdef class Entries:
         cdef Entry *entry
         if not fits_entry(key.name.len_bytes) or not fits_entry(<Py_ssize_t> value.len_bytes):
             raise OverflowError(f"a key of {key.name.len_bytes} and a value of {value.len_bytes} bytes: 4 GiB is the limit of each")
+        require_fit(self, database, key, value.len_bytes, 0)
         if word != NULL:
             self.before_change(opened, key.slot, word_entry(word[0]))
         if expire_ms == EXPIRY_KEEP:
@@ -739,7 +768,7 @@ cdef class Entries:
             return entry
         self.before_change(database, key.slot, entry)
         entry.flags |= ENTRY_EDITED
-        heat_write(&self.heat, entry)
+        note_use(self, database.number, key, entry, USE_WRITE)
         value = entry_value(entry)
         shared = value.pins > 0
         before = value_held_bytes(value)
@@ -777,12 +806,11 @@ cdef class Entries:
         cdef size_t need, old_need, offset
         cdef bint has = entry.flags & ENTRY_HAS_EXPIRY != 0
         self.before_change(opened, key.slot, entry)
+        note_use(self, database, key, entry, USE_TTL)
         if has == (when_ms != EXPIRY_NONE):
             if has:
                 entry_set_expiry_ms(entry, when_ms)
                 self.account_expiry(opened, key, when_ms)
-                if self.heat.only_writes:  # under other policies the command's read has counted
-                    heat_write(&self.heat, entry)
             count_edit(self, opened, key, entry, 0)
             return entry
         word = table_find(&opened.table[key.slot], key.hash, key.name)
@@ -827,13 +855,17 @@ cdef class Entries:
         if self.namespaces is not None:
             self.reported_below = 1ULL << 32
 
-    cdef void report_read(self, int database, const Key *key, Entry *entry, bint touches) noexcept:
+    cdef void report_read(self, int database, const Key *key, Entry *entry) noexcept:
         if database >= self.shown_count:
             return
         if _is_sampled(self, key):
-            self.forecast.read(database, key, entry, touches)
+            self.forecast.read(database, key, entry)
         if self.namespaces is not None:
             self.namespaces.read(database, key, entry != NULL)
+
+    cdef void report_use(self, int database, const Key *key, Entry *entry, Use use, bint counts) noexcept:
+        if _is_sampled(self, key) and database < self.shown_count:
+            self.forecast.used(database, key, entry, use, counts)
 
     cdef void report_replaced(self, Database *database, const Key *key, Entry *old, Entry *fresh, int why) noexcept:
         if not is_shown(self, database):

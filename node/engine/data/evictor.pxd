@@ -1,8 +1,8 @@
 # Evicts keys when memory is at its limit.
 from libc.stdint cimport int64_t, uint64_t
 
-from node.engine.data.keyspace cimport Keyspace
-from node.engine.memory.span cimport Span
+from node.engine.data.entries cimport WriteGuard
+from node.engine.data.keyspace cimport Key, Keyspace
 
 cdef enum:
     EVICT_NOTHING = 0
@@ -13,7 +13,7 @@ cdef enum:
     EVICT_TTL = 5
 
 
-cdef class Evictor:
+cdef class Evictor(WriteGuard):
     cdef readonly int64_t limit_bytes  # the lower of the next two; 0: none
     cdef readonly int64_t maxmemory_bytes
     cdef readonly int64_t ceiling_bytes  # what memory-limit leaves for keys now
@@ -31,14 +31,23 @@ cdef class Evictor:
     cdef int heat_kind  # the HEAT_* statistic that the policy uses
     cdef int samples
     cdef object victims  # the Victims for the policy
-    cdef bint is_exhausted  # the last `make_room` could free nothing
+    cdef bint is_exhausted  # the last `make_room` has found nothing more to free
+    cdef uint64_t _left_bytes  # what it has left in use
+    cdef bint guards  # there is a limit or a quota
+    cdef bint _must_finish  # see `guard`
 
-    # Returns 1 if memory is under the limit or this call made progress, and 0 if nothing can be evicted.
+    # Returns 1 if memory is under the limit or there is more to evict, and 0 if nothing is left to evict.
     cdef bint make_room(self) except -1
     # Whether a write that needs memory was refused, or would have been, when the running request was admitted.
     cdef bint refuses_writes(self) noexcept
-    # Limits what the write with these arguments may allocate, until `unguard`. 0: the arguments alone cannot fit.
-    cdef bint guard(self, const Span *argv, int argc) noexcept
+    # The error if memory-limit leaves too little to store this much, or None.
+    cdef bytes room_refusal(self, int64_t need_bytes)
+    # The error if no eviction could make room for a value of this size that adds `grown_bytes`, or None. `held_bytes`: see `judge`.
+    cdef bytes size_refusal(self, int64_t size_bytes, int64_t grown_bytes, int64_t held_bytes)
+    # Limits what a write may allocate and store, until its first change or `unguard`. With `must_finish`, only memory-limit does.
+    cdef void guard(self, bint must_finish) noexcept
     cdef bint unguard(self) noexcept  # 1: an allocation was refused
-    cdef bytes too_large(self)  # the error for either case
+    cdef bytes too_large(self)  # the error for that
+    # The checks of a guarded write's first change, for a later one that is a step of its own. Returns the error, or None.
+    cdef bytes value_refusal(self, int database, Key *key, int64_t size_bytes, int64_t held_bytes)
     cdef bint evict_one(self) except -1

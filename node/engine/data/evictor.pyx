@@ -6,29 +6,34 @@ among them. With namespaces, namespaces/quotas.pyx takes their place.
 
 With tiering, values move to disk first (tiering/spiller.pyx). Keys are evicted only when that is impossible.
 
-A write may exceed the limit, and the next commands evict to make up for it. That cannot work for a value that does not fit at
-all, so the heap refuses such a value while the write runs (`guard`). The heap knows the true size for every type and command,
-which a per-command estimate would not. A primary's stream and a file being loaded are never guarded.
+A write is refused before its first change, or it runs to its end, and the next commands evict to make up for it. That cannot
+work for a value that does not fit at all. So until the first change (`lift_guard` in entries.pxd), the heap refuses to grow by more
+than the limit, and the keyspace shows each large value to `judge` before it stores it. Both see true sizes, for every type and command.
+After the first change, a write adds only what its arguments hold, and those were measured before it began (call.pyx).
+A primary's stream and a file being loaded are never guarded.
 
 Source: https://redis.io/docs/latest/develop/reference/eviction/ and https://s3fifo.com
 """
 
-from libc.stdint cimport int64_t, uint64_t
+from libc.stdint cimport INT64_MAX, int64_t, uint64_t
 
 from node.engine.memory.checkpoints cimport require_open
-from node.engine.data.evictable cimport exceeds
+from node.engine.data.evictable cimport evictable_bytes, exceeds
 from node.engine.memory.alloc cimport Heap
 from node.engine.structures.recency cimport HEAT_CLOCK, HEAT_FREQUENCY, HEAT_QUEUE, HEAT_TURNOVER, heat_change
 from node.engine.data.entries cimport SPILL_DONE, SPILL_IMPOSSIBLE, SPILL_LATER
 from node.engine.data.key_sampler cimport HANDS_MAX
-from node.engine.data.keyspace cimport Keyspace
+from node.engine.data.keyspace cimport Key, Keyspace
 from node.engine.data.victims cimport Victims
 from node.engine.structures.reclaim cimport reclaim_waits
-from node.engine.memory.span cimport Span
+from node.engine.memory.table cimport table_find, word_entry
+
+from node.engine.data.entries import DoesNotFit
 
 cdef enum:
     EVICTIONS_PER_CALL = 64  # the most that one command does; housekeeping does the rest
     INDEXED_EVICTIONS_PER_CALL = 12  # a key takes longer to leave a search index
+    KEEPING_UP_EVICTIONS = 4096  # but under a volatile-* policy, up to this many to make up for the last write
     FREED_PER_CALL = 500  # how many entries of a flushed database are freed in one step
     GUARDED_BYTES_MIN = 1048576  # a write may always take this much of maxmemory: tables and arenas come in large steps
     OVERHEAD_PARTS = 32  # 1/32 of the limit is reserved for tables, besides the largest value
@@ -50,7 +55,7 @@ POLICIES = {
 }
 
 
-cdef class Evictor:
+cdef class Evictor(WriteGuard):
     def __cinit__(self, Keyspace keyspace not None):
         self.keyspace = keyspace
         self.samples = 16
@@ -91,6 +96,9 @@ cdef class Evictor:
         self.limit_bytes = self.ceiling_bytes if by_ceiling else self.maxmemory_bytes
         self.policy = self.named_policy if self.maxmemory_bytes > 0 else EVICT_NOTHING
         self.value_bytes_max = <uint64_t> max(self.limit_bytes - self.limit_bytes // OVERHEAD_PARTS, <int64_t> GUARDED_BYTES_MIN)
+        if self.limit_bytes == 0:
+            self.value_bytes_max = INT64_MAX
+        self.guards = self.limit_bytes > 0 or self.has_quotas
         self.refusal = b"OOM command not allowed when used memory > '%b'." % (b"memory-limit" if by_ceiling else b"maxmemory")
 
     def _choose_heat(self):
@@ -105,7 +113,7 @@ cdef class Evictor:
         require_open()
         if limit_bytes < 0:
             raise ValueError(f"maxmemory is {limit_bytes}, it must not be negative")
-        self.maxmemory_bytes = limit_bytes
+        self.maxmemory_bytes, self._left_bytes = limit_bytes, self.keyspace.wanted_bytes()
         self._choose_limit()
         self._choose_heat()
 
@@ -113,6 +121,7 @@ cdef class Evictor:
         """Says whether a namespace has a quota, so that the policy is needed without maxmemory too."""
         require_open()
         self.has_quotas = has_quotas
+        self._choose_limit()
         self._choose_heat()
 
     def set_ceiling(self, int64_t ceiling_bytes, int64_t room_bytes):
@@ -127,24 +136,53 @@ cdef class Evictor:
         self.held_bytes_max = max(<int64_t> self.keyspace.held_bytes() + room_bytes, <int64_t> 1) if ceiling_bytes else 0
         self._choose_limit()
 
-    cdef bint guard(self, const Span *argv, int argc) noexcept:
+    cdef bytes room_refusal(self, int64_t need_bytes):
+        cdef int64_t free_bytes = self.held_bytes_max - <int64_t> self.keyspace.store.heap.held_bytes
+        return self.too_large() if self.held_bytes_max and max(need_bytes, <int64_t> 0) + SMALL_WRITE_BYTES > free_bytes else None
+
+    cdef bytes size_refusal(self, int64_t size_bytes, int64_t grown_bytes, int64_t held_bytes):
+        cdef Keyspace keyspace = self.keyspace
+        cdef int64_t lack_bytes
+        if <uint64_t> size_bytes > self.value_bytes_max:
+            return self.too_large()
+        if grown_bytes <= GUARDED_BYTES_MIN or not self.volatile_only or self.maxmemory_bytes == 0:
+            return None
+        if keyspace.tier is not None and keyspace.tier.has_room():  # the other values can move to disk
+            return None
+        lack_bytes = <int64_t> keyspace.wanted_bytes() - held_bytes + grown_bytes - self.limit_bytes
+        lack_bytes -= evictable_bytes(keyspace, lack_bytes)
+        if lack_bytes <= 0:
+            return None
+        return b"OOM command not allowed: the value does not fit into what the keys without a TTL leave (%d bytes)." % max(
+            size_bytes - lack_bytes, <int64_t> 0
+        )
+
+    cdef bytes value_refusal(self, int database, Key *key, int64_t size_bytes, int64_t held_bytes):
+        cdef Keyspace keyspace = self.keyspace
+        cdef uint64_t *word = table_find(&keyspace.open_database(database).table[key.slot], key.hash, key.name)
+        cdef int64_t grown_bytes = size_bytes - (0 if word == NULL else <int64_t> keyspace.entry_held_bytes(word_entry(word[0])))
+        cdef bytes refusal
+        if self._must_finish or grown_bytes <= 0:
+            return None
+        refusal = self.size_refusal(size_bytes, grown_bytes, held_bytes)
+        if refusal is None and keyspace.namespaces is not None:
+            refusal = keyspace.namespaces.value_refusal(database, key, size_bytes, grown_bytes, held_bytes)
+        return refusal
+
+    cdef int judge(self, int database, Key *key, int64_t size_bytes, int64_t held_bytes) except -1:
+        cdef bytes refusal = self.value_refusal(database, key, size_bytes, held_bytes)
+        if refusal is not None:
+            raise DoesNotFit(refusal)
+        return 0
+
+    cdef void guard(self, bint must_finish) noexcept:
         cdef Heap *heap = self.keyspace.store.heap
-        cdef int64_t room_bytes = <int64_t> self.value_bytes_max
-        cdef int64_t free_bytes = self.held_bytes_max - <int64_t> heap.held_bytes
-        cdef int64_t given_bytes = 0
-        cdef int index
-        for index in range(1, argc):
-            given_bytes += argv[index].len_bytes
-        if given_bytes > room_bytes:
-            return False
+        cdef int64_t room_bytes = INT64_MAX if must_finish else <int64_t> self.value_bytes_max
+        heap.block_bytes_max = <uint64_t> room_bytes
         if self.held_bytes_max:
-            # Large arguments are in the heap already, and a string is stored where it arrived.
-            if max(given_bytes - <int64_t> self.keyspace.store.values.loose_bytes, <int64_t> 0) + SMALL_WRITE_BYTES > free_bytes:
-                return False
-            room_bytes = min(room_bytes, free_bytes)
+            room_bytes = min(room_bytes, self.held_bytes_max - <int64_t> heap.held_bytes)
         heap.used_bytes_max = heap.used_bytes + <uint64_t> room_bytes
-        heap.block_bytes_max = self.value_bytes_max
-        return True
+        self.keyspace.guard, self._must_finish = <void *> self, must_finish
 
     cdef bint unguard(self) noexcept:
         cdef Heap *heap = self.keyspace.store.heap
@@ -204,25 +242,32 @@ cdef class Evictor:
         return keyspace.wanted_bytes() > <uint64_t> self.limit_bytes
 
     cdef bint make_room(self) except -1:
-        cdef int _count, spilled
-        cdef bint progress = False
+        cdef int count, spilled, count_max = EVICTIONS_PER_CALL if self.keyspace.indexer is None else INDEXED_EVICTIONS_PER_CALL
+        cdef uint64_t wanted_bytes = 0
+        cdef bint has_freed_flushed = False
         self.is_exhausted = False
-        for _count in range(EVICTIONS_PER_CALL if self.keyspace.indexer is None else INDEXED_EVICTIONS_PER_CALL):
-            if not exceeds(self.keyspace.wanted_bytes(), self.limit_bytes):
-                return True
+        for count in range(KEEPING_UP_EVICTIONS):
+            wanted_bytes = self.keyspace.wanted_bytes()
+            if not exceeds(wanted_bytes, self.limit_bytes):
+                break
+            # Keys without a TTL that come in while eviction is behind could never be evicted.
+            if count >= count_max and (not self.volatile_only or wanted_bytes <= self._left_bytes or self.keyspace.tier is not None):
+                break
             if reclaim_waits(&self.keyspace.reclaim):
                 self.keyspace.free_some(FREED_PER_CALL)
-                progress = True
+                has_freed_flushed = True
+                if count >= count_max:
+                    break
                 continue
             spilled = SPILL_IMPOSSIBLE if self.keyspace.tier is None else self.keyspace.tier.spill()
             if spilled == SPILL_LATER:
-                return True
+                break
             if spilled != SPILL_DONE and (
                 spilled != SPILL_IMPOSSIBLE or self.policy == EVICT_NOTHING or self.keyspace.keeps_expired or not self.evict_one()
             ):
+                self.is_exhausted = not has_freed_flushed
                 break
-            progress = True
-        self.is_exhausted = not progress and exceeds(self.keyspace.wanted_bytes(), self.limit_bytes)
+        self._left_bytes = wanted_bytes
         return not self.is_exhausted
 
     cdef bint refuses_writes(self) noexcept:

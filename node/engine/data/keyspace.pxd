@@ -20,7 +20,6 @@ cdef class Keyspace(Collections):
     cdef uint32_t expire_slot
     cdef uint32_t expire_position
     cdef uint64_t random_state
-    cdef int64_t aside_small_count  # heat.small_count of the set-aside databases
 
     cpdef int clear(self, int database) except -1  # -1: every database
     cpdef int swap(self, int left, int right) except -1

@@ -90,8 +90,6 @@ cdef class Keyspace(Collections):
             return 0
         _report_database(self, number)
         self.databases[number] = NULL
-        if self.heat.small_count > self.total_count():  # the evictor corrects any remaining error in this count
-            self.heat.small_count = self.total_count()
         reclaim_database(&self.reclaim, opened)
         return 1
 
@@ -146,8 +144,6 @@ cdef class Keyspace(Collections):
             raise RuntimeError("databases are set aside already")
         for number in range(self.database_count):
             self._move(number, self.database_count + number)
-        self.aside_small_count = self.heat.small_count
-        self.heat.small_count = 0
         self.changes += 1
         return 0
 
@@ -157,8 +153,6 @@ cdef class Keyspace(Collections):
         self.clear(-1)
         for number in range(self.database_count):
             self._move(self.database_count + number, number)
-        self.heat.small_count = self.aside_small_count
-        self.aside_small_count = 0
         return 0
 
     cpdef int drop_aside(self) except -1:
@@ -166,7 +160,6 @@ cdef class Keyspace(Collections):
         require_open()
         for number in range(self.database_count):
             self._retire(self.database_count + number)
-        self.aside_small_count = 0
         return 0
 
     cdef int _move(self, int place, int to) noexcept:
@@ -291,6 +284,7 @@ cdef class Keyspace(Collections):
     # --- the Python interface --------------------------------------------------------------------------
 
     cdef Key _key(self, bytes name):
+        self.used_hash = 0  # each call is a use of its own
         return self.locate(span_of(PyBytes_AS_STRING(name), PyBytes_GET_SIZE(name)))
 
     def get(self, int database, bytes name):

@@ -24,13 +24,12 @@ cdef class Victims:
     cdef int64_t key_count  # of the keys that `found` was taken from
     cdef Victim _chosen[BATCH_VICTIMS]  # the coldest is the last
     cdef int _chosen_count
-    cdef int _unlucky_count
+    cdef double _small_share  # S3-FIFO: the part of the recently sampled keys that was in the small queue
 
     cdef bint evict_one(self, Evictor evictor) except -1  # 0: no key is eligible
 
     # A subclass overrides these to evict among some of the keys.
     cdef int take(self, int samples) except -1  # sets `found` and `key_count`, and returns the number of keys found
-    cdef bint is_small_turn(self, int count) noexcept  # whether S3-FIFO's small queue has its share; `count` is from `take`
     cdef bint claim(self, int database, const Key *key, bint leaves_ghost) noexcept  # 0: the key must stay
 
 

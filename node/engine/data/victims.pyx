@@ -2,6 +2,9 @@
 
 Victims are chosen in batches: the coldest 8 of 64 keys are about as cold as the coldest of 16, for half of the work. They are
 still deleted one by one, as memory is needed. A victim that was used or changed in the meantime stays.
+
+The samples also tell the size of S3-FIFO's small queue. Rejected: a counter, which a flush, a slot move, a new policy or keys that
+may not be evicted all make wrong.
 """
 
 from node.engine.data.entries cimport GONE_EVICTED
@@ -12,12 +15,13 @@ from node.engine.memory.hashing cimport hash_span
 from node.engine.memory.span cimport span_bytes
 from node.engine.memory.table cimport word_entry
 from node.engine.structures.recency cimport (
-    QUEUE_MAIN, QUEUE_TICKS, QUEUE_USE, QUEUE_USES, Heat, heat_end, heat_frequency, heat_join, heat_remember,
+    QUEUE_MAIN, QUEUE_TICKS, QUEUE_USE, QUEUE_USES, Heat, heat_frequency, heat_join, heat_remember,
 )
 
 cdef enum:
     QUEUE_TRIES = 32  # the most samples taken to find the old end of a queue
-    UNLUCKY_KEYS = 128  # after this many keys without one of the small queue, its count is taken to be wrong
+    SMALL_PARTS = 10  # S3-FIFO's small queue has this part of the keys
+    SHARE_KEYS = 256  # its share is the mean over about this many sampled keys
     INDEX_BITS = 9  # a rank is a key's coldness above its inverted index, so the first of equally cold keys wins
     INDEX_MASK = 511
 
@@ -63,7 +67,6 @@ cdef inline bint _is_requeued(Heat *heat, Entry *entry) noexcept:
     cdef uint32_t bits = entry_recency(entry), uses = bits & QUEUE_USES
     if uses <= (0 if bits & QUEUE_MAIN else <uint32_t> QUEUE_USE):
         return False
-    heat_end(heat, entry)
     heat_join(heat, entry, True)
     if bits & QUEUE_MAIN:
         entry_set_recency(entry, entry_recency(entry) | (uses - QUEUE_USE))
@@ -83,15 +86,14 @@ cdef bint _choose(Victims victims, Evictor evictor, bint takes_any) except -1:
     if count == 0:
         return False
     if policy == EVICT_S3FIFO:  # with constants, the compiler makes a loop for each case
-        small_turn = victims.is_small_turn(count)
+        small_turn = victims._small_share * SMALL_PARTS >= 1
         in_turn = _rank(heat, EVICT_S3FIFO, small_turn, victims.found, count, ranks, wanted)
         wanted = min(wanted, (2 * in_turn + 2) // 3)
-        if takes_any or (in_turn == 0 and not small_turn):  # in the second case, the marks come from another policy
+        if takes_any:
             wanted = 1
-        victims._unlucky_count = victims._unlucky_count + count if wanted == 0 else 0
-        if victims._unlucky_count >= UNLUCKY_KEYS:  # the count drifts after a policy change or a flush
-            heat.small_count //= 2
-            victims._unlucky_count = 0
+        victims._small_share += ((in_turn if small_turn else count - in_turn) - victims._small_share * count) / max(
+            min(victims.key_count, <int64_t> SHARE_KEYS), <int64_t> count
+        )
     elif policy == EVICT_LRU:
         _rank(heat, EVICT_LRU, False, victims.found, count, ranks, wanted)
     else:
@@ -135,7 +137,7 @@ cdef class Victims:
     """Evicts from the databases from `first` up to `end`, which is excluded. A change of the policy needs a new object."""
 
     def __init__(self, Evictor evictor not None, int first, int end):
-        self.keyspace = evictor.keyspace
+        self.keyspace, self._small_share = evictor.keyspace, 1
         self.sampler = KeySampler(self.keyspace, first, end, evictor.volatile_only, evictor.samples)
 
     cdef bint evict_one(self, Evictor evictor) except -1:
@@ -155,9 +157,6 @@ cdef class Victims:
         cdef int count = self.sampler.take_several(<uint32_t> (self.keyspace.random() >> 32), BATCH_SAMPLES, self.found)
         self.key_count = self.sampler.key_count
         return count
-
-    cdef bint is_small_turn(self, int count) noexcept:
-        return self.keyspace.heat.small_count * 10 >= self.key_count
 
     cdef bint claim(self, int database, const Key *key, bint leaves_ghost) noexcept:
         if leaves_ghost:

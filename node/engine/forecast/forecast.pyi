@@ -10,6 +10,8 @@ class Forecast:
         """Its memory, which is outside the heap of the keys."""
     def report(self) -> Report | None:
         """The figures of the recent window. None on a replica, and while the node loads."""
+    def problems(self) -> list[str]:
+        """Recounts the sums of the sample, and describes those that are wrong."""
     def reset_statistics(self) -> None:
         """Begins a new window, and keeps the simulations. Call it after the keyspace's counts were reset."""
     def work_some(self) -> bool:

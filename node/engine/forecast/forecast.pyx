@@ -16,6 +16,7 @@ from node.engine.memory.entry cimport Entry, entry_key
 from node.engine.memory.hashing cimport hash_span
 from node.engine.memory.table cimport GATHER_MAX, __builtin_prefetch
 from node.engine.requests.engine cimport Engine
+from node.engine.structures.recency cimport USE_READ, Use
 
 import logging
 
@@ -56,28 +57,32 @@ cdef class Forecast(BaseForecast):
 
     # --- what the keyspace reports -----------------------------------------------------------------------
 
-    cdef void read(self, int database, const Key *key, Entry *entry, bint touches) noexcept:
+    cdef void read(self, int database, const Key *key, Entry *entry) noexcept:
         if key.hash + database == self.hot_key and self.skipped_hits_left > 0 and entry != NULL:
             self.skipped_hits_left -= 1
         else:
-            self._play_read(database, key, entry, touches)
+            self._play_read(database, key, entry)
 
     # A method of its own, so that a skipped hit saves no registers.
-    cdef void _play_read(self, int database, const Key *key, Entry *entry, bint touches) noexcept:
+    cdef void _play_read(self, int database, const Key *key, Entry *entry) noexcept:
         if key.hash + database != self.hot_key:
             self.hot_votes -= 1
             if self.hot_votes <= 0:
                 self.hot_key, self.hot_votes, self.skipped_hits_left = key.hash + database, 1, 0
         elif self.hot_votes < HOT_VOTES:
             self.hot_votes += 1
-        elif entry != NULL and touches:
+        elif entry != NULL:
             self.hot_votes, self.skipped_hits_left = 2 * HOT_VOTES, HOT_VOTES - 1
         if self._is_ready():
-            self.sample.read(database, key, entry, touches)
+            self.sample.read(database, key, entry)
+
+    cdef void used(self, int database, const Key *key, Entry *entry, Use use, bint counts) noexcept:
+        if (key.hash + database != self.hot_key or self.skipped_hits_left == 0 or use != USE_READ) and self._is_ready():
+            self.sample.used(database, key, entry, use, counts)
 
     cdef void written(self, int database, const Key *key, Entry *entry) noexcept:
         if self._is_ready():
-            self.sample.written(database, key, entry, <uint32_t> self.engine.counters.commands)
+            self.sample.written(database, key, entry)
 
     cdef void removed(self, int database, const Key *key, Entry *entry, int why) noexcept:
         if self._is_ready():
@@ -198,7 +203,8 @@ cdef class Forecast(BaseForecast):
             sampled = [seen[field] for field in ("sampled_reads", "evictions", "eviction_ages_s", "misses", "gains")]
             counts = Counts(exact["hits"], exact["misses"], exact["refusals"], *sampled)
             unread_bytes = exact["bytes"] * seen["unread_bytes"] // (seen["present_bytes"] or 1)
-            totals[name] = Figures(counts, seen["record_count"], exact["bytes"], unread_bytes)
+            estimated_bytes = int(seen["present_bytes"] * self.sample.weight)
+            totals[name] = Figures(counts, seen["record_count"], exact["bytes"], unread_bytes, estimated_bytes)
         return totals
 
     cdef int _open_window(self) except -1:
@@ -210,6 +216,9 @@ cdef class Forecast(BaseForecast):
         if self.sample is None:
             return None
         return self.window.report(self.keyspace.now_ms, self._totals(), self.sample.base_bytes())
+
+    def problems(self):
+        return [] if self.sample is None else self.sample.problems()
 
     def reset_statistics(self):
         if self._is_ready():

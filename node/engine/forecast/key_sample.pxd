@@ -5,6 +5,7 @@ from node.engine.data.keyspace cimport Key
 from node.engine.forecast.miniatures cimport Miniatures
 from node.engine.forecast.records cimport SIZE_COUNT
 from node.engine.memory.entry cimport Entry
+from node.engine.structures.recency cimport Use
 
 cdef enum:
     SAMPLED_BELOW_MAX = 1 << 29  # an eighth of the keys
@@ -37,9 +38,14 @@ cdef class KeySample(Miniatures):
     cdef int64_t credit_instructions  # what it may spend before the rate falls
     cdef int64_t credited_ms
     cdef int64_t credited_accesses
+    # The last sampled read. Reads of one key that follow each other are one request, and have the same outcome.
+    cdef uint64_t read_hash
+    cdef int64_t read_number  # among all reads of the node
+    cdef int read_lacking  # the miniatures that missed
 
-    cdef void read(self, int database, const Key *key, Entry *entry, bint touches) noexcept
-    cdef void written(self, int database, const Key *key, Entry *entry, uint32_t command) noexcept
+    cdef void read(self, int database, const Key *key, Entry *entry) noexcept
+    cdef void used(self, int database, const Key *key, Entry *entry, Use use, bint counts) noexcept
+    cdef void written(self, int database, const Key *key, Entry *entry) noexcept
     cdef void removed(self, int database, const Key *key, Entry *entry, int why) noexcept
     cdef void found(self, int database, const Key *key, Entry *entry) noexcept  # a key that may have come without a write
     # Deletes the keys of the marked databases, and forgets those of the marked slots. Each array has one byte for each number.

@@ -1,8 +1,8 @@
 """Plays the events of the sampled keys in the miniatures, and counts where their outcomes differ from the real ones.
 
 Clients react to the real cache, so their writes are corrected as for a cache-aside client. A miniature that misses where the real
-cache hits gets the key at once, with its last TTL. One that hits where the real cache misses is spared the write that follows. A
-key therefore has an expiry of its own in each cache.
+cache hits gets the key at once, with its last TTL. One that hits where the real cache misses is spared the commands that fill
+the key, a DEL before them too. A key therefore has an expiry of its own in each cache. A new TTL brings no key back.
 
 The rate only falls, since a key that joined the sample later would have no history. It falls when the sample spends more
 instructions than it has earned, when it is larger than needed, and to make room for records. A record outlives its key, to tell the
@@ -17,9 +17,11 @@ from node.engine.data.evictor cimport Evictor
 from node.engine.forecast.miniatures cimport SAMPLED_KEYS_MIN
 from node.engine.forecast.records cimport ALL_SIZES, NEVER, REAL, Record, find_record, holds, rank_at, record_at
 from node.engine.memory.entry cimport entry_cold, entry_expiry_ms, is_cold
+from node.engine.structures.recency cimport USE_READ, USE_WRITE
 
 cdef enum:
     TICK_SHIFT = 4  # a tick has 16 ms, so NEVER is a year away
+    FILL_TICKS = 64  # a write that follows a miss, or another such write, within this time is a part of filling the key
     BUDGET_BYTES_MIN = 1 << 20
     BUDGET_PARTS = 100  # of maxmemory
     AMPLE_KEYS = 4096  # with more present keys, the rate falls to CHEAP_BELOW, because they overflow the processor's cache
@@ -209,8 +211,10 @@ cdef void _store(KeySample sample, Record *record, Entry *entry, int history) no
         for cache in range(REAL + 1):
             if (record.holders & ~record.spared) >> cache & 1:
                 sample.set_expiry(record, cache, expiry)
-    if has_grown or ALL_SIZES & ~record.holders:
+    if is_new:
         _fill(sample, record, expiry)
+    elif has_grown:
+        sample.make_room(record, 0)
 
 
 # The record of a key that the real cache has, or NULL as from `_new_record`.
@@ -234,7 +238,7 @@ cdef inline void _count_gain(Outcomes *outcomes, int caches, double gain) noexce
             outcomes.gains[cache] += gain
 
 
-cdef void _miss(KeySample sample, Record *record, bint touches) noexcept:
+cdef void _miss(KeySample sample, Record *record, bint is_repeated) noexcept:
     cdef Outcomes *outcomes = &sample.outcomes[record.namespace]
     if holds(record, REAL):  # it has expired within this tick, or a pause hides it
         if record.expiry[<int> REAL] <= _now(sample):
@@ -244,26 +248,31 @@ cdef void _miss(KeySample sample, Record *record, bint touches) noexcept:
     outcomes.sampled_reads += 1
     outcomes.misses[_reason_of(sample, record)] += sample.weight
     _count_gain(outcomes, record.holders, sample.weight)
-    record.spared = record.holders
-    if touches and not sample.keyspace.heat.only_writes:
+    record.spared, record.written_at = record.holders, _now(sample)
+    if not is_repeated and not sample.keyspace.heat.only_writes:
         sample.touch(record, record.holders)
 
 
-cdef inline void _hit(KeySample sample, Record *record, bint touches) noexcept:
+cdef inline uint32_t _renewed_expiry(KeySample sample, const Record *record) noexcept:
+    return record.ttl if record.ttl == NEVER else min(_now(sample) + record.ttl, <uint32_t> NEVER - 1)
+
+
+cdef inline void _hit(KeySample sample, Record *record, bint is_repeated) noexcept:
     cdef Outcomes *outcomes = &sample.outcomes[record.namespace]
     cdef int lacking = ALL_SIZES & ~record.holders
+    sample.read_lacking = sample.read_lacking if is_repeated else 0
+    record.spared = 0
     if record.history != UNKNOWN:  # else nothing tells which caches would have held it
         outcomes.sampled_reads += 1
-        if lacking:
-            _count_gain(outcomes, lacking, -sample.weight)
-    if touches:
-        if record.history == NEVER_READ:
-            outcomes.unread_bytes -= record.size_bytes
-        record.history = WAS_READ
-        if not sample.keyspace.heat.only_writes:
-            sample.touch(record, ALL_SIZES)
+        sample.read_lacking |= lacking
+        if sample.read_lacking:
+            _count_gain(outcomes, sample.read_lacking, -sample.weight)
     if lacking:
-        _fill(sample, record, record.ttl if record.ttl == NEVER else min(_now(sample) + record.ttl, <uint32_t> NEVER - 1))
+        _fill(sample, record, _renewed_expiry(sample, record))
+
+
+cdef inline bint _is_filling(KeySample sample, const Record *record) noexcept:
+    return record.spared != 0 and _now(sample) - record.written_at <= FILL_TICKS
 
 
 cdef class KeySample(Miniatures):
@@ -282,38 +291,62 @@ cdef class KeySample(Miniatures):
     def __dealloc__(self):
         free(self.outcomes)
 
-    cdef void read(self, int database, const Key *key, Entry *entry, bint touches) noexcept:
+    cdef void read(self, int database, const Key *key, Entry *entry) noexcept:
         cdef Record *record = find_record(self, database, key.hash)
+        cdef int64_t number = self.keyspace.hits + self.keyspace.misses
+        cdef bint is_repeated = key.hash == self.read_hash and number == self.read_number + 1
         cdef Outcomes *outcomes
+        self.read_hash, self.read_number = key.hash, number
+        if entry == NULL:
+            self.read_lacking = 0
         _expire_due(self)
         if entry != NULL:
             if record == NULL or not holds(record, REAL):
                 record = _adopt(self, database, key, entry)
             if record != NULL:
-                _hit(self, record, touches)
+                _hit(self, record, is_repeated)
         elif record != NULL:
-            _miss(self, record, touches)
+            _miss(self, record, is_repeated)
         else:
             outcomes = &self.outcomes[_namespace_of(self, database, key)]
             outcomes.sampled_reads += 1
             outcomes.misses[<int> MISS_NEW] += self.weight
         _pay(self)
 
-    cdef void written(self, int database, const Key *key, Entry *entry, uint32_t command) noexcept:
+    cdef void used(self, int database, const Key *key, Entry *entry, Use use, bint counts) noexcept:
+        cdef Record *record = find_record(self, database, key.hash)
+        if use != USE_READ:
+            _expire_due(self)
+        if record == NULL or not holds(record, REAL):
+            record = NULL if use == USE_WRITE else _adopt(self, database, key, entry)  # `written` follows a write
+            if record == NULL:
+                return
+        if use == USE_READ:
+            if record.history == NEVER_READ:
+                self.outcomes[record.namespace].unread_bytes -= record.size_bytes
+            record.history = WAS_READ
+            if counts:
+                self.touch(record, record.holders & ~(self.read_lacking if key.hash == self.read_hash else 0))
+            return
+        if not _is_filling(self, record):
+            record.spared = 0
+        if counts:
+            self.touch(record, record.holders & ~record.spared)
+        if use == USE_WRITE and ALL_SIZES & ~record.holders:
+            record.spared &= record.holders
+            _fill(self, record, record.expiry[<int> REAL])
+
+    cdef void written(self, int database, const Key *key, Entry *entry) noexcept:
         cdef Record *record = find_record(self, database, key.hash)
         _expire_due(self)
         if record == NULL:
             record = _new_record(self, database, key)
             if record == NULL:
                 return
-        if record.command != command or not holds(record, REAL):
-            # An EXPIRE that follows the write after a miss belongs to that write.
-            if record.spared and holds(record, REAL):
-                if record.history != NEVER_READ or record.ttl != NEVER or entry_expiry_ms(entry) == EXPIRY_NONE:
-                    record.spared = 0
-            record.command, record.written_at = command, _now(self)
-            self.touch(record, record.holders & ~record.spared)
         record.spared &= record.holders
+        if not holds(record, REAL):  # a use for the miniatures that still hold the key
+            self.touch(record, record.holders & ~record.spared)
+        record.written_at = _now(self)
         _store(self, record, entry, NEVER_READ)
         _pay(self)
 
@@ -322,7 +355,7 @@ cdef class KeySample(Miniatures):
         _expire_due(self)
         if record == NULL and entry != NULL:
             record = _adopt(self, database, key, entry)
-        if record == NULL:
+        if record == NULL or (entry == NULL and _is_filling(self, record)):
             return
         if why != GONE_EVICTED and not (why == GONE_EXPIRED and self.keyspace.is_expired(entry)):  # also an invalidated tag
             _delete(self, record)
@@ -354,6 +387,25 @@ cdef class KeySample(Miniatures):
 
     cdef bint is_clock_valid(self) noexcept:
         return self.began_ms <= self.keyspace.now_ms and _now(self) < NEVER // 2
+
+    def problems(self):
+        """Recounts the sums over the records, for DEBUG AUDIT."""
+        cdef Record *record
+        cdef int number, cache
+        kept = [self.present_count, *[self.groups[0].used_bytes[cache] for cache in range(REAL + 1)], 0, 0]
+        found = [0] * len(kept)
+        for number in range(self.namespace_count):
+            kept[REAL + 2] += self.outcomes[number].present_bytes
+            kept[REAL + 3] += self.outcomes[number].unread_bytes
+        for number in range(1, self.touched_count + 1):
+            record = &self.records[number]
+            for cache in range(REAL + 1 if record.is_taken else 0):
+                found[1 + cache] += record.size_bytes * holds(record, cache)
+            if record.is_taken and holds(record, REAL):
+                found[0] += 1
+                found[REAL + 2] += record.size_bytes
+                found[REAL + 3] += record.size_bytes if record.history == NEVER_READ else 0
+        return [] if kept == found else [f"the forecast's sums are {kept}, its records add up to {found}"]
 
     def outcomes_of(self, int namespace):
         """The namespace's Outcomes, as a dict."""

@@ -19,15 +19,14 @@ cdef struct Record:
     uint8_t holders  # the caches that hold the key
     uint8_t in_main  # S3-FIFO: those that have it in the main queue
     uint8_t ghosts  # S3-FIFO: those that have evicted it from the small queue
-    uint8_t spared  # those that hit at the last real miss, and so would not get the write that follows
+    uint8_t spared  # those that hit at the last real miss, and so would not get the writes that follow
     uint8_t reason  # why the real cache lacks it
     uint8_t history
     uint8_t is_taken
     uint16_t places[2 * SIZE_COUNT + 1]  # in rankings, of which each uses one column; 0: in none
     uint32_t expiry[SIZE_COUNT + 1]  # a ghost has its group's `joins` at the eviction instead
     uint32_t ttl  # as last given; NEVER: none
-    uint32_t written_at
-    uint32_t command  # the last one that wrote it
+    uint32_t written_at  # while the real cache lacks the key: the time of the last miss
     uint32_t size_bytes
 
 # A binary min-heap. An item is rank << 16 | the record's number.

@@ -45,12 +45,18 @@ class Counts(NamedTuple):
 
 
 class Figures(NamedTuple):
-    """A namespace's counts, and its present state. `sampled_keys` includes keys that are gone."""
+    """A namespace's counts, and its present state.
+
+    Attributes:
+        sampled_keys: with those that are gone.
+        estimated_bytes: `data_bytes` as the sample would estimate it.
+    """
 
     counts: Counts
     sampled_keys: int
     data_bytes: int
     never_read_bytes: int
+    estimated_bytes: int
 
     def plus(self, other: "Figures") -> "Figures":
         return Figures(
@@ -58,6 +64,7 @@ class Figures(NamedTuple):
             self.sampled_keys + other.sampled_keys,
             self.data_bytes + other.data_bytes,
             self.never_read_bytes + other.never_read_bytes,
+            self.estimated_bytes + other.estimated_bytes,
         )
 
 

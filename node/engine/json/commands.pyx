@@ -10,6 +10,7 @@ from libc.stdint cimport int64_t, uint8_t, uint32_t, uintptr_t
 from libc.stdlib cimport qsort
 from libc.string cimport memcpy, strlen
 
+from node.engine.data.entries cimport lift_guard, require_fit
 from node.engine.data.keyspace cimport EXPIRY_KEEP, EXPIRY_NONE
 from node.engine.json.documents cimport apply_edits, block_of, document_of, put_block, put_document
 from node.engine.json.edits cimport Editor, Piece
@@ -394,20 +395,18 @@ cdef int _mset(Session s, Request r) except -1:
             r.editor.apply(r.document, r.parser.out.data)
             copies[name] = span_bytes(span_of(r.parser.out.data, r.editor.new_bytes))
     for name, copy in copies.items():
+        r.key = s.keyspace.locate(span_in(name))
+        require_fit(s.keyspace, s.database, &r.key, len(copy), 0)
         need_bytes += max(KEY_OVERHEAD_BYTES + len(name) + len(copy) - freed_bytes.get(name, 0), 0)
     if not heap_admits(heap, 0, need_bytes):
         raise MemoryError("no memory for all documents of JSON.MSET")
     s.reply_ok()
-    cdef size_t used_bytes_max = heap.used_bytes_max
-    heap.used_bytes_max = 0  # the allocator rounds sizes up, which must not stop the command half way
-    try:
-        for name, copy in copies.items():
-            checkpoint(LOOKUP_WORK)
-            r.key = s.keyspace.locate(span_in(name))
-            put_document(s.keyspace, s.database, &r.key, span_in(copy), expiries.get(name, EXPIRY_KEEP))
-            s.changed(1)
-    finally:
-        heap.used_bytes_max = used_bytes_max
+    lift_guard(s.keyspace)  # the allocator rounds sizes up, which must not stop the command after its reply
+    for name, copy in copies.items():
+        checkpoint(LOOKUP_WORK)
+        r.key = s.keyspace.locate(span_in(name))
+        put_document(s.keyspace, s.database, &r.key, span_in(copy), expiries.get(name, EXPIRY_KEEP))
+        s.changed(1)
     return 0
 
 

@@ -8,11 +8,12 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
 from libc.stdint cimport uint8_t, uint64_t
 from libc.string cimport memcpy, memset
 
+from node.engine.data.entries cimport require_fit
 from node.engine.data.keyspace cimport EXPIRY_KEEP
 from node.engine.json.layout cimport ARRAY, BOOLEAN, NUMBER, STRING, TAG_TRUE, after, content_of, count_of, kind_of
 from node.engine.json.paths cimport READ, Path, match_at
 from node.engine.json.text cimport Parser, Printer, double_of
-from node.engine.memory.alloc cimport heap_block_bytes, heap_give, heap_take
+from node.engine.memory.alloc cimport heap_admits, heap_block_bytes, heap_give, heap_take
 from node.engine.memory.buf cimport Buf, buf_append, buf_append_span, buf_free
 from node.engine.memory.checkpoints cimport checkpoint
 from node.engine.memory.long_copy cimport copy_long
@@ -119,6 +120,7 @@ cdef bint _edit_large(LargeDocument *large, Editor editor) noexcept:
 
 cdef int apply_edits(Keyspace keyspace, int database, Key *key, Entry *entry, Editor editor) except -1:
     cdef uint8_t small[INLINE_BYTES_MAX]
+    cdef Py_ssize_t grown_bytes = editor.new_bytes - editor.old_bytes
     cdef Value *block
     cdef Edit edit
     if editor.new_bytes <= INLINE_BYTES_MAX:
@@ -136,6 +138,10 @@ cdef int apply_edits(Keyspace keyspace, int database, Key *key, Entry *entry, Ed
         finally:
             value_unpin(&keyspace.store.values, block)
     else:
+        # One path may select many places, so the arguments do not tell the size.
+        require_fit(keyspace, database, key, <uint64_t> editor.new_bytes, 0)
+        if grown_bytes > 0 and not heap_admits(keyspace.store.heap, editor.new_bytes, grown_bytes):
+            raise keyspace.no_memory(<size_t> editor.new_bytes, False)
         keyspace.begin_edit(database, key, entry, &edit)
         if not _edit_large(<LargeDocument *> edit.object, editor):
             raise keyspace.no_memory(<size_t> editor.new_bytes, True)

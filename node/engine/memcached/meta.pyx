@@ -82,7 +82,8 @@ from node.engine.memory.entry cimport (
     entry_type,
 )
 from node.engine.memory.span cimport Span, span_of
-from node.engine.structures.recency cimport HEAT_CLOCK, HEAT_TURNOVER, heat_idle, heat_touch
+from node.engine.structures.recency cimport HEAT_CLOCK, HEAT_TURNOVER, USE_READ, heat_idle
+from node.engine.data.entries cimport note_use
 
 cdef enum:
     WORDS_MAX = 19  # per line
@@ -302,6 +303,8 @@ cdef int _mget(MemcachedSession s) except -1:
     fetched = state & ENTRY_FETCHED != 0
     if s.keyspace.heat.kind == HEAT_CLOCK or s.keyspace.heat.kind == HEAT_TURNOVER:
         idle_s = <uint64_t> heat_idle(&s.keyspace.heat, entry) * CLOCK_MS // 1000
+    if not meta.no_update:
+        note_use(s.keyspace, s.database, &key, entry, USE_READ)
     if meta.value:
         _write_value_follows(s, entry_string(entry, scratch).len_bytes)
     else:
@@ -342,7 +345,6 @@ cdef int _mget(MemcachedSession s) except -1:
     if made:
         effect_put(s, &key, entry)
     if not meta.no_update:
-        heat_touch(&s.keyspace.heat, entry)
         note_fetched(entry)
     buf_append(&s.out, b"\r\n", 2)
     if meta.value:

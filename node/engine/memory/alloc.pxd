@@ -59,7 +59,7 @@ cdef struct Hole:
 cdef struct Heap:
     uint64_t used_bytes  # in blocks handed out, rounding and headers included
     uint64_t held_bytes  # the process's real cost: whole arenas, and the resident pages of regions
-    # While a client's write runs (Evictor.guard), the heap takes no memory from the system beyond these. 0: no limit.
+    # Until a client's write has changed something (Evictor.guard), the heap takes no memory from the system beyond these. 0: no limit.
     uint64_t used_bytes_max
     uint64_t block_bytes_max
     bint refused  # one of these limits has refused an allocation

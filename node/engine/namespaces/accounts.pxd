@@ -44,6 +44,8 @@ cdef class Account:
     cdef int64_t default_ttl_ms  # 0: none; at most max_ttl_ms
     cdef int64_t max_ttl_ms  # 0: none
     cdef Tally tally
+    cdef int64_t index_bytes  # the part of tally.used_bytes that is in search indexes
+    cdef int64_t list_count
     cdef Events events
     cdef bint is_listed  # in Accounts.over
     # These exist only once keys are evicted (quotas.pyx).
@@ -67,7 +69,10 @@ cdef class Accounts(BaseNamespaces):
     # A request asks for the same key several times.
     cdef uint64_t _last_hash
     cdef void *_last_account
+    cdef int64_t _indexed_bytes  # the size of all indexes at the last `count_indexes`; -1: count them again
+    cdef list _indexed_accounts
 
+    cdef int count_indexes(self) except -1  # it is cheap if they have not changed
     cdef int count_some(self, int64_t budget_keys) except -1
     cdef int list_some(self, int database, int64_t budget_keys) except -1  # adds keys to the key sets that exist
 

@@ -1,7 +1,8 @@
 """What the keys of each namespace use.
 
 An entry does not record its namespace: the name says it. The keyspace reports each change of a key, and the difference goes to
-the key's account. A key's size is that of MEMORY USAGE, so it includes a value on disk.
+the key's account. A key's size is that of MEMORY USAGE, so it includes a value on disk. A search index is shared among the accounts
+of its keys.
 
 Keys that exist already are counted by a walk in steps. A change counts only if the walk has passed the key, so the tallies are
 exact at the end of the walk, and too low before. Only the clients' databases count: a slot joins when it is handed over.
@@ -12,13 +13,13 @@ from cpython.list cimport PyList_GET_ITEM, PyList_GET_SIZE
 from libc.stdint cimport INT64_MAX, uint32_t
 from libc.stdlib cimport calloc, free
 
-from node.engine.data.entries cimport GONE_EVICTED, GONE_EXPIRED
-from node.engine.memory.entry cimport ENTRY_HAS_EXPIRY, Entry, entry_cold, entry_key, entry_recency, is_cold
+from node.engine.data.entries cimport GONE_EVICTED, GONE_EXPIRED, KeyIndexer
+from node.engine.memory.entry cimport ENTRY_HAS_EXPIRY, TYPE_LIST, Entry, entry_cold, entry_key, entry_recency, entry_type, is_cold
 from node.engine.memory.hashing cimport hash_span
 from node.engine.memory.table cimport GATHER_MAX, __builtin_prefetch
 from node.engine.namespaces.key_set cimport key_set_add, key_set_free, key_set_remove, locator_of
 from node.engine.namespaces.prefixes cimport PrefixTree
-from node.engine.structures.recency cimport HEAT_QUEUE, QUEUE_MAIN, heat_begin, heat_end, heat_free, heat_join
+from node.engine.structures.recency cimport HEAT_QUEUE, QUEUE_MAIN, heat_begin, heat_free, heat_join
 
 from node.engine.namespaces.limits import DEFAULT
 
@@ -47,11 +48,14 @@ cdef inline void _add(Accounts accounts, Account account, int64_t keys, int64_t 
         note_excess(accounts, account)
 
 
+cdef inline int64_t _size_bytes(Accounts accounts, Entry *entry) noexcept:
+    cdef uint64_t cold_bytes = entry_cold(entry).record_bytes if is_cold(entry) else 0
+    return <int64_t> (accounts.keyspace.entry_held_bytes(entry) + sizeof(uint64_t) + cold_bytes)
+
+
 cdef inline void _add_entry(Accounts accounts, Account account, Entry *entry, int64_t sign) noexcept:
-    cdef uint64_t used_bytes = accounts.keyspace.entry_held_bytes(entry) + sizeof(uint64_t)
-    if is_cold(entry):
-        used_bytes += entry_cold(entry).record_bytes
-    _add(accounts, account, sign, sign if entry.flags & ENTRY_HAS_EXPIRY else 0, sign * <int64_t> used_bytes)
+    account.list_count += sign if entry_type(entry) == TYPE_LIST else 0
+    _add(accounts, account, sign, sign if entry.flags & ENTRY_HAS_EXPIRY else 0, sign * _size_bytes(accounts, entry))
 
 
 cdef inline bint _is_passed(Accounts accounts, int database, const Key *key) noexcept:
@@ -120,7 +124,7 @@ cdef class Accounts(BaseNamespaces):
             raise MemoryError("no memory for the namespaces")
         for database in range(count):
             self.scopes[database].prefixes = (<PrefixTree> self.trees[database]).root
-        self.uncounted_count = count
+        self.uncounted_count, self._indexed_accounts = count, []
         self._last_account = account_of_name(self, 0, Span(NULL, 0))
 
     def __dealloc__(self):
@@ -158,7 +162,6 @@ cdef class Accounts(BaseNamespaces):
         if old == NULL and account.ghosts != NULL and heat.kind == HEAT_QUEUE:
             heat_begin(account.ghosts, &twin, key.hash, account.tally.keys)
             if entry_recency(&twin) & QUEUE_MAIN:
-                heat_end(heat, fresh)
                 heat_join(heat, fresh, True)
 
     cdef void resized(self, int database, const Key *key, int64_t grown_bytes) noexcept:
@@ -173,6 +176,8 @@ cdef class Accounts(BaseNamespaces):
             if account.database == number:
                 _add(self, account, -account.tally.keys, -account.tally.expiring, -account.tally.used_bytes)
                 key_set_free(&account.key_set)
+                account.index_bytes = account.list_count = 0
+        self._indexed_bytes = -1
         self.uncounted_count += self.scopes[number].counted_cursor == ALL_COUNTED
         self.scopes[number].counted_cursor = 0
 
@@ -184,6 +189,24 @@ cdef class Accounts(BaseNamespaces):
         return 0
 
     # --- walks -------------------------------------------------------------------------------------------
+
+    cdef int count_indexes(self) except -1:
+        cdef KeyIndexer indexer = self.keyspace.indexer
+        cdef int64_t total_bytes = 0 if indexer is None else <int64_t> (indexer.used_bytes() - indexer.condemned_bytes())
+        cdef Account account
+        if total_bytes == self._indexed_bytes:
+            return 0
+        shares = {} if indexer is None else indexer.bytes_by_namespace()
+        for account in self._indexed_accounts:
+            _add(self, account, 0, 0, -account.index_bytes)
+            account.index_bytes = 0
+        self._indexed_bytes, self._indexed_accounts = total_bytes, []
+        for (database, number), size_bytes in shares.items():
+            account = self.accounts[database] if number == 0 else self.accounts[self.keyspace.shown_count + number - 1]
+            account.index_bytes = size_bytes
+            _add(self, account, 0, 0, account.index_bytes)
+            self._indexed_accounts.append(account)
+        return 0
 
     cdef int count_some(self, int64_t budget_keys) except -1:
         cdef Entry *found[GATHER_MAX]
@@ -237,6 +260,33 @@ cdef class Accounts(BaseNamespaces):
             found[account.name] = total = {name: before.get(name, 0) + value for name, value in figures.items()}
             total["counting"] = int(before.get("counting") or not is_counted(self, account))
         return found
+
+    def problems(self):
+        """Recounts the tallies, for DEBUG AUDIT."""
+        cdef Entry *found[GATHER_MAX]
+        cdef uint64_t cursor = 0
+        cdef uint32_t index
+        cdef int database
+        cdef Account account
+        counted = {account: [0, 0, account.index_bytes, 0] for account in self.accounts}
+        for database in range(self.keyspace.shown_count):
+            while True:
+                for index in range(_walk(self.keyspace, database, &cursor, found)):
+                    sums = counted[<Account> account_of_name(self, database, entry_key(found[index]))]
+                    sums[0] += 1
+                    sums[1] += found[index].flags & ENTRY_HAS_EXPIRY != 0
+                    sums[2] += _size_bytes(self, found[index])
+                    sums[3] += entry_type(found[index]) == TYPE_LIST
+                if cursor == 0:
+                    break
+        wrong, unprotected = [], [self.unprotected.keys, self.unprotected.expiring, self.unprotected.used_bytes]
+        for account in self.accounts:
+            kept = [account.tally.keys, account.tally.expiring, account.tally.used_bytes, account.list_count]
+            if is_counted(self, account) and kept != counted[account]:
+                wrong.append(f"namespace {account.name} counts {kept} keys, TTLs, bytes and lists; there are {counted[account]}")
+            if account.evicts:
+                unprotected = [total - own for total, own in zip(unprotected, kept)]
+        return wrong + ([f"the sums of the namespaces that evict are off by {unprotected}"] if any(unprotected) else [])
 
     def reset_statistics(self):
         cdef Account account

@@ -17,6 +17,8 @@ class Namespaces:
 
         While `counting` is 1, keys and bytes are too low.
         """
+    def problems(self) -> list[str]:
+        """Recounts the tallies, and describes those that are wrong."""
     def reset_statistics(self) -> None: ...
     def work_some(self) -> bool:
         """Counts and evicts for a bounded time. Returns whether there is more to do."""

@@ -3,26 +3,28 @@
 This class extends those of accounts.pyx (counting) and quotas.pyx (eviction). A primary's stream and a file that is being loaded
 are counted, and never refused or changed.
 
-A TTL is set after the command, and reaches replicas and the AOF as a PEXPIREAT in one transaction with the command's effects.
+A TTL is set at the end of the request, so that a transaction or script can give the key its own first. It reaches replicas and the
+AOF as a PEXPIREAT in one transaction with the request's effects.
 """
 
 cimport cython
-from libc.stdint cimport INT64_MAX, int64_t, uint32_t, uint64_t
+from libc.stdint cimport INT64_MAX, int64_t, uint64_t
 from libc.string cimport memcpy
 
-from node.engine.data.evictable cimport result_bytes
 from node.engine.data.evictor cimport EVICT_NOTHING
 from node.engine.data.keyspace cimport EXPIRY_NONE, Key
 from node.engine.memory.buf cimport Buf, buf_append, buf_free, buf_reserve
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly, require_open
-from node.engine.memory.entry cimport TYPE_STRING, Entry, entry_expiry_ms, entry_recency, entry_set_recency, entry_string_bytes, entry_type
+from node.engine.memory.entry cimport Entry, entry_expiry_ms
 from node.engine.memory.span cimport Span, span_is, span_to_int64
 from node.engine.namespaces.accounts cimport Account, account_of, account_of_name, note_excess
 from node.engine.namespaces.quotas cimport Quotas
 from node.engine.requests.call cimport EFFECTS_PENDING, EFFECTS_SINGLE
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.key_positions cimport KeyPositions, find_keys
-from node.engine.requests.registry cimport DATABASES_COPY, DATABASES_MOVE, FLAG_ASKING, FLAG_DENYOOM, KEY_WRITE, Command, KeyRun
+from node.engine.requests.registry cimport (
+    DATABASES_COPY, DATABASES_MOVE, FLAG_ASKING, FLAG_DENYOOM, FLAG_HASHES, FLAG_PUSHES, FLAG_REPLACES, KEY_WRITE, Command, KeyRun,
+)
 from node.engine.requests.session cimport Session
 
 cdef enum:
@@ -36,6 +38,8 @@ cdef enum:
     COUNTED_PER_STEP = 2048
     SHIFTED_KEYS_MAX = 131072  # counted at once when slots are handed over. With more, the database is counted again
     KEPT_BYTES = 4096
+    OWED_BYTES_MAX = 1 << 20  # a script that has written more keys than this holds gets their TTLs early
+    GIVEN_MS = 10_000  # for this long, EXPIRE NX takes the default TTL for none
 
 cdef enum Verdict:
     FITS
@@ -57,9 +61,9 @@ cdef inline int64_t _given_bytes(const Span *argv, int first, int end) noexcept:
     return total
 
 
-# Whether `result_bytes` is worth asking. It also holds for all commands that write to a further key or database.
-cdef inline bint _may_create_large(const Span *argv, int argc) noexcept:
-    return argc > 2 and argv[0].len_bytes > 3
+# A key that moves with its slot must arrive, or the slot would stay half moved.
+cdef inline bint _is_arriving(Session s, Command command) noexcept:
+    return command.flags & FLAG_ASKING and s.first_key_index > 0 and s.engine.cluster and s.engine.importing[s.first_key.slot]
 
 
 cdef inline int _selected(Session s) noexcept:
@@ -76,13 +80,11 @@ cdef int _target_database(Session s, Command command) noexcept:
     return <int> number if 0 <= number < s.keyspace.shown_count else _selected(s)
 
 
-# The size of the string that the command would replace.
+# The most that the command could replace.
 cdef int64_t _replaced_bytes(Session s, Command command, int database, int index) except -1:
     cdef Key key = s.keyspace.locate(s.argv[index])
     cdef Entry *entry = s.keyspace.find_key(database, &key)
-    if entry == NULL or entry_type(entry) != TYPE_STRING or not any(["update" in run.access for run in command.spec.key_specs]):
-        return 0
-    return entry_string_bytes(entry)
+    return <int64_t> s.keyspace.entry_held_bytes(entry) if entry != NULL and command.flags & FLAG_REPLACES else 0
 
 
 cdef bytes _refuse(Account account, Verdict verdict):
@@ -107,6 +109,7 @@ cdef class Namespaces(Quotas):
     cdef Engine engine
     cdef readonly tuple limits
     cdef Buf _owed
+    cdef Py_ssize_t _earlier_bytes  # the part of `_owed` from the request's earlier commands
     cdef bint _lacks_memory  # for `_owed`
     cdef uint64_t _written  # the last key and command that were counted as a write
     cdef uint64_t _last_owed
@@ -123,6 +126,8 @@ cdef class Namespaces(Quotas):
             return None
         if self.uncounted_count > 0:
             self.count_some(COUNTED_PER_WRITE)
+        if self.keyspace.indexer is not None:
+            self.count_indexes()
         if self.over_count > 0 and not self.keyspace.keeps_expired:
             growth = 1 + _given_bytes((<Session> session).argv, 1, (<Session> session).argc) // GROWTH_BYTES
             growth += max(self.unprotected.keys - self._admitted_keys, <int64_t> 0) // self._evictions_min()  # as after an MSET
@@ -134,7 +139,9 @@ cdef class Namespaces(Quotas):
     cdef inline bint _plainly_fits(self, Session s, Command command) noexcept:
         cdef void *account
         cdef int64_t value_bytes
-        if s.first_key_index != 1 or command.last_key != 1 or s.transaction is not None or _may_create_large(s.argv, s.argc):
+        if s.first_key_index != 1 or command.last_key != 1 or s.transaction is not None or command.databases == DATABASES_MOVE:
+            return False
+        if command.key_run_count > 1 or command.get_keys is not None:
             return False
         account, value_bytes = account_of(self, s.database, &s.first_key), _given_bytes(s.argv, 1, s.argc)
         return value_bytes <= (<Account> account).quota_bytes and self._verdict(<Account> account, value_bytes) == FITS
@@ -180,31 +187,58 @@ cdef class Namespaces(Quotas):
         cdef void *account = NULL
         cdef void *previous
         cdef int64_t value_bytes, grown_bytes = 0
-        cdef Verdict verdict
+        cdef bint hashes = command.flags & FLAG_HASHES != 0
         while index <= last:
             previous = account
             account = account_of_name(self, database, s.argv[index])
             if is_full:
                 return _refuse(<Account> account, NODE_IS_FULL)
             if (<Account> account).quota_bytes != INT64_MAX or not (<Account> account).evicts:
-                value_bytes = _given_bytes(s.argv, index, index + step if index + step <= last else s.argc)
-                if index == last and _may_create_large(s.argv, s.argc):
-                    value_bytes = max(value_bytes, result_bytes(self.keyspace, _selected(s), s.argv, s.argc))
+                value_bytes = _given_bytes(s.argv, index, index + 1 if hashes else index + step if index + step <= last else s.argc)
                 grown_bytes = value_bytes + (grown_bytes if account == previous else 0)
-                if value_bytes > (<Account> account).quota_bytes:
+                if value_bytes > (<Account> account).quota_bytes and not _is_arriving(s, command):
                     return _refuse(<Account> account, TOO_LARGE)
                 if self._verdict(<Account> account, grown_bytes) != FITS:
-                    grown_bytes -= _replaced_bytes(s, command, database, index)
-                    verdict = self._verdict(<Account> account, max(grown_bytes, <int64_t> 0))
-                    if verdict != FITS:
-                        return _refuse(<Account> account, verdict)
+                    grown_bytes = max(grown_bytes - _replaced_bytes(s, command, database, index), <int64_t> 0)
+                    refusal = self._growth_refusal(s, command, <Account> account, grown_bytes, 0)
+                    if refusal is not None:
+                        return refusal
             index += step
         return None
 
+    cdef bytes _growth_refusal(self, Session s, Command command, Account account, int64_t grown_bytes, int64_t held_bytes):
+        # Where a queue is full, its workers must still be able to note what they take. Its producers push, or run scripts.
+        cdef bint may_overdraw = account.list_count > 0 and not command.flags & FLAG_PUSHES and s.id >= 0
+        cdef Verdict verdict = FITS if _is_arriving(s, command) else self._quota_verdict(account, grown_bytes, may_overdraw)
+        if verdict == FITS:
+            verdict = self._node_verdict(account, grown_bytes - held_bytes)
+        return None if verdict == FITS else _refuse(account, verdict)
+
+    cdef bytes value_refusal(self, int database, const Key *key, int64_t size_bytes, int64_t grown_bytes, int64_t held_bytes):
+        cdef Account account = <Account> account_of(self, database, key)
+        cdef Session s
+        if self.writer == NULL or self.engine.loading:
+            return None
+        s = <Session> self.writer
+        if grown_bytes > account.quota_bytes // OVERDRAFT_PARTS and size_bytes > account.quota_bytes and not _is_arriving(s, s.command):
+            return _refuse(account, TOO_LARGE)
+        # A transaction was admitted as a whole.
+        if s.running_script_or_multi:
+            return None
+        return self._growth_refusal(s, s.command, account, grown_bytes, held_bytes)
+
     cdef inline Verdict _verdict(self, Account account, int64_t grown_bytes) noexcept:
-        cdef int64_t excess_bytes = account.tally.used_bytes - account.quota_bytes, limit_bytes = self.evictor.limit_bytes
-        if (excess_bytes > 0 or excess_bytes + grown_bytes > account.quota_bytes // OVERDRAFT_PARTS) and not self.can_evict(account):
-            return AT_QUOTA
+        return AT_QUOTA if self._quota_verdict(account, grown_bytes, False) != FITS else self._node_verdict(account, grown_bytes)
+
+    cdef inline Verdict _quota_verdict(self, Account account, int64_t grown_bytes, bint may_overdraw) noexcept:
+        cdef int64_t excess_bytes = account.tally.used_bytes - account.quota_bytes
+        cdef int64_t overdraft_bytes = account.quota_bytes // OVERDRAFT_PARTS
+        if excess_bytes > (overdraft_bytes - overdraft_bytes // 4 if may_overdraw else 0) or excess_bytes + grown_bytes > overdraft_bytes:
+            return FITS if self.can_evict(account) else AT_QUOTA
+        return FITS
+
+    cdef inline Verdict _node_verdict(self, Account account, int64_t grown_bytes) noexcept:
+        cdef int64_t limit_bytes = self.evictor.limit_bytes
         # With a tier, the tallies do not say what is in RAM.
         if account.evicts or self.evictor.policy == EVICT_NOTHING or self.uncounted_count > 0 or self.keyspace.tier is not None:
             return FITS
@@ -250,36 +284,45 @@ cdef class Namespaces(Quotas):
         except MemoryError:  # the keyspace is in the middle of a change, so `end_write` raises it
             self._lacks_memory = True
 
-    cdef int end_write(self, object session, bint changed) except -1:
+    cdef int end_write(self, object session, bint ends_request) except -1:
         cdef Py_ssize_t at = 0
         cdef Owed owed
+        if (<Session> session).dirty == 0:
+            self._owed.used_bytes, self._lacks_memory = self._earlier_bytes, False
+        self._earlier_bytes = self._owed.used_bytes
+        if not ends_request and self._owed.used_bytes < OWED_BYTES_MAX and not self._lacks_memory:
+            return 0
         try:
-            while changed and at < self._owed.used_bytes:
+            while at < self._owed.used_bytes:
                 memcpy(&owed, self._owed.data + at, sizeof(Owed))
                 owed.key.name.at = self._owed.data + at + sizeof(Owed)
                 at += <Py_ssize_t> sizeof(Owed) + owed.key.name.len_bytes
                 self._limit_expiry(<Session> session, owed.database, &owed.key)
                 checkpoint_quietly(4 * LOOKUP_WORK + owed.key.name.len_bytes)
-            if changed and self._lacks_memory:
+            if self._lacks_memory:
                 raise MemoryError("no memory to give a key the TTL of its namespace")
         finally:
             self.owes_ttls = self._lacks_memory = False
-            self._owed.used_bytes = 0
+            self._owed.used_bytes = self._earlier_bytes = 0
             if self._owed.cap_bytes > KEPT_BYTES:
                 buf_free(&self._owed)
         return 0
 
+    # No bit of an entry is free to record that, so the time that is left must tell.
+    cdef bint has_given_ttl(self, int database, const Key *key, int64_t expiry_ms) noexcept:
+        cdef int64_t ttl_ms = (<Account> account_of(self, database, key)).default_ttl_ms
+        return ttl_ms != 0 and 0 <= self.keyspace.now_ms + ttl_ms - expiry_ms <= min(ttl_ms // 8, <int64_t> GIVEN_MS)
+
     cdef int _limit_expiry(self, Session s, int database, Key *key) except -1:
         cdef Entry *entry = self.keyspace.find_key(database, key)
         cdef int64_t expiry_ms
-        cdef uint32_t recency
         if entry == NULL:
             return 0
         expiry_ms = _limited_expiry_ms(<Account> account_of(self, database, key), self.keyspace.now_ms, entry_expiry_ms(entry))
         if expiry_ms == entry_expiry_ms(entry):
             return 0
-        recency = entry_recency(entry)  # it is no second use of the key
-        entry_set_recency(self.keyspace.set_expiry(database, key, entry, expiry_ms), recency)
+        self.keyspace.used_hash = key.hash  # it is no second use of the key
+        self.keyspace.set_expiry(database, key, entry, expiry_ms)
         if self.engine.effects.active:
             self.engine.effects.begin(database, 3)
             self.engine.effects.arg_word("PEXPIREAT")
@@ -296,6 +339,7 @@ cdef class Namespaces(Quotas):
         self.shift_budget_keys = SHIFTED_KEYS_MAX
         if self.uncounted_count > 0:
             self.count_some(COUNTED_PER_STEP)
+        self.count_indexes()
         more = self.tidy() or self.uncounted_count > 0
         if self.keyspace.replica_mode or self.keyspace.keeps_expired or self.engine.loading:
             return more

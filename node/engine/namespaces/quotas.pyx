@@ -16,11 +16,11 @@ from node.engine.data.evictor cimport EVICT_NOTHING
 from node.engine.data.key_sampler cimport KeySampler, Sampled
 from node.engine.data.keyspace cimport SLOT_COUNT, Database, Key
 from node.engine.data.victims cimport BATCH_SAMPLES, sample_size, word_by_hash
-from node.engine.memory.entry cimport entry_key, entry_recency
+from node.engine.memory.entry cimport entry_key
 from node.engine.memory.table cimport Table, __builtin_prefetch, table_prefetch, word_entry, word_has_expiry
 from node.engine.namespaces.accounts cimport Tally, account_of, account_of_name, is_counted, note_excess
 from node.engine.namespaces.key_set cimport KeySet, key_set_free, key_set_next, key_set_remove, key_set_resize
-from node.engine.structures.recency cimport HEAT_QUEUE, QUEUE_MAIN, Heat, heat_remember
+from node.engine.structures.recency cimport HEAT_QUEUE, Heat, heat_remember
 
 cdef enum:
     SPARSE_PARTS = 4  # below this part of the keys a key set is made
@@ -31,7 +31,6 @@ cdef enum:
     WALKS_MAX = 64  # steps for one write
     FAIR_KEYS = 4096  # with fewer known keys, eviction waits for the walk
     WAITS_MAX = 31  # but for at most this many steps
-    SHARE_KEYS = 2048  # the small queue's share is the mean over this many sampled keys
 
 
 cdef inline int64_t _eligible(Accounts accounts, const Tally *tally) noexcept:
@@ -58,8 +57,6 @@ cdef inline bint _lacks_keys(Accounts accounts, Account account) noexcept:
 cdef class _SomeVictims(Victims):
     cdef Accounts accounts
     cdef Account account
-    cdef double small_share
-    cdef int64_t seen_count
     cdef int wait_count
 
     cdef inline bint _includes(self, void *account) noexcept:
@@ -112,15 +109,6 @@ cdef class _SomeVictims(Victims):
                 count += 1
         return count
 
-    # The node's count of the small queue includes other keys, so the samples must tell.
-    cdef bint is_small_turn(self, int count) noexcept:
-        cdef int index, small_count = 0
-        for index in range(count):
-            small_count += not entry_recency(word_entry(self.found[index].word)) & QUEUE_MAIN
-        self.seen_count = max(min(self.seen_count + count, self.key_count, <int64_t> SHARE_KEYS), <int64_t> count)
-        self.small_share += (small_count - self.small_share * count) / self.seen_count
-        return self.small_share >= 0.1
-
     cdef bint claim(self, int database, const Key *key, bint leaves_ghost) noexcept:
         cdef Account account = <Account> account_of(self.accounts, database, key)
         if not self._includes(<void *> account):
@@ -163,6 +151,7 @@ cdef bint _evict_from(Quotas accounts, Account account) except -1:
 # Evicts from the accounts above their quota, in turn. 0: there is none that can.
 cdef bint _evict_over(Quotas quotas) except -1:
     cdef Account account
+    quotas.count_indexes()
     while quotas.over_count > 0:
         quotas._turn = quotas._turn + 1 if <int> quotas._turn + 1 < quotas.over_count else 0
         account = <Account> quotas.over[quotas._turn]

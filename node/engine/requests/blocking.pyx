@@ -14,10 +14,10 @@ from node.engine.memory.checkpoints cimport CHECK_WORK, begin_work, checkpoint, 
 from node.engine.memory.decimals cimport parse_decimal
 from node.engine.requests.admission cimport WOKEN, cannot_serve
 from node.engine.requests.authorization cimport forbids
-from node.engine.requests.engine cimport LEAVING, Engine
+from node.engine.requests.engine cimport LEAVING, PAUSE_ALL, PAUSE_WRITE, Engine
 from node.engine.requests.gate cimport EVERYTHING
 from node.engine.requests.held cimport HELD_LATE
-from node.engine.requests.registry cimport Command
+from node.engine.requests.registry cimport FLAG_WRITE, Command
 from node.engine.requests.routing cimport route_command, route_slot
 from node.engine.memory.span cimport Span, span_bytes, span_of
 from node.engine.requests.waiters cimport PAIRS_MAX, Wait
@@ -154,6 +154,8 @@ cdef class Blocking(Call):
             return False
         if self.engine.cluster and self.engine.migrating_to[self._slot_of(key)] <= LEAVING:
             return False  # the engine touches the key again when the hand-over is decided
+        if self.engine.review_pauses() >= (PAUSE_WRITE if command.flags & FLAG_WRITE else PAUSE_ALL):
+            return False  # the pump touches the key again when the pause ends
         self.blocked = False
         self.ready_key = key
         self.call_mark = mark
@@ -188,6 +190,10 @@ cdef class Blocking(Call):
             return self.reply_error_bytes(refusal)
         command.calls -= 1  # a retry does not count as a new call
         engine.counters.commands -= 1
+        if engine.tick_source != NULL:  # a timer may have woken it, long after the last command
+            if engine.timed_count:
+                self.timed(False)
+            engine.ticks_mark = engine.tick_source()
         outermost = begin_work(<void *> self, self.out.used_bytes)
         progress.due_ticks = due_ticks  # woken commands share one slice, because no turn ends between them
         try:

@@ -35,6 +35,7 @@ cdef class Call(HeldReplies):
     cdef Key first_key  # located once by the router in dispatch; valid while first_key_index > 0
     cdef int first_key_index
     cdef bint running_script_or_multi
+    cdef bint must_finish  # a script's command after the script's first change: only memory-limit may refuse it
     cdef int transaction_effects  # EFFECTS_*
     cdef bint effect_written
     cdef int64_t dirty  # what the command has changed; call.pyx describes the encoding
@@ -93,6 +94,8 @@ cdef class Call(HeldReplies):
     cdef int _touch_keys(self, Command command) except -1
     cdef int _touch_at(self, int index) except -1
     cdef int timed(self, bint ran_last) except -1
+    cdef bytes arguments_refusal(self, Command command)  # the error if the arguments of a write alone cannot fit, or None
+    cdef int end_ttls(self) except -1  # at the end of a transaction or script, gives its keys the TTLs of their namespaces
     cdef int _call_guarded(self, Command command) except -1
     cdef int _call_wrapped(self, Command command) except -1
     # On a replica, returns the REDIRECT error for a command with these flags. None: it may run here. Empty: it must wait.

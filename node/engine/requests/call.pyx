@@ -19,22 +19,23 @@ from libc.stdint cimport int64_t, uint32_t, uint64_t
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, begin_work, checkpoint_quietly, end_work
 from node.engine.requests.engine cimport PAUSE_NONE, Engine
-from node.engine.memory.entry cimport TYPE_STREAM, Entry, entry_type
-from node.engine.structures.recency cimport heat_touch
-from node.engine.data.evictable cimport volatile_refusal
+from node.engine.memory.entry cimport Entry
+from node.engine.structures.recency cimport USE_UNCHANGED
+from node.engine.data.entries cimport note_use
 from node.engine.data.keyspace cimport Key
 from node.engine.requests.key_prefix cimport KeyPrefix
 from node.engine.requests.key_profile cimport Cost, KeyProfile
 from node.engine.requests.held cimport Hold
 from node.engine.requests.key_positions cimport listed_keys
 from node.engine.requests.registry cimport (
-    FLAG_DENYOOM, FLAG_MAY_REPLICATE, FLAG_MOVABLEKEYS, FLAG_PUBSUB, FLAG_READONLY, FLAG_WRITE, Command,
+    FLAG_DENYOOM, FLAG_HASHES, FLAG_MAY_REPLICATE, FLAG_MOVABLEKEYS, FLAG_PUBSUB, FLAG_READONLY, FLAG_REPLACES, FLAG_WRITE, Command,
 )
 from node.engine.memory.span cimport Span, span_bytes, span_of, span_to_int64
 
-from node.engine.data.entries import UnreadableValue
+from node.engine.data.entries import DoesNotFit, UnreadableValue
 from node.engine.memory.checkpoints import Stopped
 from node.engine.requests.reply import BLOCKED, NO_REPLY, NOTED, CommandError
+from node.engine.requests.request_limits import COLLECTIONS
 
 # Redis's limits on how much of a command the slow log keeps.
 cdef int SLOW_WORDS_MAX = 32
@@ -45,6 +46,10 @@ cdef int BRIEF_ARGUMENTS_MAX = 8
 cdef Py_ssize_t BRIEF_REPLY_BYTES_MAX = 4096
 
 cdef int ARGUMENTS_AT_ONCE = 4096  # copied without a checkpoint
+
+cdef enum:
+    ARGUMENT_OVERHEAD_BYTES = 48  # the most that storing an argument takes beside its bytes: half of a sorted set's member
+    UNJUDGED_BYTES = 1048576  # arguments up to this size are never too large for maxmemory
 
 # A compiled command (its argument is declared as a Session there, which every Call is). It reads s.argv, changes
 # s.keyspace and writes exactly one reply. User errors are replies, not exceptions; an exception means a bug or
@@ -62,10 +67,10 @@ cdef enum:
 
 
 NOTHING_RUNS = <uint64_t> 0xFFFFFFFFFFFFFFFF
+cdef frozenset COPYING_GROUPS = COLLECTIONS | {"vectorset"}
 
 
-# A write that changed nothing still counts as an access for eviction: SADD of an existing member, SETNX of a held lock. A command
-# that read the key (GETEX) has already counted the access.
+# A write that changed nothing still counts as an access for eviction: SADD of an existing member, SETNX of a held lock.
 cdef int _use_key(Call call, Command command) except -1:
     cdef Entry *entry
     cdef Key key
@@ -77,16 +82,25 @@ cdef int _use_key(Call call, Command command) except -1:
         return 0
     key = call.key_at(command.first_key)
     entry = call.keyspace.find_key(call.database, &key)
-    if entry == NULL or entry_type(entry) == TYPE_STREAM:  # opening a stream has already counted the access
-        return 0
-    if not (<object> call).no_touch:  # an attribute of Session
-        heat_touch(&call.keyspace.heat, entry)
+    if entry != NULL and not (<object> call).no_touch:  # an attribute of Session
+        note_use(call.keyspace, call.database, &key, entry, USE_UNCHANGED)
     return 0
 
 
-cdef inline int _end_write(Call call, bint changed) except -1:
+cdef inline int _end_write(Call call) except -1:
     call.keyspace.namespaces.writer = NULL
-    return call.keyspace.namespaces.end_write(call, changed) if call.keyspace.namespaces.owes_ttls else 0
+    return call.keyspace.namespaces.end_write(call, not call.running_script_or_multi) if call.keyspace.namespaces.owes_ttls else 0
+
+
+cdef int64_t _replaced_bytes(Call call, Command command) except -1:
+    cdef int64_t total = 0
+    cdef Entry *entry
+    cdef Key key
+    for index in listed_keys(command, call.argv, call.argc) if command.flags & FLAG_REPLACES else ():
+        key = call.key_at(index)
+        entry = call.keyspace.find_key(call.database, &key)
+        total += 0 if entry == NULL else <int64_t> call.keyspace.entry_held_bytes(entry)
+    return total
 
 
 cdef list _logged_words(Call call, Command command, bint in_argv):
@@ -223,11 +237,12 @@ cdef class Call(HeldReplies):
         engine.counters.commands += 1
         self.call_mark = self.out.used_bytes
         self.changes_mark = self.keyspace.changes
+        self.keyspace.used_hash = 0
         outermost = begin_work(<void *> self, self.call_mark)
         if in_namespace:
             self.keyspace.namespaces.writer = <void *> self
         try:
-            if command.flags & FLAG_DENYOOM and engine.evictor.limit_bytes > 0 and not self.apply_stream:
+            if command.flags & FLAG_DENYOOM and engine.evictor.guards and not self.apply_stream:
                 self._call_guarded(command)
             elif engine.wraps_calls:
                 self._call_wrapped(command)
@@ -241,7 +256,7 @@ cdef class Call(HeldReplies):
                 self._propagate()
                 if in_namespace:
                     in_namespace = False
-                    _end_write(self, True)
+                    _end_write(self)
                 if self.keyspace.indexer is not None:
                     indexed = self.keyspace.indexer.catch_up(not self.running_script_or_multi)
             elif command.flags & FLAG_WRITE and self.keyspace.hits == hits:
@@ -250,7 +265,7 @@ cdef class Call(HeldReplies):
                 engine.observer.ran(self)
         finally:
             if in_namespace:
-                _end_write(self, False)
+                _end_write(self)
             if alone and self.transaction_effects != EFFECTS_SINGLE:  # it has raised, or a TTL could follow
                 self.close_transaction_effects()
             if outermost:
@@ -275,28 +290,49 @@ cdef class Call(HeldReplies):
                 self.timed(True)
         return 0
 
+    cdef bytes arguments_refusal(self, Command command):
+        cdef Engine engine = self.engine
+        cdef int64_t given_bytes = 0, need_bytes
+        cdef int index
+        for index in range(1, 2 if command.flags & FLAG_HASHES else self.argc):
+            given_bytes += self.argv[index].len_bytes
+        if given_bytes > UNJUDGED_BYTES and not self.must_finish:
+            refusal = engine.evictor.size_refusal(given_bytes, given_bytes - _replaced_bytes(self, command), 0)
+            if refusal is not None:
+                return refusal
+        if engine.evictor.held_bytes_max == 0:
+            return None
+        need_bytes = given_bytes + (0 if command.flags & FLAG_HASHES else <int64_t> self.argc * ARGUMENT_OVERHEAD_BYTES)
+        # A large argument is in the heap already. A string is stored where it arrived, and an element is copied.
+        if self.keyspace.store.values.loose_bytes > 0 and command.spec.group not in COPYING_GROUPS:
+            need_bytes -= <int64_t> self.keyspace.store.values.loose_bytes
+        return engine.evictor.room_refusal(need_bytes)
+
     cdef int _call_guarded(self, Command command) except -1:
         """Runs a write that may need memory, and refuses a value that cannot fit (evictor.pyx)."""
         cdef Engine engine = self.engine
-        if engine.evictor.volatile_only and engine.evictor.maxmemory_bytes > 0:
-            refusal = volatile_refusal(self.keyspace, self.database, self.argv, self.argc, engine.evictor.limit_bytes)
-            if refusal is not None:
-                return self.reply_error_bytes(refusal)
-        if not engine.evictor.guard(self.argv, self.argc):
-            return self.reply_error_bytes(engine.evictor.too_large())
+        cdef bytes refusal = Call.arguments_refusal(self, command)
+        if refusal is not None:
+            return self.reply_error_bytes(refusal)
+        engine.evictor.guard(self.must_finish)
         try:
             if engine.wraps_calls:
                 self._call_wrapped(command)
             else:
                 Call.run_function(self, command)
-        except MemoryError:
-            if not engine.evictor.unguard() or self.changes_mark != self.keyspace.changes:
-                raise  # the system refused the memory, or the command is partly done: see `broke`
+        except MemoryError as error:
+            if self.keyspace.store.heap.used_bytes_max == 0 or not (engine.evictor.unguard() or isinstance(error, DoesNotFit)):
+                raise  # the system has refused the memory, and the command may be partly done: see `broke`
             self.rewind(self.call_mark)
             self.dirty = 0
-            self.reply_error_bytes(engine.evictor.too_large())
+            self.reply_error_bytes(error.args[0] if isinstance(error, DoesNotFit) else engine.evictor.too_large())
         finally:
             engine.evictor.unguard()
+        return 0
+
+    cdef int end_ttls(self) except -1:
+        if self.keyspace.namespaces is not None and self.keyspace.namespaces.owes_ttls:
+            self.keyspace.namespaces.end_write(self, True)
         return 0
 
     cdef int _call_wrapped(self, Command command) except -1:
@@ -608,6 +644,7 @@ cdef class Call(HeldReplies):
         The effects so far become a complete transaction. Otherwise their EXEC would be written after the stream has passed to
         another primary."""
         cdef int state = self.transaction_effects
+        self.end_ttls()
         self.close_transaction_effects()
         if state != EFFECTS_SINGLE:
             self.transaction_effects = EFFECTS_PENDING
@@ -633,18 +670,19 @@ cdef class Call(HeldReplies):
         engine.gate.written = engine.effects.offset
         return 0
 
-    def propagate(self, list args):
+    def propagate(self, list args, *, bint changes_keys=True):
         """Lets a Python handler send an effect to the replicas in place of the command itself.
 
         Args:
             args: the command as a list of bytes; called once for each effect.
+            changes_keys: False if no blocked client needs to look at its keys again.
         """
         cdef bytes value
         self.effect(<int> len(args))
         for item in args:
             value = item
             self.effect_arg(span_of(PyBytes_AS_STRING(value), PyBytes_GET_SIZE(value)))
-        self.dirty += 1
+        self.dirty += 1 if changes_keys else -1
 
     def mark_changed(self, int64_t count=1):
         """Records that a Python handler changed `count` keys. The command is propagated verbatim."""
@@ -653,7 +691,8 @@ cdef class Call(HeldReplies):
     cdef int _touch_keys(self, Command command) except -1:
         cdef int index
         if command.first_key <= 0 and not command.flags & FLAG_MOVABLEKEYS:
-            return self.engine.waiters.touch_all(-1)  # SWAPDB; its handler has already touched the watched keys
+            # SWAPDB or a flush, which has touched the watched keys itself.
+            return self.engine.waiters.touch_all(-1) if self.dirty > 0 else 0
         if self.dirty >> ONE_KEY_SHIFT > 0:
             return self._touch_at(<int> (self.dirty - (<int64_t> 1 << ONE_KEY_SHIFT)))
         if command.spec.key_specs:

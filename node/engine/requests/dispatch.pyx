@@ -15,6 +15,7 @@ from node.engine.requests.leases cimport with_lease
 from node.engine.requests.registry cimport (
     DATABASES_SELECT,
     FLAG_ALLOW_BUSY,
+    FLAG_DENYOOM,
     FLAG_LOADING,
     FLAG_MAY_REPLICATE,
     FLAG_MOVABLEKEYS,
@@ -179,6 +180,9 @@ cdef int dispatch_command(Session session, Command command, bint has_modes) exce
             if is_queued(command):
                 if flags & FLAG_NO_MULTI:
                     return session._reject(command, b"ERR Command not allowed inside a transaction")
+                refusal = session.arguments_refusal(command) if command.flags & FLAG_DENYOOM and engine.evictor.guards else None
+                if refusal is not None:
+                    return session._reject(command, refusal)
                 if session._queues():
                     if engine.cluster and session.first_key_index > 0:
                         session.transaction.note_slot(<int> session.first_key.slot)

@@ -49,10 +49,10 @@ cdef bytes _first_write_refusal(Frame frame, Command command):
     cdef bytes refusal
     if frame.past_limit and command.flags & FLAG_DENYOOM and not frame.wrote:
         return memory_refusal(session, command)
-    if session.keyspace.namespaces is None or (frame.wrote and frame.caller.changes_mark != session.keyspace.changes):
+    if session.keyspace.namespaces is None or session.must_finish:
         return None
     refusal = session.keyspace.namespaces.refusal(session, command, False)
-    if refusal is None and command.flags & FLAG_DENYOOM and command.key_run_count < 2:  # with two, it may only move data
+    if refusal is None and command.flags & FLAG_DENYOOM:
         return session.keyspace.namespaces.declared_refusal(frame.caller)
     return refusal
 
@@ -107,7 +107,10 @@ cdef class Frame:
         session.tracking = None
         session.key_prefix = None
         if caller.transaction_effects == EFFECTS_SINGLE:
-            return session.close_transaction_effects()
+            try:
+                return session.end_ttls()
+            finally:
+                session.close_transaction_effects()
         caller.transaction_effects = session.transaction_effects
         session.transaction_effects = EFFECTS_SINGLE
         return 0
@@ -196,6 +199,7 @@ cdef class Frame:
         refusal = cannot_serve(self.session, command, flags, FROM_SCRIPT)
         if refusal is not None:
             return refusal
+        self.session.must_finish = self.wrote and self.caller.changes_mark != self.session.keyspace.changes
         if flags & FLAG_WRITE and not self.allow_past_limit:
             refusal = _first_write_refusal(self, command)
         if refusal is None and engine.cluster:

@@ -16,7 +16,8 @@ cdef class Lease:
 
 cdef class Leases:
     cdef Engine engine
-    cdef dict held  # (database, key) -> Lease, the oldest first
+    cdef object held  # an OrderedDict: (database, key) -> Lease, the oldest first
+    cdef int64_t held_bytes
 
     cdef bytes take(self, int database, bytes key, int64_t life_ms)  # returns the token; None if another client holds the lease
     cdef Lease give_back(self, int database, bytes key, bytes token)  # None if the lease was lost meanwhile

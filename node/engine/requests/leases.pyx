@@ -8,8 +8,11 @@ A lease is lost when it expires, or when any client changes or deletes the key, 
 A deletion or a flush counts even if the key is missing, as it usually is during a lease.
 The stored value counts as written when the lease was granted, so a tag invalidated since then also invalidates the value.
 
-Leases exist only in the primary's memory. A failover costs at most one more recomputation.
+Leases exist only in the primary's memory. A failover costs at most one more recomputation. So does a lease that makes way for
+newer ones, when together they take too much memory.
 """
+
+from collections import OrderedDict
 
 from libc.stdint cimport INT64_MAX
 
@@ -17,6 +20,10 @@ from node.engine.memory.span cimport span_is
 
 cdef enum:
     SWEPT_PER_CALL = 2  # how many of the oldest leases are checked for each new one
+    LEASE_BYTES = 900  # with its watch, and without its key
+    LIMIT_PARTS = 16  # all leases may take this part of the limit for keys
+    HELD_BYTES_MIN = 4 << 20
+    HELD_BYTES_MAX = 256 << 20
 
 
 cdef class Lease:
@@ -26,7 +33,7 @@ cdef class Lease:
 cdef class Leases:
     def __cinit__(self, Engine engine not None):
         self.engine = engine
-        self.held = {}
+        self.held = OrderedDict()  # a dict finds its first item slowly after many were removed
 
     def __len__(self):
         return len(self.held)
@@ -46,6 +53,7 @@ cdef class Leases:
         lease.watch = Watch(self.engine)
         lease.watch.add(database, key)
         self.held[place] = lease
+        self.held_bytes += LEASE_BYTES + len(key)
         self.engine.keyspace.on_nothing_removed = self._end_on_missing
         return lease.token
 
@@ -62,6 +70,7 @@ cdef class Leases:
         cdef Lease lease = self.held.pop((database, key), None)
         if lease is not None:
             lease.watch.forget()
+            self.held_bytes -= LEASE_BYTES + len(key)
             if not self.held:
                 self.engine.keyspace.on_nothing_removed = None
         return 0
@@ -80,13 +89,17 @@ cdef class Leases:
         """Drops a few of the oldest leases if they have ended, so that abandoned leases do not use up memory."""
         cdef Lease lease
         cdef int _swept
+        cdef int64_t share_bytes = self.engine.evictor.limit_bytes // LIMIT_PARTS or HELD_BYTES_MAX
+        while self.held_bytes > min(max(share_bytes, <int64_t> HELD_BYTES_MIN), <int64_t> HELD_BYTES_MAX):
+            place = next(iter(self.held))
+            self.end(place[0], place[1])
         for _swept in range(min(SWEPT_PER_CALL, len(self.held))):
             place = next(iter(self.held))
             lease = self.held[place]
             if lease.watch.broken or self.engine.monotonic_ms >= lease.until_ms:
                 self.end(place[0], place[1])
             else:  # still valid: move it to the end, to be checked after the others
-                self.held[place] = self.held.pop(place)
+                self.held.move_to_end(place)
         return 0
 
 

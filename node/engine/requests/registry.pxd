@@ -23,6 +23,9 @@ cdef enum:
     FLAG_SPREADS = 65536
     FLAG_WHILE_HALTED = 131072
     FLAG_STOPPABLE = 262144
+    FLAG_HASHES = 524288  # it keeps only hashes of its arguments
+    FLAG_REPLACES = 1048576  # what it stores may take the place of what its keys hold
+    FLAG_PUSHES = 2097152  # it adds elements to a list
 
 # A command's durations are counted in histogram classes, eight per doubling of ticks, so the error is at most an eighth. For t >=
 # 8 and s = log2(t) - 3, the class is 8 * (s + 1) plus the three bits below t's highest bit. For t < 8, the class is t.

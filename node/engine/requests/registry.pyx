@@ -86,6 +86,15 @@ cdef class Command:
             self.flags |= FLAG_WHILE_HALTED
         if "stoppable" in spec.internal_flags or not self.flags & FLAG_WRITE:
             self.flags |= FLAG_STOPPABLE
+        if spec.key_specs and "delete" in spec.key_specs[0].access:  # LMOVE adds nothing, and workers need it to empty a full queue
+            self.flags &= ~<uint32_t> FLAG_DENYOOM
+        if self.flags & FLAG_DENYOOM:
+            if spec.group in ("hyperloglog", "bloom"):
+                self.flags |= FLAG_HASHES
+            if any(["update" in run.access for run in spec.key_specs]):
+                self.flags |= FLAG_REPLACES
+            elif spec.group == "list":
+                self.flags |= FLAG_PUSHES
         self.first_key = spec.first_key
         self.last_key = spec.last_key
         self.key_step = spec.key_step

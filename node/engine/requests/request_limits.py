@@ -33,6 +33,8 @@ def size_refusal(
         argument_count: with the command's name.
         largest_bytes: the size of the largest argument; 0 if all are small.
     """
+    if spec.group not in COLLECTIONS and argument_count <= ARGUMENTS_ALWAYS_ACCEPTED:
+        return None
     if process is None or process.cluster is None or "admin" in spec.flags:
         return None
     lease_ms = process.config.integer("lease-ms")

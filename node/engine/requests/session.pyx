@@ -54,7 +54,7 @@ from node.engine.requests.request_limits import ARGUMENTS_ALWAYS_ACCEPTED, ELEME
 
 # Smaller requests are within the limits of any lease.
 cdef int UNCHECKED_ARGUMENTS = ARGUMENTS_ALWAYS_ACCEPTED
-cdef size_t UNCHECKED_BYTES = ELEMENT_BYTES_PER_MS
+cdef size_t UNCHECKED_BYTES = ELEMENT_BYTES_PER_MS  # a shorter request also has fewer than UNCHECKED_ARGUMENTS
 # proto-max-bulk-len limits clients only. A primary or an earlier run may have had a higher one.
 cdef ParserLimits STREAM_LIMITS = ParserLimits(UINT32_MAX, INT32_MAX, 65536)
 
@@ -92,12 +92,12 @@ cdef Py_ssize_t _arrived_bytes(const Parser *parser) noexcept:
 
 
 cdef bytes _size_refusal(Session session, Command command):
-    cdef const Parser *parser = &session.parser
-    cdef size_t at, largest_bytes = 0
+    cdef size_t largest_bytes = 0
+    cdef int index
     if command is None or session.apply_stream:
         return None
-    for at in range(<size_t> parser.arrived.used_bytes // sizeof(Arrived)):
-        largest_bytes = max(largest_bytes, (<Arrived *> parser.arrived.data)[at].value.len_bytes)
+    for index in range(session.argc):
+        largest_bytes = max(largest_bytes, <size_t> session.argv[index].len_bytes)
     if largest_bytes <= UNCHECKED_BYTES and session.argc <= UNCHECKED_ARGUMENTS:
         return None
     return size_refusal(session.engine.context, command.spec, session.argc, largest_bytes)
@@ -501,7 +501,7 @@ cdef class Session(Blocking):
                 self.first_key_index = 0  # the key was located without its prefix
             unread_bytes = self.out.used_bytes + self.pinned_bytes
             refusal = None
-            if self.parser.arrived.used_bytes > 0 or self.argc > UNCHECKED_ARGUMENTS:
+            if self.parser.arrived.used_bytes > 0 or <size_t> item.len_bytes > UNCHECKED_BYTES:
                 refusal = _size_refusal(self, command)
             if refusal is not None:
                 self._reject(command, refusal)

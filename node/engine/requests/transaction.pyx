@@ -85,6 +85,7 @@ cdef class Transaction:
                 except Exception as error:  # this command gets an error, and the others still run
                     call.call_mark = mark
                     call.broke(error)
+            call.end_ttls()
         except BaseException:  # the process is exiting: do not commit the effects of half a transaction
             if call.transaction_effects == EFFECTS_OPEN:
                 call.engine.effects.end_history()

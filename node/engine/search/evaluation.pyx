@@ -29,7 +29,8 @@ from node.engine.search.query_words cimport SCORER_BM25STD
 from node.engine.search.vocabulary cimport record_section
 from node.engine.data.hashes cimport Fields, fields_begin, fields_next, hash_get
 from node.engine.search.indexer cimport Index
-from node.engine.structures.recency cimport heat_touch
+from node.engine.structures.recency cimport USE_READ
+from node.engine.data.entries cimport Key, note_use
 from node.engine.memory.span cimport Span, span_bytes, span_of
 from node.engine.vectors.graph cimport VectorIndex
 from node.engine.vectors.search cimport (
@@ -557,7 +558,8 @@ cdef class Search(Ordering):
         cdef Fields fields
         cdef Span field, value
         cdef bytes text
-        heat_touch(&self.index.keyspace.heat, entry)  # count this as an access: a semantic cache reads its entries only by search
+        cdef Key located = self.index.keyspace.locate(key)
+        note_use(self.index.keyspace, self.index.database, &located, entry, USE_READ)  # a semantic cache reads only by search
         if self.index.key_type == TYPE_JSON:
             if self.load_all:
                 values.append(b"$")

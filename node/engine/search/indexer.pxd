@@ -25,6 +25,10 @@ cdef class Index:
     cdef int64_t failures
     cdef list graph_loaders  # no vector is linked while one is left
     cdef bint queued_vector  # a vector was queued for linking since catch_up last cleared this flag
+    # The parts of the index by the number of a namespace, from a sample. The tuple has the namespaces and the version for which
+    # they were taken, and how many changes they outlast.
+    cdef dict shares
+    cdef tuple shares_basis
     # The backfill continues here. It is complete at slot SLOT_COUNT.
     cdef uint32_t backfill_slot
     cdef int backfill_stage

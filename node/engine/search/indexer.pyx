@@ -29,6 +29,7 @@ from node.engine.search.documents cimport (
     FIELD_TAG,
     FIELD_VECTOR,
     ORDER_BYTES_MAX,
+    PAGE_DOCUMENTS,
     Column,
     Field,
     VectorHandle,
@@ -57,6 +58,8 @@ cdef enum:
     OVERDRAFT_PARTS = 16  # if keys can be evicted, a search may backfill until maxmemory is exceeded by 1/16
     BEHIND_KEYS = 32
     GRAPH_PIECE_BYTES = 8000
+    SHARE_DOCUMENTS = 512  # the sample that divides an index among namespaces
+    SHARE_PARTS = 8  # it is taken again when this part of the documents has changed
     # Budgets
     AFTER_WRITE_NS = 30000
     THROTTLE_NS = 400000
@@ -451,6 +454,33 @@ cdef bint _link(Documents documents, bint only_if_behind, int64_t *budget_ns) no
     return False
 
 
+# Returns the part of the index for each namespace's number. A document weighs as much as the values that it indexes.
+cdef dict _shares(Index index):
+    cdef Documents documents = index.documents
+    cdef int64_t at, place_count = <int64_t> documents.page_count * PAGE_DOCUMENTS
+    cdef int64_t step = max(documents.count // SHARE_DOCUMENTS, <int64_t> 1) | 1
+    cdef Document *document
+    cdef Key key
+    cdef dict weights = {}
+    if index.shares is not None:
+        namespaces, version, change_count = index.shares_basis
+        if namespaces is index.keyspace.namespaces and 0 <= documents.version - version <= change_count:
+            return index.shares
+    at = 0
+    while at < place_count:
+        if documents.pages[at // PAGE_DOCUMENTS].used >> at % PAGE_DOCUMENTS & 1:
+            document = &documents.pages[at // PAGE_DOCUMENTS].documents[at % PAGE_DOCUMENTS]
+            if document.record != NULL:
+                key = index.keyspace.locate(entry_key(document.name))
+                number = index.keyspace.namespaces.number_of(index.database, &key)
+                weights[number] = weights.get(number, 0) + document.record[documents.column_count]
+        at += step
+    total = sum(weights.values())
+    index.shares = {number: weight / total for number, weight in weights.items()}
+    index.shares_basis = (index.keyspace.namespaces, documents.version, documents.count // SHARE_PARTS)
+    return index.shares
+
+
 cdef class _Indexer(KeyIndexer):
     cdef Engine engine
     cdef Index first
@@ -470,6 +500,15 @@ cdef class _Indexer(KeyIndexer):
 
     cdef uint64_t condemned_bytes(self) noexcept:
         return self._condemned_bytes
+
+    cdef dict bytes_by_namespace(self):
+        cdef Index index = self.first
+        cdef dict found = {}
+        while index is not None:
+            for number, share in () if index.documents is None else _shares(index).items():
+                found[index.database, number] = found.get((index.database, number), 0) + int(share * index.documents.used_bytes())
+            index = index.next
+        return found
 
     cdef void key_changes(self, Database *database, uint32_t slot, Entry *entry) noexcept:
         cdef Index index
@@ -549,7 +588,7 @@ cdef class _Indexer(KeyIndexer):
             index.documents.next_condemned = self.condemned
             self.condemned = index.documents
             index.documents = None
-        index.prefetch, index.pinned_bytes = None, 0
+        index.prefetch, index.pinned_bytes, index.shares = None, 0, None
         _backfill_from(index, 0)
 
     cdef bint catch_up(self, bint may_throttle) except -1:
@@ -688,6 +727,8 @@ cdef class Index:
         self.graph_loaders = []
         indexer.condemn(self)
         indexer.turn = None
+        if self.keyspace.tier is not None:
+            (<object> self.keyspace.tier).values_unpinned()
         if indexer.first is self:
             indexer.first = self.next
         else:

@@ -573,14 +573,16 @@ cdef class Pump(Inflow):
         self._measure_ticks()
         self._resume_listening()
         self._lingering.expire(self.engine.monotonic_ms)
+        eased = self.engine.take_eased()
         if self.engine.waiters.count:
+            if eased:
+                self.engine.waiters.touch_all(-1)
             self.engine.review_waiters()
             if self.engine.waiters.due:
                 self.interrupt()  # a turn serves them, because a long command cannot halt here
         for session in list(self._newcomers):
             if self.engine.monotonic_ms - max(session.created_ms, self._behind_ms) > self.handshake_ms:
                 self.close(session, "it began no TLS connection in time")
-        eased = self.engine.take_eased()
         idle_ms = <int64_t> (self.idle_timeout_s * 1000)
         for session in list(self.sessions.values()):
             if session.stalled and eased:

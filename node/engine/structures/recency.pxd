@@ -18,6 +18,13 @@ cdef enum:
     HEAT_QUEUE = 2
     HEAT_TURNOVER = 3
 
+# What a command does to an existing key.
+cdef enum Use:
+    USE_READ
+    USE_WRITE  # a new value, or an edit
+    USE_TTL  # a new TTL for the same value
+    USE_UNCHANGED  # a write that changes nothing: SADD of a member, SETNX of a held lock
+
 cdef enum:
     CHECKPOINTS_MAX = 512
 
@@ -50,7 +57,7 @@ cdef struct Heat:
     Checkpoint checkpoints[CHECKPOINTS_MAX]  # older ones lie further apart
     int checkpoint_count
     # --- HEAT_QUEUE ---
-    int64_t small_count  # entries in the small queue
+    uint32_t fill_ticks  # for this long, writes to a new key are a part of filling it
     uint32_t *ghosts  # owned: fingerprint << 16 | tick, in sets of 4; NULL until something was evicted
     uint64_t ghost_sets  # a power of two
     int64_t ghost_life  # in joins: the number of evictable entries, in all databases, at the last eviction
@@ -71,27 +78,22 @@ cdef void heat_set_frequency(const Heat *heat, Entry *entry, uint32_t frequency)
 cdef uint32_t heat_age(const Heat *heat, const Entry *entry) noexcept nogil  # ticks since the entry joined its queue
 
 
-cdef inline void heat_write(Heat *heat, Entry *entry) noexcept nogil:
+# Only `note_use` (data/entries.pxd) calls this. Returns whether the policy counts the use.
+cdef inline bint heat_use(Heat *heat, Entry *entry, Use use) noexcept nogil:
     cdef uint32_t bits
-    if heat.kind == HEAT_CLOCK:
-        entry_set_recency(entry, heat.clock)
-    elif heat.kind == HEAT_QUEUE:
+    if heat.kind == HEAT_QUEUE:
         bits = entry_recency(entry)
+        # A TTL comes with a read or a write, which counts. By itself it only keeps a key in the main queue.
+        if use == USE_TTL and bits & (QUEUE_MAIN | QUEUE_USES) != QUEUE_MAIN:
+            return False
+        if use != USE_READ and bits & QUEUE_USES == 0 and (heat.tick - bits) & QUEUE_TICKS <= heat.fill_ticks:
+            return False
         if bits & QUEUE_USES != QUEUE_USES:
             entry_set_recency(entry, bits + QUEUE_USE)
-    elif heat.kind == HEAT_TURNOVER:
-        entry_set_recency(entry, heat.tick)
-    else:
+    elif heat.only_writes and (use == USE_READ or use == USE_UNCHANGED):
+        return False
+    elif heat.kind == HEAT_FREQUENCY:
         heat_touch_counter(heat, entry)
-
-
-cdef inline void heat_touch(Heat *heat, Entry *entry) noexcept nogil:
-    """A use that does not change the entry."""
-    if not heat.only_writes:
-        heat_write(heat, entry)
-
-
-cdef inline void heat_end(Heat *heat, Entry *entry) noexcept nogil:
-    """Call this when an entry is removed, for any reason."""
-    if heat.kind == HEAT_QUEUE and not entry_recency(entry) & QUEUE_MAIN and heat.small_count > 0:
-        heat.small_count -= 1
+    else:
+        entry_set_recency(entry, heat.clock if heat.kind == HEAT_CLOCK else heat.tick)
+    return True

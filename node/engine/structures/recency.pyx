@@ -5,6 +5,9 @@ small queue. Only keys that are used again while there move on to the main queue
 tenth of the cache. Keys evicted from the small queue are remembered as ghosts. If such a key is written
 again, it goes straight into the main queue.
 
+Many clients fill a key with several commands: field by field, or SET and then EXPIRE. Such a key has proved nothing yet, so
+writes do not count until some more keys have come (the correlated reference period of 2Q: Johnson and Shasha, VLDB 1994).
+
 Linked lists would cost two pointers per entry. Instead, the header records an entry's queue and the tick at which it joined.
 The oldest entry is found by sampling, as Redis finds the least recently used. Measured on Zipf, scan and shifting
 traces against libcachesim's lists, ten samples lose 0.1 to 0.3 points of hit ratio to exact S3-FIFO,
@@ -27,6 +30,9 @@ from node.engine.memory.entry cimport Entry, entry_recency, entry_set_recency
 
 cdef enum:
     GHOST_WAYS = 4
+    FILL_PARTS = 32  # of the keys: about a third of the small queue
+    FILL_JOINS_MIN = 32
+    FILL_JOINS_MAX = 1024
 
 
 cdef enum:
@@ -54,7 +60,6 @@ cdef inline uint32_t _since(const Heat *heat, uint32_t clock) noexcept nogil:
 cdef void heat_change(Heat *heat, int kind, bint empty) noexcept nogil:
     if heat.kind != kind:
         heat.kind = kind
-        heat.small_count = 0
         heat.changed = not empty
         heat.changed_clock = heat.clock
         if kind == HEAT_TURNOVER:
@@ -200,8 +205,8 @@ cdef void heat_begin(Heat *heat, Entry *entry, uint64_t hash, int64_t live_count
             return
         if heat.ghosts != NULL:
             main = _recall(heat, hash)
-        if not main:
-            heat.small_count += 1
+        heat.fill_ticks = <uint32_t> min(max(live_count // FILL_PARTS, <int64_t> FILL_JOINS_MIN), <int64_t> FILL_JOINS_MAX)
+        heat.fill_ticks >>= heat.tick_shift
         heat_join(heat, entry, main)
 
 

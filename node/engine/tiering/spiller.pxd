@@ -20,7 +20,9 @@ cdef struct Candidate:
 
 cdef class Spiller:
     cdef uint64_t value_bytes_min
-    cdef int64_t movable_bytes  # of the values in RAM that could move, as of the last full sweep; or UNKNOWN_BYTES
+    cdef int64_t fixed_bytes  # the RAM that could not move, as of the last full sweep; or UNKNOWN_BYTES
+    cdef int64_t _moved_bytes  # since then
+    cdef int64_t _began_bytes  # the RAM in use when the running sweep began
     cdef int64_t spilled_count
     cdef int64_t spilled_bytes
     cdef int64_t reused_count  # the part of spilled_count that needed no write
@@ -38,6 +40,7 @@ cdef class Spiller:
     cdef int sweep(self, int64_t key_count) except -1  # looks at up to this many keys, and returns the number of candidates
     cdef int spill_coldest(self) except -1  # of the sample just taken. Returns SPILL_*
     cdef int spill_all(self) except -1
+    cdef bint is_at_floor(self, int64_t limit_bytes, int64_t floor_bytes) noexcept  # whether less than `floor_bytes` can move
     cdef void forget_sweep(self) noexcept
     cdef void _begin_sweep(self) noexcept
     cdef void _consider(self, int count) noexcept

@@ -3,6 +3,11 @@
 A sweep is one lap of a sampler over all keys (data/key_sampler.pyx). Most entries of a tiered node are cold, and the sweep skips them
 by a bit in their words, without reading them. Of each 32 candidates, the coldest four move.
 
+A sweep also measures the RAM that cannot move. Keys are evicted on the strength of that figure, so every doubt counts as movable: what
+has come or moved since, and what the running sweep finds.
+
+Rejected: measuring the movable bytes instead. Each write changes them.
+
 The `volatile-*` policies limit only what is evicted: any value may move. A policy without statistics moves the least recently used.
 """
 
@@ -44,7 +49,7 @@ cdef class Spiller:
         self._keyspace, self._log = keyspace, log
         self._sampler = KeySampler(keyspace, 0, 2 * keyspace.database_count, False, HAND_COUNT)
         self.value_bytes_min = VALUE_BYTES_MIN
-        self.movable_bytes = UNKNOWN_BYTES
+        self.fixed_bytes = UNKNOWN_BYTES
 
     def __dealloc__(self):
         buf_free(&self._record)
@@ -83,14 +88,21 @@ cdef class Spiller:
         tier_retain(self._log.space, &cold)
         self.spilled_count += 1
         self.spilled_bytes += cold.record_bytes
+        self._moved_bytes += cold.record_bytes
         database_forget_fields(&keyspace.store, database, entry)
         replace_entry(keyspace, database, key, word, twin)
         return SPILL_DONE
 
     # --- choosing ----------------------------------------------------------------------------------------
 
+    cdef bint is_at_floor(self, int64_t limit_bytes, int64_t floor_bytes) noexcept:
+        cdef int64_t full_bytes = max(<int64_t> self._keyspace.wanted_bytes(), limit_bytes)
+        if self.fixed_bytes == UNKNOWN_BYTES or max(full_bytes - self.fixed_bytes, self._moved_bytes) >= floor_bytes:
+            return False
+        return <double> self._swept_bytes * self._sampler.key_count <= 2.0 * floor_bytes * self._swept_count
+
     cdef void forget_sweep(self) noexcept:
-        self.movable_bytes = UNKNOWN_BYTES
+        self.fixed_bytes = UNKNOWN_BYTES
         self._begin_sweep()
 
     cdef void _begin_sweep(self) noexcept:
@@ -101,6 +113,8 @@ cdef class Spiller:
         cdef int64_t count, seen = 0
         self._sample_count = 0
         while self._sample_count < SAMPLE_COUNT and seen < key_count:
+            if self._swept_count == 0:
+                self._began_bytes = <int64_t> self._keyspace.wanted_bytes()
             count = self._sampler.take(0)
             key_count = min(key_count, self._sampler.key_count)
             count = max(min(count, self._sampler.key_count - self._swept_count), <int64_t> 0)  # no key counts twice in a sweep
@@ -108,7 +122,8 @@ cdef class Spiller:
             seen += count
             self._swept_count += count
             if self._swept_count >= self._sampler.key_count:
-                self.movable_bytes = max(self._swept_bytes, <int64_t> 0)
+                self.fixed_bytes = max(min(self._began_bytes, <int64_t> self._keyspace.wanted_bytes()) - self._swept_bytes, <int64_t> 0)
+                self._moved_bytes = 0
                 self._begin_sweep()
         return self._sample_count
 
@@ -151,10 +166,8 @@ cdef class Spiller:
                     self._sample[index].entry = NULL
             all_used = self._keyspace.heat.kind == HEAT_QUEUE and entry_recency(entry) & QUEUE_USES != 0
             key = self._keyspace.locate(entry_key(entry))
-            self._swept_bytes -= movable_bytes(entry)
             outcome = self.spill_key(self._keyspace, self._sample[best].place, &key)
             if outcome != SPILL_DONE:
-                self._swept_bytes += movable_bytes(entry)
                 if outcome == SPILL_IMPOSSIBLE and (self._log.write_error != 0 or self._log.blocks.is_capped):
                     _spill_unchanged(self)
                 return outcome if _round == 0 else SPILL_DONE

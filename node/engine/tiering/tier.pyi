@@ -25,6 +25,7 @@ class Tier:
     Attributes:
         has_damaged_copy: this replica has met a damaged value, and needs a full sync. The caller resets it.
         problem: why the disk counts as failed; empty if it works.
+        is_full: the disk takes no more values.
         stored_bytes: in the records of cold values.
         capacity_bytes: the most that these may take. Compaction needs the rest of the file.
     """
@@ -33,6 +34,7 @@ class Tier:
     has_damaged_copy: bool
     problem: str
     is_file_system_full: bool
+    is_full: bool
     stored_bytes: int
     capacity_bytes: int
     def __init__(self, engine: Engine, disk: Disk, limit_bytes: int) -> None: ...
@@ -47,6 +49,7 @@ class Tier:
         """Does a slice of background work, and handles timeouts. True: call again."""
 
     def may_pin(self, wanted_bytes: int, pinned_bytes: int) -> bool | None: ...
+    def values_unpinned(self) -> None: ...
     def cold_bytes(self, keyspace: Keyspace, database: int, slot: int) -> int:
         """The bytes of one slot's values on disk. It visits every key of the slot."""
 

@@ -50,7 +50,7 @@ from node.engine.tiering.command_keys cimport add_keys, reads_values
 from node.engine.tiering.disk cimport Disk, monotonic_ms
 from node.engine.tiering.log_compaction cimport LogCompactor, cold_word
 from node.engine.tiering.pin_budget cimport PinBudget
-from node.engine.tiering.spiller cimport UNKNOWN_BYTES, Spiller
+from node.engine.tiering.spiller cimport Spiller
 from node.engine.tiering.value_log cimport (
     RECORD_DAMAGED, RECORD_GOOD, RECORD_MISSING, RECORD_UNREAD, STUCK_MS, LogCounters, Read, ValueLog, Verdict,
 )
@@ -182,6 +182,7 @@ cdef class Tier(BaseTier):
             waited_count = wait.earlier_count + (not wait.for_room)
             if waited_count == WAITS_MAX:
                 return False
+        self.spiller.fixed_bytes = min(self.spiller.fixed_bytes, <int64_t> self.keyspace.store.heap.used_bytes)  # after deletions
         if self.moves_all and waited_count == 0:
             self._move_all()
         # Making room now could move out the values that have just arrived.
@@ -390,6 +391,9 @@ cdef class Tier(BaseTier):
         while entry != NULL and is_cold(entry):
             if copy == NULL and self._is_overdrawn():
                 raise UnreadableValue(b"OOM the value is on disk, and no other value can move there to make room for it", entries.changes)
+            if copy == NULL and not entries.applying and self._is_above(self.engine.evictor.limit_bytes):
+                if self.engine.evictor.room_refusal(entry_cold(entry).record_bytes) is not None:
+                    raise UnreadableValue(b"OOM this command's values are on disk, and do not fit below 'memory-limit'", entries.changes)
             self.blocking_count += 1
             read = self._read_now(entry_cold(entry)[0], True)
             checkpoint(READ_WORK)
@@ -435,6 +439,10 @@ cdef class Tier(BaseTier):
             return True
         outcome = self.pin_budget.grant(wanted_bytes, limit_bytes)
         return None if outcome == SPILL_LATER else outcome == SPILL_DONE
+
+    def values_unpinned(self):
+        """Call it when values that could not move now can."""
+        self.spiller.forget_sweep()
 
     cdef object cold_values(self, Entries entries, bint all_slots):
         return ColdReader(entries, self.log, all_slots and entries is self.keyspace, self._on_unreadable)
@@ -510,14 +518,20 @@ cdef class Tier(BaseTier):
     cdef bint has_room(self) noexcept:
         if self.log.write_error != 0 or self.log.disk.silent_ms(True) > STUCK_MS:
             return False
-        return self.log.space.live_bytes + BLOCK_BYTES <= self.log.capacity_bytes()
+        return not self._is_full()
+
+    # Large values leave a part of their blocks empty, so the blocks can run out long before the capacity.
+    cdef bint _is_full(self) noexcept:
+        if self.log.space.live_bytes + BLOCK_BYTES > self.log.capacity_bytes():
+            return True
+        return self.outcome == SPILL_IMPOSSIBLE and self.log.wanted_blocks > 0 and self.log.space.live_bytes >= self.rest_live_bytes > 0
 
     cdef bint is_overfull(self) noexcept:
         return self.log.space.live_bytes > self.log.capacity_bytes() and not self.log.blocks.is_capped
 
     # Whether the keys, and the values that cannot move, fill the RAM.
     cdef inline bint _is_at_floor(self) noexcept:
-        return self.spiller.movable_bytes != UNKNOWN_BYTES and self.spiller.movable_bytes < self.engine.evictor.limit_bytes // FLOOR_PARTS
+        return self.spiller.is_at_floor(self.engine.evictor.limit_bytes, self.engine.evictor.limit_bytes // FLOOR_PARTS)
 
     cdef int spill(self) except -1:
         if self.outcome == SPILL_IMPOSSIBLE and self.log.space.live_bytes >= self.rest_live_bytes and monotonic_ms() < self.rest_until_ms:
@@ -656,6 +670,10 @@ cdef class Tier(BaseTier):
     @property
     def is_file_system_full(self):
         return self.log.blocks.is_capped
+
+    @property
+    def is_full(self):
+        return self.log.blocks.is_capped or self._is_full()
 
     @property
     def stored_bytes(self):

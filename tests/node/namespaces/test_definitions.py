@@ -165,8 +165,20 @@ async def test_a_copied_snapshot_names_the_namespaces_that_stay_behind(nursery, 
 def test_the_commands_of_the_manual_are_accepted(tmp_path: Path) -> None:
     lines = (Path(__file__).parents[3] / "docs/use/namespaces.md").read_text().splitlines()
     node = started(tmp_path, *(each.replace(" ", "=", 1) for each in lines if each.startswith("namespace ")))
-    assert list(column(node, "keys")) == ["default", "jobs", "reports"]
-    assert {run(node, each) for each in lines if each.startswith("NAMESPACE ")} == {"OK"}
+    assert list(column(node, "keys")) == ["default", "reports", "sessions"]
+    assert {run(node, each) for each in lines if each.startswith("NAMESPACE SET")} == {"OK"}
+
+
+@pytest.mark.parametrize("prefix", ["session:*", "a:,b:"])
+def test_a_prefix_that_looks_like_a_pattern_gets_a_warning(tmp_path: Path, caplog, prefix) -> None:
+    assert run(started(tmp_path), f"NAMESPACE SET a PREFIX {prefix}") == "OK"
+    assert "is taken literally" in caplog.text
+
+
+def test_a_second_line_of_the_same_name_gets_a_warning(tmp_path: Path) -> None:
+    lines = ("namespace=a PREFIX a: EVICT no", "namespace=b PREFIX b:", "namespace=a PREFIX c:")
+    (warning,) = started(tmp_path, *lines).config.ignored()
+    assert "an earlier line for the namespace 'a' is ignored" in warning
 
 
 async def test_an_older_member_prevents_a_definition(nursery, tmp_path: Path, monkeypatch) -> None:

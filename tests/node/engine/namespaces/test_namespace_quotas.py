@@ -126,6 +126,43 @@ def test_a_full_namespace_can_be_read_and_emptied(full, line):
     assert full.engine.keyspace.changes > changes
 
 
+def test_the_workers_of_a_full_queue_can_note_what_they_take():
+    ours = shared(JOBS._replace(quota_bytes=400_000))
+    assert ours.pipeline([[b"LPUSH", b"j:queue", bytes(1000)]] * 500)[-1].startswith(b"-OOM")
+    assert b"-OOM" not in ours.feed(b"SET j:lock 1\r\nRPOP j:queue\r\nHSET j:taken 1 %b\r\n" % (b"j" * 1000))
+    write(ours, b"j:", range(1000))
+    assert statistics(ours)["jobs"]["bytes"] <= 400_000 * 33 // 32 + 200
+
+
+@pytest.mark.parametrize("prefixes", [b"PREFIX 1 f:", b""], ids=["own", "shared"])
+def test_an_index_counts_for_the_namespace_of_its_keys(prefixes):
+    ours, chance = shared(FLOOD._replace(quota_bytes=1 << 20)), random.Random(1)
+    assert ours.feed(b"FT.CREATE i %b SCHEMA body TEXT\r\n" % prefixes) == OK
+    ours.pipeline([[b"HSET", b"other:%d" % number, b"body", b"word"] for number in range(500)])
+    before_bytes = ours.engine.keyspace.memory()["used_bytes"]
+    for number in range(1500):
+        ours.call(b"HSET", b"f:%d" % number, b"body", chance.randbytes(160).hex(" ", 4).encode())
+    settle(ours)
+    assert 0.8 < (ours.engine.keyspace.memory()["used_bytes"] - before_bytes) / (1 << 20) < 1.2
+    assert statistics(ours)[DEFAULT]["keys"] == 500
+    assert ours.call(b"DEBUG", b"AUDIT") == ours.call(b"FT.DROPINDEX", b"i") == OK
+    assert_exact(ours)
+
+
+def test_a_key_that_moves_with_its_slot_passes_the_quota():
+    ours = shared(JOBS, settings=["cluster-enabled=yes"])
+    engine = ours.engine
+    engine.set_owners([b"127.0.0.1:1"])
+    engine.set_slot_range(0, 16383, 0)
+    engine.set_self_owner(0, True)
+    engine.set_serving(True)
+    write(ours, b"j:", range(1000))
+    words = (b"RESTORE-ASKING", b"j:new", b"0", ours.value(b"DUMP", b"j:1"))
+    assert ours.call(*words).startswith(b"-OOM")
+    engine.set_importing(engine.keyspace.slot_of(b"j:new"), True)
+    assert ours.call(*words) == OK
+
+
 def test_memcached_clients_meet_the_quota(full):
     client = make_memcached(full.engine)(full.engine)
     assert client.feed(b"set j:new 0 0 1\r\nv\r\n") == b"SERVER_ERROR out of memory storing object\r\n"

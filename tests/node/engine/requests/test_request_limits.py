@@ -7,6 +7,7 @@ import pytest
 from node.commands import all_commands
 from node.config.config import Config
 from node.engine.requests.request_limits import ARGUMENTS_ALWAYS_ACCEPTED, size_refusal
+from tests.support.oracle import Ours
 
 ROWS = [spec for spec in all_commands() if "admin" not in spec.flags]
 
@@ -38,3 +39,10 @@ def test_the_size_of_an_element_is_limited_in_every_collection_and_no_string():
     assert refused >= {"sadd", "hset", "rpush", "zadd", "xadd", "geoadd"}
     assert refused.isdisjoint({"set", "append", "restore", "sismember"})
     assert not any(size_refusal(member, spec, 3, 256_000_000) for spec in ROWS)
+
+
+def test_an_element_is_measured_also_if_it_lies_in_the_input():
+    """So it does behind a command that has waited."""
+    ours = Ours()
+    ours.cluster, ours.config = object(), SimpleNamespace(integer=lambda _name: 1)
+    assert b"an element above 256000 bytes" in ours.call(b"RPUSH", b"list", bytes(256_001))

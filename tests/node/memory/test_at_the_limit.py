@@ -1,0 +1,68 @@
+"""On a full node, refused means unchanged: random requests, and the cases that they cannot make up."""
+
+import pytest
+
+from tests.support.at_the_limit import LIMIT, problems
+from tests.support.engines import Clocked, answers
+from tests.support.namespace_engine import shared, write
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("first", range(0, 16, 8))
+def test_random_requests(first):
+    assert [each for seed in range(first, first + 8) for each in problems(seed)] == []
+
+
+@pytest.mark.long
+def test_more_random_requests():
+    assert [each for seed in range(100, 200) for each in problems(seed)] == []
+
+
+@pytest.mark.parametrize("name", [b"ZADD", b"MSET", b"SADD"])
+def test_a_write_whose_arguments_fit_runs_to_its_end(name):
+    ours = shared(policy="noeviction", maxmemory=1 << 20)
+    words = [word for number in range(60_000) for word in (b"%d" % number, b"m%d" % number)]
+    assert not ours.call(name, *[b"key"] * (name != b"MSET"), *words).startswith(b"-")
+    assert ours.call(b"SET", b"next", b"1").startswith(b"-OOM")
+
+
+def test_arguments_that_cannot_fit_abort_a_transaction():
+    ours = shared(maxmemory=LIMIT)
+    *_, reply = ours.pipeline([[b"MULTI"], [b"INCR", b"n"], [b"RPUSH", b"list", bytes(LIMIT)], [b"EXEC"]])
+    assert reply.startswith(b"-EXECABORT")
+    assert ours.value(b"DBSIZE") == 0
+
+
+@pytest.mark.parametrize("marker_count", [1, 100])
+def test_evicting_a_scripts_small_keys_does_not_admit_the_next(marker_count):
+    ours = shared(policy="volatile-lru", maxmemory=LIMIT)
+    script = b"for at = 1, ARGV[1] do redis.call('SETEX', at, 60, 1) end redis.call('RPUSH', 'list', ARGV[2])"
+    ours.pipeline([[b"EVAL", script, b"0", b"%d" % marker_count, bytes(20_000)]] * 200)
+    assert ours.engine.keyspace.memory()["used_bytes"] < LIMIT + 50_000
+
+
+def test_a_full_node_moves_a_job():
+    ours = shared(policy="noeviction", maxmemory=100_000)
+    ours.call(b"RPUSH", b"jobs", b"a", b"b")
+    write(ours, b"key", range(2000))
+    assert answers(ours, "LMOVE jobs busy LEFT LEFT|BRPOPLPUSH jobs busy 1") == [b"a", b"b"]
+
+
+def test_old_leases_make_way_for_new_ones():
+    ours = shared(maxmemory=LIMIT)
+    first = answers(ours, "GET first LEASE 99999")[0][-1]
+    ours.feed(b"".join(b"GET %d LEASE 99999\r\n" % number for number in range(20_000)))
+    last = answers(ours, "GET last LEASE 99999")[0][-1]
+    assert len(ours.engine.leases) < 5_000
+    for name, token in ((b"first", first), (b"last", last)):
+        ours.call(b"SET", name, b"v", b"LEASE", token)
+    assert answers(ours, "EXISTS first|EXISTS last") == [0, 1]
+
+
+def test_an_invalidation_retries_no_blocked_client():
+    ours = Clocked()
+    answers(ours, "XADD stream 1-1 f v")
+    ours.connect().feed(b"XREAD BLOCK 0 STREAMS stream $\r\n")
+    hits = ours.engine.keyspace.hits
+    answers(ours, "INVALIDATE GONE tag")
+    assert ours.engine.keyspace.hits == hits

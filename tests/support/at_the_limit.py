@@ -1,0 +1,314 @@
+"""Random requests of every row of the command table, and of memcached, on a node that stands at a limit.
+
+    python -m tests.support.at_the_limit --seeds 2000
+
+A seed chooses the limit, the policy, tiering and a few rows. `Scene.check` holds the promises: a refused
+request has changed nothing, only what cannot fit is refused, and the limit holds at rest. A replica follows.
+"""
+
+import argparse
+import os
+import random
+import tempfile
+from collections import Counter
+from itertools import count
+
+from node.commands.syntax import parse
+from node.engine.data.audit import audit
+from node.engine.data.digest import digest
+from node.engine.namespaces.limits import Limits
+from node.engine.namespaces.namespaces import set_namespaces
+from node.engine.tiering.disk import Disk
+from node.engine.tiering.tier import Tier
+from node.memcached.listener import make_memcached
+from tests.support.engines import Clocked
+from tests.support.protocol import request
+from tests.support.tiering import KEYED_ROWS, building, type_for
+
+LIMIT = 2 << 20
+BALLAST_BYTES = 20_000
+SLACK_BYTES = 150_000  # two arenas, and the tables of new slots
+RESULT_BYTES = (50, 50, 30_000, LIMIT // 8, LIMIT * 3 // 4, 2 * LIMIT)
+LIMITS = ("maxmemory", "quota", "protected", "memory-limit")
+POLICIES = ("allkeys-s3fifo", "allkeys-lru", "allkeys-lfu", "volatile-lru", "volatile-ttl", "noeviction")
+FORMS = ("alone", "alone", "transaction", "script", "late in a script", "burst")
+MEMCACHED = (
+    *(b"%b @ 0 0 #\r\n$\r\n" % verb for verb in (b"set", b"add", b"replace", b"append", b"prepend")),
+    *(b"cas @ 0 0 # 1\r\n$\r\n", b"ms @ #\r\n$\r\n", b"ms @ # MA N9\r\n$\r\n", b"ma @ N9\r\n"),
+    *(b"incr @ 1\r\n", b"decr @ 1\r\n", b"mg @ v N9\r\n", b"get @\r\n", b"gets @\r\n", b"gat 9 @\r\n"),
+    *(b"touch @ 9\r\n", b"delete @\r\n", b"md @\r\n"),
+)
+WRITES = [row for row in KEYED_ROWS if "denyoom" in row.flags]
+REPEATING = [row for row in WRITES if "..." in row.arguments]
+# They keep only hashes of their arguments. All others are refused if the arguments alone cannot fit.
+SKETCHES = ("hyperloglog", "bloom")
+CALL = b"return redis.call(unpack(ARGV))"
+MARK_AND_CALL = b"redis.call('SET', KEYS[1], 1, 'EX', 60) " + CALL
+SCRIPT_WORDS_MAX = 7_000  # of Lua's unpack
+WORDS = {
+    **dict.fromkeys(("seconds", "milliseconds", "ttl"), b"99999"),
+    "path": b"$",
+    "id": b"*",
+    "min": b"0",
+    "max": b"-1",
+    "error-rate": b"0.01",
+    "encoding": b"u8",
+}
+
+
+def is_move(row):
+    return len(row.key_specs) == 2 and "delete" in row.key_specs[0].access
+
+
+class Drawing:
+    """One request of a row, whose result has roughly `result_bytes` if the row allows that."""
+
+    def __init__(self, chance, row, result_bytes, has_many):
+        self.chance, self.row, self.result_bytes = chance, row, result_bytes
+        self.repeats = max(result_bytes // 60 if has_many else chance.choice((1, 3, 100)), 1)
+        self.text_bytes = 1 if self.repeats > 100 else max(result_bytes // self.repeats, 1)
+        self.numbers = count()
+        self.words = [*row.name.encode().split(b"|"), *self._all(parse(row.arguments), 1)]
+
+    def _all(self, arguments, repeats):
+        words = []
+        for each in arguments:
+            if each.optional and self.chance.random() > (0.9 if each.multiple else 0.15):
+                continue
+            times = self.repeats if each.multiple and repeats == 1 else 1
+            if each.name in ("numkeys", "numfields"):
+                words.append(b"%d" % self.repeats)
+                continue
+            for at in range(times):
+                words += [each.token.encode()] if each.token and (at == 0 or each.multiple_token) else []
+                words += self._one(each, repeats * times)
+        return words
+
+    def _one(self, argument, repeats):
+        chance, name = self.chance, argument.name
+        if argument.kind in ("block", "oneof"):
+            children = argument.children
+            return self._all(children if argument.kind == "block" else [chance.choice(children)], repeats)
+        if argument.kind == "pure-token":
+            return []
+        if argument.kind == "key" and repeats > 3:
+            return [b"n:%d" % next(self.numbers)]
+        if argument.kind == "key":
+            return [chance.choice((b"n:source", b"n:source", b"n:new", b"n:expired"))]
+        if name in ("offset", "capacity"):
+            return [b"%d" % (self.result_bytes * (8 if self.row.group == "bitmap" else 1))]
+        if name in WORDS or argument.kind != "string":
+            return [WORDS.get(name, b"1")]
+        text = (b"%d" % next(self.numbers)).ljust(1 if name == "field" else self.text_bytes, b"x")
+        return [b'"%b"' % text if name == "json" else text]
+
+
+class Scene:
+    def __init__(self, seed):
+        self.chance = chance = random.Random(seed)
+        self.kind, self.policy = chance.choice(LIMITS), chance.choice(POLICIES)
+        self.is_tiered = self.kind == "maxmemory" and chance.random() < 0.4
+        self.ours, self.replica = Clocked(hash_key=b"k" * 16), Clocked()
+        self.engine, self.keyspace = self.ours.engine, self.ours.engine.keyspace
+        self.memcached = make_memcached(self.engine)(self.engine)
+        self.engine.evictor.set_policy(self.policy)
+        self.engine.effects.resize(1 << 25)
+        self.engine.effects.activate()
+        self.replica.engine.keyspace.replica_mode = True
+        self.replica.session.start_applying(0)
+        self.offset = 0
+        if self.is_tiered:
+            with tempfile.TemporaryFile() as file:
+                Tier(self.engine, Disk(os.dup(file.fileno()), align_bytes=512), 1 << 28)
+        self.rows = [
+            *chance.sample(WRITES, 2),
+            chance.choice(REPEATING),
+            chance.choice((None, *KEYED_ROWS[seed % 40 :: 40])),
+        ]
+        self.sizes, self.has_many = chance.sample(RESULT_BYTES, 3), chance.random() < 0.25
+
+    def set_limit(self, limit_bytes):
+        if self.kind in ("quota", "protected"):
+            set_namespaces(self.engine, [Limits("n", 0, (b"n:",), limit_bytes, self.kind == "quota")])
+        elif self.kind == "maxmemory":
+            self.engine.evictor.set_limit(limit_bytes)
+        else:
+            self.engine.evictor.set_limit(64 * limit_bytes)
+            self.engine.evictor.set_ceiling(limit_bytes, 3 << 20)  # the smallest reserve
+
+    def used_bytes(self):
+        if self.keyspace.namespaces is not None:
+            return self.keyspace.namespaces.statistics()["n"]["bytes"]
+        return self.keyspace.memory()["used_bytes"]
+
+    def rest(self):
+        """Does the work of the background."""
+        namespaces, tier = self.keyspace.namespaces, self.keyspace.tier
+        while self.keyspace.free_some(1 << 20) or self.engine.evictor.evict_some():
+            pass
+        while namespaces is not None and namespaces.work_some():
+            pass
+        if tier is not None:
+            self.ours.call(b"PING")  # it waits for the disk
+        self.keyspace.free_some(1 << 20)
+
+    def fill(self, type_name):
+        """A source of this type, and ballast up to the limit or just past it. Returns the room left."""
+        chance, ours = self.chance, self.ours
+        self.set_limit(0)
+        ours.call(b"FLUSHALL")
+        self.rest()
+        ours.pipeline(building(type_name, b"n:source", chance.choice((3, 3, 300)), b"t" * 3000))
+        ours.call(b"SET", b"n:expired", b"1", b"PX", b"1")
+        ours.advance(5)
+        lacking = LIMIT * (4 if self.is_tiered else 1) - self.used_bytes()
+        lacking += chance.choice((-LIMIT // 2, -100_000, 50_000))
+        ttl, value = [b"EX", b"9999"], bytes(BALLAST_BYTES)
+        lasting = chance.choice((0, 0.5, 1))
+        ours.pipeline(
+            [
+                [b"SET", b"n:%d" % number, value, *ttl * (chance.random() >= lasting)]
+                for number in range(lacking // BALLAST_BYTES)
+            ]
+        )
+        self.set_limit(LIMIT)
+        self.rest()
+        self.set_limit(LIMIT)
+        return LIMIT - self.used_bytes()
+
+    def state(self):
+        return digest(self.keyspace), self.keyspace.evicted
+
+    def draw(self):
+        """Returns the row, the form, the bytes to send, and a name for them."""
+        chance = self.chance
+        row, result_bytes = chance.choice(self.rows), chance.choice(self.sizes)
+        if row is None:
+            line = chance.choice(MEMCACHED).replace(b"@", chance.choice((b"n:source", b"n:new")))
+            size = min(result_bytes, 1_000_000)
+            return None, "memcached", line.replace(b"#", b"%d" % size).replace(b"$", b"v" * size), line
+        words, form = Drawing(chance, row, result_bytes, self.has_many).words, chance.choice(FORMS)
+        if len(words) > SCRIPT_WORDS_MAX and form != "transaction":
+            form = "alone"
+        if form == "alone" and "blocking" in row.flags:
+            form = "transaction"
+        data = {
+            "alone": [words],
+            "transaction": [[b"MULTI"], words, [b"EXEC"]],
+            "script": [[b"EVAL", CALL, b"0", *words]],
+        }.get(form) or [[b"EVAL", MARK_AND_CALL, b"1", b"n:mark", *words]]
+        about = b"%b, %d words" % (b" ".join(word[:12] for word in words[:6]), len(words))
+        return row, form, b"".join(map(request, data)), about
+
+    def send(self, form, data):
+        """Returns whether it was refused for lack of memory."""
+        if form == "memcached":
+            return self.memcached.feed(data).startswith(b"SERVER_ERROR out of memory")
+        reply = self.ours.session.feed(data)[:200]
+        self.ours.errors.clear()  # what they break shows in the checks
+        return b"-OOM " in reply
+
+    def check(self):
+        """Runs one request, and yields each promise that it breaks."""
+        row, form, data, self.about = self.draw()
+        self.form = form
+        room_bytes = self.fill("string" if row is None else type_for(row))
+        if form == "burst":
+            yield from self._check_burst(data)
+            return
+        before, used_bytes, breaks = self.state(), self.used_bytes(), self.engine.effects.breaks
+        is_refused = self.send(form, data)
+        if self.engine.effects.breaks != breaks:
+            yield "it has cost the replica a full sync"
+        # At the brink of memory-limit, a script is stopped wherever it is.
+        if is_refused and (form, self.kind) != ("late in a script", "memory-limit"):
+            self.rest()
+            if self.state() != before:
+                yield "refused, but keys were changed or evicted"
+            yield from self._check_refusal(row, form, data, room_bytes)
+        elif not is_refused:
+            yield from self._check_limit(row, used_bytes, len(data))
+
+    def _can_evict(self):
+        return self.is_tiered or (self.policy.startswith("allkeys") and self.kind != "protected")
+
+    def _check_refusal(self, row, form, data, room_bytes):
+        if row is not None and form != "late in a script" and ("denyoom" not in row.flags or is_move(row)):
+            yield "refused, though it adds nothing"
+        # Near memory-limit, each of very many arguments counts with the most that it could take.
+        if len(data) > LIMIT // 4 and (
+            row is None or row.group not in SKETCHES or self.kind == "memory-limit"
+        ):
+            return
+        self.set_limit(0)
+        used_bytes = self.used_bytes()
+        self.send(form, data)
+        self.rest()
+        if max(self.used_bytes() - used_bytes, 0) + SLACK_BYTES < (
+            LIMIT // 2 if self._can_evict() else room_bytes
+        ):
+            yield "refused, though its result fits"
+
+    def _check_limit(self, row, before_bytes, request_bytes):
+        peak_bytes = self.used_bytes()
+        is_amplifier = row is not None and ("offset" in row.arguments or "capacity" in row.arguments)
+        if self.is_tiered and not is_amplifier and peak_bytes > 3 * LIMIT + 8 * request_bytes:
+            yield "it has brought the disk's values into RAM"
+        if self.kind == "memory-limit" and peak_bytes - before_bytes > (3 << 20) + SLACK_BYTES:
+            yield "it has taken more than the reserve of memory-limit"
+        self.rest()
+        is_relieved = self._can_evict() and not self.is_tiered  # some values cannot move
+        if self.used_bytes() > (LIMIT if is_relieved else max(peak_bytes, LIMIT) + SLACK_BYTES):
+            yield "the limit does not hold at rest"
+
+    def _check_burst(self, data):
+        """The same write to new keys, again and again, with no rest between."""
+        largest_bytes, start_bytes = 0, self.used_bytes()
+        for number in range(min(100, 4 * LIMIT // len(data))):
+            used_bytes = self.used_bytes()
+            self.send("burst", data.replace(b"\nn:new", b"\nn:+%02d" % number))
+            largest_bytes = max(largest_bytes, self.used_bytes() - used_bytes)
+            if self.kind == "memory-limit":
+                self.set_limit(LIMIT)
+            self.follow()
+        self.rest()
+        if self.used_bytes() > max(LIMIT, start_bytes) + largest_bytes + SLACK_BYTES and not self.is_tiered:
+            yield "the limit does not hold at rest"
+
+    def follow(self):
+        effects = self.engine.effects
+        self.replica.now_ms = self.ours.now_ms
+        self.replica.feed(effects.read(self.offset, 1 << 30) or b"")
+        self.replica.engine.keyspace.free_some(1 << 20)
+        self.offset = effects.offset
+
+
+def problems(seed, request_count=8):
+    """What one seed finds: (the broken promise, the circumstances)."""
+    scene = Scene(seed)
+    for _ in range(request_count):
+        found = list(scene.check())
+        scene.follow()
+        if not found and digest(scene.replica.engine.keyspace) != digest(scene.keyspace):
+            found.append("the replica differs")
+        where = f"seed {seed}, {scene.kind}{', tiered' * scene.is_tiered}, {scene.policy}, {scene.form}"
+        if found := found + audit(scene.keyspace):
+            return [(each, f"{where}: {scene.about!r}") for each in found]
+    return []
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
+    parser.add_argument("--first", type=int, default=0)
+    parser.add_argument("--seeds", type=int, default=500)
+    options, counts = parser.parse_args(), Counter()
+    for seed in range(options.first, options.first + options.seeds):
+        for promise, where in problems(seed):
+            counts[promise] += 1
+            print(f"{promise}: {where}", flush=True)
+    print(dict(counts) or "nothing found")
+    return bool(counts)
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())
