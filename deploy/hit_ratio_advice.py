@@ -1,6 +1,7 @@
 """Turns the shards' `INFO hitratio` into a curve and a few sentences, for `advise` and the console. No I/O.
 
-A sentence names only sizes that the nodes simulate, and only figures whose sample is large enough.
+A sentence names only sizes that the nodes simulate, and only figures whose sample is large enough. Where an
+exact counter contradicts the sample, the advice says so, and does not advise less memory.
 """
 
 from __future__ import annotations
@@ -11,18 +12,27 @@ from typing import Final
 
 from client.cluster_view import ClusterView
 from client.databases import crowded_databases, held_by
-from client.namespace_usage import total_usage
+from client.namespace_usage import node_usage, total_usage
 from client.node_view import NodeView, Views
 from client.problems import NEARLY_FULL
 from client.units import duration, percent, size
 from gossip.slots import SLOT_COUNT
-from node.monitoring.hit_ratio import CURVE, NAMESPACE_PREFIX, PERCENTS, REASONS, combine, namespace_fields
+from node.monitoring.hit_ratio import (
+    CURVE,
+    NAMESPACE_PREFIX,
+    PERCENTS,
+    REASONS,
+    UNSAMPLED,
+    combine,
+    namespace_fields,
+)
 
 SAMPLED_MISSES_MIN: Final = 50  # fewer do not tell the shares of the reasons
 NAMESPACES_NAMED: Final = 3  # in each kind of sentence
 SIMULATION_ERROR: Final = 0.03  # a larger gap at the present size is the cache's, and not the sample's
 YOUNG_S: Final = 300  # only a forecast that has just begun has a shorter window
 NEVER_READ_MIN: Final = 0.05  # of all data: less is not worth a sentence
+UNSEEN_MIN: Final = 0.2  # of the misses, the data or the reads: if the sample lacks less, it is believed
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,16 +122,21 @@ def hit_ratio_advice(members: Views, target: float | None = None) -> HitRatioAdv
     }
     total, reaching = _measured(fields, list(namespaces.values())), None
     if total.curve:
+        at_replicas = list(_on_replicas(members))
+        doubts = [*at_replicas, *_on_large_keys(total, fields)]
         sentences = [
             *(f"{each.what[:1].upper()}{each.what[1:]}. {each.do}" for each in crowded),
-            *_on_memory(total, shards),
+            *_on_memory(total, shards, may_shrink=not doubts),
+            *doubts,
             *_on_limits(shards),
             *_on_quotas(namespaces, shards),
             *_on_misses(total, namespaces),
-            *_on_unread(total, namespaces),
+            *_on_hot_misses(total, fields),
+            *(() if doubts else _on_unread(total, namespaces)),
         ]
         if target is not None:
-            reaching = next((each for each in total.reachable() if each.hit_ratio >= target), None)
+            points = [each for each in total.reachable() if each.percent >= 100 or not doubts]
+            reaching = next((each for each in points if each.hit_ratio >= target), None)
             sentences.append(_on_target(total, target, reaching, shards))
     else:
         sentences = [
@@ -191,7 +206,7 @@ def _gains(measured: Measured) -> list[Point]:
     return found
 
 
-def _on_memory(total: Measured, shards: Sequence[NodeView]) -> Iterator[str]:
+def _on_memory(total: Measured, shards: Sequence[NodeView], *, may_shrink: bool) -> Iterator[str]:
     quarter, half, present = map(total.at, (25, 50, 100))
     hits = f"Hits are {percent(total.hit_ratio or 0)}."
     if not any(each.number("maxmemory") for each in shards):
@@ -215,21 +230,53 @@ def _on_memory(total: Measured, shards: Sequence[NodeView]) -> Iterator[str]:
     if total.falls_short:
         simulated = percent(present.hit_ratio)
         yield f"A simulation hits {simulated} at the present size, so its curve may be too high."
+    elif not may_shrink:
+        yield "What less memory would do is unknown."
     elif _is_better(present.hit_ratio, half.hit_ratio):
-        yield f"With half the memory they would be {percent(half.hit_ratio)}."
+        yield f"With half the memory they would be {percent(half.hit_ratio)}.{_caution(half, shards)}"
     elif _is_better(present.hit_ratio, quarter.hit_ratio):
-        yield f"Half the memory would hit as often.{_caution(total, half, shards)}"
+        yield f"Half the memory would hit as often.{_caution(half, shards)}"
     else:
-        yield f"Half the memory would hit as often, and so would a quarter.{_caution(total, quarter, shards)}"
+        yield f"Half the memory would hit as often, and so would a quarter.{_caution(quarter, shards)}"
 
 
-def _caution(total: Measured, point: Point, shards: Sequence[NodeView]) -> str:
+def _caution(point: Point, shards: Sequence[NodeView]) -> str:
     """A hit ratio says nothing about writes, which fail where the data neither fits nor may be evicted."""
-    protects = any(not each.info.get("maxmemory_policy", "").startswith("allkeys") for each in shards) or any(
-        not each.evict for each in total_usage(each.info for each in shards).values()
-    )
-    is_tight = point.percent < 100 and total.data_bytes > point.bytes
-    return " But writes could fail, because not all keys may be evicted." if protects and is_tight else ""
+
+    def could_refuse(view: NodeView) -> bool:
+        protects = not view.info.get("maxmemory_policy", "").startswith("allkeys") or any(
+            not usage.evict for _, usage in node_usage(view.info)
+        )
+        room_bytes = view.number("hit_ratio_base_bytes") * point.percent / 100
+        return protects and view.number("hit_ratio_data_bytes") > room_bytes
+
+    is_risky = point.percent < 100 and any(map(could_refuse, shards))
+    return " But writes could fail, because not all keys may be evicted." if is_risky else ""
+
+
+def _on_replicas(members: Views) -> Iterator[str]:
+    reads = [
+        (each.role == "replica", each.number("keyspace_hits") + each.number("keyspace_misses"))
+        for each in members.values()
+        if isinstance(each, NodeView)
+    ]
+    share = sum(count for is_replica, count in reads if is_replica) / (sum(count for _, count in reads) or 1)
+    if share >= UNSEEN_MIN:
+        yield f"Replicas have served {percent(share)} of the reads. These figures leave those out."
+
+
+def _on_large_keys(total: Measured, fields: Mapping[str, str]) -> Iterator[str]:
+    if (unseen_bytes := int(fields[UNSAMPLED[1]])) > UNSEEN_MIN * total.data_bytes:
+        yield (
+            f"At least {size(unseen_bytes)} of the data is in a few very large keys, or in search indexes."
+            " The sample does not know how they are used."
+        )
+
+
+def _on_hot_misses(total: Measured, fields: Mapping[str, str]) -> Iterator[str]:
+    miss_count = sum(int(fields[name]) for name in REASONS)
+    if total.misses and (share := int(fields[UNSAMPLED[0]]) / (miss_count or 1)) >= UNSEEN_MIN:
+        yield f"A few hot keys outside the sample have {percent(share)} of the misses. They count as new."
 
 
 def _on_limits(shards: Sequence[NodeView]) -> Iterator[str]:
@@ -290,6 +337,8 @@ def _on_target(total: Measured, target: float, reaching: Point | None, shards: S
             f" the best is {round(best * 10_000) // 10 / 10:g}%."
         )
     per_shard = f" ({size(reaching.bytes / len(shards))} for each shard)" if len(shards) > 1 else ""
-    smaller = [each for each in total.curve if each.percent < reaching.percent]
+    smaller = [
+        each for each in total.reachable() if each.percent < reaching.percent and each.hit_ratio < target
+    ]
     short = f", and {size(smaller[-1].bytes)} does not" if smaller else ""
-    return f"{size(reaching.bytes)}{per_shard} reaches {wanted}{short}.{_caution(total, reaching, shards)}"
+    return f"{size(reaching.bytes)}{per_shard} reaches {wanted}{short}.{_caution(reaching, shards)}"

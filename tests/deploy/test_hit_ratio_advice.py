@@ -82,6 +82,26 @@ def test_a_sentence_ends_with(info, said):
     assert any(each.endswith(said) for each in sentences), sentences
 
 
+def test_one_full_shard_among_empty_ones_gets_a_caution():
+    empty, full = (
+        figures(FLAT, maxmemory_policy="noeviction", hit_ratio_data_bytes=each) for each in (1, GB)
+    )
+    assert "But writes could fail" in " ".join(hit_ratio_advice(cluster(empty, full)).sentences)
+
+
+@pytest.mark.parametrize("cause", ["very large keys", "Replicas have served 50%"])
+def test_less_memory_is_not_advised_against_an_exact_counter(cause):
+    unsampled_bytes = GB if cause == "very large keys" else 0
+    views = cluster(figures(FLAT, keyspace_hits=500, hit_ratio_unsampled_bytes=unsampled_bytes))
+    if not unsampled_bytes:
+        views[C] = replace(views[C], info={**views[C].info, "keyspace_hits": "1000"})
+    advice = hit_ratio_advice(views, 0.5)
+    text = " ".join(advice.sentences)
+    assert cause in text
+    assert "as often" not in text
+    assert advice.target.percent == 100
+
+
 @pytest.mark.parametrize(
     ("target", "size_bytes", "said"),
     [
