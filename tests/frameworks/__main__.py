@@ -90,19 +90,22 @@ class Job:
     memcached: bool = False
     secure: bool = False
     lacks_cluster_client: bool = False
+    needs_namespaces: bool = False
 
     def runs(self, mode: str) -> bool:
         if self.secure or mode == "secure":
             return self.secure and mode == "secure"
         if self.memcached or mode.startswith("memcached"):
             return self.memcached and mode.startswith("memcached")
-        return mode in ("single", "peer", *self.modes)
+        return mode in ("single", *self.modes) or (mode == "peer" and not self.needs_namespaces)
 
 
 JOBS: Final = {
     "redis-py": Job("python", "redis_py.py", ("group", "cluster", "proxy")),
     "celery": Job("python", "celery_job.py", ("group", "proxy")),
     "rq": Job("python", "rq_job.py", ("group", "proxy")),
+    "full-queue": Job("python", "full_queue.py", needs_namespaces=True),
+    "full-queue-js": Job("node", "full_queue.js", needs_namespaces=True),
     "huey": Job("python", "huey_job.py", ("group", "proxy")),
     "dramatiq": Job("python", "dramatiq_job.py", ("group", "proxy")),
     "django-redis": Job("python", "django_job.py", ("group", "proxy")),

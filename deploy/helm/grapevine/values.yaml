@@ -34,7 +34,7 @@ commonAnnotations: {} # for all objects
 config: {}
 
 # Quotas, TTLs and protection from eviction for groups of keys (docs/use/namespaces.md). For example:
-#   jobs: {prefixes: ["rq:"], evict: false, maxmemory: 10%}
+#   sessions: {prefixes: ["session:"], evict: false, maxmemory: 10%}
 #   reports: {db: 0, prefixes: ["report:"], maxmemory: 200mb, defaultTtlSeconds: 3600, maxTtlSeconds: 86400}
 namespaces: {}
 
