@@ -1,5 +1,6 @@
 """The commands on keys of any type: deleting, expiring, renaming, scanning and inspecting them."""
 
+from node.engine.data.hidden_databases import ARRIVED
 from functools import partial
 
 from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint8_t, uint32_t, uint64_t
@@ -32,6 +33,7 @@ from node.engine.memory.glob cimport glob_matches_long, glob_matches_within
 from node.engine.memory.hashing cimport SLOT_COUNT
 from node.engine.structures.recency cimport HEAT_FREQUENCY, HEAT_QUEUE, USE_READ, heat_frequency, heat_idle
 from node.engine.data.entries cimport note_use
+from node.engine.requests.engine cimport LEAVING
 from node.engine.data.keyspace cimport EXPIRY_NONE, Key
 from node.engine.data.tag_metadata cimport attach_tag_meta, is_word, tag_meta_text
 from node.engine.data.lists cimport list_is_quicklist
@@ -454,6 +456,8 @@ cdef int _flush(Session s, int database, bint own) except -1:
     cdef int number
     if s.argc > 2 or (s.argc == 2 and not span_is(s.argv[1], "ASYNC") and not span_is(s.argv[1], "SYNC")):
         return s.reply_syntax_error()
+    if own and s.engine.cluster and not s.apply_stream and _is_handing_over(s):
+        return s.reply_error("TRYAGAIN Slots of this database are being given to another shard: the voters are asked")
     if s.engine.leases is not None:
         s.engine.leases.end_all(database, s.key_prefix.text if own and s.key_prefix is not None else b"")
     if own:
@@ -473,6 +477,17 @@ cdef int _flush(Session s, int database, bint own) except -1:
         s.blocked = True
         return 0
     return s.reply_ok()
+
+
+# Whether another shard has a final copy of some of the client's keys, or we have one of theirs. Deleting key by key would miss that copy.
+cdef bint _is_handing_over(Session s) except -1:
+    cdef int slot
+    if s.key_prefix is not None:
+        return s.engine.migrating_to[s.key_prefix.slot] <= LEAVING
+    for slot in range(SLOT_COUNT):
+        if s.engine.migrating_to[slot] <= LEAVING:
+            return True
+    return s.keyspace.size(ARRIVED * s.keyspace.shown_count + s.database) > 0
 
 
 cdef int _flushdb(Session s) except -1:

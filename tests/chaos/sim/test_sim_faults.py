@@ -220,7 +220,6 @@ def test_every_kind_has_an_effect_to_look_for() -> None:
     assert set(EFFECTS) | set(IN_COMPANY) == set(KINDS)
 
 
-@pytest.mark.slow
 @pytest.mark.long
 @pytest.mark.parametrize("kind", IN_COMPANY)
 def test_kinds_that_need_others_have_an_effect(kind: str) -> None:

@@ -15,6 +15,7 @@ SAFETY_MS = 5_000
         ("row-01-killed-mid-write", 11),
         ("row-07-minority", 11),
         ("planned-failover", 11),
+        ("swarm", 3),
     ],
 )
 def test_no_invariant_breaks_under_faults(scenario: str, seed: int) -> None:

@@ -232,6 +232,16 @@ async def test_a_flush_at_any_step_of_a_move_brings_no_key_back(shards, autojump
         assert node.key_counts() == (0, 0, 0)
 
 
+@pytest.mark.parametrize("step", ["DATA", "PREPARE", "ACCEPT"])
+async def test_a_flush_of_a_prefix_moves_with_its_slot_or_is_refused(shards, autojump_clock, step):
+    client, replies = shards.source.node.connect(), []
+    assert client.feed(b"CLIENT PREFIX {k}\r\nSET own 1\r\n") == b"+OK\r\n+OK\r\n"
+    shards.at(step, lambda: replies.append(client.feed(b"FLUSHDB\r\n")))
+    await move(shards)
+    assert replies[0].startswith(b"+OK" if step == "DATA" else b"-TRYAGAIN")
+    assert shards.target.call("EXISTS {k}own") == (":0" if step == "DATA" else ":1")
+
+
 async def test_a_member_that_is_too_old_stops_a_move_whenever_it_comes(shards, autojump_clock):
     shards.member_changes = {"e": {"version": "0.1.0"}}
     shards.at("DATA", shards.publish)
