@@ -31,7 +31,7 @@ class BackupCommands:
 
     def __init__(self, config: Config, jobs: BackgroundJobs, files: Files, blocking: Blocking) -> None:
         self._config = config
-        self._jobs = jobs
+        self.jobs = jobs
         self._files = files
         self._blocking = blocking
         self._opened: dict[int, int] = {}  # session -> descriptor
@@ -50,7 +50,7 @@ class BackupCommands:
             try:
                 path = await self._blocking(store.begin, name)
                 size_bytes = await write_snapshot(
-                    snapshot, path, files=self._files, blocking=self._blocking, pause=self._jobs.pause,
+                    snapshot, path, files=self._files, blocking=self._blocking, pause=self.jobs.pause,
                     wanted=wanted,
                 )  # fmt: skip
                 digest: str = await self._blocking(store.sum, name)
@@ -62,7 +62,7 @@ class BackupCommands:
                 snapshot.close()
             return {b"file-bytes": size_bytes, b"sha256": digest.encode()}
 
-        return self._jobs.start(session, job)
+        return self.jobs.start(session, job)
 
     def seal(self, session: Session, name: str, manifest: bytes) -> Reply:
         """BACKUP SEAL: marks the backup as complete on all shards, and deletes older automatic backups.
@@ -118,7 +118,7 @@ class BackupCommands:
                 self._opened[session.id] = descriptor
             return OK
 
-        return self._jobs.start(session, job)
+        return self.jobs.start(session, job)
 
     def has_opened(self, session: Session) -> bool:
         """Whether this session has opened a file for BACKUP READ."""
@@ -146,4 +146,4 @@ class BackupCommands:
                 raise CommandError(f"ERR cannot {verb} {place}: {error.strerror}") from None
             return OK if reply is None else reply
 
-        return self._jobs.start(session, job)
+        return self.jobs.start(session, job)

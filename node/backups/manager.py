@@ -120,8 +120,14 @@ class Backups:
         return self._status(place)
 
     def hold(self, session: Session, hold_ms: int) -> Reply:
-        """BACKUP HOLD: pauses writes until BACKUP BEGIN, for at most `hold_ms`."""
-        outgoing = self._of(session)
+        """BACKUP HOLD: pauses writes until BACKUP BEGIN, for at most `hold_ms`.
+
+        Raises:
+            CommandError: TRYAGAIN while another shard has a copy of a key that was deleted here.
+        """
+        outgoing, keyspace = self._of(session), self._engine.keyspace
+        if not all(keyspace.exists(*each) for each in self.local.jobs.keys_in_transit):
+            raise CommandError("TRYAGAIN MIGRATE has yet to delete a key at its target")
         self._engine.pause(outgoing.hold(self._clock_ms(), hold_ms), False, OWNER)
         self._woken.set()
         return OK
