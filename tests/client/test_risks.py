@@ -33,6 +33,37 @@ def with_router(**info):
     return {**SAFE, router.address: router}
 
 
+def holding(used, quota=0, address=A, views=SAFE, evict="no", memory=0):
+    usage = USAGE.replace("bytes=0", f"bytes={used}").replace("maxmemory=0", f"maxmemory={quota}")
+    views = {**views, address: replace(views[address], data_bytes_max=memory)}
+    return telling(address, views, namespace_jobs=usage.replace("evict=no", f"evict={evict}"))
+
+
+def hitting(address=A, views=SAFE, **changes):
+    """Just enough reads and time, and just ten points below the simulation."""
+    info = {"hit_ratio_status": "ok", "hit_ratio_window_seconds": "120", "sampled_reads": "1000"}
+    ratios = {"hit_ratio_actual": "0.4", "hit_ratio_at_100pct": "0.5"}
+    return telling(address, views, **info | ratios | changes)
+
+
+def with_clock(ahead_s, error_s=0.125):
+    views = {address: replace(view, clock=ClockReading(0, 0.25)) for address, view in SAFE.items()}
+    return {**views, C: replace(SAFE[C], clock=ClockReading(ahead_s, error_s))}
+
+
+def everywhere(**info):
+    return {address: replace(view, info=INFO | info) for address, view in SAFE.items()}
+
+
+def lately(error):
+    return {f"grapevine_{error}_errors": "2", f"grapevine_{error}_last_time": "1", "server_time_usec": "1"}
+
+
+def with_router_elsewhere(views):
+    router = replace(SAFE[A], address=Address("10.0.0.9", 6379), role="router", id="")
+    return {**views, router.address: router}
+
+
 def in_zones(zones):
     views = SAFE
     for address, zone in zip(ADDRESSES, zones, strict=True):
@@ -86,6 +117,46 @@ def on_hosts(hosts):
         (telling(B, tls_ca_cert_expires_in_seconds="86400"), "tls-ca-cert-file expires in 1.0 days"),
         (telling(B, tls_server_cert_expires_in_seconds="-5"), "tls-cert-file has expired"),
         (telling(B, tls_server_cert_expires_in_seconds=str(31 * 86400)), ""),
+        (telling(B, tls_server_cert_expires_in_seconds=str(30 * 86400)), ""),
+        (telling(B, tls_server_cert_expires_in_seconds="0"), "has expired"),
+        (telling(B, tls_server_cert_expires_in_seconds="1"), "expires in 0.0 days"),
+        (telling(A, grapevine_backup_age_seconds=str(26 * 3600)), ""),
+        (telling(A, grapevine_backup_age_seconds=str(9999 * 3600)), "for 9999 hours"),
+        (telling(C, grapevine_clock_offset_ms="2000"), ""),
+        (with_clock(2.375), ""),
+        (with_clock(2.5), "is 2 s ahead"),
+        (holding(89, 100), ""),
+        (holding(90, 100), "jobs may not evict, and uses 90% of its quota on 10.0.0.1:7000. Its"),
+        (holding(90, 100, evict="yes"), ""),
+        (holding(90, memory=100), "uses 90% of maxmemory"),
+        (holding(1, 1, B, holding(90, 100)), "uses 100% of its quota on 10.0.0.1:7000, 10.0.0.2:7000"),
+        (holding(100, 100, C), ""),  # a replica
+        (hitting(), r"10.0.0.1:7000 is 40.*but 50.*same size\. "),
+        (hitting(B, hitting()), r"\(likewise 10.0.0.2:7000\)"),
+        (hitting(hit_ratio_actual="0.41"), ""),
+        (hitting(hit_ratio_status="warming"), ""),
+        (hitting(hit_ratio_window_seconds="119"), ""),
+        (hitting(sampled_reads="999"), ""),
+        (everywhere(grapevine_login_problem="why"), r"of 10.0.0.1:7000, \S+, \S+ and 1 more at"),
+        (telling(A, everywhere(grapevine_login_problem="why"), grapevine_login_problem=""), "4:7000 at"),
+        (telling(A, grapevine_settings_count="1"), ""),
+        (telling(C, grapevine_parameters="maxmemory=100,save="), "; empty on 10.0.0.3.*config set save"),
+        (with_router(grapevine_parameters="lease-ms=9000"), "run grapevine restart"),
+        ({**SAFE, C: replace(SAFE[C], cluster=False, info=INFO | {"grapevine_login_problem": "why"})}, ""),
+        (telling(C, everywhere(grapevine_parameters="save=1"), grapevine_parameters=""), "differ in save"),
+        (with_router_elsewhere(on_hosts("1111")), ""),
+        ({address: replace(view, lines=()) for address, view in on_hosts("1213").items()}, ""),
+        ({A: telling(A, hidden_db2="keys=7,bytes=9")[A]}, "database 2 is whole"),
+        (
+            telling(A, grapevine_crossslot_last_command="del", **lately("crossslot")),
+            "2 requests with CROSSSLOT",
+        ),
+        (telling(A, **lately("unfollowed_moved")), "has answered MOVED 2 times"),
+        (telling(A, spread_db1="keys=7,bytes=9"), ""),
+        (
+            telling(A, hidden_db1="keys=7,bytes=9"),
+            "database 1 is whole, but has 7 keys.*spread-databases .0 1",
+        ),
     ],
 )
 def test_each_risk_is_found_once_and_the_console_shows_it(views, what):
@@ -94,7 +165,6 @@ def test_each_risk_is_found_once_and_the_console_shows_it(views, what):
     assert {each.do for each in risks} <= {each.do for each in advise(views, build_rows(views))}
 
 
-@pytest.mark.extended
 def test_a_view_tells_how_far_the_members_clock_is_ahead():
     with NodeAhead() as node:
         clock = trio.run(observe, Address("127.0.0.1", node.port), 30_000).clock
@@ -104,3 +174,16 @@ def test_a_view_tells_how_far_the_members_clock_is_ahead():
 def test_differing_namespace_lines_need_a_restart():
     (risk,) = find_risks(telling(C, grapevine_parameters=INFO["grapevine_parameters"] + ",namespace=a"))
     assert "grapevine restart" in risk.do
+
+
+@pytest.mark.parametrize(
+    ("views", "urgent"),
+    [
+        (holding(99, 100), False),
+        (holding(100, 100), True),
+        (telling(B, tls_server_cert_expires_in_seconds="1"), False),
+        (telling(B, tls_server_cert_expires_in_seconds="0"), True),
+    ],
+)
+def test_a_risk_is_urgent_once_clients_notice_it(views, urgent):
+    assert [each.urgent for each in find_risks(views)] == [urgent]

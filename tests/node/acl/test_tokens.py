@@ -52,7 +52,6 @@ def test_no_byte_of_a_token_can_be_another() -> None:
             check_token(good[:at], "app", KNOWN, NOW)
 
 
-@pytest.mark.extended
 @settings(max_examples=200)
 @given(data=st.data())
 def test_whatever_strangers_say_is_refused_in_one_way(data: st.DataObject) -> None:

@@ -203,7 +203,6 @@ def test_a_backup_is_of_one_instant_or_none(seed: int) -> None:
         assert coordinator.refused or coordinator.dead
 
 
-@pytest.mark.extended
 def test_most_of_these_begin() -> None:
     """Else the test above would show nothing."""
     begun = 0

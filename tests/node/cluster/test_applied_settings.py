@@ -7,11 +7,17 @@ from dataclasses import replace
 import pytest
 
 from client.node_view import QUESTIONS
-from gossip.settings_register import NO_SETTINGS, SETTINGS_REGISTER, Settings
+from gossip.settings_register import NAMESPACES_ROW, NO_SETTINGS, SETTINGS_REGISTER, Settings
 from gossip.topology import ShardView, is_shard_register
 from gossip.votes import MessageError
 from node.cluster.applied_settings import AppliedSettings
-from node.config.cluster_parameters import VALUE_BYTES_MAX, compared_values, shared_values, why_not_shared
+from node.config.cluster_parameters import (
+    _SHOWN_CHARACTERS_MAX,
+    VALUE_BYTES_MAX,
+    compared_values,
+    shared_values,
+    why_not_shared,
+)
 from node.config.config import Config, ConfigError, SetError
 from node.config.redis_conf import BY_ANY_NAME, EVERY_PARAMETER
 from node.config.redis_defaults import differing_defaults
@@ -25,7 +31,7 @@ class Member:
         self.applied = AppliedSettings(self.config)
 
     def hear(self, settings, members="abc"):
-        self.applied.follow(replace(topology_of({}, (), free=members), settings=settings))
+        return self.applied.follow(replace(topology_of({}, (), free=members), settings=settings))
 
     def decide(self, **values):
         self.hear(self.applied.decided.changed(values))
@@ -74,6 +80,29 @@ def test_no_secret_file_address_or_parameter_of_the_start_is_shared():
 def test_bad_values_are_refused_before_any_vote(pairs, text):
     with pytest.raises(SetError, match=text):
         shared_values(pairs, {})
+
+
+def test_a_refusal_tells_an_unknown_name_and_names_the_first_needed_command():
+    with pytest.raises(SetError) as refusal:
+        shared_values([("nonesuch", "1")], {})
+    assert refusal.value.unknown
+    with pytest.raises(SetError, match="without CONFIG"):
+        shared_values([("rename-commands", "info a config b")], {})
+
+
+def test_a_value_may_be_as_long_as_the_limit_and_any_other_may_name_a_command():
+    for value in ("x" * VALUE_BYTES_MAX, "config"):
+        assert shared_values([("tls-ciphers", value)], {}) == {"tls-ciphers": value}
+
+
+def test_info_hides_new_names_of_commands_and_long_values():
+    def shown(setting):
+        return compared_values(Config.load(None, [setting]))
+
+    assert shown("rename-commands=keys a ping b") == shown("rename-commands=keys c ping d")
+    assert shown("rename-commands=keys a ping b") != shown("rename-commands=keys a echo b")
+    lengths = (_SHOWN_CHARACTERS_MAX, _SHOWN_CHARACTERS_MAX + 1)
+    assert ["=#" in shown(f"tls-ciphers={'x' * length}") for length in lengths] == [False, True]
 
 
 def test_the_cluster_overrides_the_file_and_a_local_value_lasts_until_the_next_decision():
@@ -211,3 +240,44 @@ def test_rewrite_refuses_a_file_that_would_not_start_without_a_setting(tmp_path)
         member.config.set_many([("appendonly", "yes")])
         member.config.rewrite()
     assert Node(Config.load(file)).config.text("write-durability") == "fsync"
+
+
+def test_a_member_says_whether_the_settings_are_new_also_if_it_is_alone():
+    member, settings = Member(), NO_SETTINGS.changed({"hz": None})
+    assert [member.hear(settings, "a") for _ in range(2)] == [True, False]
+    assert [member.applied.decides(name) for name in ("hz", "timeout")] == [True, False]
+
+
+def test_in_another_cluster_a_member_has_its_own_values_again(caplog):
+    caplog.set_level("INFO")
+    member = Member("hz=15")
+    member.decide(hz="20", nonesuch=None)
+    member.refuse("timeout", lambda: True)
+    member.hear(NO_SETTINGS.changed({"timeout": "5"}))
+    assert (member.config.integer("hz"), member.applied.refused) == (15, {"timeout": "not here"})
+    assert [each for each in caplog.messages if each.startswith("hz")] == [
+        "hz is '20' by the cluster's setting; it was '15'",
+        "hz is '15' without a cluster's setting; it was '20'",
+    ]
+    assert "nonesuch" not in caplog.text
+    member.config.hold({"hz": member.config.from_cluster("hz", "30")})
+    member.hear(NO_SETTINGS.changed({}))
+    assert member.config.integer("hz") == 30  # it has forgotten the first cluster's setting
+
+
+def test_namespaces_that_a_member_cannot_read_are_reported():
+    def cannot_read(text):
+        raise ValueError(f"what is {text}?")
+
+    member = Member()
+    member.applied.on_namespaces = cannot_read
+    member.decide(**{NAMESPACES_ROW: "this", "hz": "20", "timeout": None})
+    assert member.applied.refused == {NAMESPACES_ROW: "what is this?"}
+    assert member.applied.decided.values() == {"hz": "20"}
+
+
+def test_taking_a_decision_back_keeps_a_later_one():
+    before = Settings.from_data(None).changed({"hz": "15", "timeout": "1"})
+    later = before.changed({"hz": "20", "timeout": "2"}).changed({"timeout": "3"})
+    back = later.without(2, before)
+    assert (back.revision, back.values()) == (4, {"hz": "15", "timeout": "3"})

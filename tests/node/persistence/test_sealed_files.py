@@ -37,7 +37,6 @@ def read(where: Files, path: Path, at: int = 0, count_bytes: int = 1000) -> byte
         where.close(fd)
 
 
-@pytest.mark.extended
 @given(
     sizes=st.lists(st.integers(1, 3000), min_size=1, max_size=6),
     part=st.floats(0, 1),

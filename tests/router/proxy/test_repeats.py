@@ -9,7 +9,7 @@ import pytest
 from bench.harness.samples import rows
 from client.resp import encode_command
 from node.engine.data.digest import digest
-from router.proxy.repeats import is_repeatable
+from router.proxy.repeats import commands_of, footprint_of, is_repeatable, unrepeatable
 from tests.support.engines import Clocked
 from tests.support.sample_requests import samples
 
@@ -90,7 +90,6 @@ LINES = (
 COUNTS = {b"DEL", b"SADD", b"SREM", b"EXPIRE", b"PERSIST"}
 
 
-@pytest.mark.extended
 def test_a_repeatable_sequence_can_run_again_from_any_point(node):
     chance, repeated = Random(1), 0
     for _ in range(4_000):
@@ -129,3 +128,83 @@ def test_usual_pipelines_are_repeatable(line):
 )  # fmt: skip
 def test_memcached_requests(lines, repeatable):
     assert is_repeatable(*([b"memcached", line.encode() + b"\r\n", b"k"] for line in lines)) is repeatable
+
+
+def memcached(line, key=b"k"):
+    return [b"memcached", line.encode("latin-1") + b"\r\n", key]
+
+
+def described(footprint):
+    """What it observes, changes and decides, each as `key:letters`: v value, x expiry, e existence."""
+    letters = {"value": "v", "expiry": "x", "existence": "e"}
+
+    def text(aspects):
+        keys = sorted({key for key, _ in aspects})
+        return ",".join(
+            f"{key.decode()}:" + "".join(letter for name, letter in letters.items() if (key, name) in aspects)
+            for key in keys
+        )
+
+    parts = [text(each) or "-" for each in (footprint.observes, footprint.changes, footprint.decides)]
+    return " ".join([*parts, *["once"] * (not footprint.is_repeatable), *["global"] * footprint.is_global])
+
+
+@pytest.mark.parametrize(
+    ("words", "expected"),
+    [
+        *(
+            (line.encode().split(), expected)
+            for line, expected in {
+                "GET a": "a:v - -", "STRLEN a": "a:v - -", "TTL a": "a:vxe - -", "PING": "- - -",
+                "DBSIZE": "- - - global", "DEL a": "- a:vxe a:vxe", "MSET a 1": "- a:vxe a:vxe",
+                "SADD a 1": "- a:vxe a:e", "SREM a 1": "- a:vxe -", "INCR a": "a:v a:vxe a:e once",
+                "EXPIRE a 9": "a:e a:x -", "EXPIRE a 0": "a:e a:vxe -", "EXPIRE a -1": "a:e a:vxe -",
+                "EXPIREAT a 9": "a:e a:vxe -", "EXPIRE -a 9": "-a:e -a:x -", "GETEX a EX 9": "a:ve a:x -",
+                "GETEX a EX -1": "a:ve a:vxe -", "RENAME a b": "a:vxe a:vxe,b:vxe b:vxe once",
+                "CLUSTERSCAN 0": "- - - global", "NOSUCH a": "- - - once", "GET": "- - - once",
+            }.items()
+        ),
+        *(
+            (memcached(line), expected)
+            for line, expected in {
+                "get k": "k:v - -", "get Ck": "k:v - -", "gat 9 Ck": "k:ve k:x -", "touch k 9": "k:e k:x -",
+                "mg Tk v": "k:v - -", "mg k T9": "k:ve k:x -", "mg k N9": "- k:vxe - once",
+                "get -k": "k:v - -",
+                "ms k 1 T9": "- k:vxe k:vxe", "stats": "- - -", "": "- k:vxe - once", "\x80\x00k": "k:v - -",
+            }.items()
+        ),
+        (memcached("flush_all")[:2], "- - -"),
+    ],
+)  # fmt: skip
+def test_footprints(words, expected):
+    assert described(footprint_of(words)) == expected
+
+
+@pytest.mark.parametrize(
+    ("line", "repeatable"),
+    [
+        ("DBSIZE", True), ("DBSIZE; PING", True), ("GET a; DBSIZE", False), ("DEL a; DBSIZE", False),
+        ("DBSIZE; FLUSHDB", False), ("GET a; GET b", True),
+    ],
+)  # fmt: skip
+def test_a_command_on_a_whole_database_is_repeatable_alone(line, repeatable):
+    assert is_repeatable(*commands(line)) is repeatable
+
+
+@pytest.mark.parametrize(
+    ("line", "settled", "expected"),
+    [
+        ("SET a 1; SET b 1; INCR a", (), {0, 2}),  # a second SET would undo the INCR
+        ("SET a 1; SET a 2; SET b 1", (1,), {0, 1}),
+        ("SET a 1; GET a; SET a 2; GET a", (2,), {0, 1, 2}),
+        ("SET b 1; SUNIONSTORE b a; INCR a", (), {0, 1, 2}),
+        ("SET a 1; GET a; SET a 2", (), set()),
+    ],
+)
+def test_what_precedes_a_command_that_is_not_repeated_may_not_undo_it(line, settled, expected):
+    assert unrepeatable([footprint_of(words) for words in commands(line)], settled) == expected
+
+
+def test_a_request_is_split_into_the_commands_that_made_it():
+    made = [[b"SET", b"\r\n*1\r\n", b"x" * 12], [b"PING"], [b"MGET", *[b""] * 11]]
+    assert list(commands_of(b"".join(encode_command(*words) for words in made))) == made

@@ -1,0 +1,184 @@
+"""Changes of a cluster's settings, on members in this process."""
+
+import pytest
+import trio
+
+from gossip.register import ChangeRefused, NoMajority
+from gossip.settings_register import CHANGING_ROW, SETTINGS_REGISTER, Settings
+from node.cluster import settings as module
+from node.cluster.settings import OLDER, SILENT, ClusterSettings, Outcome
+from node.commands import cluster_settings
+from node.config.config import SetError
+from node.engine.requests.reply import CommandError
+from tests.node.follow.clusters import start_ours
+from tests.support.in_process import call
+from tests.support.waiting import until
+
+ROOM = "spread-databases-limit=16"
+
+
+@pytest.fixture(autouse=True)
+def _patient_confirmations(monkeypatch):
+    monkeypatch.setattr(module, "CONFIRM_MS", 20_000)
+
+
+@pytest.fixture
+async def pair(nursery, tmp_path):
+    return await start_ours(nursery, tmp_path, 2, ROOM)
+
+
+@pytest.fixture
+async def node(nursery, tmp_path):
+    """A cluster of one member."""
+    return (await start_ours(nursery, tmp_path, 1, ROOM)).nodes[0]
+
+
+def values(cluster, name):
+    return [each.config.show(name) for each in cluster.nodes]
+
+
+def refuse(node, name, value):
+    def check(new):
+        if str(new) == value:
+            raise ValueError("not here")
+
+    node.config.on_change(name, check, now=False)
+
+
+def after_each_vote(monkeypatch, node, react):
+    """`react` gets the number of the vote, from 1, and its function."""
+    propose, votes = node.service.propose, []
+
+    async def proposing(register, change, **options):
+        data = await propose(register, change, **options)
+        if register == SETTINGS_REGISTER:
+            votes.append(change)
+            await react(len(votes), change)
+        return data
+
+    monkeypatch.setattr(node.service, "propose", proposing)
+    return propose
+
+
+async def test_all_members_have_a_change_when_it_returns(pair):
+    first, second = (each.settings for each in pair.nodes)
+    assert await first.set([("hz", "20"), ("timeout", "5")]) == Outcome()
+    assert values(pair, "hz") == ["20", "20"]
+    assert await second.reset(["HZ"]) == Outcome()
+    assert (values(pair, "hz"), values(pair, "timeout")) == (["10", "10"], ["5", "5"])
+    fields = dict(first.info_fields())
+    assert (fields["grapevine_settings_revision"], fields["grapevine_settings_count"]) == (2, 1)
+
+
+@pytest.mark.parametrize("refusing", [0, 1])
+async def test_a_change_that_one_member_refuses_is_taken_back(pair, refusing):
+    settings = pair.nodes[0].settings
+    await settings.set([("hz", "15")])
+    for value in ("20", "10"):
+        refuse(pair.nodes[refusing], "hz", value)
+    for change in (lambda: settings.set([("hz", "20")]), lambda: settings.reset(["hz"])):
+        assert (await change()).refusal.reason == f"{pair.addresses[refusing]} refuses it: not here"
+        assert values(pair, "hz") == ["15", "15"]
+    assert (await settings.set([("hz", "20")], take_back=False)).refusal is not None
+    assert values(pair, "hz")[1 - refusing] == "20"
+    assert await settings.set([("timeout", "5")]) == Outcome()  # the old refusal is not about this change
+
+
+@pytest.mark.parametrize(("error", "verdict"), [("ERR unknown subcommand", OLDER), ("ERR busy", SILENT)])
+async def test_a_member_that_does_not_confirm_is_named(pair, monkeypatch, error, verdict):
+    def fails(_session):
+        raise CommandError(error)
+
+    monkeypatch.setattr(cluster_settings, "_settings", fails)
+    assert await pair.nodes[0].settings.set([("hz", "20")]) == Outcome(
+        None, {str(pair.addresses[1]): verdict}
+    )
+
+
+async def test_a_member_that_lags_is_waited_for_until_the_limit(pair, monkeypatch):
+    monkeypatch.setattr(module, "CONFIRM_MS", 100)
+    monkeypatch.setattr(pair.nodes[1].settings, "apply", lambda: None)
+    assert await pair.nodes[0].settings.set([("hz", "20")]) == Outcome(None, {str(pair.addresses[1]): SILENT})
+
+
+async def test_bad_values_and_early_changes_get_no_vote(node):
+    with pytest.raises(SetError):
+        await node.settings.set([("hz", "many")])
+    with pytest.raises(SetError, match="a command of its own"):
+        await node.settings.set([("spread-databases", "1"), ("hz", "20")])
+    starting = ClusterSettings(node.config, node.service, lambda: None, node.settings.databases)
+    with pytest.raises(ChangeRefused, match="still starting"):
+        await starting.set([("hz", "20")])
+    assert node.service.topology.settings.revision == 0
+
+
+async def test_a_retry_of_a_vote_that_was_decided_changes_nothing(node, monkeypatch):
+    async def retry(_number, change):
+        await propose(SETTINGS_REGISTER, change)
+
+    propose = after_each_vote(monkeypatch, node, retry)
+    await node.settings.change_namespaces(lambda text: text + "a DB 1")
+    await node.settings.change_namespaces(lambda text: text + " EVICT no")
+    assert (node.settings.applied.decided.revision, node.settings.applied.decided.namespaces) == (
+        2,
+        "a DB 1 EVICT no",
+    )
+
+
+async def test_an_attempt_that_lost_its_vote_is_made_again(node, monkeypatch):
+    propose = node.service.propose
+
+    async def loses_first(register, change):
+        change(None)
+        await propose(register, lambda data: Settings.from_data(data).changed({"timeout": "5"}).to_data())
+        return await propose(register, change)
+
+    monkeypatch.setattr(node.service, "propose", loses_first)
+    await node.settings.set([("hz", "20")])
+    assert node.settings.applied.decided.values() == {"timeout": "5", "hz": "20"}
+
+
+async def test_a_refused_change_that_cannot_be_taken_back_says_so(node, monkeypatch):
+    async def fail_second(number, _change):
+        if number == 2:
+            raise NoMajority(SETTINGS_REGISTER, node.service.topology.voter_set, (), {}, unknown=True)
+
+    refuse(node, "hz", "20")
+    after_each_vote(monkeypatch, node, fail_second)
+    with pytest.raises(ChangeRefused, match=r"not here.*may keep the change"):
+        await node.settings.set([("hz", "20")])
+
+
+async def test_the_kind_of_a_database_changes_only_while_it_is_empty(pair):
+    settings = pair.nodes[0].settings
+    await settings.set([("spread-databases", "0 1")])
+    assert values(pair, "spread-databases") == ["0 1", "0 1"]
+    await settings.set([("hz", "20")])
+    await settings.reset(["spread-databases", "hz"])
+    assert settings.applied.decided.values() == {}
+    assert await call(pair.address, "SET b v") == b"OK"
+    revision = settings.applied.decided.revision
+    with pytest.raises(SetError, match="database 0 has keys"):
+        await settings.set([("spread-databases", "1")])
+    assert settings.applied.decided.revision == revision  # not even a freeze
+
+
+@pytest.mark.parametrize("meanwhile", ["a key arrives", "the freeze ends", "another change"])
+async def test_what_happens_during_the_freeze_stops_the_change(node, monkeypatch, meanwhile):
+    check_members = module.check_members
+
+    async def check(service, revision, text):
+        if revision and meanwhile == "a key arrives":
+            raise SetError("spread-databases", "has keys")
+        if revision and meanwhile == "the freeze ends":
+            await until(lambda: node.settings.applied.decided.by_name[CHANGING_ROW].value is None)
+        if not revision and meanwhile == "another change":
+            await node.settings.copy_databases("0")
+        await check_members(service, revision, text)
+
+    monkeypatch.setattr(module, "check_members", check)
+    monkeypatch.setattr(module, "FREEZE_S", 0.01 if meanwhile == "the freeze ends" else 60)
+    with trio.fail_after(30), pytest.raises((SetError, ChangeRefused), match=r"has keys|too long|under way"):
+        await node.settings.set([("spread-databases", "1")])
+    assert node.config.text("spread-databases") != "1"
+    assert not module.changing_in(node.settings.applied.decided)
