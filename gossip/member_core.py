@@ -521,6 +521,7 @@ class MemberCore:
         self._apply_registers()
         self._stale = True
         if records:
+            self.before_removal = None  # also if this is the cluster that removed us
             self.detector.merge(records, records[0].member, now_ms)
         self.detector.announce(now_ms)
 

@@ -183,10 +183,10 @@ class Process(Membership):
 
     def owner_of(self, slot: int) -> str:
         """The member that we would send a client to, possibly ourselves; '' if there is none."""
-        shard_id = self.topology.slot_owner(slot)
+        shard_id = self.client_topology.slot_owner(slot)
         if self.leadership is not None and self.leadership[0] == shard_id:
             return self.id
-        shard = self.topology.shards.get(shard_id)
+        shard = self.client_topology.shards.get(shard_id)
         return "" if shard is None else shard.primary
 
     @property
