@@ -98,9 +98,10 @@ def crowded_databases(shards: Sequence[NodeView]) -> Iterator[Crowded]:
 
 
 class Selection(NamedTuple):
-    """A connection's database, and the cluster's layout if `spread-databases` is set."""
+    """A connection's database, the number of databases, and the layout if `spread-databases` is set."""
 
     number: int
+    database_count: int
     layout: DatabaseLayout | None
 
 
@@ -108,7 +109,7 @@ async def selection_of(node: Connection) -> Selection | None:
     """None if the server cannot tell, as Redis and versions before 0.8. Every user may ask."""
     match await node.request("HELLO", "DATABASES"):
         case [int(number), int(count), bytes(text)]:
-            return Selection(number, DatabaseLayout.parse(count, text.decode()) if text else None)
+            return Selection(number, count, DatabaseLayout.parse(count, text.decode()) if text else None)
     return None
 
 

@@ -96,6 +96,7 @@ class PatternDeletion:
         self._filter = (glob, b"TYPE", kind) if kind else (glob,)
         # Without `spread-databases`, database 0 lists the keys of whole databases too.
         self._skips_stored_names = not database and not glob.startswith(_STORED_NAMES)
+        self._database_count = math.inf  # older servers do not tell it
         self._seeds: list[Address] = []
         self._replicas: dict[Address, int] = {}
         self._matches: dict[Address, int] = {}
@@ -171,8 +172,9 @@ class PatternDeletion:
             try:
                 async with connect(seed) as node:
                     await _ask(node, "HELLO")
-                    if (now := await selection_of(node)) is not None and now.layout is not None:
-                        self._skips_stored_names = False
+                    if (now := await selection_of(node)) is not None:
+                        self._skips_stored_names &= now.layout is None
+                        self._database_count = now.database_count
             except (NoAnswer, _Disturbed, Failed) as error:
                 raise Failed(explain_no_answer(seed, str(error))) from None
             self._seeds, self._parts = [seed], {}
@@ -253,7 +255,7 @@ class PatternDeletion:
         passed = bisect_left(primary.slots, cursor >> SLOT_BITS)
         self._parts[primary.address] = passed / max(1, len(primary.slots)) if cursor else 1.0
         if (primary.line or primary.hidden) and self._skips_stored_names:
-            keys = [key for key in keys if database_of(key) <= 0]
+            keys = [key for key in keys if not 0 < database_of(key) < self._database_count]
         return cursor, keys
 
     async def _count_at(self, primary: _Primary) -> None:

@@ -5,10 +5,12 @@ node/engine/data/database_layout.py explains spread and whole. node/cluster/spre
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from node.config.config import StartError
 from node.engine.commands.keys import count_whole_keys
 from node.engine.data.database_layout import DatabaseLayout, Place
 from node.engine.data.whole_databases import home_of, prefix_of
@@ -18,6 +20,8 @@ if TYPE_CHECKING:
     from node.config.config import Config
     from node.engine.requests.engine import Engine
     from node.engine.requests.session import Session
+
+log = logging.getLogger("grapevine.cluster")
 
 SETTING: Final = "spread-databases"
 SNAPSHOT_FIELD: Final = b"spread-databases"  # the setting, in snapshots and backups
@@ -46,11 +50,18 @@ def layout_of(config: Config, text: str | None = None) -> DatabaseLayout:
     return DatabaseLayout(max(spread, config.integer("databases")), frozenset(range(spread)))
 
 
+def memcached_conflict(config: Config, layout: DatabaseLayout) -> str:
+    """Why this member's memcached port cannot work under this layout; '' if it can, or if there is none."""
+    has_port = any(map(config.integer, ("memcached-port", "memcached-tls-port")))
+    return "memcached clients use database 0, and need it spread" if has_port and layout.is_whole(0) else ""
+
+
 class MemberDatabases:
     """Keeps a member's engine at the layout of its configuration.
 
     Raises:
-        StartError: the configuration spreads a database that this member cannot store.
+        StartError: the configuration spreads a database that this member cannot store, or does not spread the
+            one of its memcached clients.
     """
 
     def __init__(self, config: Config, engine: Engine) -> None:
@@ -58,6 +69,8 @@ class MemberDatabases:
         self._text = config.text(SETTING)
         self._is_deciding = False
         self._changing: frozenset[int] = frozenset()
+        if engine.cluster and (reason := memcached_conflict(config, layout_of(config))):
+            raise StartError(f"{SETTING} {self._text}: {reason}")
         config.watch([SETTING], self._take_setting)
 
     @contextmanager
@@ -103,6 +116,8 @@ class MemberDatabases:
         ):
             return
         engine.set_database_layout(layout, self._changing)
+        if reason := memcached_conflict(self._config, layout):  # it got that port after the cluster's change
+            log.warning("%s. Empty it and run: %s", reason, layout.command_for(0, whole=False))
         has_room = stored_count(self._config) > len(layout.spread)
         if engine.plain_clients_hint is None and (layout.isolated or has_room):
             engine.plain_clients_hint = _AT_A_ROUTER
@@ -137,8 +152,6 @@ def hidden_by_restore(
         return sorted(
             hidden | {each.number for each in used if each.whole and each.number in new.spread - {0}}
         )
-    if Place(0, whole=True) in used and Place(0, whole=False) not in used:  # a log of a whole database 0
-        hidden.add(0)
     return sorted(hidden)
 
 

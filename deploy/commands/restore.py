@@ -136,6 +136,11 @@ async def _fill(
         close_all(primaries)
     for what in _lines_of(primaries, "left-out"):
         reporter.note(f"left out {what}")
+    for number in _lines_of(primaries, "doubtful-databases"):
+        reporter.note(
+            f"warning: the backup's database {number} is whole, but cluster-databases spreads it here."
+            " Its keys appear only at a router with router-prefix-databases yes"
+        )
     expired = sum(primary.number("expired") for primary in primaries)
     keys = sum(primary.number("keys") for primary in primaries)
     gone = f"; {expired} had expired" if expired else ""

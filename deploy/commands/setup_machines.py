@@ -35,6 +35,7 @@ from deploy.machines.layout import CONTAINERS, NODES_IN_COMPOSE, SUBNET, Layout,
 from deploy.machines.member_config import check_shared, member_config
 from node.config.config import Config, ConfigError
 from node.config.config_file import ConfigFile, UnreadableFile, read_typed, replace_file
+from router.proxy.config_set import conflict_of
 
 if TYPE_CHECKING:
     from deploy.local.report import Reporter
@@ -118,7 +119,7 @@ def _for_new_cluster(shared: Config, members: Sequence[Member]) -> list[str]:
     taken |= {shared.integer(name) for name in shared.given if name.endswith("-port") and name != "http-port"}
     taken |= {shared.integer("http-port") + each.index for each in members}
     port = next(port for port in range(USUAL_PORT, 0, -1) if port not in taken)
-    defaults = {DATABASES_LIMIT: DATABASES, PROXY_PORT: port}
+    defaults = {DATABASES_LIMIT: DATABASES} | ({} if conflict_of(shared, PROXY_PORT) else {PROXY_PORT: port})
     return [f"{name}={value}" for name, value in defaults.items() if name not in shared.given]
 
 

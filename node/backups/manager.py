@@ -259,6 +259,7 @@ class Backups:
         flush_libraries(self._engine)  # that was a trial: the restore may still be called off
         texts = {b"left-out": "\n".join(left_out), b"namespaces": "\n".join(incoming.namespaces)}
         texts[b"spread-databases"] = incoming.setting_to_adopt
+        texts[b"doubtful-databases"] = "\n".join(map(str, incoming.doubtful))
         return {**counts, **{name: text.encode() for name, text in texts.items() if text}}
 
     def commit(self, session: Session) -> Reply:

@@ -55,6 +55,7 @@ class ShardRestore:
         catalogs: the encoded search indexes of each file that has some.
         namespaces: the arguments of NAMESPACE SET for those of the files that this node lacks.
         spread_databases: the setting of the cluster that wrote the files; '' if it had none.
+        doubtful: whole databases with keys, whose numbers `cluster-databases` makes spread here.
         left_out: descriptions of the skipped data.
     """
 
@@ -66,6 +67,7 @@ class ShardRestore:
         self.namespaces: dict[str, None] = {}
         self.left_out: dict[str, None] = {}
         self.spread_databases = ""
+        self.doubtful: list[int] = []
         self._engine = engine
         self._slots = slots
         self._name = ""
@@ -167,6 +169,10 @@ class ShardRestore:
         except ValueError:
             raise BadBackup(f"{self._name}: its spread-databases is damaged") from None
         used = used_places(session, max(here.count, saved.count if saved else 0))
+        if (
+            saved is None and not here.isolated
+        ):  # only router-prefix-databases reaches these, and a router may have it
+            self.doubtful = sorted({each.number for each in used if each.whole} & here.spread - {0})
         for number in hidden_by_restore(used, saved, here)[:1]:
             remedy = here.command_for(number, whole=number in here.spread)
             raise BadBackup(

@@ -23,7 +23,7 @@ from client.connection import NoAnswer
 from gossip.settings_register import CHANGING_ROW, Settings
 from node.cluster.endpoints import member_address
 from node.config.config import SetError
-from node.databases import SETTING, layout_of, used_places
+from node.databases import SETTING, layout_of, memcached_conflict, used_places
 from node.engine.data.database_layout import DatabaseLayout, Place
 from node.version import is_at_least
 
@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from gossip.service import Service
     from gossip.topology import MemberView
     from node.config.config import Config
+    from node.engine.requests.engine import Engine
     from node.engine.requests.session import Session
 
 SINCE: Final = (0, 8)
@@ -63,11 +64,19 @@ def losses(old: DatabaseLayout, new: DatabaseLayout, used: Iterable[Place]) -> l
     return sorted({*old.displaced(used, new), *(prefixed if new.isolated and not old.isolated else ())})
 
 
+def indexed_databases(engine: Engine) -> set[int]:
+    return (
+        set() if engine.search is None else {each.database for each in engine.search.indexes.catalog.values()}
+    )
+
+
 def objection(session: Session, config: Config, text: str) -> str:
     """Why this member's keys or ports forbid this value; '' if nothing does."""
     keyspace, new = session.engine.keyspace, layout_of(config, text)
-    if new.is_whole(0) and any(map(config.integer, ("memcached-port", "memcached-tls-port"))):
-        return "memcached clients use database 0, and need it spread"
+    if reason := memcached_conflict(config, new):
+        return reason
+    for number in sorted(filter(new.is_whole, indexed_databases(session.engine)))[:1]:
+        return f"database {number} has a search index, which needs it spread. First drop it (FT.DROPINDEX)"
     if any(map(keyspace.size, range(keyspace.shown_count, keyspace.database_count))):
         return "slots are migrating: try again when that has finished"
     old = session.engine.database_layout

@@ -54,7 +54,7 @@ def hello(session: Session, args: list[bytes]) -> Reply:
 def _from_router(session: Session, words: list[bytes]) -> Reply:
     """What a proxy tells a node, and asks it. engine/requests/routers.pyx explains RESUME and CLIENT.
 
-    DATABASES count spread isolated
+    DATABASES count spread isolated zero-is-own
         the layout that the proxy's clients see unless the cluster has set `spread-databases`.
     FLUSH-COST
         about how many keys FLUSHDB of database 0 would have to delete one by one.
@@ -64,13 +64,14 @@ def _from_router(session: Session, words: list[bytes]) -> Reply:
             resume(session)
         case [b"CLIENT", token, address, name]:
             process_of(session).slow_commands.name_client(session, integer(token), address, check_name(name))
-        case [b"DATABASES", count, spread, isolated]:
+        case [b"DATABASES", count, spread, isolated, zero_is_own]:
             counts = (integer(word, low=1, high=DATABASES_MAX) for word in (count, spread))
             session.proxy_layout = DatabaseLayout(
-                next(counts), frozenset(range(next(counts))), isolated == b"1"
+                next(counts), frozenset(range(next(counts))), isolated == b"1", zero_is_own == b"1"
             )
         case [b"FLUSH-COST"]:
-            shares = count_whole_keys(session, layout_for(session).whole, 1)
+            spared = layout_for(session).for_flush(session.engine.database_layout)
+            shares = count_whole_keys(session, spared.whole, 1)
             return session.engine.keyspace.size(0) if shares else 0
         case _:
             raise CommandError(SYNTAX_ERROR)

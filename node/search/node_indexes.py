@@ -11,7 +11,6 @@ import msgspec
 from client.resp import encode_command
 from gossip.slots import slot_of
 from node.context import leads_stream
-from node.engine.data.whole_databases import database_of
 from node.engine.requests.followed_stream import applying_session
 from node.engine.requests.queries import QUERIES
 from node.engine.requests.reply import CommandError
@@ -109,7 +108,7 @@ class NodeIndexes:
         session.database = index.database
         # Like a proxy's FLUSHDB, it spares the other databases that the proxy stores in database 0.
         spares = engine.context.cluster is not None and not index.database and b"" in index.schema.prefixes
-        spared = 0
+        spared, layout = 0, engine.database_layout.for_flush(engine.database_layout)
         while True:
             count = min(KEYS_PER_SEARCH, QUERIES.limit_bytes // ROOM_PER_KEY_BYTES or KEYS_PER_SEARCH)
             found = yield from index.search(Query(limit=count + 2 * spared, load=()))
@@ -117,7 +116,7 @@ class NodeIndexes:
             for at in range(0, len(found.hits), KEYS_PER_STEP):
                 yield
                 hits = found.hits[at : at + KEYS_PER_STEP]
-                keys = [hit[0] for hit in hits if not (spares and database_of(hit[0]) > 0)]
+                keys = [hit[0] for hit in hits if not (spares and layout.is_of_whole(hit[0]))]
                 spared += len(hits) - len(keys)
                 self._check_deletion(index, keys)
                 keys = [key for key in keys if index.has_type(key)]  # a client may have replaced it since

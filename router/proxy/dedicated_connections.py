@@ -413,7 +413,9 @@ class DedicatedConnections:
         if layout is None or links.identity.database or not links.routes.has_older_nodes:
             return
         flushes = any(words[0].lower() == b"flushdb" for words in queued)
-        if flushes and await are_wholes_used(self._retries, links, layout):
+        if flushes and await are_wholes_used(
+            self._retries, links, layout.for_flush(links.pool.engine.database_layout)
+        ):
             raise CommandError(
                 "EXECABORT Transaction discarded because of: FLUSHDB inside MULTI would also empty the other"
                 " databases; send it on its own"

@@ -123,7 +123,7 @@ class Identity:
         commands.append(encode_command("HELLO", self.resp, "SETNAME", ROUTER_NAME))
         if (layout := self.layout) is None:
             return [*commands, encode_command("PING"), encode_command("PING")]
-        told = ("DATABASES", layout.count, len(layout.spread), int(layout.isolated))
+        told = ("DATABASES", layout.count, len(layout.spread), int(layout.isolated), int(layout.zero_is_own))
         return [*commands, encode_command("HELLO", "ROUTER", *told), encode_command("PING")]
 
     @property

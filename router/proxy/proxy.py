@@ -126,7 +126,6 @@ class Proxy:
         self._memcached = WholeCluster(config, self._ask_all)
         self._subscriptions: dict[Client, Subscription | Monitors] = {}
         self._changers: set[Client] = set()  # they wait for their own change of `spread-databases`
-        self._selectors: set[Client] = set()  # with `router-database`: those that have sent SELECT
         pump.on_close = self._gone
         self.hot = Hot()
         self._scripts = Scripts()
@@ -151,6 +150,10 @@ class Proxy:
     def _in_database(self, identity: Identity, number: int) -> Identity:
         return replace(identity, database=number, whole=number not in self._layout_of(identity).spread)
 
+    def _first_identity(self, *, reads: bool, isolated: bool) -> Identity:
+        layout = replace(self._unset_layout, isolated=isolated, zero_is_own=self._first_database > 0)
+        return self._in_database(Identity(reads=reads, layout=layout), self._first_database)
+
     def _keep_hot(self, keep_ms: int) -> None:
         self.hot.keep_ms = keep_ms
         self.hot.forget()
@@ -171,8 +174,7 @@ class Proxy:
     def welcome(self, address: str, local_address: str, *, reads: bool, isolated: bool) -> Client:
         """Creates the session of a new client. See ProxyPort for the options."""
         client = Client(self._engine, address=address, local_address=local_address)
-        port = Identity(reads=reads, layout=replace(self._unset_layout, isolated=isolated))
-        identity = self._in_database(port, self._first_database)
+        identity = self._first_identity(reads=reads, isolated=isolated)
         client.join(self._pump, self._links_of(identity).pool)
         _enter_database(client, identity)
         if conflict := config_set.conflict_of(self._config, "router-proxy-port"):
@@ -210,7 +212,6 @@ class Proxy:
         """Called by the pump when a connection has ended."""
         if isinstance(session, Client):
             self._unsubscribe(session)
-            self._selectors.discard(session)
             if self._of[session.pool].identity.owner:
                 self._end(self._of[session.pool])
 
@@ -363,10 +364,9 @@ class Proxy:
         before = self._of[client.pool].identity
         if name == "reset":
             self._unsubscribe(client)
-            self._selectors.discard(client)
             client.lead = None
-            first = self._in_database(
-                Identity(reads=before.reads, layout=before.layout), self._first_database
+            first = self._first_identity(
+                reads=before.reads, isolated=bool(before.layout and before.layout.isolated)
             )
             _enter_database(client, first)  # RESET has left it, even if the identity stays
             return self._move(client, first)
@@ -604,10 +604,10 @@ class Proxy:
 
     async def _select(self, client: Client, links: NodeConnections, word: bytes) -> bytes:
         identity = self._in_database(links.identity, selected(word, self._layout_of(links.identity).count))
+        if identity.layout is not None:
+            identity = replace(identity, layout=replace(identity.layout, zero_is_own=False))
         if identity.database and not identity.whole and identity not in self._links:
             await self._try_greeting(links, identity)
-        if self._first_database:
-            self._selectors.add(client)
         self._move(client, identity)
         return b"+OK\r\n"
 
@@ -626,7 +626,8 @@ class Proxy:
         if identity.whole:
             return await self._retries.ask(links, home_of(identity.database), request)
         if identity.database == 0 and links.routes.slots:
-            return await flush_first(self._retries, links, self._layout_of(identity), request)
+            spared = self._layout_of(identity).for_flush(self._engine.database_layout)
+            return await flush_first(self._retries, links, spared, request)
         return await self._ask_everybody(links, words)
 
     async def _ask_everybody(self, links: NodeConnections, words: list[bytes]) -> bytes:
@@ -676,7 +677,7 @@ class Proxy:
                 self._begin_task,
                 self._retries.timeout_ms(),
                 partial(self._unsubscribe, client),
-                0 if client in self._selectors else self._first_database,
+                self._first_database if client.proxy_layout and client.proxy_layout.zero_is_own else 0,
             )
         client.subscribed, client.listens = client.resp == 2, True
         try:

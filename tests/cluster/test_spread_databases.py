@@ -10,10 +10,11 @@ from contextlib import closing
 import pytest
 import redis
 
+from client.ports import free_ports
 from router.proxy.databases import AT_ONCE
 from tests.cluster.access import PASSWORD, open_socket
 from tests.cluster.asking import ask, last, until
-from tests.cluster.local import grapevine, running_cluster
+from tests.cluster.local import grapevine, process, running_cluster
 from tests.support.oracle import NodeServer, Wire
 from tests.support.waiting import wait_until
 
@@ -115,6 +116,55 @@ def test_database_0_reaches_no_other_database(cluster):
     for port in (plain, *cluster.ports):
         assert ask(port, "KEYS *|DBSIZE|RANDOMKEY|FLUSHDB") == [[], 0, None, "OK"]
     assert last(plain, "SELECT 2|GET secret") == "1"
+    overwrites = [last(port, "RESTORE-ASKING {db2}:secret 0 x REPLACE") for port in cluster.ports]
+    assert all("reserved" in each for each in overwrites)
+    assert last(plain, "ACL SETUSER three on >pw ~{db3}:* +@all") == "OK"
+    until(plain, "AUTH three pw|SELECT 3|SET x 1", ["OK"] * 3)
+    assert last(plain, "AUTH three pw|SELECT 2|SET {db3}:x 1").startswith("NOPERM")
+
+
+def test_an_index_covers_the_keys_of_its_database_and_keeps_that_spread(cluster):
+    plain = cluster.proxy_port
+    assert last(plain, "FT.CREATE i ON HASH SCHEMA t TAG") == "OK"
+    assert "FT.DROPINDEX" in last(plain, "CONFIG SET spread-databases 1")
+    ask(plain, "HSET {db42}:row t x|HSET {db0}:row t x|SELECT 1|HSET row t x")
+    assert sorted(last(plain, "FT.SEARCH i @t:{x} NOCONTENT")[1:]) == ["{db0}:row", "{db42}:row"]
+    assert ask(plain, "FT.DROPINDEX i DD|DBSIZE|SELECT 1|DBSIZE") == ["OK", 0, "OK", 1]
+
+
+def test_a_configuration_cannot_take_database_0_from_memcached_clients(tmp_path):
+    port, other = free_ports(2)
+    settings = ("--set=spread-databases=1", f"--set=memcached-port={other}")
+    refused = grapevine(
+        "router", f"--port={port}", f"--join=127.0.0.1:{other}", f"--dir={tmp_path}", *settings
+    )
+    assert (refused.returncode, "need it spread" in refused.stdout + refused.stderr) == (1, True)
+
+
+def test_without_the_setting_each_router_keeps_its_own_layout(tmp_path):
+    settings = ("router-mode=proxy", "cluster-databases=4", "appendonly=no")
+    port, saved = free_ports(1).start, str(tmp_path / "saved")
+    with running_cluster(
+        tmp_path / "cluster", shards=1, replicas=0, settings=settings, secured=False
+    ) as made:
+        words = [f"--set={each}" for each in (*settings, "router-prefix-databases=yes", "router-database=1")]
+        where = (f"--port={port}", f"--dir={tmp_path}", "--join", f"127.0.0.1:{made.port}")
+        with process("router", *where, *words, log=tmp_path / "log"):
+            until(port, "SET job 1", ["OK"])
+            script = "EVAL redis.call('select',0)return(redis.call('get',KEYS[1])) 1 job"
+            assert ask(port, f"{script}|COPY job other DB 0|GET other") == ["1", 1, "1"]
+            assert all(each.startswith("ERR") for each in ask(port, f"SELECT 1|{script}|COPY job x DB 0")[1:])
+            for each in (made.router_port, made.proxy_port):
+                assert ask(each, "SET a 1|FLUSHDB|GET a") == ["OK", "OK", None]
+            ask(made.router_port, "SET {db42}:x 1")
+            assert run(made, "delete", "--match", "*", "--yes").returncode == 0
+            assert sorted(last(made.port, "KEYS *")) == ["{db1}:job", "{db1}:other"]
+            ask(made.port, "SET {db0}:x 1")
+            assert run(made, "backup", "--to", saved).returncode == 0
+            ask(made.port, "FLUSHALL")
+            restored = run(made, "restore", "--from", saved)
+            assert "database 1 is whole" in restored.stdout + restored.stderr
+            assert (last(port, "GET job"), last(made.port, "GET {db0}:x")) == ("1", "1")
 
 
 @pytest.mark.parametrize(("number", "rules"), [(0, ""), (1, ""), (0, "-unlink"), (1, "-scan")])

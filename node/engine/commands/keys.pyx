@@ -47,6 +47,7 @@ from node.engine.memory.table cimport GATHER_MAX, __builtin_prefetch
 
 from node.engine.data.whole_databases import home_of
 from node.engine.memory.checkpoints import in_steps
+from node.engine.requests.databases import is_own_number
 from node.engine.requests.reply import BLOCKED, Failure
 
 from node.engine.data.keyspace import TYPE_NAMES, TYPE_NUMBERS
@@ -367,7 +368,7 @@ cdef int _copy(Session s) except -1:
             if not _database_at(s, index, NULL, &database):
                 return 0
             if whole >= 0:  # its own number means the node database that it is stored in
-                database = s.database if span_to_int64(s.argv[index], &number) and number == whole else -1
+                database = s.database if span_to_int64(s.argv[index], &number) and is_own_number(s, number) else -1
             if database < 0 and not _has_one_database(s):  # with one database, the check below refuses any other number
                 return s.reply_error("ERR DB index is out of range")
         else:
@@ -497,7 +498,7 @@ cdef int _flushdb(Session s) except -1:
     if s.key_prefix is not None or s.database != 0 or s.apply_stream:
         return _flush(s, s.database, s.key_prefix is not None)
     if s.proxy_layout is not None or hides_keys(s):  # one step, so that no write to another database comes in between
-        return _flush(s, 0, _whole_count(s, layout_of(s).whole, 1) > 0)
+        return _flush(s, 0, _whole_count(s, layout_of(s).for_flush(s.engine.database_layout).whole, 1) > 0)
     if s.user.limited and s.engine.cluster and _whole_count(s, _forbidden_databases(s), 1):
         return s.reply_error(
             "NOPERM No permissions to access database: database 0 holds the whole databases. Send FLUSHDB to a router"
@@ -548,7 +549,7 @@ cdef int _delete_own(Session s) except -1:
     cdef int64_t count = 0
     cdef list names = []
     cdef Span name
-    layout = layout_of(s) if s.key_prefix is None else None
+    layout = layout_of(s).for_flush(s.engine.database_layout) if s.key_prefix is None else None
     while True:
         for index in range(_walk(s, &cursor, found)):
             name = entry_key(found[index])

@@ -30,11 +30,13 @@ class DatabaseLayout:
     Attributes:
         count: the number of databases. Those that are not in `spread` are whole.
         isolated: database 0 neither lists nor reaches the stored names of whole databases.
+        zero_is_own: `router-database` has put the client into a database that it takes for 0.
     """
 
     count: int
     spread: frozenset[int]
     isolated: bool = False
+    zero_is_own: bool = False
 
     @classmethod
     def parse(cls, count: int, text: str, *, isolated: bool = True) -> DatabaseLayout:
@@ -58,6 +60,13 @@ class DatabaseLayout:
     def is_of_whole(self, name: bytes) -> bool:
         """Whether this key of the nodes' database 0 belongs to a whole database."""
         return self.is_whole(database_of(name))
+
+    def for_flush(self, cluster: DatabaseLayout) -> DatabaseLayout:
+        """The layout whose whole databases FLUSHDB of database 0 spares.
+
+        While the cluster has no setting, any number above 0 may be whole at some router.
+        """
+        return self if cluster.isolated else replace(self, spread=frozenset({0}))
 
     def command_for(self, number: int, *, whole: bool) -> str:
         """The command that gives this database that kind, and leaves the others as they are."""

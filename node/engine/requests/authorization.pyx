@@ -3,11 +3,13 @@
 An unauthenticated client runs only commands that need no login. acl.pyx checks the permissions, and denials go to ACL LOG.
 """
 
+from node.engine.data.whole_databases cimport named_database
 from node.engine.memory.span cimport Span, span_bytes
 from node.engine.requests.acl cimport DENIED_COMMAND, DENIED_DATABASE, DENIED_KEY, PERMITTED
 from node.engine.requests.call cimport Call
 from node.engine.requests.databases cimport layout_of, whole_database
 from node.engine.requests.engine cimport Engine
+from node.engine.requests.key_positions cimport listed_keys
 from node.engine.requests.registry cimport FLAG_NO_AUTH, Command
 from node.engine.requests.resp cimport ParserLimits
 
@@ -27,10 +29,14 @@ unauthenticated_limits = ParserLimits(UNAUTHENTICATED_BYTES_MAX, UNAUTHENTICATED
 # Key patterns apply to stored names. Where databases are isolated, they also apply to the names that the client uses, as in Redis.
 cdef bint _permits_own_names(Call call, Command command, int database) except -1:
     cdef int where = 0
+    cdef int index
     cdef Span *words
     if whole_database(call) < 0 or not layout_of(call).isolated:
         return False
     words = <Span *> call.key_prefix.take(call.argv, call.argc)
+    for index in listed_keys(command, words, call.argc):
+        if named_database(words[index]) >= 0:  # a pattern for stored names is meant for that database only
+            return False
     return call.user.denies(command, words, call.argc, acl_database(call, command, database), &where) == PERMITTED
 
 

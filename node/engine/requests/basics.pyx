@@ -11,6 +11,7 @@ from node.engine.data.tag_metadata cimport is_word, take_invalidated
 from node.engine.memory.span cimport Span, int64_to_bytes, span_bytes, span_of, span_to_int64
 
 from node.engine.data.hidden_databases import own_database
+from node.engine.requests.databases import is_own_number
 from node.engine.requests.reply import BLOCKED, NO_REPLY, CommandError, Failure
 
 
@@ -71,7 +72,7 @@ cdef int _wait(Session s) except -1:
     return s.reply_value(reply)
 
 
-# The error for SELECT of another database than 0 in a cluster, or None.
+# The error for SELECT in a cluster or behind a proxy, or None.
 cdef bytes _select_refusal(Session s, int64_t database):
     layout = s.engine.database_layout if s.engine.cluster else s.proxy_layout
     if s.key_prefix is None and (database in layout.spread or database in s.engine.changing_databases):
@@ -96,10 +97,10 @@ cdef int _select(Session s) except -1:
             own = own_database(s.keyspace, database, s.engine.log_databases)
             database = -1 if own is None else own
     elif whole_database(s) >= 0 and (s.engine.cluster or s.proxy_layout is not None):
-        if database != whole_database(s):
+        if not is_own_number(s, database):
             return s.reply_error_bytes(b"ERR SELECT cannot leave database %d here, because it is whole" % whole_database(s))
         return s.reply_ok()
-    elif database != 0 and (s.engine.cluster or s.proxy_layout is not None) and _select_refusal(s, database) is not None:
+    elif (s.proxy_layout is not None or (s.engine.cluster and database != 0)) and _select_refusal(s, database) is not None:
         return s.reply_error_bytes(_select_refusal(s, database))
     elif database >= s.keyspace.shown_count:
         database = -1

@@ -9,3 +9,6 @@ def hides(call: Session, name: bytes) -> bool:
 
 def name_refusal(call: Session, name: bytes) -> bytes | None:
     """The error for a key that belongs to another database; otherwise None."""
+
+def is_own_number(call: Session, number: int) -> bool:
+    """Whether this number means the whole database that the session is in."""

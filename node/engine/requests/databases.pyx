@@ -59,9 +59,11 @@ cdef bytes closed_refusal(Call call, uint32_t flags):
 
 # Whether the command is a part of moving a slot key by key, which knows only stored names. MIGRATE's own session is a replica's.
 cdef bint _moves_keys(Call call, Command command) except -1:
-    if call.is_replica or command.flags & FLAG_ASKING or command.name == "migrate":
+    if call.is_replica:
         return True
-    return call.asking and call.engine.importing[call.first_key.slot]
+    if command.name == "migrate":
+        return call.engine.migrating_to[call.first_key.slot] >= 0 or call.engine.importing[call.first_key.slot]
+    return (call.asking or command.flags & FLAG_ASKING != 0) and call.engine.importing[call.first_key.slot]
 
 
 cdef bytes database_refusal(Call call, Command command):
@@ -100,3 +102,8 @@ def name_refusal(Call call not None, bytes name not None):
     """The error for a key that belongs to another database than the session's; otherwise None."""
     cdef Span span = span_of(<const char *> name, len(name))
     return RESERVED % named_database(span) if is_foreign(call, span) else None
+
+
+def is_own_number(Call call not None, number):
+    """Whether this number means the whole database that the session is in."""
+    return number == whole_database(call) or (number == 0 and call.proxy_layout is not None and call.proxy_layout.zero_is_own)

@@ -17,7 +17,7 @@ the arrived one, else of the arriving one.
 
 from libc.stdint cimport INT64_MAX, uint8_t, uint64_t
 
-from node.engine.data.whole_databases cimport named_database
+from node.engine.data.whole_databases cimport NO_DATABASE, named_database
 from node.engine.memory.buf cimport buf_append, buf_free, buf_reserve
 from node.engine.memory.checkpoints cimport progress, require_open
 from node.engine.structures.database cimport GROUP_SLOTS, Database
@@ -319,7 +319,9 @@ cdef bint _covers(Index index, Entry *entry) noexcept:
         for at in range(<size_t> index.prefix_spans.used_bytes // sizeof(Span)):
             if span_equal(span_of(name.at, min(name.len_bytes, prefixes[at].len_bytes)), prefixes[at]):
                 # The keys of whole databases lie among those of database 0. Only a prefix that names one includes it.
-                if named_database(name) in (named_database(prefixes[at]), 0) or index.database or not index.keyspace.cluster:
+                if named_database(name) in (NO_DATABASE, named_database(prefixes[at])) or index.database or not index.keyspace.cluster:
+                    return True
+                if not index.engine.database_layout.is_whole(named_database(name)):
                     return True
     return False
 
