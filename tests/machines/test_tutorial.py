@@ -1,0 +1,80 @@
+"""docs/start/tutorial.md and the README's clients, word for word, in a network namespace with their ports."""
+
+import json
+import re
+
+import pytest
+
+from tests.machines.machine import ROOT
+from tests.support.waiting import wait_until
+
+TUTORIAL = (ROOT / "docs/start/tutorial.md").read_text()
+
+
+def blocks_of(text, language):
+    return [code for kind, code in re.findall(r"(?ms)^```(\w*)\n(.*?)^```", text) if kind == language]
+
+
+def test_the_tutorial_quotes_the_shop_as_it_is():
+    (quote,) = blocks_of(TUTORIAL, "python")
+    assert quote in (ROOT / "examples/shop.py").read_text()
+
+
+@pytest.mark.machines
+def test_the_tutorial(station):
+    up, configure, shop, fill, console, kill, advise, scale, stop = blocks_of(TUTORIAL, "")
+    (station.home / "examples").symlink_to(ROOT / "examples")
+
+    def get(url):
+        code = f"import urllib.request as web; print(web.urlopen('{url}').read().decode())"
+        return station.run(f'python -c "{code}"', quiet=True).strip()
+
+    def ask(port, words):
+        return station.run(f"redis-cli -p {port} {words}", quiet=True)
+
+    def primaries():
+        members = json.loads(station.run("grapevine status --json", check=False, quiet=True))["members"]
+        return [each["address"].rpartition(":")[2] for each in members if each["role"] == "primary"]
+
+    def wait_for_orders(count):
+        wait_until(lambda: get("http://127.0.0.1:8000/") == f"Orders: {count} placed, {count} shipped.")
+
+    addresses = station.run(up)
+    assert "6378" in addresses
+    assert "6379" in addresses
+    station.succeeds(configure)
+    with station.serving(shop.strip(), "The shop is open"):
+        (product,) = re.findall(r"<(http://.*)>", TUTORIAL)
+        assert get(product) == get(product)
+
+        station.run(fill)
+        wait_for_orders(200)
+        evicted = [
+            re.search(r"^evicted_keys:(\d+)", ask(port, "info stats"), re.M)[1] for port in primaries()
+        ]
+        assert len(evicted) == 3
+        assert "0" not in evicted
+
+        assert "Grapevine" in get(re.search(r"http://\S+/console", station.run(console))[0])
+
+        assert "7000" in station.run(kill)
+        wait_for_orders(400)
+        wait_until(lambda: ask(7000, "role").startswith("slave"))
+
+        assert re.search(r"Hits are .*in place of", " ".join(station.run(advise).split()))
+
+        station.run(scale)
+        wait_for_orders(600)
+        assert len(primaries()) == 4
+    assert [log for log in station.home.rglob("node.log") if "Traceback" in log.read_text()] == []
+    station.run(stop)
+
+
+@pytest.mark.machines
+def test_the_clients_of_the_readme(station):
+    plain, cluster = blocks_of((ROOT / "README.md").read_text(), "python")
+    with station.serving("grapevine up", "grapevine console"):
+        for code in (plain, cluster):
+            assert station.run(f"python - <<'END'\n{code}print(cache.get('greeting'))\nEND").endswith(
+                "b'hello'\n"
+            )
