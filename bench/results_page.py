@@ -2,7 +2,7 @@
 
 DIR is what `grapevine bench all --out DIR` wrote. Its files are copied to docs/reference/results, without the
 single samples. Without DIR, the page is made again from there. A section that DIR lacks keeps its figures.
-The README's table of CPU time is made with the page.
+The README's table of CPU time is made with the page. The page ends with the kept text of other benchmarks.
 """
 
 import argparse
@@ -20,6 +20,7 @@ from bench.harness.paired import Ratio
 
 PAGE: Final = Path(__file__).resolve().parent.parent / "docs/reference/results.md"
 KEPT: Final = PAGE.with_suffix("")
+OTHERS: Final = "others.txt"  # Markdown, written by hand: benchmarks that are no section of `bench all`
 README: Final = PAGE.parents[2] / "README.md"
 BEGIN: Final = "<!-- From here on made by python -m bench.results_page -->"
 END: Final = "<!-- End of what bench.results_page makes -->"
@@ -482,6 +483,8 @@ def make(kept: Path, page: Path) -> list[str]:
         text += [f"## {heading}", "", _facts(name, data), "", *lines]
         for file, picture in pictures.items():
             (kept / file).write_text(picture)
+    if (kept / OTHERS).exists():
+        text.append((kept / OTHERS).read_text())
     page.write_text("\n".join(text).rstrip("\n") + "\n")
     return missing
 
