@@ -20,7 +20,7 @@ from tests.cluster.access import connect
 from tests.cluster.local import LocalCluster, grapevine, process, raw, running_cluster, up
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.failure_detection]
 
 CLIENTS = 2
 

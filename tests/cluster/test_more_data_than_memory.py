@@ -115,6 +115,7 @@ def test_a_backup_is_restored_and_a_cluster_is_followed(tmp_path):
         assert not any(is_cold(node, f"key:{number}") for number in range(200))
 
 
+@pytest.mark.failure_detection
 def test_a_slow_disk_costs_no_lease(tmp_path):
     with tiered(tmp_path, replicas=1) as cluster, ThreadPoolExecutor() as pool:
         port = cluster.primaries()[0].port

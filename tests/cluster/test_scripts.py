@@ -30,8 +30,10 @@ def replicas_of(cluster: LocalCluster, primary: Address) -> list[int]:
     ]
 
 
+@pytest.mark.failure_detection
 @pytest.mark.long
-def test_a_script_of_three_seconds_causes_no_failover(cluster: LocalCluster) -> None:
+def test_a_script_of_three_seconds_causes_no_failover(own_cluster: LocalCluster) -> None:
+    cluster = own_cluster
     before = cluster.primaries()
     owner = slot_owner(cluster, "long")
     others = [port for port in cluster.ports if port != owner.port]

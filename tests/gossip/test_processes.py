@@ -18,7 +18,7 @@ from gossip.votes import Plain
 from tests.gossip.village import Village, led_by, settled, status, village
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.failure_detection]
 
 SCRIPT = Path(__file__).with_name("member_process.py")
 CONFIG = GossipConfig(maintenance_interval_ms=50)
@@ -146,7 +146,6 @@ async def test_a_frozen_primary_is_replaced_only_after_its_lease(tmp_path: Path)
 
 
 @pytest.mark.extended
-@pytest.mark.failure_detection
 async def test_a_pause_of_half_a_second_is_forgiven(tmp_path: Path) -> None:
     async with village(tmp_path, CONFIG) as here:
         await here.start("m0")

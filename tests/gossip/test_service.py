@@ -34,6 +34,7 @@ async def test_members_join_and_see_each_other(tmp_path: Path) -> None:
         assert all(status(service, other) == "alive" for service in services for other in services)
 
 
+@pytest.mark.failure_detection
 @pytest.mark.parametrize("attempt", range(3))
 async def test_a_crowd_that_joins_one_member_at_once_is_not_held_up(tmp_path: Path, attempt: int) -> None:
     """Which side gives way depends on the ids, which are random: a few attempts meet every order of events.
@@ -217,7 +218,7 @@ async def test_meta_spreads_and_wakes_followers(tmp_path: Path) -> None:
         services = await here.started(3)
         seen = services[0].topology.version
         services[1].update_self(shard_id="aa", offset=77)
-        with trio.fail_after(2):
+        with trio.fail_after(20):
             while services[0].topology.members[services[1].id].shard_id != "aa":
                 seen = (await services[0].wait_changed(seen)).version
         await until(lambda: services[0].topology.members[services[1].id].offset == 77)

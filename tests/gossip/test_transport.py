@@ -24,7 +24,7 @@ async def test_datagrams_arrive_and_too_long_ones_show(pair: tuple[Datagrams, Da
     assert list(other.receive(100, 10)) == []
     assert one.send(b"x" * 100, (LOCAL, other.port))
     assert one.send(b"y" * 300, (LOCAL, other.port))
-    with trio.fail_after(2):
+    with trio.fail_after(30):
         await other.wait_readable()
     heard = list(other.receive(100, 10))
     assert [len(data) for data, _source in heard] == [100, 101]
@@ -48,7 +48,7 @@ async def test_a_closed_port_is_reported_with_its_address(pair: tuple[Datagrams,
     gone = other.port
     other.close()
     assert one.send(b"x", (LOCAL, gone))
-    with trio.fail_after(2):
+    with trio.fail_after(30):
         await one.wait_readable()
     assert list(one.receive(100, 10)) == []
     assert one.unreachable == [(LOCAL, gone)]

@@ -2,7 +2,7 @@
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from random import Random
 
@@ -13,9 +13,17 @@ from gossip.config import GossipConfig
 from gossip.sealing import PLAIN, Keyring
 from gossip.service import SelfMeta, Service
 from gossip.votes import Plain
+from tests.support import timings
 from tests.support.waiting import until
 
 QUICK = GossipConfig(maintenance_interval_ms=50)
+PATIENT = replace(
+    QUICK, lease_ms=8_000, probe_interval_ms=1_000, probe_timeout_ms=500, propose_timeout_ms=16_000
+)
+
+
+def usual_config() -> GossipConfig:
+    return PATIENT if timings.is_patient else QUICK
 
 
 @dataclass
@@ -24,7 +32,7 @@ class Village:
 
     directory: Path
     nursery: trio.Nursery
-    config: GossipConfig = QUICK
+    config: GossipConfig = field(default_factory=usual_config)
     services: dict[str, Service] = field(default_factory=dict)
     ports: dict[str, int] = field(default_factory=dict)
     scopes: dict[str, trio.CancelScope] = field(default_factory=dict)
@@ -74,9 +82,9 @@ def settled(service: Service, voters: int) -> bool:
 
 
 @asynccontextmanager
-async def village(directory: Path, config: GossipConfig = QUICK) -> AsyncIterator[Village]:
+async def village(directory: Path, config: GossipConfig | None = None) -> AsyncIterator[Village]:
     async with trio.open_nursery() as nursery:
-        yield Village(directory, nursery, config)
+        yield Village(directory, nursery, config or usual_config())
         nursery.cancel_scope.cancel()
 
 

@@ -72,9 +72,7 @@ class Server:
 
     name = "server"
 
-    def __init__(self, *options: str, clock: HeldClock | None = None, fork: bool = True) -> None:
-        """`fork`: see tests/support/preloaded.py."""
-        self._popen = preloaded.Popen if fork else subprocess.Popen
+    def __init__(self, *options: str, clock: HeldClock | None = None) -> None:
         self._options = options
         self._clock = clock
         self.port = 0
@@ -101,7 +99,7 @@ class Server:
         log = directory / "stderr"
         with ExitStack() as unless_started, log.open("wb") as stream:
             unless_started.callback(self._directory.cleanup)
-            self._process = self._popen(
+            self._process = preloaded.Popen(
                 [*self.command(directory), *self._options],
                 stdout=subprocess.DEVNULL,
                 stderr=stream,

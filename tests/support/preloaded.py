@@ -8,8 +8,7 @@ Imports are nine tenths of a node's start. `Popen` and `run` stand in for those 
 The go-between exits at once, and the kernel hands the node to the test's process, which is a subreaper for
 that moment. So signals, `wait` and `communicate` work as for any child.
 
-A fork shares its parent's modules and resident pages. A test that looks at those uses subprocess, or
-`NodeServer(fork=False)`.
+A fork shares its parent's modules and resident pages. A test that depends on those uses subprocess.
 """
 
 import atexit
@@ -22,6 +21,7 @@ import os
 import pkgutil
 import re
 import runpy
+import signal
 import socket
 import subprocess
 import sys
@@ -82,7 +82,7 @@ class Popen(subprocess.Popen):
     OPTIONS_OF_A_FORK = frozenset({"stdin", "stdout", "stderr", "cwd", "env", "text"})
 
     def __init__(self, words, **options) -> None:
-        self._cwd, self._environment = options.get("cwd") or os.getcwd(), options.get("env") or os.environ
+        self._cwd, self._environment = options.get("cwd") or os.getcwd(), options.get("env", os.environ)
         self._forks = options.keys() <= self.OPTIONS_OF_A_FORK and can_fork(words, self._environment)
         super().__init__(words, **options)
 
@@ -94,15 +94,18 @@ class Popen(subprocess.Popen):
         streams = [end if end != -1 else own for own, end in enumerate((pipes[0], pipes[3], pipes[5]))]
         request = [[str(word) for word in words[2:]], str(self._cwd), dict(self._environment)]
         prctl = ctypes.CDLL(None).prctl
-        with _one_at_a_time:
+        # Each request has its own channel for the answer, so an interrupted one leaves none behind.
+        ours, theirs = socket.socketpair()
+        with _one_at_a_time, ours:
             parent = _preloaded_process()
             prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
             try:
-                socket.send_fds(parent, [json.dumps(request).encode()], streams)
-                pid, _handed_over = parent.recv(32), parent.recv(32)
+                with theirs:
+                    socket.send_fds(parent, [json.dumps(request).encode()], [theirs.fileno(), *streams])
+                pid = ours.recv(32)
             finally:
                 prctl(PR_SET_CHILD_SUBREAPER, 0, 0, 0, 0)
-        assert pid, "the preloaded process has ended: see its traceback on stderr"
+        assert pid, "the preloaded process could not fork: see its traceback on stderr"
         self.pid, self._child_created = int(pid), True
         self._close_pipe_fds(*pipes)
 
@@ -141,20 +144,25 @@ def _serve() -> tuple[list, list[int]]:
         importlib.import_module(module.name)
     sys.modules.pop("deploy.cli", None)  # it will run as __main__
     gc.freeze()
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # after Ctrl-C, the tests still run `grapevine down`
     with socket.socket(fileno=os.dup(0)) as test:
         while True:
-            request, streams, _, _ = socket.recv_fds(test, MESSAGE_BYTES_MAX, 3)
+            request, descriptors, _, _ = socket.recv_fds(test, MESSAGE_BYTES_MAX, 4)
             if not request:
                 sys.exit()
+            (answer, *streams), (reading, writing) = descriptors, os.pipe()
             if (between := os.fork()) == 0:
                 if (pid := os.fork()) == 0:
+                    for descriptor in (reading, writing, answer):
+                        os.close(descriptor)
                     return json.loads(request), streams
-                test.send(b"%d" % pid)
+                os.write(writing, b"%d" % pid)
                 os._exit(0)
-            for stream in streams:
-                os.close(stream)
-            os.waitpid(between, 0)
-            test.send(b"handed over")
+            for descriptor in (writing, *streams):
+                os.close(descriptor)
+            os.waitpid(between, 0)  # the child now belongs to the test
+            with open(reading, "rb") as pid, socket.socket(fileno=answer) as asking:
+                asking.send(pid.read())
 
 
 def _become(request: list, streams: list[int]) -> None:
@@ -169,8 +177,9 @@ def _become(request: list, streams: list[int]) -> None:
         os.close(stream)
     # Python's stream objects have noted whether their first descriptors can seek.
     sys.stdin = sys.__stdin__ = open(0, closefd=False)  # noqa: SIM115
-    sys.stdout = sys.__stdout__ = open(1, "w", buffering=1, closefd=False)  # noqa: SIM115
+    sys.stdout = sys.__stdout__ = open(1, "w", errors=sys.stdout.errors, closefd=False)  # noqa: SIM115
     sys.stderr = sys.__stderr__ = open(2, "w", 1, errors="backslashreplace", closefd=False)  # noqa: SIM115
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     os.chdir(directory)
     os.environ.clear()
     os.environ.update(environment)

@@ -17,7 +17,7 @@ async def test_held_replies_end_with_an_error(tmp_path, how):
     async def ask(*words):
         replies[words[0]] = await primary.call(*words)
 
-    settings = ("write-durability=quorum", "write-quorum-timeout-ms=20000", "lease-ms=4000")
+    settings = ("write-durability=quorum", "write-quorum-timeout-ms=20000")
     async with members(tmp_path, *settings) as cluster:
         primary, replica = await cluster.shard(1)
         await accepting(primary)

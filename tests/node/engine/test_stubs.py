@@ -19,7 +19,9 @@ DEFINITION = re.compile(
     re.M,
 )
 # Compiled functions carry no signature, so stubtest can only guess. The first test reads the source instead.
-NO_SIGNATURE = re.compile(r"\.__init__ is inconsistent|^Found \d+ error")
+NO_SIGNATURE = re.compile(
+    r"\.__init__ is inconsistent, (runtime does not have parameter|stub does not have \*)"
+)
 
 
 def parameters_of(text: str) -> list[str]:
@@ -102,3 +104,4 @@ def test_what_a_stub_declares_is_in_the_built_module():
     )  # fmt: skip
     found = [line for line in (done.stdout + done.stderr).splitlines() if not NO_SIGNATURE.search(line)]
     assert not found, "\n".join(found)
+    assert done.returncode == bool(done.stdout)

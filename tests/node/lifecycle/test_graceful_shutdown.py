@@ -92,6 +92,7 @@ async def test_when_all_are_told_to_end_nobody_hands_over(tmp_path: Path) -> Non
         assert [member.cluster.election.shard.epoch for member in all_three] == epochs
 
 
+@pytest.mark.alone
 async def test_a_primary_without_a_copy_goes_at_once(tmp_path: Path) -> None:
     async with members(tmp_path) as cluster:
         (alone,) = await cluster.shard(0)
@@ -116,6 +117,7 @@ async def test_writes_are_held_while_replicas_get_the_last_ones() -> None:
         assert await other(b"GET", b"late") is None, "nothing is acknowledged that no replica will get"
 
 
+@pytest.mark.alone
 async def test_a_replica_that_has_no_copy_yet_is_not_waited_for() -> None:
     async with running(1) as (primary,), clients(primary, primary) as (client, syncing):
         assert await client(b"SET", b"k", b"v") == b"OK"

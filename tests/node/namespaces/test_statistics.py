@@ -29,8 +29,8 @@ def test_without_namespaces_default_has_the_figures_of_the_node():
     assert (unprotected_bytes(node.engine), list(namespace_fields(node.engine))) == (None, [])
 
 
-def test_unprotected_bytes_are_those_outside_namespaces_that_may_not_evict():
-    node = Ours("namespace=cache PREFIX c:")
+def test_unprotected_bytes_are_those_outside_namespaces_that_may_not_evict(tmp_path):
+    node = Ours(f"dir={tmp_path}", "namespace=cache PREFIX c:")
     run(node, "SET c:1 v", "SET other v")
     assert unprotected_bytes(node.engine) is None
     run(node, "NAMESPACE SET jobs PREFIX j: EVICT no", "SET j:1 v")

@@ -185,7 +185,7 @@ def test_every_shortcut_gives_the_exact_answer(monkeypatch, step_ns: int) -> Non
     shop.hidden = set(random.sample(sorted(shop.keys), 500))
     for name in shop.hidden:
         node.run("PEXPIRE", name, 1)
-    node.wait(30)
+    node.wait(5)
     shop.check()
     node.run("DEL", *shop.keys)
     node.settle()
@@ -277,7 +277,7 @@ def test_a_field_that_has_expired_neither_matches_nor_sorts() -> None:
     for number in range(1, 600, 10):
         shop.node.run("HPEXPIRE", number, 1, "FIELDS", 2, "name", "n")
         shop.keys[b"%d" % number] = shop.keys[b"%d" % number]._replace(name=None, n=None)
-    shop.node.wait(30)
+    shop.node.wait(5)
     shop.check()
     found = {name: key for name, key in shop.keys.items() if not key.within(0, 40)}
     shop.check_page("-@n:[0 40]", found, "n", "ASC", 10)

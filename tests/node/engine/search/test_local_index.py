@@ -55,7 +55,7 @@ def test_every_way_of_filtering_finds_the_nearest_live_keys() -> None:
     middle = pack(0.5, 0.5, 0.5, 0.5)
     for hit in search(index, Query(None, Knn(0, 6, 40), middle)).hits:
         node.run("PEXPIRE", hit[0], 1)
-    node.wait(30)
+    node.wait(5)
     queries = [
         Query(clause, nearest, middle)
         for clause in (None, TagMatch(1, (b"3",)), NumericRange(2, 0, 1300), Not(NumericRange(2, 3, 2000)))
@@ -167,7 +167,7 @@ def test_a_mass_expiry_leaves_no_backlog_for_the_next_search() -> None:
     node.settle()
     for n in range(1000):
         node.run("PEXPIRE", f"k{n}", 1)
-    node.wait(30)
+    node.wait(5)
     housekeeping = Housekeeping(node.engine, now_ms=0, work_us=lambda: 0, clock_us=lambda: 0)
     while housekeeping.step():
         assert index.stats().pending < 60

@@ -119,7 +119,7 @@ def test_the_best_ten_are_those_of_an_exact_computation(monkeypatch, step_ns: in
     expired = set(random.sample(sorted(texts), 100))
     for key in expired:
         node.run("PEXPIRE", key, 1)
-    node.wait(30)
+    node.wait(5)
     check(index, random, Model(texts), expired)
     node.run("DEL", *texts)
     node.settle()

@@ -197,7 +197,7 @@ def test_searches_on_a_primary_and_its_replica_show_exactly_the_keys(
         link.feed(effects.read(offset, 1 << 30) or b"")
         offset = effects.offset
         for node in nodes:
-            node.wait(30)
+            node.wait(15)
         for node, index in indexes:
             compare(node, index, random)
     for node, index in indexes:
@@ -226,7 +226,7 @@ def test_writes_between_steps_neither_hide_other_keys_nor_show_a_key_twice(
         assert len(keys) == len(set(keys))
         wanted = {key for key, (values, _) in fixed.items() if matches(HASHES, query.filter, values)}
         assert fixed.keys() & keys == wanted if query.nearest is None else fixed.keys() & keys <= wanted
-        node.wait(30)
+        node.wait(10)
     node.settle()
     compare(node, index, random)
 
