@@ -92,6 +92,14 @@ cdef inline int _end_write(Call call) except -1:
     return call.keyspace.namespaces.end_write(call, not call.running_script_or_multi) if call.keyspace.namespaces.owes_ttls else 0
 
 
+cdef inline int64_t _given_bytes(Call call, Command command) noexcept:
+    cdef int64_t total = 0
+    cdef int index
+    for index in range(1, 2 if command.flags & FLAG_HASHES else call.argc):
+        total += call.argv[index].len_bytes
+    return total
+
+
 cdef int64_t _replaced_bytes(Call call, Command command) except -1:
     cdef int64_t total = 0
     cdef Entry *entry
@@ -292,10 +300,7 @@ cdef class Call(HeldReplies):
 
     cdef bytes arguments_refusal(self, Command command):
         cdef Engine engine = self.engine
-        cdef int64_t given_bytes = 0, need_bytes
-        cdef int index
-        for index in range(1, 2 if command.flags & FLAG_HASHES else self.argc):
-            given_bytes += self.argv[index].len_bytes
+        cdef int64_t given_bytes = _given_bytes(self, command), need_bytes
         if given_bytes > UNJUDGED_BYTES and not self.must_finish:
             refusal = engine.evictor.size_refusal(given_bytes, given_bytes - _replaced_bytes(self, command), 0)
             if refusal is not None:
@@ -311,9 +316,10 @@ cdef class Call(HeldReplies):
     cdef int _call_guarded(self, Command command) except -1:
         """Runs a write that may need memory, and refuses a value that cannot fit (evictor.pyx)."""
         cdef Engine engine = self.engine
-        cdef bytes refusal = Call.arguments_refusal(self, command)
-        if refusal is not None:
-            return self.reply_error_bytes(refusal)
+        if engine.evictor.held_bytes_max or _given_bytes(self, command) > UNJUDGED_BYTES:  # the usual write saves the call
+            refusal = Call.arguments_refusal(self, command)
+            if refusal is not None:
+                return self.reply_error_bytes(refusal)
         engine.evictor.guard(self.must_finish)
         try:
             if engine.wraps_calls:
