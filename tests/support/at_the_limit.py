@@ -107,7 +107,7 @@ class Scene:
     def __init__(self, seed):
         self.chance = chance = random.Random(seed)
         self.kind, self.policy = chance.choice(LIMITS), chance.choice(POLICIES)
-        self.is_tiered = self.kind == "maxmemory" and chance.random() < 0.4
+        self.is_tiered = self.kind != "memory-limit" and chance.random() < 0.3
         self.ours, self.replica = Clocked(hash_key=b"k" * 16), Clocked()
         self.engine, self.keyspace = self.ours.engine, self.ours.engine.keyspace
         self.memcached = make_memcached(self.engine)(self.engine)
@@ -130,6 +130,7 @@ class Scene:
     def set_limit(self, limit_bytes):
         if self.kind in ("quota", "protected"):
             set_namespaces(self.engine, [Limits("n", 0, (b"n:",), limit_bytes, self.kind == "quota")])
+            self.engine.evictor.set_limit(LIMIT if self.is_tiered and limit_bytes else 0)
         elif self.kind == "maxmemory":
             self.engine.evictor.set_limit(limit_bytes)
         else:
@@ -161,7 +162,7 @@ class Scene:
         ours.pipeline(building(type_name, b"n:source", chance.choice((3, 3, 300)), b"t" * 3000))
         ours.call(b"SET", b"n:expired", b"1", b"PX", b"1")
         ours.advance(5)
-        lacking = LIMIT * (4 if self.is_tiered else 1) - self.used_bytes()
+        lacking = LIMIT * (4 if self.is_tiered and self.kind == "maxmemory" else 1) - self.used_bytes()
         lacking += chance.choice((-LIMIT // 2, -100_000, 50_000))
         ttl, value = [b"EX", b"9999"], bytes(BALLAST_BYTES)
         lasting = chance.choice((0, 0.5, 1))
@@ -230,7 +231,8 @@ class Scene:
             yield from self._check_limit(row, used_bytes, len(data))
 
     def _can_evict(self):
-        return self.is_tiered or (self.policy.startswith("allkeys") and self.kind != "protected")
+        spills = self.is_tiered and self.kind == "maxmemory"
+        return spills or (self.policy.startswith("allkeys") and self.kind != "protected")
 
     def _check_refusal(self, row, form, data, room_bytes):
         if row is not None and form != "late in a script" and ("denyoom" not in row.flags or is_move(row)):
@@ -250,13 +252,23 @@ class Scene:
             yield "refused, though its result fits"
 
     def _check_limit(self, row, before_bytes, request_bytes):
-        peak_bytes = self.used_bytes()
+        peak_bytes, key_count = self.used_bytes(), self.keyspace.size(0)
+        has_giant = any(
+            self.keyspace.key_bytes(0, name) > LIMIT for name in (b"n:source", b"n:new", b"n:expired")
+        )
         is_amplifier = row is not None and ("offset" in row.arguments or "capacity" in row.arguments)
         if self.is_tiered and not is_amplifier and peak_bytes > 3 * LIMIT + 8 * request_bytes:
             yield "it has brought the disk's values into RAM"
         if self.kind == "memory-limit" and peak_bytes - before_bytes > (3 << 20) + SLACK_BYTES:
             yield "it has taken more than the reserve of memory-limit"
         self.rest()
+        if (
+            has_giant
+            and self.kind == "maxmemory"
+            and self.policy.startswith("allkeys")
+            and self.keyspace.size(0) < key_count // 4
+        ):
+            yield "other keys were evicted for one that can never fit"
         is_relieved = self._can_evict() and not self.is_tiered  # some values cannot move
         if self.used_bytes() > (LIMIT if is_relieved else max(peak_bytes, LIMIT) + SLACK_BYTES):
             yield "the limit does not hold at rest"

@@ -206,7 +206,7 @@ cdef int _expire_at(Session s, int64_t base_ms, bint seconds, bytes name) except
             s.keyspace.remove(s.database, &key)  # ends a lease
         return s.reply_int64(0)
     present_ms = entry_expiry_ms(entry)
-    if conditions & IF_NONE and when_ms < present_ms and s.keyspace.namespaces is not None and not s.apply_stream:
+    if conditions & IF_NONE and present_ms != EXPIRY_NONE and s.keyspace.namespaces is not None and not s.apply_stream:
         if s.keyspace.namespaces.has_given_ttl(s.database, &key, present_ms):  # the client takes the key to have none
             present_ms = EXPIRY_NONE
     if (
@@ -442,6 +442,7 @@ cdef int _swapdb(Session s) except -1:
     if left < 0 or right < 0:
         return s.reply_error("ERR DB index is out of range")
     if left != right:
+        s.end_ttls()  # while the keys that this request has written are still in their databases
         s.engine.touch_swapped(left, right)
         if s.engine.leases is not None:
             s.engine.leases.end_all(left)

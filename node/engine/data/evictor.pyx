@@ -10,6 +10,7 @@ A write is refused before its first change, or it runs to its end, and the next 
 work for a value that does not fit at all. So until the first change (`lift_guard` in entries.pxd), the heap refuses to grow by more
 than the limit, and the keyspace shows each large value to `judge` before it stores it. Both see true sizes, for every type and command.
 After the first change, a write adds only what its arguments hold, and those were measured before it began (call.pyx).
+If a write that must run to its end leaves a key above the whole limit, that key is evicted first.
 A primary's stream and a file being loaded are never guarded.
 
 Source: https://redis.io/docs/latest/develop/reference/eviction/ and https://s3fifo.com
@@ -24,8 +25,9 @@ from node.engine.structures.recency cimport HEAT_CLOCK, HEAT_FREQUENCY, HEAT_QUE
 from node.engine.data.entries cimport SPILL_DONE, SPILL_IMPOSSIBLE, SPILL_LATER
 from node.engine.data.key_sampler cimport HANDS_MAX
 from node.engine.data.keyspace cimport Key, Keyspace
-from node.engine.data.victims cimport Victims
+from node.engine.data.victims cimport Victims, evict_giants
 from node.engine.structures.reclaim cimport reclaim_waits
+from node.engine.memory.entry cimport entry_cold, is_cold
 from node.engine.memory.table cimport table_find, word_entry
 
 from node.engine.data.entries import DoesNotFit
@@ -36,6 +38,7 @@ cdef enum:
     KEEPING_UP_EVICTIONS = 4096  # but under a volatile-* policy, up to this many to make up for the last write
     FREED_PER_CALL = 500  # how many entries of a flushed database are freed in one step
     GUARDED_BYTES_MIN = 1048576  # a write may always take this much of maxmemory: tables and arenas come in large steps
+    LEAP_PARTS = 8  # after the memory has leapt by this part of the limit, one key may exceed all of it
     OVERHEAD_PARTS = 32  # 1/32 of the limit is reserved for tables, besides the largest value
     SMALL_WRITE_BYTES = 262144  # what a write may allocate beside its arguments: a few arenas
 
@@ -162,6 +165,8 @@ cdef class Evictor(WriteGuard):
         cdef uint64_t *word = table_find(&keyspace.open_database(database).table[key.slot], key.hash, key.name)
         cdef int64_t grown_bytes = size_bytes - (0 if word == NULL else <int64_t> keyspace.entry_held_bytes(word_entry(word[0])))
         cdef bytes refusal
+        if word != NULL and is_cold(word_entry(word[0])):
+            grown_bytes -= entry_cold(word_entry(word[0])).record_bytes
         if self._must_finish or grown_bytes <= 0:
             return None
         refusal = self.size_refusal(size_bytes, grown_bytes, held_bytes)
@@ -244,7 +249,11 @@ cdef class Evictor(WriteGuard):
     cdef bint make_room(self) except -1:
         cdef int count, spilled, count_max = EVICTIONS_PER_CALL if self.keyspace.indexer is None else INDEXED_EVICTIONS_PER_CALL
         cdef uint64_t wanted_bytes = 0
+        cdef uint64_t leap_bytes = max(self._left_bytes, <uint64_t> self.limit_bytes) + <uint64_t> self.limit_bytes // LEAP_PARTS
         cdef bint has_freed_flushed = False
+        if self.keyspace.store.heap.used_bytes > leap_bytes and self.keyspace.wanted_bytes() > leap_bytes:
+            if self.policy != EVICT_NOTHING and not self.keyspace.keeps_expired and self.keyspace.tier is None:
+                evict_giants(<Victims> self.victims, self)
         self.is_exhausted = False
         for count in range(KEEPING_UP_EVICTIONS):
             wanted_bytes = self.keyspace.wanted_bytes()

@@ -33,6 +33,10 @@ cdef class Victims:
     cdef bint claim(self, int database, const Key *key, bint leaves_ghost) noexcept  # 0: the key must stay
 
 
+# Evicts the keys that alone exceed the limit, if the policy may evict them. No other eviction could make room for them.
+cdef int evict_giants(Victims victims, Evictor evictor) except -1
+
+
 # The number of keys that `take` should find.
 cdef inline int sample_size(int samples, int64_t key_count) noexcept:
     return samples * BATCH_SAMPLES if key_count >= SEVERAL_KEYS_MIN else <int> min(<int64_t> samples, key_count)

@@ -9,11 +9,11 @@ may not be evicted all make wrong.
 
 from node.engine.data.entries cimport GONE_EVICTED
 from node.engine.data.evictor cimport EVICT_LFU, EVICT_LRU, EVICT_S3FIFO, EVICT_TTL
-from node.engine.data.keyspace cimport Database
-from node.engine.memory.entry cimport Entry, entry_expiry_ms, entry_key, entry_recency, entry_set_recency
+from node.engine.data.keyspace cimport SLOT_COUNT, Database
+from node.engine.memory.entry cimport ENTRY_HAS_EXPIRY, Entry, entry_expiry_ms, entry_key, entry_recency, entry_set_recency
 from node.engine.memory.hashing cimport hash_span
 from node.engine.memory.span cimport span_bytes
-from node.engine.memory.table cimport word_entry
+from node.engine.memory.table cimport GATHER_MAX, table_find, word_entry
 from node.engine.structures.recency cimport (
     QUEUE_MAIN, QUEUE_TICKS, QUEUE_USE, QUEUE_USES, Heat, heat_frequency, heat_join, heat_remember,
 )
@@ -22,6 +22,7 @@ cdef enum:
     QUEUE_TRIES = 32  # the most samples taken to find the old end of a queue
     SMALL_PARTS = 10  # S3-FIFO's small queue has this part of the keys
     SHARE_KEYS = 256  # its share is the mean over about this many sampled keys
+    SEARCHED_KEYS_MAX = 65536  # in one slot, for a key that exceeds the limit
     INDEX_BITS = 9  # a rank is a key's coldness above its inverted index, so the first of equally cold keys wins
     INDEX_MASK = 511
 
@@ -131,6 +132,41 @@ cdef bint _drop(Victims victims, Evictor evictor, const Victim *victim) except -
         keyspace.indexer.catch_up(False)  # frees the key's share of the indexes
     keyspace.evicted += 1
     return True
+
+
+cdef bint _evict_giant(Victims victims, Evictor evictor, int database, uint32_t slot) except -1:
+    cdef Keyspace keyspace = victims.keyspace
+    cdef Entry *found[GATHER_MAX]
+    cdef uint64_t cursor = <uint64_t> slot << 32
+    cdef uint32_t index
+    cdef Victim victim
+    cdef Key key
+    while True:
+        for index in range(keyspace.walk(database, &cursor, found)):
+            if keyspace.entry_held_bytes(found[index]) <= <uint64_t> evictor.limit_bytes:
+                continue
+            key = keyspace.locate(entry_key(found[index]))
+            number = 0 if keyspace.namespaces is None else keyspace.namespaces.number_of(database, &key)
+            if number and not (<object> keyspace.namespaces).limits[number - 1].evicts:
+                continue
+            if found[index].flags & ENTRY_HAS_EXPIRY or not evictor.volatile_only:
+                victim.sampled = Sampled(table_find(&keyspace.databases[database].table[slot], key.hash, key.name)[0], database, slot)
+                victim.hash, victim.state = key.hash, _state_of(found[index])
+                return _drop(victims, evictor, &victim)
+        if cursor == 0 or cursor >> 32 != slot:
+            return False
+
+
+cdef int evict_giants(Victims victims, Evictor evictor) except -1:
+    cdef Keyspace keyspace = victims.keyspace
+    cdef int database
+    cdef uint32_t slot
+    for database in range(keyspace.shown_count):
+        for slot in range(SLOT_COUNT if keyspace.count(database) > 0 else 0):
+            while keyspace.bytes_in_slot(database, slot) > evictor.limit_bytes:
+                if keyspace.count_in_slot(database, slot) > SEARCHED_KEYS_MAX or not _evict_giant(victims, evictor, database, slot):
+                    break
+    return 0
 
 
 cdef class Victims:

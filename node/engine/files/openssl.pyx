@@ -19,7 +19,7 @@ def _library_path():
     with open("/proc/self/maps") as maps:
         for line in maps:
             path = line.split(maxsplit=5).pop().strip()
-            if "/libssl" in path:
+            if "/libssl" in path and not path.endswith(" (deleted)"):
                 return path
     return ctypes.util.find_library("ssl") or "libssl.so.3"
 

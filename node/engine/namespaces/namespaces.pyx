@@ -15,17 +15,19 @@ from node.engine.data.evictor cimport EVICT_NOTHING
 from node.engine.data.keyspace cimport EXPIRY_NONE, Key
 from node.engine.memory.buf cimport Buf, buf_append, buf_free, buf_reserve
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly, require_open
-from node.engine.memory.entry cimport Entry, entry_expiry_ms
+from node.engine.memory.entry cimport Entry, entry_cold, entry_expiry_ms, is_cold
 from node.engine.memory.span cimport Span, span_is, span_to_int64
 from node.engine.namespaces.accounts cimport Account, account_of, account_of_name, note_excess
 from node.engine.namespaces.quotas cimport Quotas
 from node.engine.requests.call cimport EFFECTS_PENDING, EFFECTS_SINGLE
 from node.engine.requests.engine cimport Engine
+from node.engine.requests.frame cimport Frame
 from node.engine.requests.key_positions cimport KeyPositions, find_keys
 from node.engine.requests.registry cimport (
     DATABASES_COPY, DATABASES_MOVE, FLAG_ASKING, FLAG_DENYOOM, FLAG_HASHES, FLAG_PUSHES, FLAG_REPLACES, KEY_WRITE, Command, KeyRun,
 )
 from node.engine.requests.session cimport Session
+from node.engine.structures.reclaim cimport reclaim_waits
 
 cdef enum:
     OVERDRAFT_PARTS = 32  # a write may exceed a quota by this part
@@ -40,6 +42,8 @@ cdef enum:
     KEPT_BYTES = 4096
     OWED_BYTES_MAX = 1 << 20  # a script that has written more keys than this holds gets their TTLs early
     GIVEN_MS = 10_000  # for this long, EXPIRE NX takes the default TTL for none
+    GIVEN_COUNT = 4096  # or until this many other keys have got one
+    ADMITTED_BYTES = 65536  # more than a collection grows when it changes its form
 
 cdef enum Verdict:
     FITS
@@ -84,7 +88,9 @@ cdef int _target_database(Session s, Command command) noexcept:
 cdef int64_t _replaced_bytes(Session s, Command command, int database, int index) except -1:
     cdef Key key = s.keyspace.locate(s.argv[index])
     cdef Entry *entry = s.keyspace.find_key(database, &key)
-    return <int64_t> s.keyspace.entry_held_bytes(entry) if entry != NULL and command.flags & FLAG_REPLACES else 0
+    if entry == NULL or not command.flags & FLAG_REPLACES:
+        return 0
+    return <int64_t> s.keyspace.entry_held_bytes(entry) + (entry_cold(entry).record_bytes if is_cold(entry) else 0)
 
 
 cdef bytes _refuse(Account account, Verdict verdict):
@@ -104,6 +110,10 @@ cdef inline int64_t _limited_expiry_ms(Account account, int64_t now_ms, int64_t 
     return min(expiry_ms, now_ms + account.max_ttl_ms) if account.max_ttl_ms else expiry_ms
 
 
+cdef inline uint64_t _mark(int database, const Key *key, int64_t expiry_ms) noexcept:
+    return key.hash + <uint64_t> expiry_ms + (<uint64_t> database << 48)
+
+
 @cython.final
 cdef class Namespaces(Quotas):
     cdef Engine engine
@@ -113,6 +123,8 @@ cdef class Namespaces(Quotas):
     cdef bint _lacks_memory  # for `_owed`
     cdef uint64_t _written  # the last key and command that were counted as a write
     cdef uint64_t _last_owed
+    cdef uint64_t _given[GIVEN_COUNT]  # a ring with a `_mark` for each default TTL. No bit of an entry is free for that
+    cdef unsigned int _given_count
     cdef int64_t _admitted_keys  # the unprotected keys before the last write
 
     def __dealloc__(self):
@@ -222,8 +234,10 @@ cdef class Namespaces(Quotas):
         s = <Session> self.writer
         if grown_bytes > account.quota_bytes // OVERDRAFT_PARTS and size_bytes > account.quota_bytes and not _is_arriving(s, s.command):
             return _refuse(account, TOO_LARGE)
-        # A transaction was admitted as a whole.
-        if s.running_script_or_multi:
+        if s.id < 0 and s.running_script_or_multi and (<Frame> s.engine.registry.scripts.frame).allow_past_limit:
+            return None
+        # A transaction was admitted as a whole, by its arguments. Only a result far beyond those is news.
+        if s.running_script_or_multi and s.id >= 0 and grown_bytes <= 2 * _given_bytes(s.argv, 1, s.argc) + ADMITTED_BYTES:
             return None
         return self._growth_refusal(s, s.command, account, grown_bytes, held_bytes)
 
@@ -243,7 +257,7 @@ cdef class Namespaces(Quotas):
         if account.evicts or self.evictor.policy == EVICT_NOTHING or self.uncounted_count > 0 or self.keyspace.tier is not None:
             return FITS
         if <int64_t> self.keyspace.wanted_bytes() - self.unprotected.used_bytes + grown_bytes > limit_bytes - limit_bytes // RESERVED_PARTS:
-            return NODE_IS_FULL
+            return FITS if reclaim_waits(&self.keyspace.reclaim) else NODE_IS_FULL  # flushed keys still count as used
         return FITS
 
     cdef bytes declared_refusal(self, object session):
@@ -308,10 +322,16 @@ cdef class Namespaces(Quotas):
                 buf_free(&self._owed)
         return 0
 
-    # No bit of an entry is free to record that, so the time that is left must tell.
     cdef bint has_given_ttl(self, int database, const Key *key, int64_t expiry_ms) noexcept:
         cdef int64_t ttl_ms = (<Account> account_of(self, database, key)).default_ttl_ms
-        return ttl_ms != 0 and 0 <= self.keyspace.now_ms + ttl_ms - expiry_ms <= min(ttl_ms // 8, <int64_t> GIVEN_MS)
+        cdef uint64_t mark = _mark(database, key, expiry_ms)
+        cdef unsigned int age
+        if ttl_ms != 0 and 0 <= self.keyspace.now_ms + ttl_ms - expiry_ms <= GIVEN_MS:
+            for age in range(1, GIVEN_COUNT + 1):
+                if self._given[(self._given_count - age) % GIVEN_COUNT] == mark:
+                    self._given[(self._given_count - age) % GIVEN_COUNT] = 0  # the client's own TTL may be the same
+                    return True
+        return False
 
     cdef int _limit_expiry(self, Session s, int database, Key *key) except -1:
         cdef Entry *entry = self.keyspace.find_key(database, key)
@@ -321,6 +341,9 @@ cdef class Namespaces(Quotas):
         expiry_ms = _limited_expiry_ms(<Account> account_of(self, database, key), self.keyspace.now_ms, entry_expiry_ms(entry))
         if expiry_ms == entry_expiry_ms(entry):
             return 0
+        if entry_expiry_ms(entry) == EXPIRY_NONE:
+            self._given[self._given_count % GIVEN_COUNT] = _mark(database, key, expiry_ms)
+            self._given_count += 1
         self.keyspace.used_hash = key.hash  # it is no second use of the key
         self.keyspace.set_expiry(database, key, entry, expiry_ms)
         if self.engine.effects.active:

@@ -16,6 +16,7 @@ from node.engine.requests.registry cimport (
     DATABASES_SELECT,
     FLAG_ALLOW_BUSY,
     FLAG_DENYOOM,
+    FLAG_HASHES,
     FLAG_LOADING,
     FLAG_MAY_REPLICATE,
     FLAG_MOVABLEKEYS,
@@ -78,6 +79,17 @@ cdef int _answer_while_halted(Session session, Command command) except -1:
     if session.reply_mode != REPLIES_ON and not session.blocked:
         session.mute(mark)
     return DISPATCHED
+
+
+# Arguments that can never fit abort a transaction. Whether others fit depends on the commands before them.
+cdef bytes _queueing_refusal(Session session, Command command):
+    cdef Py_ssize_t given_bytes = 0
+    cdef int index
+    if command.flags & (FLAG_DENYOOM | FLAG_HASHES) != FLAG_DENYOOM:
+        return None
+    for index in range(1, session.argc):
+        given_bytes += session.argv[index].len_bytes
+    return session.engine.evictor.size_refusal(given_bytes, 0, 0)
 
 
 # Every request passes `forbids` and `cannot_serve`, with or without modes.
@@ -180,7 +192,7 @@ cdef int dispatch_command(Session session, Command command, bint has_modes) exce
             if is_queued(command):
                 if flags & FLAG_NO_MULTI:
                     return session._reject(command, b"ERR Command not allowed inside a transaction")
-                refusal = session.arguments_refusal(command) if command.flags & FLAG_DENYOOM and engine.evictor.guards else None
+                refusal = _queueing_refusal(session, command)
                 if refusal is not None:
                     return session._reject(command, refusal)
                 if session._queues():

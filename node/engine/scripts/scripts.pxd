@@ -13,7 +13,7 @@ cdef class Scripts:
     cdef readonly Engine engine
     cdef Machine machine
     cdef Job job
-    cdef Frame frame
+    cdef readonly Frame frame
     cdef readonly ScriptCache cache
     cdef readonly dict functions  # lower-case name -> Script (functions.pyx)
     cdef readonly dict libraries  # name -> Library

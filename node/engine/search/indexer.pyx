@@ -460,7 +460,8 @@ cdef bint _link(Documents documents, bint only_if_behind, int64_t *budget_ns) no
 cdef dict _shares(Index index):
     cdef Documents documents = index.documents
     cdef int64_t at, place_count = <int64_t> documents.page_count * PAGE_DOCUMENTS
-    cdef int64_t step = max(documents.count // SHARE_DOCUMENTS, <int64_t> 1) | 1
+    cdef int64_t step = max(documents.count // SHARE_DOCUMENTS, <int64_t> 1)
+    cdef uint64_t draw = documents.version
     cdef Document *document
     cdef Key key
     cdef dict weights = {}
@@ -476,7 +477,8 @@ cdef dict _shares(Index index):
                 key = index.keyspace.locate(entry_key(document.name))
                 number = index.keyspace.namespaces.number_of(index.database, &key)
                 weights[number] = weights.get(number, 0) + document.record[documents.column_count]
-        at += step
+        draw = draw * 6364136223846793005ULL + 1442695040888963407ULL  # a fixed step could match the rhythm of the writers
+        at += 1 + <int64_t> ((draw >> 33) % <uint64_t> (2 * step - 1))
     total = sum(weights.values())
     index.shares = {number: weight / total for number, weight in weights.items()}
     index.shares_basis = (index.keyspace.namespaces, documents.version, documents.count // SHARE_PARTS)

@@ -15,7 +15,7 @@ let refusals = 0;
 async function produce() {
   try {
     for (;;) {
-      await queue.add("job", { number: accepted });
+      await queue.add("job", { number: accepted }, { attempts: 2 });
       accepted += 1;
     }
   } catch (error) {
@@ -31,6 +31,7 @@ const errors = [];
 const worker = new Worker(
   "work",
   async (job) => {
+    if (job.data.number % 5 === 0 && job.attemptsMade === 0) throw new Error("not yet");
     await job.updateProgress(50);
     await sleep(5);
     done.add(job.data.number);

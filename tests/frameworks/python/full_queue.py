@@ -29,7 +29,11 @@ def work(number):
     return os.urandom(2000).hex()
 
 
-celery_work = app.task(work, name="work")
+@app.task(bind=True, name="work")
+def celery_work(self, number):
+    if number % 5 == 0 and not self.request.retries:
+        raise self.retry(countdown=0.1, queue="retries")
+    return work(number)
 
 
 def drain(enqueue, worker_words):
@@ -70,7 +74,20 @@ def main():
         connection.execute_command("NAMESPACE", "SET", *line.split())
     try:
         drain(
-            celery_work.delay, ["celery", "-q", "-A", "full_queue", "worker", "--pool", "threads", "-c", "2"]
+            celery_work.delay,
+            [
+                "celery",
+                "-q",
+                "-A",
+                "full_queue",
+                "worker",
+                "--pool",
+                "threads",
+                "-c",
+                "2",
+                "-Q",
+                "celery,retries",
+            ],
         )
         queue = Queue("work", connection=connection)
         drain(

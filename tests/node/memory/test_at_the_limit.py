@@ -2,13 +2,14 @@
 
 import pytest
 
+from node.engine.namespaces.limits import Limits
 from tests.support.at_the_limit import LIMIT, problems
 from tests.support.engines import Clocked, answers
 from tests.support.namespace_engine import shared, write
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("first", range(0, 16, 8))
+@pytest.mark.parametrize("first", [0, pytest.param(8, marks=pytest.mark.extended)])
 def test_random_requests(first):
     assert [each for seed in range(first, first + 8) for each in problems(seed)] == []
 
@@ -39,6 +40,31 @@ def test_evicting_a_scripts_small_keys_does_not_admit_the_next(marker_count):
     script = b"for at = 1, ARGV[1] do redis.call('SETEX', at, 60, 1) end redis.call('RPUSH', 'list', ARGV[2])"
     ours.pipeline([[b"EVAL", script, b"0", b"%d" % marker_count, bytes(20_000)]] * 200)
     assert ours.engine.keyspace.memory()["used_bytes"] < LIMIT + 50_000
+
+
+def test_a_transaction_may_replace_what_fills_the_node():
+    ours, elements = shared(policy="volatile-lru", maxmemory=2 * LIMIT), [bytes(30_000)] * 100
+    ours.call(b"RPUSH", b"list", *elements)
+    *_, reply = ours.pipeline([[b"MULTI"], [b"DEL", b"list"], [b"RPUSH", b"list", *elements], [b"EXEC"]])
+    assert reply == b"*2\r\n:1\r\n:100\r\n"
+
+
+@pytest.mark.parametrize("form", ["{}", "MULTI|{}|EXEC", 'EVAL "return redis.call(unpack(ARGV))" 0 {}'])
+@pytest.mark.parametrize("write", ["COPY p:a p:b", "SETRANGE p:b 1200000 x"])
+@pytest.mark.parametrize("quota_bytes", [0, 1_500_000])
+def test_a_large_result_of_few_bytes_must_fit_beside_protected_keys(form, write, quota_bytes):
+    ours = shared(Limits("p", 0, (b"p:",), quota_bytes, evicts=False), maxmemory=0 if quota_bytes else LIMIT)
+    ours.call(b"SET", b"p:a", bytes(1_200_000))
+    assert "OOM" in repr(answers(ours, form.format(write)))
+    assert ours.value(b"DBSIZE") == 1
+
+
+@pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-s3fifo"])
+def test_a_key_above_the_whole_limit_is_evicted_first(policy):
+    ours = shared(policy=policy, maxmemory=LIMIT)
+    write(ours, b"key", range(3000))
+    ours.call(b"EVAL", b"redis.call('INCR', 'n') redis.call('SETRANGE', 'giant', 9000000, 'x')", b"0")
+    assert answers(ours, "EXISTS giant|DBSIZE") == [0, 3001]
 
 
 def test_a_full_node_moves_a_job():

@@ -6,6 +6,7 @@ from bench.harness.samples import rows, sample
 from node.engine.scripts.functions import flush_libraries
 from node.engine.scripts.scripts import scripts_in
 from tests.node.replication.replica_engine import replica
+from tests.support.at_the_limit import is_move
 from tests.support.oracle import Ours
 from tests.support.protocol import request
 
@@ -88,6 +89,8 @@ def test_over_maxmemory_a_transaction_refuses_only_what_needs_memory(ours):
     ours.engine.evictor.set_policy("noeviction")
     ours.engine.evictor.set_limit(1)
     assert ours.feed(b"MULTI\r\nGET x\r\nEXEC\r\n").endswith(b"*1\r\n" + ONE)
-    needs = [(sample(spec), "denyoom" in spec.flags) for spec in rows() if spec.key_specs]
+    needs = [
+        (sample(spec), "denyoom" in spec.flags and not is_move(spec)) for spec in rows() if spec.key_specs
+    ]
     for words, refused in [*needs, *((words, True) for words in calls)]:
         assert ours.pipeline([[b"MULTI"], words, [b"DISCARD"]])[1].startswith(b"-OOM") == refused, words

@@ -149,6 +149,15 @@ def test_an_index_counts_for_the_namespace_of_its_keys(prefixes):
     assert_exact(ours)
 
 
+def test_writers_in_turn_share_an_index_evenly():
+    ours = shared(*(Limits(name, 0, (name.encode(),)) for name in "abc"))
+    ours.feed(b"FT.CREATE i SCHEMA body TEXT\r\n")
+    ours.pipeline([[b"HSET", b"%c%d" % (b"abc"[at % 3], at), b"body", b"w%d" % at] for at in range(1800)])
+    settle(ours)
+    sizes = [statistics(ours)[name]["bytes"] for name in "abc"]
+    assert max(sizes) < 1.3 * min(sizes)
+
+
 def test_a_key_that_moves_with_its_slot_passes_the_quota():
     ours = shared(JOBS, settings=["cluster-enabled=yes"])
     engine = ours.engine

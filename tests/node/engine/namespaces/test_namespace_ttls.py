@@ -34,6 +34,10 @@ def assert_limited(ours, about):
         ("SET r:1 v EX 5|PERSIST r:1", 60),
         ("SET r:1 v|EXPIRE r:1 500", 90),
         ("INCR r:1|EXPIRE r:1 5 NX|INCR r:1|EXPIRE r:1 2 NX", 5),
+        ("INCR r:1|EXPIRE r:1 80 NX", 80),
+        ("INCR r:1|EXPIRE r:1 60 NX|EXPIRE r:1 5 NX", 60),
+        ("SET r:1 v EX 60|EXPIRE r:1 5 NX", 60),
+        ("MULTI|SET r:1 v|SWAPDB 0 1|EXEC|SELECT 1", 60),
         ("MULTI|INCR r:1|EXPIRE r:1 80 NX|EXEC", 80),
         ("MULTI|INCR r:1|EXPIRE r:1 500 NX|EXEC", 90),
         (

@@ -6,6 +6,8 @@ import tempfile
 import pytest
 
 from node.engine.data.audit import audit
+from node.engine.namespaces.limits import Limits
+from node.engine.namespaces.namespaces import set_namespaces
 from node.engine.tiering.disk import Disk
 from node.engine.tiering.tier import Tier
 from tests.support.namespace_engine import OK, shared, write
@@ -60,6 +62,12 @@ def test_bitop_reads_one_value_at_a_time_with_the_same_result(how, target):
         for names in ([b"0", b"1", b"2"], [b"3", b"none", b"1", b"1", b"0"], [b"1", b"1", b"1"]):
             results.append(ours.pipeline([[b"BITOP", how, target, *names], [b"GET", target]]))
     assert results[:3] == results[3:]
+
+
+def test_a_cold_value_can_be_replaced_near_a_quota():
+    ours = tiered()
+    set_namespaces(ours.engine, [Limits("s", 0, (b"s:",), 4_150_000, evicts=False)])
+    assert {ours.call(b"SET", b"s:%d" % (number % 10), bytes(400_000)) for number in range(20)} == {OK}
 
 
 def test_bitop_leaves_its_operands_on_disk():
