@@ -90,7 +90,7 @@ class LocalCluster:
     def all_ports(self) -> set[int]:
         """Of every process, also after scaling."""
         record = read_record(self.directory)
-        return {*self.ports, self.router_port, self.proxy_port, *(record.ports if record else ())} - {0}
+        return {*self.ports, self.router_port, *(record.ports if record else ())}
 
     def node(self, port: int, **options: object) -> redis.Redis:
         """A plain connection to one process, closed with the fixture."""
@@ -174,7 +174,11 @@ def running_cluster(
     cluster = LocalCluster(
         directory, first, router_port, shards, replicas, settings, zones, memcached_port, secured, fork
     )
-    with securing(directory, cluster.all_ports) if secured else nullcontext():
+    with (
+        securing(directory, lambda: {*cluster.all_ports(), cluster.proxy_port} - {0})
+        if secured
+        else nullcontext()
+    ):
         try:
             started = up(cluster, restart=restart)
             assert started.returncode == 0, f"{started.stdout}{started.stderr}\n{cluster.logs()}"

@@ -114,8 +114,8 @@ async def test_a_job_returns_or_raises_after_its_halts():
 
 # The methods that may be called during a halt. They read counters, or change nothing that a request uses.
 OPEN = {
-    "Keyspace": "check_slot expiring filled_slots memory reset_statistics set_collection_limit size"
-    " slot_bytes slot_of slot_size",
+    "Keyspace": "check_slot database_bytes expiring filled_slots memory reset_statistics set_collection_limit"
+    " size slot_bytes slot_of slot_size",
     "Effects": "can_continue_from keep_for_feeds keep_for_log keep_for_syncs limit_growth",
     "Gate": "commit log take_released",
     "Evictor": "reset_statistics set_frequency set_samples",

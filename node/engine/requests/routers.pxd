@@ -97,10 +97,11 @@ cdef inline bytes partial_refusal(Session caller, Session session, Command comma
                 b" script's keys, or use a whole database (spread-databases)" % command.name.encode()
             )
     if command.name == "flushdb" and session.database == 0 and caller.proxy_layout is None:  # a router of 0.7 or older
-        from node.engine.commands.keys import count_whole_keys  # imported late to avoid a cycle
+        from node.engine.data.whole_databases import home_of  # a .pxd cannot import it at its top
 
-        if count_whole_keys(session, session.engine.database_layout.whole, 1):
-            return b"ERR 'flushdb' in a script would also empty the other databases: send it to the router on its own"
+        for number in range(1, session.engine.database_layout.count):
+            if session.keyspace.slot_size(0, home_of(number)):
+                return b"ERR 'flushdb' in a script might also empty the other databases: send it to the router on its own"
     return None
 
 
