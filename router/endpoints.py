@@ -19,6 +19,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import partial
+from itertools import pairwise
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 import trio
@@ -153,11 +154,11 @@ async def _serves(primary: PrimaryAddress) -> bool:
         port = primary.port_for(secure=present_tls() is not None)
         async with connect(Address(primary.host, port), PROBE_TIMEOUT_MS) as connection:
             reply = await connection.request("CLUSTER", "INFO")
-            info = parse_info(await connection.request("INFO", "replication"), connection.address)
+            hello = await connection.request("HELLO")  # unlike INFO, every user may send it
             state = parse_info(reply, connection.address).get("cluster_state")
     except (NoAnswer, BadView):
         return False
-    return state == "ok" and info.get("role") == "master"
+    return state == "ok" and isinstance(hello, list) and (b"role", b"master") in pairwise(hello)
 
 
 async def _kill_unauthenticated(node: PrimaryAddress) -> None:

@@ -172,6 +172,8 @@ def _tunnel(session: Session, args: list[bytes]) -> Reply:
         raise CommandError("ERR wrong number of arguments for 'grapevine' command")
     if not isinstance(process_of(session).cluster, ClusterNode):
         raise CommandError("ERR a tunnel leads from a router to a node of its cluster, and this is not one")
+    if not session.may_block:
+        raise CommandError("ERR GRAPEVINE TUNNEL is not allowed in a transaction or a script")
     try:
         node_of(session).ports.begin_tunnel(session, shown(args[2]))
     except ValueError as reason:

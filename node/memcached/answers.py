@@ -35,6 +35,7 @@ _POLICIES_WITHOUT_EVICTION: Final = "noeviction"
 _STATS_COUNT_AS: Final[dict[bytes, tuple[str, list[bytes]]]] = {
     b"detail": ("keys", [b"*"]),
     b"conns": ("client|list", []),
+    b"reset": ("config|resetstat", []),
 }
 
 # Features that Grapevine lacks. They get the reply of a memcached that has them switched off.
@@ -65,7 +66,7 @@ class Answers:
         """
         verb, *rest = words
         if verb == b"stats":
-            # These show other clients' keys and addresses.
+            # These show other clients' keys and addresses, or reset everybody's counts.
             counts_as = _STATS_COUNT_AS.get(b"".join(rest[:1]))
             if counts_as is not None and (refusal := forbids_like(session, *counts_as)) is not None:
                 return b"SERVER_ERROR %b\r\n" % refusal.removeprefix(b"ERR ")

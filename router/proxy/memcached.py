@@ -66,6 +66,12 @@ class WholeCluster:
         if words[0] in (b"get", b"gets", b"config"):
             said = self._endpoint.answer(client, words)
             return said if words[0] == b"config" else said + b"END\r\n"
+        if words[0] == b"cache_memlimit" and words[1:] and words[1].isdigit() and len(words[1]) < 10:
+            words = [
+                words[0],
+                b"%d" % (int(words[1]) // max(1, len(links.owners))),
+                *words[2:],
+            ]  # for each shard
         request = encode_command("MEMCACHED", b" ".join(words) + b"\r\n")
         join: Join = fan_out.all_succeeded
         if words[0] == b"stats":

@@ -489,7 +489,7 @@ cdef int _marithmetic(MemcachedSession s) except -1:
         text_bytes = add(s, &key, entry, up, meta.delta, new_cas, text, &entry)
         if text_bytes == 0:
             return s.write_line(NO_NUMBER)
-    if meta.has_exptime and not made:
+    if meta.has_exptime:
         entry = expire(s, &key, entry, expires_at(s.keyspace.now_ms, meta.exptime))
     if s.meta_quiet and not made:
         return 0

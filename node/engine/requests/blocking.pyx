@@ -85,7 +85,7 @@ cdef class Blocking(Call):
         if self.waiting is None:
             wait = Wait(
                 self,
-                engine.monotonic_ms + wait_ms if wait_ms > 0 else 0,
+                engine.monotonic_ms + wait_ms + 1 if wait_ms > 0 else 0,  # the clock is up to 1 ms behind
                 self.database,
                 type,
                 also_when_gone,

@@ -146,6 +146,7 @@ cdef class Outflow(Connections):
         if (
             session.out.used_bytes > session.out_sent
             or session.closing
+            or session.flooded
             or session.on_drained is not None
             or (self._leaving and session in self._leaving)
         ):

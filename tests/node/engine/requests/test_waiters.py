@@ -171,8 +171,8 @@ def test_a_call_counts_once(node: Node) -> None:
 
 def test_a_timeout_is_answered_and_not_before(node: Node) -> None:
     client = waiting(node, b"k", b"0.05")
-    assert node.engine.waiters.next_deadline_ms == node.at_ms + 50
-    node.pass_time(49)
+    assert node.engine.waiters.next_deadline_ms == node.at_ms + 51  # the clock is up to 1 ms behind
+    node.pass_time(50)
     node.engine.expire_waiters()
     assert client.blocked
     node.pass_time(1)
@@ -186,7 +186,7 @@ def test_a_try_in_vain_keeps_place_and_deadline(node: Node) -> None:
     node.pass_time(30)
     node.pipeline([[b"MULTI"], [b"SET", b"k", b"1"], [b"DEL", b"k"], [b"EXEC"]])
     assert node.engine.waiters.waiting_for(0, b"k") == [client.id for client in clients]
-    node.pass_time(20)
+    node.pass_time(21)
     node.engine.expire_waiters()
     assert [client.take_output() for client in clients] == [b"*-1\r\n"] * 2
 
