@@ -197,20 +197,25 @@ class Users:
 
     def authenticate(self, session: Session, name: bytes, password: bytes) -> bool:
         """Logs the client in as this user, if the password is right and the user is enabled."""
-        account = self.accounts.get(name.decode(errors="surrogateescape"))
+        text = name.decode(errors="surrogateescape")
+        if not self.accepts(text, password):
+            self.log.denied(session, AUTH, "multi" if session.in_transaction else "toplevel", b"AUTH", name)
+            return False
+        session.user = self._users[text]
+        session.authenticated = True
+        self.on_login(session, name, password)
+        return True
+
+    def accepts(self, name: str, password: bytes) -> bool:
+        """Whether the user is enabled, and this is one of its passwords or tokens."""
+        account = self.accounts.get(name)
         digest = password_digest(password)
         known = [_NOBODY] if account is None else account.passwords or [_NOBODY]
         right = any([hmac.compare_digest(digest, each) for each in known])  # noqa: C419  all of them, always
         if account is not None and account.nopass:
             masterauth = password_digest(as_bytes(self._config.text("masterauth")))
             right = not self._asks_for_masterauth or hmac.compare_digest(digest, masterauth)
-        if account is None or not account.enabled or not (right or self._has_token(account.name, password)):
-            self.log.denied(session, AUTH, "multi" if session.in_transaction else "toplevel", b"AUTH", name)
-            return False
-        session.user = self._users[account.name]
-        session.authenticated = True
-        self.on_login(session, name, password)
-        return True
+        return account is not None and account.enabled and (right or self._has_token(name, password))
 
     def certify(self, session: Session, name: str) -> bool:
         """Logs a client whose identity is proven in without a password, if the user is enabled."""

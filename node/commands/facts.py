@@ -72,7 +72,7 @@ ProxyRule: TypeAlias = Literal[
 # With `any_primary` it asks only one, because all would give the same reply.
 FanOut: TypeAlias = Literal[
     "any_primary", "all_succeeded", "one_succeeded", "total", "concatenated", "all_true", "any_value",
-    "summed_pairs", "summed_namespaces",
+    "fewest", "summed_pairs", "summed_namespaces",
 ]  # fmt: skip
 
 # By default, the console asks for confirmation of admin commands, writes without keys, and deletions.

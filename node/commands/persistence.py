@@ -64,7 +64,7 @@ COMMANDS = (
     _server(
         "lastsave", 1, "loading stale fast",
         handler=lastsave, since="1.0.0", categories="admin dangerous",
-        tips="nondeterministic_output",
+        tips="nondeterministic_output", fan_out="fewest",
         summary="Returns when all data was last written to disk, as Unix time.",
     ),
 )  # fmt: skip

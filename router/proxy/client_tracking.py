@@ -13,7 +13,8 @@ CLIENT CACHING applies to the next command, which may go to any node. So it is s
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -61,7 +62,17 @@ def push_receiver(client: Client, identity: Identity, pump: Pump) -> Callable[[b
     at = redirect_at(identity.tracking[-1])
     if at is not None:
         return partial(_pass_on, client, int(identity.tracking[-1][at]), pump)
-    return client.write if client.resp != 2 else None
+    return client.invalidate if client.resp != 2 else None
+
+
+@contextmanager
+def reply_first(client: Client, *, waits: bool) -> Iterator[None]:
+    """Holds the client's invalidations until its reply is written, unless the command `waits` for others."""
+    client.hold_pushes(not waits)
+    try:
+        yield
+    finally:
+        client.hold_pushes(False)
 
 
 def _pass_on(client: Client, number: int, pump: Pump, message: bytes) -> None:

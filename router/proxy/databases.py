@@ -40,6 +40,8 @@ def selected(word: bytes, count: int) -> int:
         CommandError: it is not a valid database number.
     """
     database = integer(word, NOT_AN_INTEGER)
+    if not -(1 << 31) <= database < 1 << 31:
+        raise CommandError("ERR value is out of range, value must between -2147483648 and 2147483647")
     if not 0 <= database < count:
         raise CommandError("ERR DB index is out of range")
     return database

@@ -390,6 +390,7 @@ class DedicatedConnections:
             reply = (await send_and_watch(self._pump, links, backend, b"".join(commands), len(commands)))[-1]
             if reply.startswith(b"+"):
                 self._watches[client] = Watch(backend, slot, links.identity, set(keys) if target else set())
+                client.is_watching = True
                 return reply
             links.give_back(backend)
             if reply not in BROKEN and not reply.startswith(REFUSALS):
@@ -398,12 +399,9 @@ class DedicatedConnections:
                 await trio.sleep(RETRY_INTERVAL_S)
         return timed_out(slot, passed_ms, reply)
 
-    def is_watching(self, client: Client) -> bool:
-        return client in self._watches
-
     def unwatch(self, client: Client) -> None:
         """Ends the client's WATCH, if any."""
-        watch = self._watches.pop(client, None)
+        watch, client.is_watching = self._watches.pop(client, None), False
         if watch is not None:
             self._pump.close(watch.backend, "nothing is watched any more")
 

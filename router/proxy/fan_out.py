@@ -84,6 +84,7 @@ JOINS: Final[dict[FanOut, Join | None]] = {
     "all_succeeded": all_succeeded,
     "one_succeeded": one_succeeded,
     "total": total,
+    "fewest": fewest,
     "concatenated": concatenated,
     "all_true": all_true,
     "any_value": any_value,

@@ -11,7 +11,7 @@ import logging
 import socket
 from collections.abc import Callable, Sequence
 from contextvars import ContextVar
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -26,6 +26,7 @@ from node.cluster.endpoints import member_address
 from node.cluster.spread_databases import SINCE
 from node.engine.data.whole_databases import prefix_of
 from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT, Backend, Pool
+from node.engine.proxy.forwarding import INVALIDATE_ALL
 from node.engine.requests.reply import ROUTER_NAME
 from node.engine.sockets.tls import TlsStream
 from node.network.member_tls import present_context, shake_hands
@@ -39,6 +40,7 @@ if TYPE_CHECKING:
     from node.engine.data.database_layout import DatabaseLayout
     from node.engine.requests.session import Session
     from node.engine.sockets.pump import Pump
+    from router.proxy.logins import Logins
 
 log = logging.getLogger("grapevine.router")
 
@@ -132,6 +134,11 @@ class Identity:
         if self.whole:
             return [b"CLIENT", b"PREFIX", prefix_of(self.database)]
         return [b"SELECT", b"%d" % self.database]
+
+    @property
+    def broadcasts(self) -> bool:
+        """Whether tracking uses BCAST, so that the client may cache keys that it has not read here."""
+        return any(word.lower() == b"bcast" for words in self.tracking[-1:] for word in words)
 
     @property
     def redirects(self) -> bool:
@@ -237,6 +244,7 @@ class NodeConnections:
         pool: Pool,
         pump: Pump,
         start: Callable[..., None],
+        logins: Logins,
         on_push: Callable[[bytes], None] | None = None,
     ) -> None:
         self.identity = identity
@@ -245,6 +253,7 @@ class NodeConnections:
         self.is_untracked = False
         self._pump = pump
         self._start = start
+        self._logins = logins
         self._on_push = on_push
         self._routes = SlotOwners()
         self._shared: dict[tuple[Address, bool], Backend] = {}  # by (address, is a replica reader)
@@ -261,6 +270,7 @@ class NodeConnections:
         ] = {}  # a tracked connection <-> its invalidation connection; they close together
         self._paused_ms = 0  # when CLIENT PAUSE was last in force
         self._ended = False
+        self._is_beginning = False  # CLIENT TRACKING waits for the connections
 
     # --- the shared connections -----------------------------------------------------------------------
 
@@ -285,7 +295,17 @@ class NodeConnections:
     def forget_copies(self) -> None:
         """Invalidates a tracking client's whole cache, because a node's record of its keys is lost."""
         if self.identity.tracking and self._on_push is not None:
-            self._on_push(b">2\r\n$10\r\ninvalidate\r\n_\r\n")
+            self._on_push(INVALIDATE_ALL)
+
+    async def begin_tracking(self) -> None:
+        """Waits until the nodes announce all changes. One that is late invalidates the cache instead."""
+        self._is_beginning = True
+        try:
+            with trio.move_on_after(DIAL_S):
+                while self.identity.broadcasts and self._dialing:  # noqa: ASYNC110
+                    await trio.sleep(RECONNECT_INTERVAL_S / 10)
+        finally:
+            self._is_beginning = False
 
     def _wanted(self) -> set[tuple[Address, bool]]:
         wanted = {(address, False) for address in self._routes.owners}
@@ -337,7 +357,7 @@ class NodeConnections:
         else:
             return None
         user = engine.context.users.engine_user(identity.name.decode("utf-8", "surrogateescape") or DEFAULT)
-        if user is None or not (identity.name or user.open):
+        if user is None or not (identity.name or user.open or self._logins.is_outdated(identity)):
             return b"NOAUTH Authentication required."
         command = engine.registry.get(name)
         assert command is not None
@@ -371,6 +391,8 @@ class NodeConnections:
                         if backend.lanes is not None or place in self._lanes:
                             self._lanes.setdefault(place, Lanes(self._pump)).lead_with(backend)
                         self._connect()
+                        if self.identity.broadcasts and not self._is_beginning:
+                            self.forget_copies()
                     else:
                         self._pump.close(backend, UNUSED)
                     return
@@ -416,10 +438,21 @@ class NodeConnections:
         """
         if (forbidden := self.forbidden) is not None:
             raise LoginRefused(b"-%b\r\n" % forbidden)
-        if not self.identity.redirects:
-            greeting = self.identity.greeting(reading=reading)
+        identity = self.identity
+        if self._logins.is_outdated(identity):
+            identity = replace(identity, name=identity.name or DEFAULT.encode(), password=None)
+        backend = await self._open_as(identity, address, reading=reading, shared=shared, listens=listens)
+        if backend is not None:
+            self._logins.note_accepted(identity)
+        return backend
+
+    async def _open_as(
+        self, identity: Identity, address: Address, *, reading: bool, shared: bool, listens: bool
+    ) -> Backend | None:
+        if not identity.redirects:
+            greeting = identity.greeting(reading=reading)
             return await self._reach(address, greeting, shared=shared, listens=listens)
-        receiver = Identity(self.identity.name, self.identity.password, resp=3)
+        receiver = Identity(identity.name, identity.password, resp=3)
         connection = await self._reach(address, receiver.greeting(), listens=True, on_push=self._on_push)
         if connection is None:
             return None
@@ -427,7 +460,7 @@ class NodeConnections:
         backend = None
         try:
             if number.startswith(b":"):
-                greeting = self.identity.greeting(reading=reading, connection=int(number[1:]))
+                greeting = identity.greeting(reading=reading, connection=int(number[1:]))
                 backend = await self._reach(address, greeting, shared=shared)
         finally:
             if backend is None:
@@ -548,9 +581,9 @@ class NodeConnections:
         """Called by the pump when a connection has ended."""
         assert isinstance(session, Backend)
         self._others.discard(session)
-        self._retired.pop(session, None)
-        if session in self._returned:
-            self._returned.remove(session)
+        was_retired = self._retired.pop(session, None) is not None
+        if was_retired or session in self._returned or session in self._passing.values():
+            self._returned.discard(session)
             self.forget_copies()
         if any(lanes.lost(session) for lanes in list(self._lanes.values())):
             self._connect()  # its holder may be waiting for it
@@ -567,23 +600,33 @@ class NodeConnections:
         session.fail(SILENT if session.close_reason == TOO_LONG else UNKNOWN)
 
     def tick(self, now_ms: int, timeout_ms: int) -> None:
-        """Closes connections whose node has not answered for `timeout_ms`, and retired connections."""
+        """Closes retired connections, and those whose node has not answered for `timeout_ms`.
+
+        A replica gets half of that time, so that its primary can still answer.
+        """
         if self.pool.engine.paused:  # so are the primaries
             self._paused_ms = now_ms
         self._given_up = {
             address
             for (address, reading), since_ms in self._dialing.items()
-            if not reading and now_ms - max(since_ms, self._paused_ms) > timeout_ms
+            if not reading and now_ms - max(since_ms, self._paused_ms) > timeout_ms // 2
         }
         self._unavailable_reason()
         for lanes in list(self._lanes.values()):
             lanes.close_idle(until_ms=now_ms - UNUSED_MS)
         for backend in [*self._in_routes(), *self._passing.values(), *self._retired]:
-            if backend.owed and now_ms - max(backend.heard_ms, self._paused_ms) > timeout_ms:
+            silent_ms = now_ms - max(backend.heard_ms, self._paused_ms) if backend.owed else 0
+            if silent_ms > timeout_ms or (silent_ms > timeout_ms // 2 and self._is_replica(backend)):
                 self._pump.close(backend, TOO_LONG)
         for backend, since_ms in list(self._retired.items()):
             if not backend.owed or now_ms - max(since_ms, backend.heard_ms) > RETIRED_MS:
                 self._pump.close(backend, "its node has no slots any more")
+
+    def _is_replica(self, backend: Backend) -> bool:
+        address, routes = parse_address(backend.address), self._routes
+        return address not in routes.owners and any(
+            address in each for each in (routes.readers, *routes.helpers)
+        )
 
     def _in_routes(self) -> list[Backend]:
         further = [each for lanes in self._lanes.values() for each in lanes.backends if each.lanes is None]

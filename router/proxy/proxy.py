@@ -40,6 +40,7 @@ from router.proxy.command_routing import OF_A_SLOT, needs_all_shards, routings_o
 from router.proxy.crossslot import CROSSSLOT, CrossSlotErrors
 from router.proxy.databases import WITHIN, check_flush, flush_first, flush_whole, selected
 from router.proxy.dedicated_connections import DedicatedConnections
+from router.proxy.logins import Logins
 from router.proxy.memcached import WholeCluster
 from router.proxy.node_connections import (
     Identity,
@@ -54,6 +55,7 @@ from router.proxy.retries import NODE_BROKE, Broken, Retries, gather, timed_out
 from router.proxy.scratch import count_distinct
 from router.proxy.scripts import Scripts
 from router.proxy.split import split
+from router.proxy.subscribing import Subscribing
 
 if TYPE_CHECKING:
     from gossip.topology import Topology
@@ -129,6 +131,8 @@ class Proxy:
         pump.on_close = self._gone
         self.hot = Hot()
         self._scripts = Scripts()
+        self._subscribing = Subscribing()
+        self._logins = Logins(engine)
         config.on_change("router-hot-key-ms", lambda _: self._keep_hot(config.integer("router-hot-key-ms")))
         config.on_change("hot-key-replica-ms", partial(setattr, self.hot, "replica_ms"))
 
@@ -200,8 +204,9 @@ class Proxy:
             pool.needs_all_shards = needs_all_shards
             pool.hot = self.hot
             pool.scripts = self._scripts
+            pool.subscribing = self._subscribing.clients
             pool.tracked = bool(identity.tracking)
-            links = NodeConnections(identity, pool, self._pump, self._begin_task, on_push)
+            links = NodeConnections(identity, pool, self._pump, self._begin_task, self._logins, on_push)
             pool.on_lanes_busy = links.on_lanes_busy
             self._links[identity] = self._of[pool] = links
             links.apply_routes(self._routes)
@@ -247,7 +252,7 @@ class Proxy:
             elif identity == links.identity:
                 continue
             elif client.is_idle or client in self._changers:
-                if self._dedicated.is_watching(client):
+                if client.is_watching:
                     client.close_after_reply("its watched keys' database has changed its kind")
                 links.forget_copies()
                 self._move(client, identity)
@@ -273,7 +278,7 @@ class Proxy:
                 timeout_ms = self._config.integer("router-timeout-ms")
                 now_ms = self._engine.monotonic_now_ms
                 for links in list(self._links.values()):
-                    links.tick(now_ms, timeout_ms // 2)  # half, to leave time for a retry elsewhere
+                    links.tick(now_ms, timeout_ms)
                     for client in links.pool.waiting:
                         if (
                             client.waits_ms
@@ -289,6 +294,7 @@ class Proxy:
                     used |= {each.links.pool for each in self._subscriptions.values()}
                     for links in [each for each in self._links.values() if each.pool not in used]:
                         self._end(links)
+                    self._logins.keep_only(self._links)
 
     def _begin_task(self, work: Callable[..., Awaitable[object]], *args: object) -> None:
         async def run() -> None:
@@ -320,6 +326,9 @@ class Proxy:
             client.finish(ping(words))
         elif name in LOGINS | OWN or (name in TRACKING_INFO and not self._of[client.pool].identity.tracking):
             self._own(client, name, words)
+        elif name in COMMANDS:
+            self._subscribing.begin(client)
+            self._begin_task(self._subscribe, client, name, words)
         else:
             self._begin_task(self._answer, client, name, words)
 
@@ -391,13 +400,22 @@ class Proxy:
         if subscription is not None:
             subscription.end()
 
+    async def _subscribe(self, client: Client, name: str, words: list[bytes]) -> None:
+        try:
+            await self._answer(client, name, words)
+        finally:
+            await self._subscribing.end(client)
+
     async def _answer(self, client: Client, name: str, words: list[bytes]) -> None:
         if client.closing:
             return
         links = self._of[client.pool]
         serving.set(client.id)
         links.is_untracked = client_tracking.drop_lead(client, words)
-        with trio.CancelScope() as scope:
+        with (
+            trio.CancelScope() as scope,
+            client_tracking.reply_first(client, waits=name in BLOCKING | COPIES),
+        ):
             client.on_resume = lambda _: scope.cancel()  # the client has disconnected
             try:
                 if name == "info":
@@ -441,6 +459,8 @@ class Proxy:
             links = self._for_no_database(links)
             await self._reports.refresh(links.routes, partial(self._retries.ask, links))
         sections = collect(process_of(client), names)
+        if "server" in sections and LOCAL not in names:  # as in HELLO. Cluster clients go by cluster_enabled
+            sections["server"] = list((dict(sections["server"]) | {"redis_mode": "standalone"}).items())
         if "replication" in sections:  # stand-alone clients check for a primary before they write
             sections["replication"] = list((dict(sections["replication"]) | {"role": "master"}).items())
         if summed:
@@ -490,6 +510,11 @@ class Proxy:
         match name:
             case "exec":
                 return await self._execute(client, links)
+            case "publish" | "spublish":
+                await self._subscribing.wait()
+                slot = slot_of(words[1]) if name == "spublish" else 0
+                client.wrote_to(slot)
+                return await self._retries.ask(links, slot, encode_command(*words))
             case "unwatch":
                 self._dedicated.unwatch(client)
                 return b"+OK\r\n"
@@ -614,7 +639,9 @@ class Proxy:
     async def _try_greeting(self, links: NodeConnections, identity: Identity) -> None:
         """Raises LoginRefused if a node refuses a connection with this identity."""
         for address in links.owners[:1]:
-            backend = await NodeConnections(identity, links.pool, self._pump, self._begin_task).open(address)
+            backend = await NodeConnections(
+                identity, links.pool, self._pump, self._begin_task, self._logins
+            ).open(address)
             if backend is not None:
                 self._pump.close(backend, "the connection's options were validated")
 
@@ -699,6 +726,7 @@ class Proxy:
         identity = replace(old, tracking=said, owner=client.id)
         await self._try_greeting(links, identity)
         self._move(client, replace(identity, tracking=client_tracking.still_valid(said)))
+        await self._of[client.pool].begin_tracking()
         return b"+OK\r\n"
 
     async def _tracking_info(self, links: NodeConnections, name: str, words: list[bytes]) -> bytes:

@@ -249,8 +249,12 @@ class Retries:
             self._pump.close(client, NODE_BROKE)
             return False
         for each in requests:
-            number, slot, _, _, why = each
-            limit_ms = timeout_ms // 2 if why == SILENT else timeout_ms
+            number, slot, reads, _, why = each
+            limit_ms = timeout_ms
+            if why == SILENT:  # a replica has used half of the time, a primary all of it
+                limit_ms = (
+                    timeout_ms // 2 if reads and (links.identity.reads or any(links.routes.helpers)) else -1
+                )
             is_late = passed_ms > limit_ms or links.pool.unavailable_reason(slot)
             if number in errors:
                 client.answer(number, errors[number])

@@ -4,7 +4,8 @@ import shutil
 
 import pytest
 
-from tests.cluster.proxy_differential.faults import MOVES, arena
+from tests.cluster.proxy_differential.faults import FAMILIES, MOVES, arena
+from tests.cluster.proxy_differential.state import SCENES
 
 pytestmark = [
     pytest.mark.slow,
@@ -22,6 +23,29 @@ def playing(tmp_path_factory):
 @pytest.mark.extended
 def test_a_short_round(playing):
     playing.play(5, [], batches=300)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("scene", SCENES)
+def test_what_a_connection_remembers(playing, scene):
+    playing.set_spread({0, 2})
+    for seed in range(8 if scene in ("cache", "counter") else 2):
+        playing.play_scene(scene, seed)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("family", FAMILIES)
+def test_the_nodes_random_commands(playing, family):
+    playing.set_spread({0, 2})
+    for seed in range(2):
+        playing.play_family(family, seed)
+
+
+@pytest.mark.long
+def test_what_a_connection_remembers_while_the_cluster_changes(playing):
+    for seed in range(3):
+        for scene in ("cache", "login"):
+            playing.play_scene(scene, seed, (*MOVES, "hand_over"))
 
 
 @pytest.mark.long

@@ -561,3 +561,39 @@ def test_a_resent_stream_read_skips_no_entry(cluster, say, connect, setup):
         assert node.value("EXEC") == [1] + [b"5-0"] * len(adds)
         say.send("QUIT")
         assert re.findall(rb"\d-0", say.rest()) == [b"5-0"] * len(adds)
+
+
+def test_monitoring_reads_the_truth(cluster, say, connect):
+    def info():
+        return cluster.node(cluster.router_port).info("server", "cluster", "errorstats")
+
+    before = info().get("errorstat_WRONGTYPE", {"count": 0})["count"]
+    assert all(say(line).startswith(b"-WRONGTYPE") for line in ("LPUSH a 1", "BLPOP a 1", "PFCOUNT a b"))
+    after = info()
+    assert after["errorstat_WRONGTYPE"]["count"] == before + 3
+    assert (after["redis_mode"], after["cluster_enabled"]) == ("standalone", 1)
+    assert say.value("LASTSAVE") == min(connect(port).value("LASTSAVE") for port in cluster.ports)
+
+
+def test_a_transaction_cannot_become_a_tunnel(cluster, connect):
+    node = connect(cluster.port)
+    assert (
+        b"not allowed in a transaction"
+        in [node(line) for line in ("MULTI", "GRAPEVINE TUNNEL 1", "EXEC")][-1]
+    )
+    assert node("PING") == b"+PONG\r\n"
+
+
+def test_the_memcached_port_is_one_cache(cluster, say, connect):
+    client = connect(cluster.memcached_port).socket
+    try:
+        client.sendall(b"cache_memlimit 64\r\n")
+        assert client.recv(100) == b"OK\r\n"
+        assert [connect(port).value("CONFIG GET maxmemory")[1] for port in cluster.ports] == [
+            b"%d" % (32 << 20)
+        ] * 2
+    finally:
+        assert [connect(port)("CONFIG SET maxmemory 0") for port in cluster.ports] == [OK, OK]
+    client.sendall(b"ma counter N0 T60\r\n")
+    assert client.recv(100) == b"HD\r\n"
+    assert 0 < say.value("TTL counter") <= 60

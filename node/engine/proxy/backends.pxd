@@ -68,6 +68,7 @@ cdef class Pool:
     cdef public Hot hot  # the hot-key state, shared by all pools; or None
     cdef public object scripts  # the scripts that clients have run (router/proxy/scripts.py); None: not recorded
     cdef public bint tracked  # the nodes track the keys read here, so the hot-key cache and replicas must not answer
+    cdef public dict subscribing  # the clients whose subscriptions PUBLISH must not overtake, shared by all pools; or None
     cdef public object on_retry  # callable(client): all requests that the client must resend are known
     cdef public object handle_in_python  # callable(client, name, words): answers with Client.finish
     cdef public object needs_all_shards  # callable(words): whether one shard could run only a part of the command

@@ -41,6 +41,7 @@ class Pool:
     hot: Hot | None
     scripts: Any
     tracked: bool
+    subscribing: dict[Client, float] | None
     on_retry: Callable[[Client], None]
     handle_in_python: Callable[[Client, str, list[bytes]], None]
     needs_all_shards: Callable[[list[bytes]], bool] | None

@@ -81,6 +81,9 @@ cdef class Client(Requester):
     cdef readonly bint was_held  # since then, a pause or a retry has delayed its requests
     cdef bint is_gone  # its connection was reset. The requests that have arrived still run, and their replies are dropped
     cdef public bint listens  # it has subscriptions, or monitors
+    cdef public bint is_watching  # its reads must come from the primary, where WATCH guards them
+    cdef list held_pushes  # (the request that must be answered first, message), in order; None: there are none
+    cdef bint holds_pushes  # Python is preparing a reply that later pushes must follow
     cdef public int home  # the one slot of all its keys, regardless of their names; -1: each key has its own
     cdef public bytes lead  # a command sent just before its next request; the reply is discarded
     cdef uint64_t written[4]  # one bit per group of SLOT_GROUP slots that it has written to
@@ -115,6 +118,7 @@ cdef class Client(Requester):
     cdef int _keep_reply(self, Request *request, Span reply) except -1
     cdef int _settle(self, uint64_t number, Span reply) except -1
     cdef int _flush(self) except -1
+    cdef int _release_pushes(self) except -1
     cdef int _write_reply(self, Span reply) except -1
     cdef int _write_joined(self, Request *head) except -1
     cdef int _forget_answered(self) except -1

@@ -3,6 +3,7 @@ from node.engine.requests.session import Session
 from node.engine.sockets.pump import Pump
 
 GUARDS: frozenset[str]
+INVALIDATE_ALL: bytes
 
 def after_loss(reply: bytes) -> bytes: ...
 
@@ -12,6 +13,7 @@ class Client(Session):
     pool: Pool
     subscribed: bool
     listens: bool
+    is_watching: bool
     leaves: bool
     was_held: bool
     home: int
@@ -22,6 +24,10 @@ class Client(Session):
     waits_ms: int
     def join(self, pump: Pump | None, pool: Pool) -> None: ...
     def take_transaction(self) -> tuple[int, list[list[bytes]]]: ...
+    def invalidate(self, message: bytes) -> None: ...
+    def hold_pushes(self, holds: bool) -> None: ...
+    @property
+    def taken_bytes(self) -> int: ...
     def wrote_to(self, slot: int) -> None: ...
     def has_written(self, first: int, last: int) -> bool: ...
     @property

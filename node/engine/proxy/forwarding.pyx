@@ -73,6 +73,7 @@ cdef enum:
     REPLY_BYTES = 128 * 1024  # the initial estimate of a reply's size, so a new client has few requests in flight
     RECEIVED_BYTES = 64 * 1024  # the most input that is buffered for a waiting client
     KEPT_BYTES = 64 * 1024  # empty buffers up to this size are kept for reuse
+    HELD_PUSHES_MAX = 1024  # beyond that, one message invalidates everything
 
     SLOT_GROUP = 64  # a client's writes are recorded per group of this many slots
 
@@ -80,6 +81,7 @@ cdef enum:  # results of _slot
     NO_KEYS = -1
     SEVERAL = -2
 
+INVALIDATE_ALL = b">2\r\n$10\r\ninvalidate\r\n_\r\n"
 cdef bytes DROPPED = b"-ERR the reply exceeds client-output-buffer-limit\r\n"
 cdef bytes NO_PREFIX = b"ERR CLIENT PREFIX does not work through a router: SELECT a whole database instead"
 cdef bytes NO_PASSWORD = (
@@ -178,6 +180,10 @@ cdef bint _overflows(Client client, Py_ssize_t more_bytes) except -1:
 # Whether a script has used a key of another slot without declaring it.
 cdef bint _is_script_crossslot(Span reply) noexcept:
     return begins(reply, b"-ERR Script attempted to access ", 32)
+
+
+cdef int _count_error(Client client, bytes reply) except -1:
+    return client.engine.count_error(reply[1:-2].split(b" ", 1)[0])
 
 
 cdef int _report_crossslot(Client client, str name) except -1:
@@ -327,10 +333,12 @@ cdef class Client(Requester):
             self._refuse(self.crossslot_error)
             _report_crossslot(self, command.name)
             return TAKEN
+        if command.flags & FLAG_PUBSUB and self.pool.subscribing:
+            return self._hand_to_python(command)
         if slot == NO_KEYS:
             # Any node can answer it. PUBLISH counts the subscribers of its node, and the proxy's are at the owner of slot 0.
             slot = 0 if command.flags & FLAG_PUBSUB else <int> (self.id & 16383)
-        reads = command.flags & (FLAG_READONLY | FLAG_WRITE) == FLAG_READONLY
+        reads = command.flags & (FLAG_READONLY | FLAG_WRITE) == FLAG_READONLY and not self.is_watching
         if routing == ROUTING_SCRIPT and self.pool.scripts is not None:
             self.pool.scripts.asked_for(self.pool.find(slot, reads, self), command.name, span_bytes(self.argv[1]))
         if self.pool.hot is None or self.pool.tracked or not reads:
@@ -523,7 +531,7 @@ cdef class Client(Requester):
     cdef int _split(self, Command command, int routing) except -1:
         """Splits a command into one request per key, or per key-value pair."""
         cdef int words = 2 if routing == ROUTING_PAIRS else 1
-        cdef bint reads = command.flags & (FLAG_READONLY | FLAG_WRITE) == FLAG_READONLY
+        cdef bint reads = command.flags & (FLAG_READONLY | FLAG_WRITE) == FLAG_READONLY and not self.is_watching
         cdef int outcome, index
         cdef bytes refusal = None
         if self.user.limited and not permits(self, command, self.database):  # a node would refuse only some parts
@@ -830,6 +838,8 @@ cdef class Client(Requester):
             elif request.was_lost and not request.reads:
                 error = after_loss(error)
             reply = span_of(PyBytes_AS_STRING(error), PyBytes_GET_SIZE(error))
+            if request.join == ROUTING_OWN:
+                _count_error(self, error)
         if number == self.first and request.join == ROUTING_OWN:
             if self.pump is not None:
                 self.pump._lend(self)
@@ -870,7 +880,39 @@ cdef class Client(Requester):
                 self.early_bytes -= request.reply_bytes
                 request.reply_bytes = 0
             self.first += head.parts
+        if self.held_pushes is not None:
+            self._release_pushes()
         return self._forget_answered()
+
+    cdef int _release_pushes(self) except -1:
+        cdef Py_ssize_t count = 0
+        for number, message in () if self.holds_pushes else self.held_pushes:
+            if number > self.first:
+                break
+            self.write(message)
+            count += 1
+        self.held_pushes = self.held_pushes[count:] or None
+        return 0
+
+    def invalidate(self, bytes message not None):
+        """Sends an invalidation after the replies that have arrived before it, and that may have the old value."""
+        if self.held_pushes is None and self.early_bytes == 0 and not self.holds_pushes:
+            self.write(message)
+        elif self.held_pushes is None or len(self.held_pushes) >= HELD_PUSHES_MAX:
+            self.held_pushes = [(self.next, message if self.held_pushes is None else INVALIDATE_ALL)]
+        else:
+            self.held_pushes.append((self.next, message))
+
+    def hold_pushes(self, bint holds):
+        """Makes `invalidate` wait while Python collects the parts of a reply."""
+        self.holds_pushes = holds
+        if self.held_pushes is not None:
+            self._release_pushes()
+
+    @property
+    def taken_bytes(self):
+        """The part of `input_bytes` that it has turned into requests."""
+        return self.input_bytes - self.waiting_bytes()
 
     cdef int _write_reply(self, Span reply) except -1:
         return buf_append_span(&self.out, reply)
@@ -886,6 +928,7 @@ cdef class Client(Requester):
             request = &self.requests[(self.first + index) & (self.room - 1)]
             reply = span_of(self.early.data + request.reply_at, request.reply_bytes)
             if reply.at[0] == 45:
+                _count_error(self, span_bytes(reply))
                 return buf_append_span(&self.out, reply)
             if head.join == ROUTING_SUM and span_to_int64(span_of(reply.at + 1, reply.len_bytes - 3), &number):
                 total += number
@@ -1005,6 +1048,8 @@ cdef class Client(Requester):
             return
         if self.pool.hot is not None and (self.command is None or _may_write(self.command)):
             self.pool.hot.wrote(-1)  # the write went over a separate connection
+        if reply.startswith(b"-"):
+            _count_error(self, reply)
         buf_append(&self.out, PyBytes_AS_STRING(reply), PyBytes_GET_SIZE(reply))
         self.mute(mark)
         self.unblock(NO_REPLY)

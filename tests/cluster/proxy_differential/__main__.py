@@ -6,7 +6,8 @@ import time
 from pathlib import Path
 from random import Random
 
-from tests.cluster.proxy_differential.faults import BREAKS, MOVES, arena
+from tests.cluster.proxy_differential.faults import BREAKS, FAMILIES, MOVES, arena
+from tests.cluster.proxy_differential.state import SCENES
 
 parser = argparse.ArgumentParser(description=__doc__)
 parser.add_argument("--minutes", type=float, default=30)
@@ -24,6 +25,10 @@ with (
         kinds = (MOVES, (*MOVES, *BREAKS[:2] * 10, BREAKS[2]), (*MOVES, *BREAKS[:2] * 3, *BREAKS))[seed % 3]
         faults = Random(seed).choices(kinds, k=len(kinds) + 6)
         playing.explore(seed, steps=300)  # it leaves a random layout for the round
+        for scene in SCENES:
+            playing.play_scene(scene, seed, (*MOVES, "hand_over"))
+        for name in FAMILIES:
+            playing.play_family(name, seed)
         playing.play(seed, faults, batches=40, pause_s=options.pause_ms / 1000)
         print(f"seed {seed}: {dict(sorted(playing.counts.items()))}", flush=True)
         seed += 1

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 import selectors
 import signal
 import socket
 import sys
 import threading
+import time
 from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -22,14 +24,18 @@ from client.ports import free_ports
 from gossip.slots import slot_of
 from node.engine.data.whole_databases import home_of
 from tests.cluster.local import HERE, LocalCluster, running_cluster
+from tests.cluster.proxy_differential import families
 from tests.cluster.proxy_differential.clients import DEADLINE_S, Client
 from tests.cluster.proxy_differential.databases import Explorer
 from tests.cluster.proxy_differential.dialects import DATABASES, SCRIPT, TAGS, USER, Binary, Resp, Text
+from tests.cluster.proxy_differential.state import Scenes
 from tests.cluster.slot_moves import until_over
+from tests.support import collections_oracle
 from tests.support.memcached import real_memcached
-from tests.support.oracle import RedisServer
+from tests.support.oracle import RedisServer, Wire
 from tests.support.waiting import wait_until
 
+FAMILIES = collections_oracle.families()
 MOVES = ("move_by_key", "move_at_once")
 BREAKS = ("cut_request", "cut_reply", "hand_over", "crash")
 SETTINGS = ("write-durability=quorum", "appendonly=no")
@@ -57,6 +63,8 @@ class Wires:
             listener = socket.create_server(("127.0.0.1", port + self.offset))
             self._selector.register(listener, selectors.EVENT_READ, port)
         self._cut: tuple[bool, float] | None = None
+        self.slow_ports: set[int] = set()  # these nodes' replies are held back
+        self._port_of: dict[socket.socket, int] = {}
         self._is_open = True
         self._thread = threading.Thread(target=self._run)
         self._thread.start()
@@ -78,6 +86,8 @@ class Wires:
             for key, _ in self._selector.select(0.1):
                 if isinstance(key.data, int):
                     self._accept(key.fileobj, key.data)
+                elif self._port_of.get(key.fileobj) in self.slow_ports:
+                    time.sleep(0.001)
                 elif key.fileobj.fileno() >= 0:
                     self._relay(key.fileobj, *key.data)
 
@@ -88,6 +98,7 @@ class Wires:
         except OSError:
             router.close()
             return
+        self._port_of = {each: at for each, at in self._port_of.items() if each.fileno() >= 0} | {node: port}
         for source, sink in ((router, node), (node, router)):
             source.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             self._selector.register(source, selectors.EVENT_READ, (sink, source is router))
@@ -122,7 +133,8 @@ class Arena:
         self.cluster, self._wires, self._ports = cluster, wires, ports
         self.counts: Counter[str] = Counter()
         self._chance = Random()
-        self._spread = {0}
+        self.spread = {0}
+        self.port, self.reader_port = ports["resp"][0], ports["reader"][0]
 
     def explore(self, seed: int, *, steps: int) -> None:
         """Lets one client use and change all databases. They are empty afterwards."""
@@ -135,13 +147,52 @@ class Arena:
         self.counts += explorer.counts
         self.set_spread(explorer.spread)
 
+    def play_scene(self, scene: str, seed: int, faults: tuple[str, ...] = ()) -> None:
+        """One of state.SCENES."""
+        self._chance.seed(seed)
+        with closing(self.cluster):
+            Scenes(self, seed, faults).play(scene)
+        self.counts[scene] += 1
+
+    def play_family(self, name: str, seed: int, *, length: int = 60) -> None:
+        """One sequence of a family of commands."""
+        with ExitStack() as stack:
+            links = (
+                socket.create_connection(("127.0.0.1", port), DEADLINE_S) for port in self._ports["resp"]
+            )
+            wires = [stack.enter_context(closing(Wire(stack.enter_context(link)))) for link in links]
+            try:
+                self.counts["requests"] += families.play(
+                    FAMILIES[name], seed, *wires, length=length, spread=self.spread
+                )
+            finally:
+                for wire in wires:
+                    wire.pipeline([[b"RESET"], [b"FLUSHALL"], [b"SCRIPT", b"LOAD", SCRIPT.encode()]])
+
+    @contextmanager
+    def slow_replies(self, chance: Random) -> Iterator[None]:
+        """One node's replies and pushes do not reach the router meanwhile."""
+        self._wires.slow_ports = {chance.choice(self.cluster.ports)}
+        try:
+            yield
+            time.sleep(0.01)  # gives the others time to overtake it
+        finally:
+            self._wires.slow_ports = set()
+
+    def set_password(self, user: str, password: str) -> None:
+        """Returns when all members have only this password for the user."""
+        _insist(self.cluster.node(self.port), f"ACL SETUSER {user} on resetpass >{password} ~* &* +@all")
+        digest = hashlib.sha256(password.encode()).hexdigest()
+        for node in map(self.cluster.node, (*self.cluster.ports, self.port)):
+            wait_until(lambda node=node: digest in str(node.execute_command("ACL LIST")), "the password")
+
     def set_spread(self, spread: set[int]) -> None:
         """Empties all databases, and makes these spread."""
         proxy, peer = (self.cluster.node(port, socket_timeout=DEADLINE_S) for port in self._ports["resp"])
         assert proxy.flushall()
         assert peer.flushall()
         assert proxy.config_set("spread-databases", " ".join(map(str, spread)) or "none")
-        self._spread = spread
+        self.spread = spread
 
     def play(self, seed: int, faults: list[str], *, batches: int, pause_s: float = 0) -> None:
         """Injects the faults in turn. Before and after each, the clients send so many batches in all."""
@@ -152,7 +203,7 @@ class Arena:
 
         def work(number: int) -> Counter[str]:
             dialect = kinds[number](Random(f"{seed} {number}"))
-            dialect.spread = self._spread
+            dialect.spread = self.spread
             try:
                 with closing(
                     Client(f"{seed}.{number}", dialect, self._ports[dialect.name], **moods)
@@ -221,7 +272,7 @@ class Arena:
         _insist(target, "CLUSTER SETSLOT", slot, "IMPORTING", _id_of(source))
         _insist(source, "CLUSTER SETSLOT", slot, "MIGRATING", _id_of(target))
         port = target.connection_pool.connection_kwargs["port"]
-        for number in {0, *self._spread}:
+        for number in {0, *self.spread}:
             node = self.cluster.node(source.connection_pool.connection_kwargs["port"], db=number)
             while keys := node.execute_command("CLUSTER GETKEYSINSLOT", slot, 3):
                 node.execute_command(
@@ -258,10 +309,11 @@ def arena(directory: Path, *, memcached: bool = True) -> Iterator[Arena]:
         shape = {"shards": 2, "replicas": 1, "settings": SETTINGS, "secured": False}
         cluster = stack.enter_context(running_cluster(directory / "cluster", **shape))
         wires = stack.enter_context(closing(Wires(cluster.ports)))
-        port, memcached_port = free_ports(2)
+        port, memcached_port, reader_port = free_ports(3)
         words = [f"--port={port}", f"--join=127.0.0.1:{cluster.port}", f"--dir={directory / 'router'}"]
         settings = (
             "router-mode=proxy",
+            f"router-reader-port={reader_port}",
             f"memcached-port={memcached_port * memcached}",
             "router-timeout-ms=60000",
         )
@@ -278,7 +330,7 @@ def arena(directory: Path, *, memcached: bool = True) -> Iterator[Arena]:
         for each in (*cluster.ports, port):
             wait_until(lambda each=each: USER[0] in cluster.node(each).acl_users(), "the user")
         ports = dict.fromkeys(("text", "binary") * memcached, (memcached_port, cache.port))
-        ports["resp"] = port, peer.port
+        ports["resp"], ports["reader"] = (port, peer.port), (reader_port, peer.port)
         yield Arena(cluster, wires, ports)
         assert router.poll() is None
         assert "Traceback" not in (directory / "router.log").read_text()

@@ -1,0 +1,89 @@
+"""The node's random commands (tests/support/families/), sent through the proxy and to Redis.
+
+A refusal that the manual states is the only other outcome. Redis then does not get the command.
+"""
+
+from __future__ import annotations
+
+import re
+from random import Random
+
+from tests.cluster.proxy_differential.dialects import DATABASES
+from tests.support.collections_oracle import Family, Rolled, equal
+from tests.support.old_peer import request_for_old_peer
+from tests.support.oracle import Wire, decoded, same
+from tests.support.protocol import split_replies
+
+# The proxy's nodes and Redis share no clock. The other words are about a server's storage, not its data.
+LEFT_OUT = re.compile(
+    rb"(?i)[ph]*expire(at)?|h?p?(ttl|expiretime)|p?setex|h[gs]etex|[ep]x(at)?|time|restore|dump|object"
+    rb"|memory|debug|config|x(auto)?claim|xpending|xinfo"
+    rb"|[hsz]?scan|randomkey|reset|client|hello"
+)
+REFUSALS = re.compile(
+    rb"CROSSSLOT|through a router|in cluster mode|denied in Cluster mode|one shard only"
+    rb"|Script attempted to access|SELECT cannot|spread database and a whole one"
+    rb"|SWAPDB needs|'no-cluster' flag"
+)
+
+
+def play(family: Family, seed: int, ours: Wire, theirs: Wire, *, length: int, spread: set[int]) -> int:
+    """Compares one sequence, and then all databases. Returns how many commands both have run."""
+    chooser, chance, ran = Rolled(seed), Random(seed), []
+    # These scripts use keys that they do not declare, and some hide the refusal.
+    usable = [each for each in DATABASES if family.name != "scripts" or each not in spread] or [15]
+    opening = [
+        "RESET",
+        "FLUSHALL",
+        "SCRIPT FLUSH",
+        f"HELLO {chance.choice((2, 3))}",
+        f"SELECT {chance.choice(usable)}",
+    ]
+    for side in (ours, theirs):
+        side.pipeline([line.encode().split() for line in opening])
+    queued: list[list[bytes]] | None = None
+
+    def compare(words: list[bytes]) -> bool:
+        """False: a script was refused midway, so Redis cannot follow."""
+        nonlocal queued
+        name, own = words[0].lower(), ours.call(*words)
+        if b"-" in own and REFUSALS.search(own):
+            if name.startswith((b"eval", b"fcall")) or own.startswith(b"*"):
+                return False
+            if name == b"exec":
+                theirs.call(b"DISCARD")
+                queued = None
+            elif queued is not None and name != b"watch":
+                theirs.call(b"NOSUCH")  # it aborts the transaction too
+            return True
+        instead = family.instead.get(name)
+        other = instead(words, decoded(own)) if instead and queued is None else None
+        if other is not None:
+            assert decoded(theirs.call(*other[0])) == other[1], (opening, words, own, ran)
+        else:
+            [its] = theirs.ask_peer([words], [request_for_old_peer(words, own)])
+            if name == b"exec" and queued is not None and own[:1] == its[:1] == b"*" and own != its:
+                parts = (split_replies(each.partition(b"\r\n")[2]) for each in (own, its))
+                is_same = all(same(*each) for each in zip(queued, *parts, strict=True))
+            else:  # the router finds some errors before a node would, and EXECABORT then names the cause
+                is_same = equal(words, own, its) or own[:10] == its[:10] == b"-EXECABORT"
+                is_same |= (
+                    name == b"copy" and own[:4] == its[:4] == b"-ERR"
+                )  # another of two errors comes first
+            assert is_same, (family.name, seed, opening, words, own[:300], its[:300], ran[-12:])
+        if own == b"+QUEUED\r\n" and queued is not None:
+            queued.append(words)
+        elif name in (b"multi", b"exec", b"discard") and len(words) == 1:
+            queued = [] if own == b"+OK\r\n" and name == b"multi" else queued if name == b"multi" else None
+        ran.append(words)
+        return True
+
+    steps = [family.command(chooser) for _ in range(length)]
+    closing = [[b"DISCARD"]]
+    for number in DATABASES:
+        closing += [[b"SELECT", b"%d" % number], [b"KEYS", b"*"], *family.questions]
+    for words in (*steps, *closing):
+        is_used = not isinstance(words, int) and not any(map(LEFT_OUT.fullmatch, words))
+        if is_used and not (words[0].lower() == b"xadd" and b"*" in words) and not compare(words):
+            break
+    return len(ran)
