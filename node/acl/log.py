@@ -33,7 +33,9 @@ class Refusal:
 
 
 class AclLog:
-    """Records each denial that the engine reports."""
+    """Records each denial that the engine reports. `on_forbidden` gets the name of each forbidden command."""
+
+    on_forbidden: Callable[[Session, bytes], None] = staticmethod(lambda _session, _name: None)
 
     def __init__(self, clock_ms: Callable[[], int], describe: Callable[[Session], str]) -> None:
         """
@@ -52,6 +54,8 @@ class AclLog:
     ) -> None:
         """Records a denial. `user`: the name that the client tried to log in as, if not its current user."""
         session.engine.event_counts[f"acl_access_denied_{REASONS[reason]}"] += 1
+        if REASONS[reason] == "command":
+            self.on_forbidden(session, name)
         now_ms = self._clock_ms()
         user = session.user.name if user is None else user
         client = self._describe(session)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -13,6 +14,7 @@ from node.config.redis_conf import BY_ANY_NAME
 from node.context import process_of
 from node.engine.requests.authorization import forbids_like
 from node.engine.requests.reply import OK, CommandError, Reply
+from node.monitoring.audit_log import WORD_BYTES_MAX
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session
@@ -30,9 +32,19 @@ def if_word(at: int, *wanted: bytes) -> Audited:
     return lambda words: words if at < len(words) and (not wanted or words[at].lower() in wanted) else None
 
 
-def flushing_restore(words: Sequence[bytes]) -> list[bytes] | None:
-    """FUNCTION RESTORE with the policy FLUSH, without the code."""
-    return [*words[:2], _REDACTED, words[3]] if words[3:] and words[3].lower() == b"flush" else None
+def function_restore(words: Sequence[bytes]) -> list[bytes]:
+    """FUNCTION RESTORE without the code."""
+    return [*words[:2], _REDACTED, *_only(words[3:], b"flush", b"append", b"replace")]
+
+
+def function_load(words: Sequence[bytes]) -> list[bytes]:
+    """FUNCTION LOAD with the library's name in place of its code."""
+    name = re.match(rb"#![^\n]*?\b(name=\w+)", words[-1][:WORD_BYTES_MAX], re.IGNORECASE)
+    return [*words[:2], *_only(words[2:-1], b"replace"), name[1] if name else _REDACTED]
+
+
+def _only(words: Sequence[bytes], *known: bytes) -> list[bytes]:
+    return [word if word.lower() in known else _REDACTED for word in words]
 
 
 def user_rules(words: Sequence[bytes]) -> list[bytes]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -82,6 +83,22 @@ def _options(words: list[bytes]) -> dict[bytes, bytes]:
             raise CommandError(SYNTAX_ERROR)
         options[name] = value
     return options
+
+
+def _start_audited(words: Sequence[bytes]) -> list[bytes]:
+    """FOLLOW START without the password. In a malformed call, any word may be that."""
+    try:
+        _seeds(words[2])
+        options = _options(list(words[3:]))
+    except CommandError:
+        return [*words[:2], b"(redacted)"]
+    public = list(words[:3])
+    for name, value in options.items():
+        public += [
+            name.upper(),
+            *([] if name in _FLAGS else [b"(redacted)" if name == b"password" else value]),
+        ]
+    return public
 
 
 def _seeds(word: bytes) -> tuple[str, ...]:
@@ -191,7 +208,7 @@ COMMANDS = (
             help_row(_follow, "follow"),
             _follow(
                 "follow|start", -3, _ADMIN, handler=start, complexity=_BY_NODES, secrets=all_from(2),
-                audit=True,
+                audit=_start_audited,
                 arguments="source:string [USER username:string] [PASSWORD password:string] [TLS ca:string]"
                 " [WRITES-TO address:string] [COMPRESS when:string] [ACCEPT problems:string]"
                 " [SKIP-TYPES types:string] [USERS] [REPLACE] [NOCHECK]",

@@ -6,7 +6,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from node.commands.arguments import shown, wrong_subcommand
-from node.commands.audit import flushing_restore
+from node.commands.audit import function_load, function_restore
 from node.commands.help import help_row
 from node.commands.table import KeySpec, command
 from node.engine.memory.checkpoints import with_checkpoints
@@ -294,7 +294,7 @@ COMMANDS = (
         summary="Container of commands about functions.",
         subcommands=(
             _scripting(
-                "function|delete", 3, "write noscript",
+                "function|delete", 3, "write noscript", audit=True,
                 handler=delete_function, categories="scripting", since="7.0.0", tips=_ALL_SHARDS,
                 arguments="library-name:string",
                 fan_out="all_succeeded",
@@ -331,7 +331,7 @@ COMMANDS = (
                 summary="Lists libraries and their functions.",
             ),
             _scripting(
-                "function|load", -3, "write denyoom noscript",
+                "function|load", -3, "write denyoom noscript", audit=function_load,
                 handler=load_function, categories="scripting", since="7.0.0", tips=_ALL_SHARDS,
                 arguments="[REPLACE] function-code:string",
                 fan_out="all_succeeded",
@@ -340,7 +340,7 @@ COMMANDS = (
             _scripting(
                 "function|restore", -3, "write denyoom noscript",
                 handler=restore_functions, categories="scripting", since="7.0.0", complexity=_PER_LIBRARY,
-                tips=_ALL_SHARDS, audit=flushing_restore,
+                tips=_ALL_SHARDS, audit=function_restore,
                 arguments="serialized-value:string [policy=(FLUSH | APPEND | REPLACE)]",
                 fan_out="all_succeeded",
                 summary="Loads what FUNCTION DUMP gave.",

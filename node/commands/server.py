@@ -189,7 +189,7 @@ COMMANDS = (
     ),
     _server(
         "shutdown", -1, "admin noscript loading stale no_multi allow_busy",
-        handler=shutdown, since="1.0.0",
+        handler=shutdown, since="1.0.0", audit=True,
         arguments="[nosave_save=(NOSAVE | SAVE)] [NOW] [FORCE] [SAFE] [FAILOVER] [ABORT]",
         internal_flags="on_router while_halted",
         summary="Stops the node gracefully.",

@@ -1,4 +1,4 @@
-"""The audit log: who flushed, deleted by pattern, or changed users, parameters or the cluster's shape.
+"""The audit log: who flushed, took a backup, or changed users, parameters or the shape, and who tried to.
 
 A command is logged if its row has `audit`. `AuditLog.watch` wraps the handlers of those rows, so other
 commands pay nothing, and scripts, transactions and memcached need no code of their own.
@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from node.engine.requests.audited import CompiledHandler, running_client
 from node.engine.requests.authorization import selected_database
-from node.engine.requests.reply import OUTCOME_NOTE, ROUTER_NAME, Failure, Reply
+from node.engine.requests.reply import OUTCOME_NOTE, ROUTER_NAME, CommandError, Failure, Reply
 from node.engine.requests.routers import send_audit_notice
 
 if TYPE_CHECKING:
@@ -37,8 +37,9 @@ COMMAND_CHARS_MAX: Final = 1_000
 WINDOW_MS: Final = 10_000
 WINDOW_LINES_MAX: Final = 1_000  # for each user and command, so that a flood hides no other line
 UNCONFIRMED: Final = "unconfirmed"
+REFUSED: Final = "refused"
 # After any other error, such as a timeout, the change may have happened.
-_REFUSALS: Final = (b"ERR", b"NOPERM", b"NOAUTH", b"MOVED", b"CLIENT_ERROR")
+_REFUSALS: Final = (b"ERR", b"NOPERM", b"NOAUTH", b"CLIENT_ERROR")
 _PLAIN: Final = re.compile(rb"[!#-<>-\[\]-~]+")  # no blank, quote, equals sign or backslash
 _UNPRINTABLE: Final = re.compile(rb"[^ !#-\[\]-~]")
 
@@ -48,7 +49,7 @@ class Entry(NamedTuple):
 
     Attributes:
         client: the address of the connection; `-` if it has none or is gone.
-        result: `ok`, `started` (a job that runs on), or `unconfirmed` (it may have happened, or in part).
+        result: `ok`, `refused`, `started` (a job that runs on), or `unconfirmed` (it may have happened).
     """
 
     time_ms: int
@@ -78,10 +79,10 @@ def command_text(words: Sequence[bytes]) -> str:
 
 
 def result_of(error: bytes | None) -> str:
-    """The result of a command with this error text, or without an error. Empty if nothing has changed."""
+    """The result of a command with this error text, or without an error. Empty for a redirection."""
     if error is None:
         return "ok"
-    return "" if error.startswith(_REFUSALS) else UNCONFIRMED
+    return "" if error.startswith(b"MOVED") else REFUSED if error.startswith(_REFUSALS) else UNCONFIRMED
 
 
 class AuditLog:
@@ -120,7 +121,8 @@ class AuditLog:
             text: from `command_text`, without secrets.
             force: writes at any `loglevel`.
         """
-        time_ms, kind = self._clock_us() // 1000, (quoted(user), name)
+        # Refusals cost a client nothing, so they must not use up the lines for what it has done.
+        time_ms, kind = self._clock_us() // 1000, (quoted(user), name + " in vain" * (result == REFUSED))
         if time_ms // WINDOW_MS != self._window:
             self._window = time_ms // WINDOW_MS
             self._window_lines.clear()
@@ -153,6 +155,15 @@ class AuditLog:
             selected_database(client, command), command_text(words), force=log.isEnabledFor(logging.INFO),
         )  # fmt: skip
 
+    def denied(self, client: Session, name: bytes) -> None:
+        """Notes that ACL rules forbid a client the command of this name. Its arguments are not looked at."""
+        parent, _, word = name.partition(b"|")
+        command = client.engine.registry.get(parent.decode("latin-1"))
+        if command is not None and word:
+            command = (command.children or {}).get(word)
+        if command is not None and command.spec.audit:
+            self.begin(client, command, name.upper().split(b"|"))(REFUSED)
+
     def watch(self, engine: Engine) -> None:
         """Logs this engine's commands. Call it once, when the engine has all of them."""
         for parent in engine.registry.commands():
@@ -180,11 +191,16 @@ class AuditLog:
         notes[OUTCOME_NOTE] = on_outcome
         try:
             reply = handler(session, args)
+        except CommandError:
+            write(REFUSED)
+            raise
         finally:
             has_ended = notes.pop(OUTCOME_NOTE, None) is not None  # or a background job has taken the note
             session.notes = session.notes or None
         failed = handler.failed if isinstance(handler, CompiledHandler) else isinstance(reply, Failure)
-        if has_ended and not failed and write("ok") and not session.may_block:
+        if has_ended and failed:
+            write(REFUSED)
+        elif has_ended and write("ok") and not session.may_block:
             client = running_client() or session
             if client.name == ROUTER_NAME:  # the proxy does not see what a script or a transaction runs
                 send_audit_notice(client, command, selected_database(session, command), command_text(words))

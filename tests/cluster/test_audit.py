@@ -97,7 +97,8 @@ def test_one_line_names_the_client_of_the_proxy(
         client.execute_command(*command.split())
     client.dbsize()  # its reply follows any notice
     assert lines_of(cluster, address) == [
-        f"user=ann db={db} result=ok command: {each}" for each in logged.split("; ")
+        f"user=ann db={db} result=refused command: CONFIG SET timeout never",
+        *(f"user=ann db={db} result=ok command: {each}" for each in logged.split("; ")),
     ]
     assert address.encode() in [entry[2] for entry in client.execute_command("AUDITLOG", "GET", -1)]
 
@@ -108,7 +109,8 @@ def test_a_client_that_calls_itself_a_router_is_logged_with_its_own_address(clus
         client.execute_command("GRAPEVINE", "CONFIG", "SET", "timeout", "never")
     client.flushall()
     assert lines_of(cluster, client.client_info()["addr"]) == [
-        "user=default db=0 result=ok command: FLUSHALL"
+        "user=default db=0 result=refused command: GRAPEVINE CONFIG SET timeout never",
+        "user=default db=0 result=ok command: FLUSHALL",
     ]
 
 

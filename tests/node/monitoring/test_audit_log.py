@@ -10,7 +10,7 @@ from tests.support.oracle import Ours
 
 def logged(ours: Ours, *lines: str) -> list[str]:
     ours.pipeline([line.encode().split() for line in lines])
-    return [entry.command for entry in reversed(ours.audit.newest())]
+    return [entry.command + " !" * (entry.result == "refused") for entry in reversed(ours.audit.newest())]
 
 
 @pytest.mark.parametrize(
@@ -24,9 +24,20 @@ def logged(ours: Ours, *lines: str) -> list[str]:
             [f"acl setuser ann on >secret #{'a' * 64} <secret ~a:* +get", "acl deluser ann secret"],
             ["ACL SETUSER ann on (redacted) (redacted) (redacted) ~a:* +get", "ACL DELUSER ann (redacted)"],
         ),
-        (["set a 1", "del a", "config get port", "flushall now", "config set masterauht secret"], []),
-        (["acl setuser default -flushall", "flushall"], ["ACL SETUSER default -flushall"]),
-        (["acl setuser default -unlink", "auditlog delete-by-pattern *"], ["ACL SETUSER default -unlink"]),
+        (["set a 1", "del a", "config get port"], []),
+        (
+            ["flushall now", "config set masterauht secret"],
+            ["FLUSHALL now !", "CONFIG SET (redacted) (redacted) !"],
+        ),
+        (
+            ["acl setuser default -flushall -get", "flushall", "get a"],
+            ["ACL SETUSER default -flushall -get", "FLUSHALL !"],
+        ),
+        (
+            ["acl setuser default -config", "config set masterauth secret"],
+            ["ACL SETUSER default -config", "CONFIG SET !"],
+        ),
+        (["function delete none", "shutdown never"], ["FUNCTION DELETE none !", "SHUTDOWN never !"]),
     ],
 )
 def test_changes_are_logged_without_secrets(lines: list[str], expected: list[str]) -> None:
@@ -46,12 +57,24 @@ def test_a_script_is_logged_with_its_caller(caplog: pytest.LogCaptureFixture) ->
     assert fields == [b"ann", b"127.0.0.1:1", 3, b"ok", b"FLUSHDB"]
 
 
-def test_a_restore_that_flushes_the_functions_is_logged_without_its_payload() -> None:
+def test_functions_are_logged_without_their_code() -> None:
     ours = Ours()
-    dump = ours.value(b"function", b"dump")
-    for policy in ([], [b"append"], [b"flush"]):
-        ours.call(b"function", b"restore", dump, *policy)
-    assert logged(ours) == ["FUNCTION RESTORE (redacted) flush"]
+    ours.call(b"function", b"load", b"#!lua name=shop\nredis.register_function('f', function() end)")
+    ours.call(b"function", b"restore", ours.value(b"function", b"dump"), b"flush")
+    assert logged(ours) == ['FUNCTION LOAD "name=shop"', "FUNCTION RESTORE (redacted) flush"]
+
+
+@pytest.mark.parametrize(
+    ("line", "shown"),
+    [
+        ("a:1 password secret user ann replace", "a:1 PASSWORD (redacted) USER ann REPLACE"),
+        ("a:1 pasword secret", "(redacted)"),
+        ("redis://:secret@a:1", "(redacted)"),
+    ],
+)
+def test_the_source_of_a_follower_is_logged_without_its_password(line: str, shown: str) -> None:
+    row = Ours().engine.registry.get("follow").spec.subcommand(b"start")
+    assert b" ".join(row.audited(f"follow start {line}".encode().split())).decode() == f"FOLLOW START {shown}"
 
 
 def test_any_bytes_make_one_short_line() -> None:
