@@ -71,6 +71,7 @@ class Grapevine:
         """
         if seconds is not None and not seconds > 0:
             raise ValueError(f"seconds={seconds}: give more than 0, or None")
+        _frozen.add(self)
         self._request("freeze", key=_hex(key), db=db, seconds=seconds)
 
     def failover(self, key: str | bytes | None = None, *, db: int = 0) -> None:
@@ -138,16 +139,18 @@ class Grapevine:
                 process.terminate()
 
 
+_frozen: set[Grapevine] = set()  # during the present test, however it has got them
+
+
 def _hex(key: str | bytes | None) -> str | None:
     return None if key is None else (key.encode() if isinstance(key, str) else key).hex()
 
 
 @pytest.hookimpl(tryfirst=True)
-def pytest_runtest_teardown(item: pytest.Item) -> None:
+def pytest_runtest_teardown() -> None:
     """Thaws before any fixture is torn down, because the test's own fixtures may need the server for that."""
-    for value in (getattr(item, "funcargs", None) or {}).values():
-        if isinstance(value, Grapevine):
-            value._thaw()
+    while _frozen:
+        _frozen.pop()._thaw()
 
 
 @pytest.fixture(scope="session")

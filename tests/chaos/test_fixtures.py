@@ -13,7 +13,9 @@ from redis.backoff import NoBackoff
 from redis.cluster import RedisCluster
 from redis.retry import Retry
 
+from chaos.fixtures.resets import RESETS
 from deploy.local.processes import identify, is_alive
+from node.shard_state import KINDS
 from pytest_grapevine import Grapevine, GrapevineError
 from tests.support.waiting import wait_until
 
@@ -121,10 +123,21 @@ def test_a_node_restarts_empty_thaws_by_itself_and_has_no_replica(grapevine_node
         grapevine_node.freeze_primary(seconds=0)
 
 
+def test_every_kind_of_state_has_its_reset():
+    assert RESETS.keys() == {kind.name for kind in KINDS}
+
+
+def test_a_freeze_ends_before_the_teardown_however_the_test_got_its_server(request):
+    server = request.getfixturevalue("grapevine_node")
+    request.addfinalizer(lambda: plain(server, socket_timeout=30).ping())
+    server.freeze_primary()
+
+
 LEFTOVERS = {
     "data": [("SET", "a", 1), ("SELECT", 3), ("SET", "a", 1), ("SCRIPT", "LOAD", "return 1")],
     "function": [("FUNCTION", "LOAD", LIBRARY)],
     "index": [("FT.CREATE", "words", "SCHEMA", "title", "TEXT")],
+    "namespace": [("NAMESPACE", "SET", "short", "PREFIX", "a", "DEFAULT-TTL", 5)],
     "parameter": [("CONFIG", "SET", "maxmemory", "1mb")],
     "password": [("CONFIG", "SET", "requirepass", "secret")],
     "user": [("ACL", "SETUSER", "ann")],
@@ -138,6 +151,7 @@ def test_nothing_that_a_test_leaves_reaches_the_next(grapevine_node, left):
     def state(server):
         with plain(server) as client:
             questions = ("INFO keyspace", "FUNCTION LIST", "FT._LIST", "CONFIG GET maxmemory", "ACL USERS")
+            questions += ("NAMESPACE LIST",)
             answers = [client.execute_command(*each.split()) for each in questions]
             return answers, client.info("memory")["number_of_cached_scripts"]
 
@@ -155,13 +169,14 @@ def test_nothing_that_a_test_leaves_reaches_the_next(grapevine_node, left):
 def test_a_cluster_forgets_what_outlives_a_flush(grapevine_cluster):
     with plain(grapevine_cluster) as client:
         script = client.script_load("return 1")
-        for command in (*LEFTOVERS["function"], *LEFTOVERS["index"]):
+        for command in (*LEFTOVERS["function"], *LEFTOVERS["index"], *LEFTOVERS["namespace"]):
             client.execute_command(*command)
     with plain(grapevine_cluster._use()) as client:
         with pytest.raises(redis.exceptions.NoScriptError):
             client.evalsha(script, 0)
         assert not client.function_list()
         assert not client.execute_command("FT._LIST")
+        assert not client.execute_command("NAMESPACE", "LIST")
 
 
 def foreign_pytest(project: Path, source: str, *words: str) -> subprocess.Popen[str]:
