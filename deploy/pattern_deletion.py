@@ -38,7 +38,11 @@ RETRY_S: Final = 0.2
 PATIENCE_S: Final = 60.0  # without any progress
 REPLICAS_WAIT_MS: Final = 2_000
 _FINAL_ERRORS: Final = ("ERR", "NOPERM", "NOAUTH", "MISCONF", "DENIED")
-_ESCAPE: Final = re.compile(rb"\\x([0-9a-fA-F]{2})|\\.", re.DOTALL)
+_HEX: Final = rb"\\x[0-9a-fA-F]{2}"
+_CLASS_OR_ESCAPE: Final = re.compile(rb"(?P<begin>\[\^?)(?P<members>(?:\\.|[^\]])*)|%b|\\." % _HEX, re.DOTALL)
+_CLASS_MEMBER: Final = re.compile(
+    rb"(?P<first>%b|[^\\])-(?P<last>%b|[^\\])|%b|\\." % (_HEX, _HEX, _HEX), re.DOTALL
+)
 _STORED_NAMES: Final = prefix_of(0).partition(b"0")[0]  # how a pattern for those of whole databases begins
 
 Progress: TypeAlias = Callable[[str, float], None]
@@ -46,9 +50,31 @@ Progress: TypeAlias = Callable[[str, float], None]
 
 def glob_of(pattern: bytes) -> bytes:
     """A typed pattern as SCAN takes it: `\\xff` becomes that byte, without any special meaning."""
-    return _ESCAPE.sub(
-        lambda found: b"\\" + bytes.fromhex(found[1].decode()) if found[1] else found[0], pattern
+    return _CLASS_OR_ESCAPE.sub(
+        lambda found: _escaped(found) if found["members"] is None else _class_of(found), pattern
     )
+
+
+def _escaped(found: re.Match[bytes]) -> bytes:
+    return b"\\" + _byte(found[0]) if len(found[0]) == len(rb"\xff") else found[0]
+
+
+def _class_of(found: re.Match[bytes]) -> bytes:
+    """In SCAN's patterns an escaped byte cannot bound a range, so such a range is written out."""
+
+    def member(each: re.Match[bytes]) -> bytes:
+        if each["first"] is None:
+            return _escaped(each)
+        if b"\\x" not in each[0]:
+            return each[0]
+        first, last = sorted(_byte(each[end])[0] for end in ("first", "last"))
+        return b"".join(b"\\%c" % byte for byte in range(first, last + 1))
+
+    return found["begin"] + _CLASS_MEMBER.sub(member, found["members"])
+
+
+def _byte(typed: bytes) -> bytes:
+    return bytes.fromhex(typed[2:].decode()) if len(typed) == len(rb"\xff") else typed[-1:]
 
 
 class _Disturbed(Exception):

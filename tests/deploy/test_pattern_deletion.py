@@ -1,6 +1,6 @@
 """A deletion removes every matching key and no other, whatever the cluster does meanwhile."""
 
-from itertools import count
+from itertools import combinations_with_replacement, count
 from random import Random
 
 import pytest
@@ -13,6 +13,7 @@ from client.resp import ErrorReply
 from client.topology import Address
 from deploy import pattern_deletion
 from deploy.pattern_deletion import SAMPLE_TRIES_MAX, SAMPLES_MAX, PatternDeletion, glob_of
+from node.engine.memory.glob import matches
 from tests.deploy.changing_cluster import ChangingCluster, slot
 from tests.node.follow.clusters import start_ours
 from tests.support.in_process import HANG_UP, call, pipeline, start_node, start_scripted
@@ -246,6 +247,15 @@ async def test_a_seed_that_does_not_answer_is_an_error_at_once():
 )
 def test_an_escaped_byte_has_no_special_meaning(typed, glob):
     assert glob_of(typed) == glob
+
+
+@pytest.mark.parametrize("negation", [b"", b"^"])
+def test_escaped_bytes_bound_a_range(negation):
+    for first, last in combinations_with_replacement(b"\x00-09\\]^\x7f\x80\xff", 2):
+        glob = glob_of(b"[%b\\x%02x-\\x%02x]z" % (negation, first, last))
+        found = [byte for byte in range(256) if matches(glob, b"%cz" % byte) != bool(negation)]
+        assert found == list(range(first, last + 1))
+    assert glob_of(rb"[a-\x63\x2d\]]\x41-b") == rb"[\a\b\c\-\]]\A-b"
 
 
 # -- real nodes
