@@ -69,7 +69,7 @@ class RunningCluster:
     async def backups(self, members: Views) -> list[Json]:
         first = next(address for address, each in members.items() if isinstance(each, NodeView))
         try:
-            found = await find_kept(first)
+            found = (await find_kept(first)).backups
         except Failed as error:
             raise ActionFailed(str(error)) from None
         return [

@@ -123,6 +123,17 @@ class Screen:
         self.quiet()
         self._errors.say(f"[red]grapevine:[/red] {escape(text)}")
 
+    def warn(self, text: str) -> None:
+        """Prints a warning on standard error, so that it cannot get into a script's input."""
+        self._errors.say(f"[yellow]warning:[/yellow] {escape(text)}")
+
+    def accepts(self, consequences: Sequence[str], *, agreed: bool) -> bool:
+        """Warns of a change's harm, and asks at a terminal unless `agreed`. A script goes on."""
+        self.quiet()
+        for text in consequences:
+            self.warn(text)
+        return not consequences or agreed or not (sys.stdin and sys.stdin.isatty()) or self.confirm("go on")
+
     def confirm(self, verb: str) -> bool:
         """Asks whether to do something, such as `delete`. Reports a failure unless the user types yes."""
         try:

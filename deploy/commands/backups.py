@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import time
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -18,7 +18,8 @@ from client.topology import Address
 from deploy.backups.backup_directory import describe_backup, open_target
 from deploy.backups.backup_files import keys_in
 from deploy.backups.nodes_key import find_key_file
-from node.backups.manifest import BadManifest, Manifest, ShardFile, parse_manifest
+from node.backups.kept import Inventory, take_inventory
+from node.backups.manifest import Manifest, ShardFile
 from node.backups.object_store import ObjectStore
 from node.backups.primaries import Primary, first_failure
 from node.backups.receiver import BackupTarget, Receiver
@@ -31,65 +32,34 @@ if TYPE_CHECKING:
 COLUMNS: Final = ("backup", "moment", "shards", "keys", "size", "state")
 
 
-@dataclass(slots=True)
-class StoredBackup:
-    """A backup on the nodes' disks. `places`: the current address of each part, by part number."""
-
-    manifest: Manifest
-    places: dict[int, Address] = field(default_factory=dict)
-
-    @property
-    def missing(self) -> list[ShardFile]:
-        """The parts whose node is unreachable."""
-        return [shard for number, shard in enumerate(self.manifest.shards) if number not in self.places]
-
-
-async def find_kept(address: Address) -> dict[str, StoredBackup]:
-    """The backups that the nodes report, by name.
+async def find_kept(address: Address) -> Inventory:
+    """The backups that the nodes report.
 
     Raises:
-        Failed: no member answers at `address`.
+        Failed: no member answers at `address`, or the nodes refuse to tell.
     """
     view, seen = await discover(address)
     if isinstance(view, str):
         raise Failed(explain_no_answer(address, view))
-    found: dict[str, StoredBackup] = {}
-
-    async def ask(at: Address, member_id: str) -> None:
-        try:
-            reply = await call_ok(at, "BACKUP", "LIST")
-        except Failed:
-            return  # its parts are listed as missing
-        if isinstance(reply, list):
-            for name, text in zip(reply[::2], reply[1::2], strict=False):
-                if isinstance(name, bytes) and isinstance(text, bytes):
-                    _note(found, name.decode(), text, at, member_id)
-
-    async with trio.open_nursery() as nursery:
-        for at, each in seen.items():
-            if isinstance(each, NodeView) and each.role != "router":
-                nursery.start_soon(ask, at, each.id)
-    return dict(sorted(found.items()))
-
-
-def _note(found: dict[str, StoredBackup], name: str, text: bytes, at: Address, member_id: str) -> None:
-    try:
-        kept = found.setdefault(name, StoredBackup(parse_manifest(text)))
-    except BadManifest:
-        return
-    for number, shard in enumerate(kept.manifest.shards):
-        if shard.member == member_id or shard.place == str(at):
-            kept.places[number] = at
+    nodes = {at: each.id for at, each in seen.items() if isinstance(each, NodeView) and each.role != "router"}
+    found = await take_inventory(nodes)
+    if found.refusing and not found.backups:
+        raise Failed(f"cannot list the backups: {min(found.refusing)}")
+    found.silent += (each for at, each in seen.items() if isinstance(each, str) and at not in view.routers)
+    return found
 
 
 def listing(address: Address, screen: Screen, *, as_json: bool) -> int:
     """Lists the backups on the nodes. Returns 1 if no member answers at `address`."""
     try:
-        found = trio.run(find_kept, address)
+        inventory = trio.run(find_kept, address)
     except Failed as error:
         screen.failed(str(error))
         return 1
-    if not as_json and (target := trio.run(_snapshot_target, address)):
+    found = inventory.backups
+    for reason in sorted((*inventory.silent, *inventory.refusing)):
+        screen.warn(f"not asked for its backups: {reason}")
+    if not as_json and (target := trio.run(_parameter, address, "snapshot-target")):
         screen.note(f"automatic backups go to {target}: grapevine backups --from {target} lists them")
         if not found:
             return 0
@@ -108,9 +78,14 @@ def listing(address: Address, screen: Screen, *, as_json: bool) -> int:
         print(json.dumps(entries, indent=1))
         return 0
     if not found:
-        screen.note(
-            "no automatic backups: to enable them, run CONFIG SET snapshot-retention-limit DAYS on every node"
-        )
+        if inventory.silent:
+            screen.note("the nodes that answer have no backups")
+        elif (days := trio.run(_parameter, address, "snapshot-retention-limit")) not in ("", "0"):
+            screen.note(f"no automatic backups yet: the next snapshot-window takes one, and {days} are kept")
+        else:
+            screen.note(
+                "no automatic backups: to enable them, run grapevine config set snapshot-retention-limit DAYS"
+            )
         return 0
     rows = []
     for name, kept in found.items():
@@ -123,9 +98,9 @@ def listing(address: Address, screen: Screen, *, as_json: bool) -> int:
     return 0
 
 
-async def _snapshot_target(address: Address) -> str:
+async def _parameter(address: Address, name: str) -> str:
     try:
-        reply = await call_ok(address, "CONFIG", "GET", "snapshot-target")
+        reply = await call_ok(address, "CONFIG", "GET", name)
     except Failed:  # the user may lack the permission
         return ""
     value = reply[1] if isinstance(reply, list) and len(reply) > 1 else b""
@@ -213,8 +188,7 @@ async def _copy(address: Address, name: str, directory: Location, screen: Screen
 
 
 async def _fetch(address: Address, name: str, target: BackupTarget, screen: Screen) -> Manifest:
-    found = await find_kept(address)
-    kept = found.get(name)
+    kept = (await find_kept(address)).backups.get(name)
     if kept is None:
         raise Failed(f"there is no backup {name}: grapevine backups lists them")
     if kept.missing:
@@ -225,12 +199,12 @@ async def _fetch(address: Address, name: str, target: BackupTarget, screen: Scre
     shards = list(manifest.shards)
 
     async def fetch(number: int, shard: ShardFile) -> None:
-        at = kept.places[number]
+        at = kept.places[number].address
         file = target.file_name(number + 1)
         try:
             async with connect(at) as connection:
                 primary = Primary(at, connection)
-                await primary.ask("BACKUP", "OPEN", name)
+                await primary.ask(*kept.places[number].open_words(name))
                 size_bytes, digest = await receiver.receive(primary, target, file, shard.bytes)
         except NotConnected as error:
             raise Failed(str(error)) from None

@@ -1,12 +1,21 @@
-"""BACKUP KEEP, SEAL, LIST and OPEN: the commands for backups on the node's own disk."""
+"""BACKUP KEEP, SEAL, LIST, OPEN and ADOPT: the commands for backups on the node's own disk."""
 
 from __future__ import annotations
 
+import hashlib
 import logging
 from collections.abc import Callable
 from pathlib import Path
+from typing import Final
 
-from node.backups.backup_store import READ_BYTES, BackupStore
+from client.call import connect
+from client.connection import NoAnswer
+from client.errors import Failed
+from client.login import Login, acting_as
+from client.resp import ErrorReply
+from client.topology import Address
+from node.backups.backup_store import PART, READ_BYTES, BackupStore, is_part
+from node.backups.kept import KeptBackup, take_inventory
 from node.backups.manifest import BadManifest, parse_manifest
 from node.backups.schedule import PREFIX, expendable
 from node.cluster.background_jobs import BackgroundJobs
@@ -19,6 +28,8 @@ from node.persistence.paced_snapshot import PacedSnapshot
 from node.persistence.saving import SaveCancelled, write_snapshot
 
 log = logging.getLogger("grapevine.backups")
+
+PIECE_MS: Final = 60_000  # for another node to read one piece from its disk
 
 
 class BackupCommands:
@@ -102,13 +113,63 @@ class BackupCommands:
 
         return self._on_disk(session, work, "read")
 
-    def open(self, session: Session, name: str) -> Reply:
-        """BACKUP OPEN: opens this node's part of a backup for BACKUP READ."""
-        store = self._store(name)
+    def parts(self, session: Session) -> Reply:
+        """BACKUP PARTS: names and files."""
+        store = self._store()
+
+        def work() -> Reply:
+            return {name.encode(): [each.encode() for each in store.parts(name)] for name in store.names()}
+
+        return self._on_disk(session, work, "read")
+
+    def adopt(self, session: Session, address: Address, member_id: str, login: Login) -> Reply:
+        """BACKUP ADOPT: copies all parts that another node keeps. Replies with the names of their backups."""
 
         async def job() -> Reply:
             try:
-                descriptor: int = await self._blocking(self._files.open, store.part(name))
+                with acting_as(login):
+                    found = await take_inventory({address: member_id})
+                    for reason in (*found.silent, *found.refusing):
+                        raise Failed(reason)
+                    for name, kept in found.backups.items():
+                        for index in kept.places:
+                            await self._fetch(name, kept, index)
+            except (Failed, NoAnswer, BadManifest) as error:
+                raise CommandError(f"ERR {error}") from None
+            except OSError as error:
+                raise CommandError(f"ERR cannot write {error.filename}: {error.strerror}") from None
+            return [name.encode() for name, kept in found.backups.items() if kept.places]
+
+        return self.jobs.start(session, job)
+
+    async def _fetch(self, name: str, kept: KeptBackup, index: int) -> None:
+        part, digest = kept.places[index], hashlib.sha256()
+        file = await self._blocking(self._store(name).begin_adopted, name, index, kept.manifest.to_text())
+        try:
+            async with connect(part.address, PIECE_MS) as node:
+                reply = await node.request(*part.open_words(name))
+                while not isinstance(reply, ErrorReply):
+                    if not isinstance(reply := await node.request("BACKUP", "READ"), bytes) or not reply:
+                        break
+                    digest.update(reply)
+                    await self._blocking(file.write, [reply])
+            if isinstance(reply, ErrorReply):
+                raise Failed(f"{part.address}: {reply.text}")
+            if digest.hexdigest() != kept.manifest.shards[index].sha256:
+                raise Failed(f"the part of {name} that {part.address} keeps is damaged")
+            await self._blocking(file.finish)
+        finally:
+            file.discard()
+
+    def open(self, session: Session, name: str, file: str = PART) -> Reply:
+        """BACKUP OPEN: opens one of this node's parts of a backup for BACKUP READ."""
+        store = self._store(name)
+        if not is_part(file):
+            raise CommandError("ERR name a file that BACKUP PARTS lists")
+
+        async def job() -> Reply:
+            try:
+                descriptor: int = await self._blocking(self._files.open, store.part(name, file))
             except OSError as error:
                 raise CommandError(f"ERR cannot read backup {name}: {error.strerror}") from None
             self.on_close(session)

@@ -1,7 +1,8 @@
-"""Stores this shard's part of each backup in `dir`/backups/NAME. All calls block.
+"""Stores this node's parts of each backup in `dir`/backups/NAME. All calls block.
 
 NAME.partial/shard.rdb                     while other shards may still fail
 NAME/shard.rdb, manifest.json              whole: the manifest names the other parts and their places
+NAME/part-2.rdb                            the manifest's second part, adopted from a node that has left
 """
 
 from __future__ import annotations
@@ -24,6 +25,16 @@ PART: Final = "shard.rdb"
 PARTIAL: Final = ".partial"
 READ_BYTES: Final = 1 << 20
 _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,99}\Z")
+_ADOPTED: Final = re.compile(r"part-([1-9][0-9]{0,4})\.rdb\Z")
+
+
+def adopted_file(index: int) -> str:
+    """The file's name for an adopted part, by its index in the manifest."""
+    return f"part-{index + 1}.rdb"
+
+
+def is_part(file: str) -> bool:
+    return file == PART or _ADOPTED.match(file) is not None
 
 
 class BackupStore:
@@ -73,14 +84,32 @@ class BackupStore:
     def seal(self, name: str, manifest: str) -> None:
         """Completes a backup by writing its manifest. Call it when all shards have their part."""
         partial, whole = self._directory / f"{name}{PARTIAL}", self._directory / name
-        file = FreshFile(self._files, partial / MANIFEST)
+        self._write_manifest(partial, manifest)
+        self._files.replace(partial, whole)
+        self._files.sync_directory(self._directory)
+
+    def _write_manifest(self, directory: Path, manifest: str) -> None:
+        file = FreshFile(self._files, directory / MANIFEST)
         try:
             file.write([manifest.encode()])
             file.finish()
         finally:
             file.discard()
-        self._files.replace(partial, whole)
-        self._files.sync_directory(self._directory)
+
+    def begin_adopted(self, name: str, index: int, manifest: str) -> FreshFile:
+        """The file for a part that comes from another node. It counts once it is finished.
+
+        Raises:
+            OSError: also if this node has another backup of that name.
+        """
+        directory = self._directory / name
+        if name not in self.names():
+            self._files.make_directory(self._directory)
+            self._files.make_directory(directory)
+            self._write_manifest(directory, manifest)
+        elif parse_manifest(self._manifest(name)) != parse_manifest(manifest.encode()):
+            raise OSError(errno.EEXIST, "another backup has this name", str(directory))
+        return FreshFile(self._files, directory / adopted_file(index))
 
     def is_sealed(self, name: str, manifest: bytes) -> bool:
         """Whether `seal` has succeeded with exactly this manifest."""
@@ -114,5 +143,9 @@ class BackupStore:
     def _manifest(self, name: str) -> bytes:
         return self._files.content(self._directory / name / MANIFEST, BYTES_MAX)
 
-    def part(self, name: str) -> Path:
-        return self._directory / name / PART
+    def part(self, name: str, file: str = PART) -> Path:
+        return self._directory / name / file
+
+    def parts(self, name: str) -> list[str]:
+        """The names of the files that this node keeps of a backup."""
+        return sorted(path.name for path in (self._directory / name).glob("*.rdb") if is_part(path.name))

@@ -51,16 +51,16 @@ async def make_kept(addresses: Sequence[Address], name: str) -> Manifest:
             await all_ask(primaries, "BACKUP", "SEAL", name, manifest.to_text())
         except Failed:
             close_all(primaries)
-            await _send_to_all(addresses, "BACKUP", "DROP", name)
+            await send_to_all(addresses, "BACKUP", "DROP", name)
             raise
     finally:
         close_all(primaries)
     # The second SEAL deletes the previous backup. A 0.5.0 node has already done that, and refuses it.
-    await _send_to_all(addresses, "BACKUP", "SEAL", name, manifest.to_text())
+    await send_to_all(addresses, "BACKUP", "SEAL", name, manifest.to_text())
     return manifest
 
 
-async def _send_to_all(addresses: Sequence[Address], *words: str) -> None:
+async def send_to_all(addresses: Sequence[Address], *words: str) -> None:
     """Sends a clean-up command. If a node misses it, the next backup cleans up instead."""
 
     async def send_to(address: Address) -> None:

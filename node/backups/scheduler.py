@@ -9,7 +9,6 @@ from __future__ import annotations
 import logging
 import math
 import time
-from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import dataclass
@@ -17,16 +16,14 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from client.call import call
-from client.connection import NoAnswer
 from client.errors import Failed
 from client.login import Login, log_in_as
 from client.topology import Address
 from gossip.slots import SLOT_COUNT
-from node.backups.local_backup import make_kept
-from node.backups.manifest import BadManifest, parse_manifest
+from node.backups.kept import take_inventory
+from node.backups.local_backup import make_kept, send_to_all
 from node.backups.offsite import Result, job_of, password_of, run_job
-from node.backups.schedule import RETRY_S, wanted
+from node.backups.schedule import PREFIX, RETRY_S, expendable_in_store, wanted
 from node.cluster.endpoints import member_address
 from node.config.backup_parameters import parse_window
 from node.config.config import Config
@@ -152,18 +149,25 @@ class Scheduler:
     async def _keep_on_nodes(self, name: str) -> Result:
         """Takes the backup of this name, unless a node has it or the name is ''."""
         log_in_as(Login(self._config.text("masteruser"), password_of(self._config)))
-        found = await self._kept()
-        result = Result(max(found.values(), default=0))
+        found = (await take_inventory(self._nodes())).backups
+        whole = {each: kept.manifest.time_ms for each, kept in found.items() if not kept.missing}
+        result = Result(max(whole.values(), default=0))
         if name and name not in found:
             try:
                 manifest = await make_kept(self._primaries(), name)
             except Failed as error:
                 result.error = str(error)
             else:
-                result.newest_ms = manifest.time_ms
+                result.newest_ms = whole[name] = manifest.time_ms
                 result.notes.append(f"backup {name}: {manifest.keys} keys, {manifest.bytes} bytes")
-        elif name and not found[name]:  # the other parts stay, because the missing one may come back
+        elif name and name not in whole:  # the other parts stay, because the missing one may come back
             result.error = f"a part is missing: start its node, or send BACKUP DROP {name} to every node"
+        if name in whole:  # former primaries have parts too, and take no new backup that would replace them
+            names = {each for each in (*found, name) if each.startswith(PREFIX)}
+            keep = self._config.integer("snapshot-retention-limit")
+            for old in expendable_in_store(keep, names, names & whole.keys(), ()):
+                if old in found:
+                    await send_to_all(found[old].holders, "BACKUP", "DROP", old)
         return result
 
     def _decides(self) -> bool:
@@ -173,12 +177,12 @@ class Scheduler:
         role = cluster.shard_role
         return role.election.leads and role.topology.slot_owner(0) == role.election.shard.id
 
-    def _members(self) -> list[Address]:
+    def _nodes(self) -> dict[Address, str]:
         cluster = self._cluster()
         if cluster is None:
-            return [self._myself()]
+            return {self._myself(): ""}
         members = cluster.topology.members.values()
-        return [member_address(each) for each in members if each.kind == "node" and each.usable]
+        return {member_address(each): each.id for each in members if each.kind == "node" and each.usable}
 
     def _primaries(self) -> list[Address]:
         cluster = self._cluster()
@@ -188,32 +192,3 @@ class Scheduler:
         owners = dict.fromkeys(topology.slot_owner(slot) for slot in range(SLOT_COUNT))
         found = [topology.primary_of(shard_id) for shard_id in owners if shard_id]
         return [member_address(each) for each in found if each is not None]
-
-    async def _kept(self) -> dict[str, int]:
-        """The backups on the nodes by name, with their Unix time in ms; 0 if a part is missing."""
-        manifests: defaultdict[str, list[bytes]] = defaultdict(list)
-
-        async def ask(address: Address) -> None:
-            try:
-                reply = await call(address, "BACKUP", "LIST")
-            except NoAnswer as error:
-                log.info("not asked for its backups: %s", error)
-                return
-            if isinstance(reply, list):
-                for name, text in zip(reply[::2], reply[1::2], strict=False):
-                    if isinstance(name, bytes) and isinstance(text, bytes):
-                        manifests[name.decode()].append(text)
-
-        async with trio.open_nursery() as nursery:
-            for address in self._members():
-                nursery.start_soon(ask, address)
-        return {name: _time_if_whole(texts) for name, texts in manifests.items()}
-
-
-def _time_if_whole(texts: list[bytes]) -> int:
-    """The backup's Unix time in ms, or 0 if a part is missing. `texts`: its manifest from each node."""
-    try:
-        manifest = parse_manifest(texts[0])
-    except BadManifest:
-        return 0
-    return manifest.time_ms if texts.count(texts[0]) >= len(manifest.shards) else 0

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from node.backups.manager import HOLD_MS_MAX
 from node.backups.manifest import parse_slots
+from node.cluster.endpoints import member_address
 from node.commands.arguments import SYNTAX_ERROR, integer, shown
 from node.commands.help import help_row
 from node.commands.table import command
@@ -58,7 +59,21 @@ def listing(session: Session, _args: list[bytes]) -> Reply:
 
 
 def open_kept(session: Session, args: list[bytes]) -> Reply:
-    return node_of(session).backups.local.open(session, shown(args[2]))
+    if len(args) > 4:
+        raise CommandError(SYNTAX_ERROR)
+    return node_of(session).backups.local.open(session, *map(shown, args[2:]))
+
+
+def parts(session: Session, _args: list[bytes]) -> Reply:
+    return node_of(session).backups.local.parts(session)
+
+
+def adopt(session: Session, args: list[bytes]) -> Reply:
+    node = node_of(session)
+    member = None if node.cluster is None else node.cluster.topology.members.get(shown(args[2]))
+    if node.cluster is None or member is None or member.kind != "node" or member.id == node.cluster.id:
+        raise CommandError("ERR name another node of this cluster by its id")
+    return node.backups.local.adopt(session, member_address(member), member.id, node.users.member_login)
 
 
 def restore(session: Session, args: list[bytes]) -> Reply:
@@ -105,7 +120,12 @@ COMMANDS = (
         summary="Container of commands that make and restore backups of a whole cluster.",
         subcommands=(
             _backup(
-                "backup|begin", 2, _OUT, handler=begin,
+                "backup|adopt", 3, _KEPT, handler=adopt, arguments="node-id:string", audit=True,
+                complexity="O(N) in the bytes that are copied",
+                summary="Copies the parts of backups that another node keeps, because it is about to leave.",
+            ),
+            _backup(
+                "backup|begin", 2, _OUT, handler=begin, audit=True,
                 summary="Takes the backup's snapshot and resumes writes.",
             ),
             _backup(
@@ -131,7 +151,7 @@ COMMANDS = (
                 summary="Pauses writes until the backup begins or the timeout ends.",
             ),
             _backup(
-                "backup|keep", 3, _OUT, handler=keep, arguments="name:string",
+                "backup|keep", 3, _OUT, handler=keep, arguments="name:string", audit=True,
                 complexity="O(N) in the number of keys",
                 summary="Writes the backup that has begun to this node's own disk.",
             ),
@@ -141,8 +161,13 @@ COMMANDS = (
                 summary="Returns the names and manifests of the backups that are kept here.",
             ),
             _backup(
-                "backup|open", 3, _KEPT, handler=open_kept, arguments="name:string",
+                "backup|open", -3, _KEPT, handler=open_kept, arguments="name:string [file:string]",
+                audit=True,
                 summary="Opens this node's part of a stored backup for BACKUP READ.",
+            ),
+            _backup(
+                "backup|parts", 2, _KEPT, handler=parts,
+                summary="Returns the files that this node keeps of each backup.",
             ),
             _backup(
                 "backup|prepare", 2, _OUT, handler=prepare,
@@ -158,7 +183,7 @@ COMMANDS = (
                 summary="Starts a restore into this empty node, which serves no clients meanwhile.",
             ),
             _backup(
-                "backup|salvage", 2, _KEPT, handler=salvage,
+                "backup|salvage", 2, _KEPT, handler=salvage, audit=True,
                 summary="Takes a snapshot of this node's copy in any role, for a cluster without a majority.",
             ),
             _backup(

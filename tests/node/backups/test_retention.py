@@ -5,7 +5,9 @@ import os
 
 import pytest
 
+from client.call import call
 from node.backups.backup_store import BackupStore
+from node.backups.kept import take_inventory
 from node.backups.local_backup import make_kept
 from node.backups.schedule import expendable, name_of
 from node.backups.scheduler import Scheduler
@@ -13,6 +15,7 @@ from node.config.backup_parameters import Window, parse_window
 from node.config.config import Config
 from node.engine.memory.crc64 import crc64
 from node.persistence.disk import Files
+from tests.node.follow.clusters import start_ours
 from tests.node.persistence.recorded_files import RecordedFiles
 from tests.support.in_process import start_node
 from tests.support.manifests import WHOLE
@@ -110,3 +113,21 @@ async def test_a_backup_with_a_missing_part_is_kept_but_is_not_done(nursery, tmp
         assert dict(scheduler.info_fields())["grapevine_backup_last_status"] == status
         assert store.names() == [name]
         store.drop(name)
+
+
+async def test_a_part_is_adopted_and_expires_wherever_it_is(nursery, tmp_path):
+    cluster = await start_ours(nursery, tmp_path, 2)
+    (staying, leaving), ids = cluster.addresses, [each.cluster.id for each in cluster.nodes]
+    await make_kept(cluster.addresses, DAYS[2])
+    assert await call(staying, "BACKUP", "ADOPT", ids[1]) == [DAYS[2].encode()]
+    kept = (await take_inventory({staying: ids[0]})).backups[DAYS[2]]
+    assert (kept.missing, {each.file for each in kept.places.values()}) == ([], {"shard.rdb", "part-2.rdb"})
+    assert "BACKUP PARTS lists" in (await call(staying, "BACKUP", "OPEN", DAYS[2], "manifest.json")).text
+
+    # Nobody tells a former primary of the next backup, but for the schedule.
+    config = Config.load(None, ["snapshot-retention-limit=1", "snapshot-window=03:00-04:00"])
+    scheduler = Scheduler(config, lambda: staying, lambda: cluster.nodes[0].cluster, bool, now_s=lambda: 2e9)
+    for node in cluster.nodes:
+        node.config.settle("snapshot-retention-limit", 35)
+    await scheduler.tick()
+    assert (await call(leaving, "BACKUP", "LIST"))[::2] == [name_of(int(2e9)).encode()]
