@@ -12,7 +12,7 @@ from client.node_view import NodeView, Views
 from client.resp import ErrorReply, Reply
 from client.topology import Address, parse_fields
 
-DECIDE_MS: Final = 30_000  # two votes, each followed by a question to all members
+DECIDE_MS: Final = 30_000  # a vote, with a question to all members before and after it
 
 
 async def config_set(address: Address, pairs: Iterable[tuple[str, str]]) -> None:
@@ -53,12 +53,44 @@ async def settings_at(address: Address) -> dict[str, str]:
     """
     reply = await _ask(address, "GRAPEVINE", "CONFIG", "GET")
     if isinstance(reply, list):
-        return _as_dict(reply)
+        return as_dict(reply)
     info = await _ask(address, "INFO", "cluster")  # BUSY or NOPERM does not say whether there are any
     if isinstance(info, bytes) and parse_fields(info).get("grapevine_settings_count", "0") == "0":
         return {}
     why = reply.text if isinstance(reply, ErrorReply) else f"{reply!r:.80}"
     raise Refused(f"{address}: cannot read the cluster's settings with GRAPEVINE CONFIG GET: {why}")
+
+
+async def values_at(view: NodeView, *patterns: str) -> dict[str, str]:
+    """CONFIG GET, but a proxy reports its own values and not a primary's. Raises Refused."""
+    is_proxy = view.info.get("grapevine_router_mode") == "proxy"
+    words = ("GRAPEVINE", "CONFIG", "USED") if is_proxy else ("CONFIG", "GET")
+    reply = await _ask(view.address, *words, *(patterns or ["*"]))
+    if isinstance(reply, list):
+        return as_dict(reply)
+    why = reply.text if isinstance(reply, ErrorReply) else f"{reply!r:.80}"
+    is_older = "CONFIG takes" in why or "unknown subcommand" in why
+    raise Refused(
+        f"{view.address}: {'a proxy before 0.8 shows only those of a primary' if is_older else why}"
+    )
+
+
+async def configured_at(address: Address, names: Sequence[str]) -> dict[str, str]:
+    """The values that a member has after a reset of these settings; none if it cannot tell."""
+    reply = await _ask(address, "GRAPEVINE", "CONFIG", "CONFIGURED", *names)
+    return as_dict(reply) if isinstance(reply, list) else {}
+
+
+def check_words(values: Mapping[str, str | None]) -> list[str]:
+    """The arguments of GRAPEVINE CONFIG that ask a member about these settings. None stands for a reset."""
+    return ["CHECK", *(name if value is None else f"{name}={value}" for name, value in values.items())]
+
+
+async def check_at(address: Address, values: Mapping[str, str | None]) -> None:
+    """Raises Refused if this member would refuse these settings. One before 0.8 cannot tell."""
+    match await _ask(address, "GRAPEVINE", "CONFIG", *check_words(values)):
+        case [int(), bytes(name), bytes(why)]:
+            raise Refused(f"{name.decode()}: {address} refuses it: {why.decode()}")
 
 
 async def set_in_cluster(members: Views, pairs: Sequence[tuple[str, str]]) -> list[str]:
@@ -110,10 +142,11 @@ async def _cluster_config(members: Views, *words: str) -> dict[str, str]:
     reply = await _ask(address, "GRAPEVINE", "CONFIG", *words)
     if not isinstance(reply, list):
         raise Refused(reply.text.removeprefix("ERR ") if isinstance(reply, ErrorReply) else f"{reply!r:.80}")
-    return _as_dict(reply)
+    return as_dict(reply)
 
 
-def _as_dict(reply: Sequence[Reply]) -> dict[str, str]:
+def as_dict(reply: Sequence[Reply]) -> dict[str, str]:
+    """A reply of names and values."""
     texts = [word.decode(errors="surrogateescape") for word in reply if isinstance(word, bytes)]
     return dict(zip(texts[::2], texts[1::2], strict=True))
 

@@ -32,10 +32,14 @@ class Setting:
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """The value of the register. `revision` counts the changes; 0 means that it was never written."""
+    """The value of the register. `revision` counts the changes; 0 means that it was never written.
+
+    `shard_numbers`: by shard id (node/cluster/shard_numbers.py). A member of 0.7 drops them when it proposes.
+    """
 
     revision: int = 0
     by_name: Mapping[str, Setting] = field(default_factory=dict)
+    shard_numbers: Mapping[str, int] = field(default_factory=dict)
 
     def values(self) -> dict[str, str]:
         """The parameters that are set."""
@@ -53,15 +57,8 @@ class Settings:
     def changed(self, values: Mapping[str, str | None]) -> Settings:
         """The next revision, with these values. None resets a parameter."""
         revision = self.revision + 1
-        return Settings(
-            revision, {**self.by_name, **{name: Setting(values[name], revision) for name in values}}
-        )
-
-    def without(self, revision: int, before: Settings) -> Settings:
-        """The next revision, in which the settings of `revision` are as they were `before`."""
-        kept = {name: each for name, each in self.by_name.items() if each.revision != revision}
-        back = {name: each for name, each in before.by_name.items() if name not in kept}
-        return Settings(self.revision + 1, kept | back)
+        rows = {name: Setting(value, revision) for name, value in values.items()}
+        return Settings(revision, {**self.by_name, **rows}, self.shard_numbers)
 
     def to_data(self) -> Plain:
         # Values are bytes, because a client's need not be UTF-8.
@@ -69,7 +66,10 @@ class Settings:
             (name, None if each.value is None else each.value.encode(errors="surrogateescape"), each.revision)
             for name, each in sorted(self.by_name.items())
         )
-        return {"primary": "", "in_sync": (), "epoch": 0, "revision": self.revision, "settings": rows}
+        data: dict[str, Plain] = {"primary": "", "in_sync": (), "epoch": 0, "revision": self.revision}
+        if self.shard_numbers:
+            data["shard-numbers"] = tuple(sorted(self.shard_numbers.items()))
+        return {**data, "settings": rows}
 
     @classmethod
     def from_data(cls, data: Plain) -> Settings:
@@ -77,6 +77,8 @@ class Settings:
         match data:
             case None:
                 return NO_SETTINGS
+            case {"revision": int(revision), "settings": [*rows], "shard-numbers": [*numbers]}:
+                return cls(revision, dict(map(_setting, rows)), dict(map(_shard_number, numbers)))
             case {"revision": int(revision), "settings": [*rows]}:
                 return cls(revision, dict(map(_setting, rows)))
             case {"primary": _, **rest} if rest.keys().isdisjoint(("revision", "settings")):
@@ -91,6 +93,13 @@ def _setting(row: Plain) -> tuple[str, Setting]:
         case [str(name), bytes(value), int(revision)]:
             return name, Setting(value.decode(errors="surrogateescape"), revision)
     raise MessageError(f"register '{SETTINGS_REGISTER}' holds something else than [name, value, revision]")
+
+
+def _shard_number(row: Plain) -> tuple[str, int]:
+    match row:
+        case [str(shard_id), int(number)] if number > 0:
+            return shard_id, number
+    raise MessageError(f"register '{SETTINGS_REGISTER}' holds something else than [shard id, number]")
 
 
 NO_SETTINGS: Final = Settings()

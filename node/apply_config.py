@@ -53,14 +53,13 @@ def watch_config(
         pump.pubsub_soft_limit_s = pubsub.soft_s
         engine.push_limit_bytes = pubsub.hard_bytes
 
-    def clients(_value: object) -> None:
+    def check_clients() -> None:
         wanted = config.integer("maxclients")
         if wanted > pump.max_clients and allow_clients(wanted) < wanted:
             raise ValueError(
                 "The operating system is not able to handle the specified number of clients, try with"
                 f" {allow_clients(wanted)}"
             )
-        pump.max_clients = wanted
 
     def watch_setting(name: str, target: object, attribute: str) -> None:
         config.on_change(name, partial(setattr, target, attribute))
@@ -86,7 +85,8 @@ def watch_config(
             pump.max_clients,
         )
         config.settle("maxclients", pump.max_clients)
-    config.on_change("maxclients", clients, now=False)
+    config.require(["maxclients"], check_clients, now=False)
+    watch_setting("maxclients", pump, "max_clients")
     networks = ClientNetworks(config, members)
     config.on_change(
         "client-allow", lambda _: setattr(pump, "admits", networks.admits if networks.given else None)
@@ -131,7 +131,7 @@ def watch_renames(config: Config, engine: Engine) -> None:
     """
     at_start = _renamed_at_start(config, engine)
 
-    def rename(_value: object) -> None:
+    def wanted() -> "dict[bytes, Command | None]":
         words = config.text("rename-commands").lower().split()
         renamed = dict(at_start)
         for old, new in zip(words[::2], words[1::2], strict=True):
@@ -145,7 +145,7 @@ def watch_renames(config: Config, engine: Engine) -> None:
             renamed[old.encode()] = None
             if new != "blocked":
                 renamed[new.encode()] = command
-        engine.renamed = renamed or None
+        return renamed
 
     def exempt(_value: object) -> None:
         name = config.text("masteruser")
@@ -153,9 +153,10 @@ def watch_renames(config: Config, engine: Engine) -> None:
 
     config.on_change("masteruser", exempt)
     try:
-        config.on_change("rename-commands", rename)
+        config.on_change("rename-commands", lambda _: setattr(engine, "renamed", wanted() or None))
     except ValueError as reason:
         raise StartError(f"rename-commands: {reason}") from None
+    config.require(["rename-commands"], wanted, now=False)
 
 
 def _renamed_at_start(config: Config, engine: Engine) -> "dict[bytes, Command | None]":
@@ -216,6 +217,7 @@ def users_of(process: ProcessContext) -> Users:
     refusals = AclLog(
         lambda: process.clock_us() // 1000, lambda session: describe(session, process.engine.monotonic_now_ms)
     )
+    refusals.on_forbidden = process.audit.denied
     try:
         users = Users(process.engine, process.pump, process.config, refusals)
     except RuleError as reason:

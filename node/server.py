@@ -3,6 +3,9 @@
     config -> directory lock -> engine, commands -> sockets bound -> pump, replication -> data loaded
            -> cluster -> ready
 
+Parameters come in the same order as at a router: the file, the stored choice of gossip keys, the cluster's
+settings.
+
 Everything runs in one nursery of `Node.run`. Shutdown goes in reverse: the node hands its shard to a replica
 and lets replicas catch up, each with a deadline. It then saves the data, if required, and closes connections.
 """
@@ -41,7 +44,7 @@ from node.cluster.announcement import announced, parse_seeds, watch_announcement
 from node.cluster.background_jobs import BackgroundJobs
 from node.cluster.endpoints import member_address
 from node.cluster.gossip_config import gossip_config
-from node.cluster.gossip_keys import PARAMETER, reload_on_hangup, watch_gossip_keys
+from node.cluster.gossip_keys import gossip_keyring, reload_on_hangup, restore_choice, watch_gossip_keys
 from node.cluster.hot_keys import HotKeyNews
 from node.cluster.member_node import ClusterNode
 from node.cluster.messages import RELAY, MessageLinks
@@ -52,7 +55,6 @@ from node.commands.cluster import in_a_group
 from node.commands.search_shard import SEARCH_SHARD
 from node.config.command_line import EPILOG, ServerParser
 from node.config.config import Config, ConfigError, StartError
-from node.config.key_file import load_keyring
 from node.config.parameters import LOG_LEVELS
 from node.config.redis_defaults import DEFAULTS, GRAPEVINE_ONLY, differing_defaults
 from node.config.service_parameters import UNIX_SOCKETS
@@ -121,6 +123,7 @@ class Node:
             StartError: seeds or replica_of is malformed.
         """
         self.config = config
+        self._gossip_keys = restore_choice(config) if config.is_member else None
         self._seeds = seeds or config.text("join")
         self._replica_of = replica_of
 
@@ -234,8 +237,8 @@ class Node:
         watch_config(config, self.engine, self.pump, self._member_hosts)
         watch_forecast(config, self.engine)
         config.watch(["min-replicas-to-write", "min-replicas-max-lag"], self._count_replicas)
-        config.watch(["write-durability", "appendonly"], self._check_durability)
-        config.watch(["snapshot-retention-limit"], self._check_tcp_port)
+        config.require(["write-durability", "appendonly"], self._check_durability)
+        config.require(["snapshot-retention-limit"], self._check_tcp_port)
         config.before_rewrite(self._check_log_in_file)
         self._databases = MemberDatabases(config, self.engine)
         self.namespaces = NamespaceManager(self)
@@ -483,20 +486,20 @@ class Node:
         config = self.config
         me = announced(config, "node", port)
         seeds = parse_seeds(self._seeds)
-        try:
-            keyring = load_keyring(PARAMETER, config.text(PARAMETER))
-        except ValueError as error:
-            raise StartError(str(error)) from error
         rng = random.Random(secrets.randbits(64))
-        return Service(
+        service = Service(
             gossip_config(config),
             me,
             Path(config.text("dir")),
             rng,
             join=seeds,
-            keyring=keyring,
+            keyring=gossip_keyring(config),
             encryption=self._file_keys,
         )
+        assert self._gossip_keys is not None
+        watch_gossip_keys(config, service, self._gossip_keys)
+        guard_bus(config, service)
+        return service
 
     async def _join_cluster(self, nursery: trio.Nursery, port: int, service: Service) -> None:
         """Becomes a member: starts gossip and voting, then the parts that carry out the decisions."""
@@ -506,8 +509,6 @@ class Node:
         if stored is not None and stored.shard_id == service.core.meta.shard_id:
             # Set this before gossip starts. Otherwise the other members would conclude that we have no data.
             service.core.update_stored((stored.epoch, stored.offset))
-        watch_gossip_keys(config, service)
-        guard_bus(config, service)
         cluster_users = ClusterUsers(self.users, service, searches=self.searches)
         await nursery.start(reload_on_hangup, config, service)
         try:

@@ -35,7 +35,7 @@ from node.apply_config import users_of, watch_config, watch_renames
 from node.cluster.announcement import PORT_MAX, announced, parse_seeds, watch_announcement
 from node.cluster.background_jobs import BackgroundJobs
 from node.cluster.gossip_config import gossip_config
-from node.cluster.gossip_keys import PARAMETER, reload_on_hangup, watch_gossip_keys
+from node.cluster.gossip_keys import gossip_keyring, reload_on_hangup, restore_choice, watch_gossip_keys
 from node.cluster.health import ClusterHealth
 from node.cluster.member import ClusterMember
 from node.cluster.settings import ClusterSettings
@@ -43,7 +43,6 @@ from node.cluster.tags import ClusterTags, ConnectedPeers
 from node.commands import all_commands
 from node.config.command_line import EPILOG, ServerParser
 from node.config.config import Config, ConfigError, StartError
-from node.config.key_file import load_keyring
 from node.context import InfoSection
 from node.databases import MemberDatabases, stored_count
 from node.engine.memory.alloc import keep_pages
@@ -157,7 +156,7 @@ class Router:
         self.users = users_of(self)
         databases = MemberDatabases(config, self.engine)
         self.settings = ClusterSettings(config, service, lambda: self.users.member_login, databases)
-        config.watch(NOT_FOR_PROXIES, self._check_proxy_mode)
+        config.require(NOT_FOR_PROXIES, self._check_proxy_mode)
         watch_renames(config, self.engine)
         self.endpoints = Endpoints(self.cluster, config, self.pump, self.users)
         self.proxy = Proxy(self.engine, self.pump, config)
@@ -396,20 +395,17 @@ def make_router(options: argparse.Namespace, start_console: StartConsole | None 
     set_log_format(config.text("log-format"))  # the service may log before `settled`
     me = announced(config, "router")
     rng = random.Random(secrets.randbits(64))
-    try:
-        keyring = load_keyring(PARAMETER, config.text(PARAMETER))
-    except ValueError as error:
-        raise StartError(str(error)) from error
+    choice = restore_choice(config)
     service = Service(
         gossip_config(config),
         me,
         Path(config.text("dir")),
         rng,
         join=parse_seeds(config.text("join")),
-        keyring=keyring,
+        keyring=gossip_keyring(config),
         encryption=watch_file_keys(config),
     )
-    watch_gossip_keys(config, service)
+    watch_gossip_keys(config, service, choice)
     guard_bus(config, service)
     return Router(config, service, start_console)
 

@@ -21,6 +21,7 @@ import logging
 import random
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
 from urllib.parse import quote, unquote
@@ -37,6 +38,7 @@ from node.acl.rules import Account, CommandCatalogue, RuleError, as_selector, ha
 from node.acl.user_lists import all_users, read_list, register_of, with_user
 from node.acl.users import DEFAULT, NO_DEFAULT, NO_SPACES, RULE_FOR_ABSENT
 from node.cluster.endpoints import member_address
+from node.cluster.inquiry import ask_members
 from node.engine.memory.checkpoints import when_open
 from node.engine.requests.reply import OK, Reply
 from node.version import is_at_least
@@ -54,6 +56,7 @@ RETRY_S: Final = 0.25
 CATCH_UP_S: Final = 3.0  # the first member to answer may have been away, too
 SHARE_S: Final = 0.5  # per member: the members' user is proposed within this, so that few propose at once
 ASK_MS: Final = 500  # for a member's answer about its version
+CHECK_MS: Final = 2_000  # for its answer about its login
 _DATABASE_RULE: Final = re.compile(r"(?:^|[ (])(?:db=|resetdbs)", re.IGNORECASE)
 _LIMITED: Final = "with-databases:"
 
@@ -221,6 +224,12 @@ class ClusterUsers:
         self._with_rules(
             self._users.new_account(name), [rule for rule in rules if rule[:1] not in ("<", "!")]
         )
+        if name == MEMBER_USER:
+            with suppress(RuleError):  # we may lack the password to remove; the vote has the newest user
+                account = self._users.account_to_change(name)
+                await self._ask_members(
+                    _register_value(account.changed(joined_selectors(rules), self.catalogue))
+                )
         await self._decide(name, partial(self._changed, name, rules))
         return OK
 
@@ -235,6 +244,7 @@ class ClusterUsers:
             raise ChangeRefused(NO_DEFAULT)
         if MEMBER_USER in names:
             self._check_member_user(None)
+            await self._ask_members("")
         for name in names:
             if name in self._users.accounts:
                 _check_name(name)
@@ -286,20 +296,38 @@ class ClusterUsers:
             raise ChangeRefused("in a cluster, the patterns of keys and channels must be UTF-8")
         return value
 
-    def _check_member_user(self, changed: Account | None) -> None:
-        """Refuses a change of the members' own user that would lock this member out, or restrict it."""
+    def problem_with(self, rules: str) -> str:
+        """Why the members' own user must not get these rules, as far as this member goes; '' if it may.
+
+        Args:
+            rules: as in the register; '' for a deletion.
+        """
+        return self._member_user_problem(self._account(MEMBER_USER, rules) if rules else None)
+
+    def _member_user_problem(self, changed: Account | None) -> str:
+        """Whether a change of the members' own user would lock this member out, or restrict it."""
         login, present = self._users.member_login, self._users.accounts.get(MEMBER_USER)
         if not is_own(login) or present is None or login_problem(login, present):
-            return
+            return ""
         problem = login_problem(login, changed)
         full = Account(MEMBER_USER).changed(ALL_RIGHTS, self.catalogue).permissions[0].describe()
         if changed and present.permissions[0].describe() == full != changed.permissions[0].describe():
             problem = problem or "it needs all permissions"
-        if problem:
-            raise ChangeRefused(
-                f"the members log in to each other as {MEMBER_USER}, and this one could not afterwards:"
-                f" {problem}. Change masteruser or masterauth on every member first"
-            )
+        return problem
+
+    def _check_member_user(self, changed: Account | None) -> None:
+        if problem := self._member_user_problem(changed):
+            raise _locked_out("this one", problem)
+
+    async def _ask_members(self, rules: str) -> None:
+        """Raises ChangeRefused if a member that answers has a `problem_with` these rules."""
+        if problem := self.problem_with(rules):
+            raise _locked_out("this one", problem)
+        with acting_as(self._users.member_login):
+            answers = await ask_members(self._service, ["CHECK-LOGIN", rules], 0, CHECK_MS)
+        for member, answer in answers:
+            if not isinstance(answer, str) and answer:
+                raise _locked_out(f"{member.host}:{member.port}", answer[MEMBER_USER])
 
     def _with_rules(self, account: Account, rules: Sequence[str]) -> Account:
         try:
@@ -356,6 +384,13 @@ class ClusterUsers:
                 "some members do not support ACL rules for databases:"
                 f" upgrade {', '.join(sorted(older))} first"
             )
+
+
+def _locked_out(member: str, problem: str) -> ChangeRefused:
+    return ChangeRefused(
+        f"the members log in to each other as {MEMBER_USER}, and {member} could not afterwards: {problem}."
+        " Change masteruser or masterauth on every member first"
+    )
 
 
 def _fits_register(name: str) -> bool:

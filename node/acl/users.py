@@ -89,7 +89,10 @@ class Users:
         included, at_start = config.included_users.items(), config.user_lines
         self._load_configured()
         self._admit_members()
-        config.on_change("masterauth", self._check_masterauth, now=False)
+        self._had_member_user, self._left_member_user = config.text("masteruser") == MEMBER_USER, False
+        config.imply(self._user_for_masterauth)
+        config.require(["masterauth"], self._check_masterauth, now=False)
+        config.after_change("masteruser", self._note_masteruser)
         self._requirepass_changed = False
         self._as_included: set[str] = set()  # the descriptions of the users that included files define
         if config.text("requirepass") and self.accounts[DEFAULT].nopass:
@@ -99,7 +102,7 @@ class Users:
         self._as_included = {
             self._describe(name) for name, line in included if line in at_start and name in self.accounts
         }
-        config.on_change("requirepass", self._check_requirepass, now=False)
+        config.require(["requirepass"], self._check_requirepass, now=False)
         config.after_change("requirepass", self._set_requirepass)  # a refused CONFIG SET must change no user
         config.before_rewrite(self._check_rewrite)
         config.before_rewrite(self._save_requirepass)
@@ -156,13 +159,31 @@ class Users:
         """Whether the members' own user comes from this member's configuration, and not from the cluster."""
         return self._own_login is not None and MEMBER_USER not in self.decided
 
-    def _check_masterauth(self, _password: object) -> None:
-        """Keeps a change of the clients' password from reaching members that have their own."""
+    def _user_for_masterauth(self, wanted: Mapping[str, object]) -> dict[str, str]:
+        """A lone `masterauth` that the members' own user lacks is the password of `default`, as in Redis.
+
+        Scripts rotate a password so. The member returns to its own user when it gets that user's password.
+        """
+        account, user = self.accounts.get(MEMBER_USER), self._config.text("masteruser")
+        if "masteruser" in wanted or not wanted.get("masterauth") or account is None:
+            return {}
+        fits = not login_problem(Login(MEMBER_USER, str(wanted["masterauth"])), account, ())
+        if user == MEMBER_USER and not fits:
+            return {"masteruser": ""}
+        return {"masteruser": MEMBER_USER} if fits and not user and self._left_member_user else {}
+
+    def _note_masteruser(self) -> None:
+        was_own, user = self._had_member_user, self._config.text("masteruser")
+        self._had_member_user, self._left_member_user = user == MEMBER_USER, was_own and not user
+        if self._left_member_user:
+            logger.warning("this member logs in at the others as default now, and not as %s", MEMBER_USER)
+
+    def _check_masterauth(self) -> None:
+        """Refuses to name the members' own user together with a password that it lacks."""
         login, account = self.member_login, self.accounts.get(MEMBER_USER)
         if is_own(login) and account is not None and login_problem(login, account, ()):
             raise ValueError(
-                f"the members log in as {MEMBER_USER}, whatever password the clients have. To change theirs,"
-                f" first run ACL SETUSER {MEMBER_USER} on >PASSWORD"
+                f"{MEMBER_USER} does not have this password: first run ACL SETUSER {MEMBER_USER} on >PASSWORD"
             )
 
     def _admit_members(self) -> None:
@@ -503,7 +524,7 @@ class Users:
     def _is_outdated(self, password: str) -> bool:
         return bool(password) and password_digest(as_bytes(password)) not in self.accounts[DEFAULT].passwords
 
-    def _check_requirepass(self, _password: object) -> None:
+    def _check_requirepass(self) -> None:
         if DEFAULT in self.decided:
             raise ValueError(
                 "the cluster has set the user 'default': change it for all with ACL SETUSER default"

@@ -8,14 +8,17 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Mapping
+from typing import Final
 
 from gossip.settings_register import NAMESPACES_ROW, NO_PARAMETERS, NO_SETTINGS, Setting, Settings
 from gossip.topology import Topology
 from node.config.cluster_parameters import CONFIDENTIAL, why_not_shared
-from node.config.config import Config, HeldValue, SetError
+from node.config.config import Config, SetError
 from node.config.redis_conf import BY_ANY_NAME
 
 log = logging.getLogger("grapevine.cluster")
+
+_NOT_KNOWN: Final = "its version cannot take this parameter from the cluster"
 
 
 class AppliedSettings:
@@ -31,8 +34,6 @@ class AppliedSettings:
         self.refused: dict[str, str] = {}
         self.on_namespaces: Callable[[str | None], None] = lambda _text: None  # a router has no keys
         self._applied: dict[str, Setting] = {}
-        # What the last decision has replaced, in case the cluster takes it back.
-        self._replaced: dict[str, tuple[Setting | None, HeldValue]] = {}
 
     def follow(self, topology: Topology) -> bool:
         """Applies what has changed since the last call. Returns whether the cluster's settings have."""
@@ -47,6 +48,13 @@ class AppliedSettings:
         """Whether the cluster has ever set or reset this parameter."""
         return name in self.decided.by_name
 
+    def check(self, values: Mapping[str, str | None]) -> None:
+        """Raises SetError if this member would refuse these settings. None stands for a reset."""
+        for name in values:
+            if name not in BY_ANY_NAME or why_not_shared(BY_ANY_NAME[name]):
+                raise SetError(name, _NOT_KNOWN)
+        self._config.check({name: self._config.from_cluster(name, text) for name, text in values.items()})
+
     def _apply(self, settings: Settings) -> None:
         self.decided, self.refused = settings, {}
         due: dict[str, Setting | None] = {}
@@ -54,7 +62,7 @@ class AppliedSettings:
             setting, parameter = settings.by_name.get(name), BY_ANY_NAME.get(name)
             if parameter is None or why_not_shared(parameter):
                 if setting is not None and setting.value is not None:
-                    self.refused[name] = "its version cannot take this parameter from the cluster"
+                    self.refused[name] = _NOT_KNOWN
             elif setting != self._applied.get(name):
                 due[name] = setting
         # Parameters depend on each other, so try all at once. If that fails, try each command's apart.
@@ -75,21 +83,22 @@ class AppliedSettings:
     def _take(self, due: Mapping[str, Setting | None]) -> bool:
         """Applies all of these or none. None stands for a parameter that the cluster has no record of."""
         config = self._config
-        before = {name: (self._applied.get(name), config.held(name)) for name in due}
+        before = {name: config.held(name) for name in due}
         try:
-            config.hold({name: self._value_for(name, setting) for name, setting in due.items()})
+            config.hold(
+                {name: config.from_cluster(name, each.value if each else None) for name, each in due.items()}
+            )
         except SetError as error:
             for name in due:
                 self.refused[name] = error.reason if name == error.parameter else str(error)
             return False
-        self._replaced |= before
         for name, setting in due.items():
             self.refused.pop(name, None)
             if setting is None:
                 del self._applied[name]
             else:
                 self._applied[name] = setting
-            if (held := config.held(name)).value != (old := before[name][1]).value:
+            if (held := config.held(name)).value != (old := before[name]).value:
                 show = BY_ANY_NAME[name].kind.show
                 how = (
                     "by the cluster's setting" if held.source == "cluster" else "without a cluster's setting"
@@ -99,8 +108,3 @@ class AppliedSettings:
                 )
                 log.info("%s is %r %s; it was %r", name, now, how, then)
         return True
-
-    def _value_for(self, name: str, setting: Setting | None) -> HeldValue:
-        if name in self._replaced and self._replaced[name][0] == setting:
-            return self._replaced[name][1]
-        return self._config.from_cluster(name, None if setting is None else setting.value)

@@ -796,8 +796,10 @@ class Election:
 
     # -- records for the failover log
 
-    def note_accusers(self, accusers: Iterable[str], now_ms: int) -> None:
-        """Records the members that currently accuse our primary."""
+    def note_accusers(self, accusers: Iterable[str], now_ms: int, *, is_alive: bool = False) -> None:
+        """Records the members that currently accuse our primary. A refuted suspicion is forgotten."""
+        if is_alive:
+            self._accusers = {}
         for accuser in accusers:
             self._accusers.setdefault(accuser, now_ms)
 

@@ -11,6 +11,7 @@ from typing import Final
 
 import trio
 
+from gossip.sealing import Keyring
 from gossip.service import Service
 from gossip.state import replace_file
 from node.config.config import Config, StartError
@@ -23,27 +24,41 @@ PARAMETER: Final = "gossip-key-file"
 CHOICE_FILE: Final = "gossip-key-file.json"
 
 
-def watch_gossip_keys(config: Config, service: Service) -> None:
-    """Makes CONFIG SET gossip-key-file read the file, even if its name stays the same.
+def restore_choice(config: Config) -> "ChosenKeyFile":
+    """Puts the key file that CONFIG SET chose in an earlier run into `config`. Call it before all else.
 
-    The chosen name is saved beside the state file and survives a restart. Otherwise a process restarted with
-    its old command line could come back without encryption. The saved choice is dropped when the command line
-    or the configuration file names a different file than it did before.
-
-    A change of encryption-key-file rewrites the state file.
+    Otherwise a process restarted with its old command line could come back without encryption. The choice
+    ends when the command line or the configuration file names a different file than it did before.
 
     Raises:
-        StartError: the saved key file can no longer be used.
+        StartError: the chosen key file can no longer be used.
     """
-    choice = ChosenKeyFile(service.state_directory, config.text(PARAMETER))
-    chosen = choice.of_last_run()
-    if chosen != config.text(PARAMETER):
+    choice = ChosenKeyFile(Path(config.text("dir")), config.text(PARAMETER))
+    if (chosen := choice.of_last_run()) != config.text(PARAMETER):
         try:
             load_keyring(PARAMETER, chosen)
         except ValueError as error:
             raise StartError(
                 f"{error}. CONFIG SET chose this file: bring it back, or remove {choice.path}"
             ) from error
+        config.set_many([(PARAMETER, chosen)])
+    return choice
+
+
+def gossip_keyring(config: Config) -> Keyring:
+    """The keys to start with. Raises StartError if their file cannot be used."""
+    try:
+        return load_keyring(PARAMETER, config.text(PARAMETER))
+    except ValueError as error:
+        raise StartError(str(error)) from error
+
+
+def watch_gossip_keys(config: Config, service: Service, choice: "ChosenKeyFile") -> None:
+    """Makes CONFIG SET gossip-key-file read the file, even if its name stays the same, and store its name.
+
+    A change of encryption-key-file rewrites the state file. `service` must have locked the directory.
+    """
+    choice.drop_outdated()
 
     def use(_value: object) -> None:
         path = config.text(PARAMETER)
@@ -51,10 +66,13 @@ def watch_gossip_keys(config: Config, service: Service) -> None:
         choice.keep(path)
         service.use_keys(keyring)
 
+    def rewritten() -> None:
+        if PARAMETER not in config.on_command_line:  # the next start finds the present value in the file
+            choice.forget(config.text(PARAMETER))
+
     config.on_change(PARAMETER, use, now=False)
+    config.after_rewrite(rewritten)
     config.on_change(FILES_PARAMETER, lambda _: service.save_soon(), now=False)
-    if chosen != config.text(PARAMETER):
-        config.set_many([(PARAMETER, chosen)])
 
 
 class ChosenKeyFile:
@@ -68,6 +86,7 @@ class ChosenKeyFile:
     def __init__(self, directory: Path, given: str) -> None:
         self.path = directory / CHOICE_FILE
         self._given = self._kept = given
+        self._is_outdated = False
 
     def of_last_run(self) -> str:
         """Returns the key file to use: the saved choice, unless `given` has changed since it was saved.
@@ -85,11 +104,20 @@ class ChosenKeyFile:
                 f"{self.path} cannot be read ({error}), and it records which gossip keys CONFIG SET chose:"
                 f" remove it, and name the key file with --set {PARAMETER}=FILE"
             ) from error
-        if given == self._given:
+        self._is_outdated = given != self._given
+        if not self._is_outdated:
             self._kept = chosen
-        else:
-            self.path.unlink()
         return self._kept
+
+    def drop_outdated(self) -> None:
+        """Deletes a choice that `of_last_run` has passed over, so that it cannot apply again."""
+        if self._is_outdated:
+            self.forget(self._given)
+
+    def forget(self, given: str) -> None:
+        """Deletes the choice, because the configuration now names `given`. Raises OSError."""
+        self._given = self._kept = given
+        self.path.unlink(missing_ok=True)
 
     def keep(self, chosen: str) -> None:
         """Remembers a choice.

@@ -12,6 +12,7 @@ from typing import Protocol
 import trio
 
 from client.placement import Place, failure_domains, shared_domains
+from gossip.removal import was_removed
 from gossip.service import Service
 from gossip.topology import Topology
 from node.cluster.background_jobs import BackgroundJobs
@@ -81,6 +82,9 @@ class ClusterMember:
             self._about_nodes = [*self._voter_fields(), *self._placement_fields()]
             self._described = topology
         yield from self._about_routers
+        is_alone = len(topology.members) == 1 and not topology.ranges()
+        if self.health.only_redirects or (is_alone and was_removed(self.service.core.saved_state())):
+            yield "grapevine_removed", 1
         yield "grapevine_reaches_majority", int(self.health.reaches_majority)
         yield from self._about_nodes
         dropped = sorted(statistics.dropped.items())
@@ -111,6 +115,7 @@ class ClusterMember:
     def _voter_fields(self) -> Iterator[tuple[str, object]]:
         topology = self.topology
         yield "grapevine_voters", len(topology.voters)
+        yield "grapevine_is_voter", int(self.id in topology.voters)
         voters = (topology.members.get(each) for each in topology.voters)
         down = (f"{each.host}:{each.port}" for each in voters if each is not None and each.status != "alive")
         yield "grapevine_voters_down", ",".join(sorted(down))

@@ -1,30 +1,30 @@
 """A cluster's settings. A change at any member is decided by vote and reaches all members, including later
 ones.
 
-    GRAPEVINE CONFIG SET  ──>  register `shard/settings`  ──>  gossip  ──>  every member's Config
+    GRAPEVINE CONFIG SET  ──>  every member checks  ──>  register `shard/settings`  ──>  every member's Config
 
-Only a member can tell whether it can apply a value. So the one that proposes asks the others afterwards, and
-takes the change back if one refuses.
+Only a member can tell whether it can apply a value, so all are asked first. The vote holds only if the
+settings are still those that they checked against. A member that does not answer blocks nothing, because a
+change may be the remedy for that.
 """
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import trio
 
-from client.call import connect
-from client.connection import NoAnswer
 from client.login import acting_as
-from client.resp import ErrorReply
+from client.settings import check_words
 from gossip.register import ChangeRefused, NoMajority
 from gossip.settings_register import CHANGING_ROW, NAMESPACES_ROW, SETTINGS_REGISTER, Setting, Settings
 from node.cluster.applied_settings import AppliedSettings
-from node.cluster.endpoints import member_address
+from node.cluster.inquiry import ask_members
+from node.cluster.shard_numbers import ShardNumbers
 from node.cluster.spread_databases import FREEZE_S, changing_in, check_members, to_freeze, wanted_text
 from node.config.cluster_parameters import compared_values, shared_parameter, shared_values
 from node.config.config import SetError
@@ -38,11 +38,8 @@ if TYPE_CHECKING:
     from node.config.config import Config
 
 CONFIRM_MS: Final = 2_000  # for one member to apply a decision
-POLL_S: Final = 0.02
 RETRY_S: Final = 1.0
-ASKED_AT_ONCE: Final = 64
-OLDER: Final = "older"
-SILENT: Final = "silent"
+ROUNDS_MAX: Final = 20  # of asking and voting; in each that we lose, another change has been decided
 
 log = logging.getLogger("grapevine.cluster")
 
@@ -52,12 +49,20 @@ class Outcome:
     """What the members have made of a decision.
 
     Attributes:
-        refusal: names a member that cannot apply it, with its reason; None if there is none.
-        unconfirmed: OLDER or SILENT for each member that has not confirmed it, by address.
+        refusal: names a member that cannot apply it although it did not object; None if there is none.
+        unconfirmed: inquiry.OLDER or SILENT for each member that has not confirmed it, by address.
     """
 
     refusal: SetError | None = None
     unconfirmed: dict[str, str] = field(default_factory=dict)
+
+
+class Objection(SetError):
+    """A member would refuse a value, so there was no vote. `why` is the reason in the member's own words."""
+
+    def __init__(self, parameter: str, member: MemberView, why: str) -> None:
+        super().__init__(parameter, f"{member.host}:{member.port} refuses it: {why}")
+        self.member, self.why = member, why
 
 
 class ClusterSettings:
@@ -77,6 +82,7 @@ class ClusterSettings:
         self.databases = databases
         self.on_applied: Callable[[], None] = lambda: None
         self.applied = AppliedSettings(config)
+        self._numbers = ShardNumbers()
         self._runs = False
         self._changing = trio.Lock()  # our own proposals would compete with each other
 
@@ -97,6 +103,7 @@ class ClusterSettings:
         self.apply()
         task_status.started()
         async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._keep_shard_numbers)
             watched = None
             while True:
                 version = self._service.topology.version
@@ -105,6 +112,26 @@ class ClusterSettings:
                 if freeze != watched and freeze is not None and freeze.value is not None:
                     nursery.start_soon(self._end_abandoned, watched := freeze)
                 await self._service.wait_changed(version)
+
+    async def _keep_shard_numbers(self) -> None:
+        service, numbers = self._service, self._numbers
+
+        def store(data: Plain) -> Plain:
+            return replace(Settings.from_data(data).changed({}), shard_numbers=numbers.by_shard).to_data()
+
+        while True:
+            topology = service.topology
+            numbers.follow(topology)
+            first = topology.shards.get(topology.slot_owner(0))
+            if numbers.are_stored or first is None or first.primary != service.id:
+                await service.wait_changed(topology.version)
+                continue
+            try:
+                async with self._changing:
+                    await service.propose(SETTINGS_REGISTER, store)
+            except (ChangeRefused, NoMajority) as error:
+                log.info("the cluster has not stored the shards' numbers yet: %s", error)
+            await trio.sleep(0 if service.topology.settings is not topology.settings else RETRY_S)
 
     async def _end_abandoned(self, freeze: Setting) -> None:
         """Ends a freeze of databases whose proposer has not come back to it."""
@@ -115,7 +142,7 @@ class ClusterSettings:
 
     async def _thaw(self, freeze: Setting) -> None:
         try:
-            await self._change(partial(_after_freeze, freeze, {}), take_back=False)
+            await self._change(partial(_after_freeze, freeze, {}))
         except (ChangeRefused, NoMajority) as error:  # another member has ended it, or will
             log.info("this member has not ended the freeze of databases: %s", error)
 
@@ -124,19 +151,20 @@ class ClusterSettings:
         yield "grapevine_settings_revision", self.applied.decided.revision
         yield "grapevine_settings_count", len(self.applied.decided.values())
         yield "grapevine_settings_refused", ",".join(sorted(self.applied.refused))
+        self._numbers.follow(topology := self._service.topology)
+        shard_id = topology.members[self._service.id].shard_id
+        yield "grapevine_shard_number", self._numbers.by_shard.get(shard_id, 0)
         yield "grapevine_databases_setting", self._config.text(SETTING)
         layout = layout_of(self._config)
         yield "grapevine_databases", layout.count
         yield "grapevine_databases_spread", layout.text
         yield "grapevine_parameters", self._config.rendered(compared_values)
 
-    async def set(self, pairs: Sequence[tuple[str, str]], *, take_back: bool = True) -> Outcome:
+    async def set(self, pairs: Sequence[tuple[str, str]]) -> Outcome:
         """Sets parameters for all members, and returns when those that answer have applied them.
 
-        Args:
-            take_back: if a member refuses, no member keeps any of the values.
         Raises:
-            SetError: see `shared_values`. Nothing has changed.
+            SetError: an Objection, or see `shared_values`. Nothing has changed.
             ChangeRefused, NoMajority: see Service.propose.
         """
         values = shared_values(pairs, {})  # before a vote begins
@@ -144,20 +172,22 @@ class ClusterSettings:
             if len(values) > 1:
                 raise SetError(SETTING, "set it with a command of its own")
             return await self._change_databases(values[SETTING])
-        return await self._change(lambda present: shared_values(pairs, present.values()), take_back=take_back)
+        return await self._ask_and_change(lambda present: shared_values(pairs, present.values()))
 
     async def reset(self, names: Sequence[str]) -> Outcome:
         """Gives these parameters the values of each member's own configuration. Raises as `set`."""
         values = {shared_parameter(name).name: None for name in names}
         if SETTING in values:
-            outcome = await self._change_databases(values.pop(SETTING))
+            del values[SETTING]
+            await self.check(values)
+            outcome = await self._change_databases(None)
             if not values or outcome.refusal is not None:
                 return outcome
-        return await self._change(lambda _present: values, take_back=True)
+        return await self._ask_and_change(lambda _present: values)
 
     async def copy_databases(self, text: str) -> Outcome:
         """Sets `spread-databases` unchecked, as the source of this following cluster has checked it."""
-        return await self._change(lambda _present: {SETTING: text}, take_back=False)
+        return await self._change(lambda _present: {SETTING: text})
 
     async def _change_databases(self, text: str | None) -> Outcome:
         """Sets or resets `spread-databases` in the steps that spread_databases.py describes."""
@@ -173,7 +203,7 @@ class ClusterSettings:
 
         with acting_as(self._login()):
             await check_members(self._service, 0, text)
-            await self._change(freeze, take_back=False)
+            await self._change(freeze)
             row = self.applied.decided.by_name.get(CHANGING_ROW)
             own = row if row is not None and row in freezes else freezes[-1]
             try:
@@ -181,53 +211,84 @@ class ClusterSettings:
             except SetError:
                 await self._thaw(own)
                 raise
-        return await self._change(partial(_after_freeze, own, {SETTING: text}), take_back=False)
+        return await self._change(partial(_after_freeze, own, {SETTING: text}))
 
     async def change_namespaces(self, edit: Callable[[str], str]) -> Outcome:
         """Like `set`, for NAMESPACES_ROW. `edit` runs within the vote, so concurrent changes all hold."""
-        return await self._change(
-            lambda present: {NAMESPACES_ROW: edit(present.namespaces or "")}, take_back=False
-        )
+        return await self._change(lambda present: {NAMESPACES_ROW: edit(present.namespaces or "")})
 
-    async def _change(
-        self, values_for: Callable[[Settings], Mapping[str, str | None]], *, take_back: bool
-    ) -> Outcome:
+    async def check(self, values: Mapping[str, str | None], revision: int = 0) -> None:
+        """Asks every member that answers, once it has applied this revision. None stands for a reset.
+
+        Raises:
+            Objection: one would refuse the values. A primary's comes first.
+        """
+        if not values:
+            return
+        service, objections = self._service, []
+        try:
+            self.applied.check(values)
+        except SetError as error:
+            objections.append(Objection(error.parameter, service.topology.members[service.id], error.reason))
+        with acting_as(self._login()):
+            answers = await ask_members(service, check_words(values), revision, CONFIRM_MS)
+        for member, answer in answers:
+            if not isinstance(answer, str):
+                objections += (Objection(name, member, why) for name, why in answer.items())
+        if objections:
+            raise min(objections, key=lambda each: service.topology.shard_led_by(each.member.id) is None)
+
+    async def _ask_and_change(self, values_for: Callable[[Settings], Mapping[str, str | None]]) -> Outcome:
+        self._check_running()
+        self.apply()
+        basis = self.applied.decided
+
+        def if_unchanged(present: Settings) -> Mapping[str, str | None]:
+            if present.values() != basis.values():
+                raise _Overtaken(present)
+            return values
+
+        for _ in range(ROUNDS_MAX):
+            await self.check(values := values_for(basis), basis.revision)
+            try:
+                return await self._change(if_unchanged)
+            except _Overtaken as overtaken:
+                basis = overtaken.present
+                self.apply()
+        raise ChangeRefused("not applied: other changes of the settings keep coming first. Try again")
+
+    def _check_running(self) -> None:
         if not self._runs:
             raise ChangeRefused("this member is still starting: try again, or ask another one")
-        proposed: dict[int, tuple[Settings, Settings]] = {}  # by revision: before and after
-        revision = 0
+
+    async def _change(self, values_for: Callable[[Settings], Mapping[str, str | None]]) -> Outcome:
+        """Votes on what `values_for` makes of the present settings. It may raise SetError or _Overtaken."""
+        self._check_running()
+        proposed: dict[int, Settings] = {}  # by revision
+        result: Settings | _Overtaken = self.applied.decided
 
         def change(data: Plain) -> Plain:
-            nonlocal revision
+            nonlocal result
             present = Settings.from_data(data)
-            for _, after in proposed.values():
+            for after in proposed.values():
                 if _decided_at(present, after.revision) == _decided_at(after, after.revision):
-                    revision = after.revision
+                    result = after
                     return data  # our earlier attempt was decided after all
             try:
-                after = present.changed(values_for(present))
+                result = after = present.changed(values_for(present))
             except SetError as error:
                 raise ChangeRefused(str(error)) from None
-            revision = after.revision
-            proposed[revision] = present, after
+            except _Overtaken as overtaken:
+                result = overtaken
+                return present.to_data()  # the vote completes the other change, and spreads it
+            proposed[after.revision] = after
             return after.to_data()
 
         async with self._changing:
             await self._service.propose(SETTINGS_REGISTER, change)
-            before, after = proposed[revision]
-            outcome = await self._spread(revision, list(_decided_at(after, revision)))
-            if outcome.refusal is not None and take_back:
-                await self._take_back(revision, before, outcome.refusal)
-        return outcome
-
-    async def _take_back(self, revision: int, before: Settings, refusal: SetError) -> None:
-        try:
-            data = await self._service.propose(
-                SETTINGS_REGISTER, lambda data: Settings.from_data(data).without(revision, before).to_data()
-            )
-        except NoMajority as error:
-            raise ChangeRefused(f"{refusal}. The other members may keep the change: {error}") from None
-        await self._spread(Settings.from_data(data).revision, ())
+            if isinstance(result, _Overtaken):
+                raise result
+            return await self._spread(result.revision, list(_decided_at(result, result.revision)))
 
     async def _spread(self, revision: int, names: Sequence[str]) -> Outcome:
         """Tells the members of a decision, and collects what they make of its parameters."""
@@ -235,27 +296,23 @@ class ClusterSettings:
         self.apply()
         members = [each for each in service.topology.members.values() if each.status != "left"]
         service.notify(SETTINGS_REGISTER, [each.id for each in members if each.id != service.id])
-        places = trio.CapacityLimiter(ASKED_AT_ONCE)
-
-        async def confirm(member: MemberView) -> None:
+        with acting_as(self._login()):
+            answers = await ask_members(service, ["APPLIED"], revision, CONFIRM_MS)
+        for member, refused in [*answers, (service.topology.members[service.id], self.applied.refused)]:
             address = f"{member.host}:{member.port}"
-            refused: Mapping[str, str] | str = SILENT
-            if member.id == service.id:
-                refused = self.applied.refused
-            elif member.usable:
-                async with places:
-                    with trio.move_on_after(CONFIRM_MS / 1000):
-                        refused = await _refusals_of(member, revision)
             if isinstance(refused, str):
                 outcome.unconfirmed[address] = refused
             elif name := next((each for each in names if each in refused), ""):
-                outcome.refusal = SetError(name, f"{address} refuses it: {refused[name]}")
-
-        with acting_as(self._login()):
-            async with trio.open_nursery() as nursery:
-                for member in members:
-                    nursery.start_soon(confirm, member)
+                outcome.refusal = SetError(name, f"{address} cannot apply it: {refused[name]}")
         return outcome
+
+
+class _Overtaken(Exception):
+    """Other parameters were decided while the members checked ours."""
+
+    def __init__(self, present: Settings) -> None:
+        super().__init__()
+        self.present = present
 
 
 def _after_freeze(
@@ -269,23 +326,3 @@ def _after_freeze(
 
 def _decided_at(settings: Settings, revision: int) -> dict[str, str | None]:
     return {name: each.value for name, each in settings.by_name.items() if each.revision == revision}
-
-
-async def _refusals_of(member: MemberView, revision: int) -> Mapping[str, str] | str:
-    """Waits until a member has seen this revision. Returns its `refused`, or OLDER or SILENT."""
-    try:
-        async with connect(member_address(member), CONFIRM_MS) as connection:
-            while True:
-                match await connection.request("GRAPEVINE", "CONFIG", "APPLIED"):
-                    case [int(seen), *_] if seen < revision:
-                        await trio.sleep(POLL_S)
-                    case [int(), *words]:
-                        texts = [word.decode(errors="replace") for word in words if isinstance(word, bytes)]
-                        return dict(zip(texts[::2], texts[1::2], strict=True))
-                    case ErrorReply(text=text) if "unknown subcommand" in text:
-                        return OLDER
-                    case other:
-                        raise NoAnswer(f"it answers {other!r:.100}")
-    except NoAnswer as reason:
-        log.info("cannot tell whether %s:%d has the cluster's settings: %s", member.host, member.port, reason)
-        return SILENT

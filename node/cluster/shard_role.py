@@ -284,7 +284,12 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         if self.handing_over:
             return
         self.note_data()
-        self.election.note_accusers(self.service.accusers(self.election.shard.primary), self.service.now_ms())
+        primary = self.service.topology.members.get(self.election.shard.primary)
+        self.election.note_accusers(
+            self.service.accusers(self.election.shard.primary),
+            self.service.now_ms(),
+            is_alive=primary is not None and primary.status == "alive",
+        )
         self.react(self.election.observe(self.service.topology, self.service.now_ms()))
         self.route()
         self._apply_primary_address()

@@ -137,6 +137,8 @@ def _inner_secrets(words: Sequence[bytes]) -> Iterable[int]:
     """The order of GRAPEVINE CLUSTER RECOVERY, or the values of secret parameters in GRAPEVINE CONFIG."""
     if [word.lower() for word in words[1:3]] == [b"cluster", b"recovery"]:
         return range(4, len(words))
+    if [word.lower() for word in words[1:3]] == [b"config", b"check-login"]:
+        return range(3, len(words))
     return secret_parameters(words)
 
 

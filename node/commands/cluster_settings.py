@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from client.login import MEMBER_USER
+from client.resp import as_bytes
 from node.cluster.spread_databases import objection, wanted_text
 from node.commands.arguments import shown
-from node.commands.configuration import change, pairs_of, set_error
+from node.commands.configuration import change, get, pairs_of, set_error
 from node.commands.removed import redirect_if_removed
+from node.config.cluster_parameters import shared_parameter
 from node.config.config import SetError
+from node.config.redis_conf import BY_ANY_NAME
 from node.context import node_of, process_of
 from node.engine.requests.authorization import forbids_like
 from node.engine.requests.reply import CommandError, Reply
@@ -19,7 +23,7 @@ if TYPE_CHECKING:
     from node.cluster.settings import ClusterSettings, Outcome
     from node.engine.requests.session import Session
 
-USAGE: Final = "SET name value ..., RESET name ..., GET or LOCAL name value ..."
+USAGE: Final = "SET name value ..., RESET name ..., GET, USED pattern ... or LOCAL name value ..."
 
 
 def cluster_config(session: Session, args: list[bytes]) -> Reply:
@@ -31,6 +35,14 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
         the cluster's settings.
     LOCAL name value ...
         CONFIG SET for this process alone, also if it is a proxy.
+    USED pattern ...
+        CONFIG GET for this process, also if it is a proxy.
+    CONFIGURED name ...
+        the values that this process would have after RESET.
+    CHECK name=value|name ...
+        like APPLIED, for these settings if they were decided; a bare name is a reset. It changes nothing.
+    CHECK-LOGIN rules
+        like APPLIED, for the members' user with these rules: whether this member could still log in.
     APPLIED
         for other members: the revision that this one has seen, then each refused name and its reason.
     OBJECTION [value]
@@ -52,13 +64,48 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
         _admit(session, "config|get", [b"*"])
         values = _settings(session).applied.decided.values()
         return {name.encode(): value.encode(errors="surrogateescape") for name, value in values.items()}
+    if word in (b"used", b"configured") and rest:
+        _admit(session, "config|get", rest)
+        return get(session, args[1:]) if word == b"used" else _configured(session, rest)
     if word == b"applied" and not rest:
-        applied = _settings(session).applied
-        texts = (text.encode(errors="replace") for pair in applied.refused.items() for text in pair)
-        return [applied.decided.revision, *texts]
+        return _refusals(session, _settings(session).applied.refused)
+    if word == b"check" and rest:
+        return _check(session, rest)
+    if word == b"check-login" and len(rest) == 1:
+        _admit(session, "acl|setuser", [])
+        users = process_of(session).users.cluster
+        problem = "" if users is None else users.problem_with(shown(rest[0]))
+        return _refusals(session, {MEMBER_USER: problem} if problem else {})
     if word == b"objection" and len(rest) <= 1:
         return _objection(session, shown(rest[0]) if rest else None)
     raise CommandError(f"ERR GRAPEVINE CONFIG takes {USAGE}")
+
+
+def _refusals(session: Session, reasons: Mapping[str, str]) -> Reply:
+    texts = (text.encode(errors="replace") for pair in reasons.items() for text in pair)
+    return [_settings(session).applied.decided.revision, *texts]
+
+
+def _check(session: Session, words: list[bytes]) -> Reply:
+    if len(words) > len(BY_ANY_NAME):
+        raise CommandError("ERR too many parameters")
+    parts = (shown(word).partition("=") for word in words)
+    try:
+        _settings(session).applied.check({name: value if equals else None for name, equals, value in parts})
+    except SetError as error:
+        return _refusals(session, {error.parameter: error.reason})
+    return _refusals(session, {})
+
+
+def _configured(session: Session, words: list[bytes]) -> Reply:
+    config = process_of(session).config
+    try:
+        rows = [shared_parameter(shown(word)) for word in words[: len(BY_ANY_NAME)]]
+    except SetError as error:
+        raise set_error(error) from None
+    return {
+        row.name.encode(): as_bytes(row.kind.show(config.from_cluster(row.name, None).value)) for row in rows
+    }
 
 
 def _objection(session: Session, text: str | None) -> Reply:
@@ -98,7 +145,10 @@ def _start(session: Session, decide: Callable[[], Awaitable[Outcome]]) -> Reply:
         except SetError as error:
             raise set_error(error) from None
         if outcome.refusal is not None:
-            raise set_error(outcome.refusal)
+            raise CommandError(
+                f"ERR the cluster has made the change, but {outcome.refusal.reason}. Correct that member, or"
+                f" change {outcome.refusal.parameter} back"
+            )
         return {address.encode(): why.encode() for address, why in sorted(outcome.unconfirmed.items())}
 
     redirect_if_removed(session)

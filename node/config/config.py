@@ -3,8 +3,9 @@
     file  ->  --name value ...  ->  --set name=value  ->  Config  <->  CONFIG GET / SET / REWRITE
 
 An unknown name or illegal value is refused, with the parameter's name and its place. Nothing is ever half
-applied. Code that acts on a parameter registers a callback with `on_change`. If a callback fails, all changes
-of that command are rolled back.
+applied. Code that may refuse a value registers a check with `require`, which has no effect, so a cluster can
+ask every member before it decides. Code that acts on a parameter registers a callback with `on_change`. If
+that fails all the same, all changes of the command are rolled back.
 
 The table in `parameters.py` defines the legal values and the purpose of each parameter. `redis_conf.py`
 covers the other directives of a redis.conf.
@@ -17,7 +18,8 @@ import glob
 import hashlib
 import logging
 import re
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Literal, TypeAlias
@@ -124,9 +126,12 @@ class Config:
         self._changed: set[str] = set()  # names changed since the file was read or rewritten
         self._from_cluster: set[str] = set()  # names whose present value is the cluster's setting
         self._in_file: dict[str, Value] = {}  # the values that those two kinds of change have replaced
+        self._implications: list[Callable[[Mapping[str, Value]], Mapping[str, Value]]] = []
+        self._checks: dict[str, list[Callable[[], object]]] = {}
         self._appliers: dict[str, list[Apply]] = {}
         self._watchers: dict[str, list[Callable[[], None]]] = {}
         self._before_rewrite: list[Callable[[], None]] = []
+        self._after_rewrite: list[Callable[[], None]] = []
         self.user_lines: list[str] = []  # `NAME RULES...`, from lines that begin with `user`
         self.typed_users: dict[str, str] = {}  # those of the command line, by name
         self.included_users: dict[str, str] = {}  # those of the files that `file` includes, by name
@@ -308,10 +313,28 @@ class Config:
 
     # --- changing ------------------------------------------------------------------------------------
 
+    def require(self, names: Iterable[str], check: Callable[[], object], *, now: bool = True) -> None:
+        """Lets `check` refuse a change of these parameters with ValueError. It reads them, and has no effect.
+
+        Raises:
+            StartError: with `now`, it refuses the present values.
+        """
+        try:
+            if now:
+                check()
+        except ValueError as reason:
+            raise StartError(str(reason)) from None
+        for name in names:
+            self._checks.setdefault(BY_ANY_NAME[name].name, []).append(check)
+
+    def imply(self, further: Callable[[Mapping[str, Value]], Mapping[str, Value]]) -> None:
+        """`further` gets the values of each CONFIG SET, and returns others that must change with them."""
+        self._implications.append(further)
+
     def on_change(self, name: str, apply: Apply, *, now: bool = True) -> None:
         """Calls `apply` with each new value of a parameter. With `now`, it also gets the current value.
 
-        `apply` may raise ValueError to refuse a value. CONFIG SET then replies with that error's text.
+        `apply` raises ValueError if the system fails it. CONFIG SET then replies with that error's text.
         """
         self._appliers.setdefault(BY_ANY_NAME[name].name, []).append(apply)
         if now:
@@ -338,6 +361,10 @@ class Config:
         """Calls `prepare` before each CONFIG REWRITE. It may raise ConfigError or OSError to refuse that."""
         self._before_rewrite.append(prepare)
 
+    def after_rewrite(self, follow: Callable[[], None]) -> None:
+        """Calls `follow` after each CONFIG REWRITE that has written the file. It may raise OSError."""
+        self._after_rewrite.append(follow)
+
     def set_many(self, pairs: Iterable[tuple[str, str]]) -> None:
         """Changes parameters of the running node: all of them or none.
 
@@ -359,10 +386,12 @@ class Config:
             except BadValue as reason:
                 raise SetError(name, str(reason)) from None
             spelled[parameter.name] = name
+        for further in self._implications:
+            wanted |= further(wanted)
         try:
             self.hold({name: HeldValue(value, "local") for name, value in wanted.items()})
         except SetError as error:
-            raise SetError(spelled[error.parameter], error.reason) from error
+            raise SetError(spelled.get(error.parameter, error.parameter), error.reason) from error
 
     def held(self, name: str) -> HeldValue:
         """The present value of a parameter, by its main name."""
@@ -400,27 +429,45 @@ class Config:
         self.hold({name: HeldValue(value, "file")})
         return True
 
+    def check(self, values: Mapping[str, HeldValue]) -> None:
+        """Runs the checks of `require` on parsed values, by the parameters' main names. Nothing changes.
+
+        Raises:
+            SetError: one refuses.
+        """
+        before = {name: self._values[name] for name in values}
+        self._store({name: each.value for name, each in values.items()})
+        done: list[Callable[[], object]] = []
+        try:
+            for name in values:
+                for check in self._checks.get(name, ()):
+                    if check not in done:
+                        with _refusing(name):
+                            check()
+                        done.append(check)
+        finally:
+            self._store(before)
+
     def hold(self, values: Mapping[str, HeldValue]) -> None:
         """Applies parsed values, by the parameters' main names: all of them or none.
 
         Raises:
-            SetError: a callback refuses one; nothing has changed.
+            SetError: a check or a callback refuses one; nothing has changed.
         """
+        self.check(values)
         wanted = {name: each.value for name, each in values.items()}
         before = {name: self._values[name] for name in wanted}
         acted: list[tuple[str, Apply]] = []
         self._store(wanted)  # before any callback: a certificate and its key change together
-        for name, value in wanted.items():
-            for apply in self._appliers.get(name, ()):
-                try:
-                    apply(value)
-                except Exception as reason:
-                    # All members apply a cluster's setting, also at each start, so no bug may escape.
-                    if not isinstance(reason, ValueError):
-                        log.exception("an internal error in applying %s", name)
-                    self._take_back(before, acted)
-                    raise SetError(name, str(reason)) from reason
-                acted.append((name, apply))
+        try:
+            for name, value in wanted.items():
+                for apply in self._appliers.get(name, ()):
+                    with _refusing(name):
+                        apply(value)
+                    acted.append((name, apply))
+        except SetError:
+            self._take_back(before, acted)
+            raise
         for name, each in values.items():
             self._changed.discard(name)
             self._from_cluster.discard(name)
@@ -474,6 +521,8 @@ class Config:
         for name in self._changed:
             self._in_file.pop(name, None)
         self._changed.clear()
+        for follow in self._after_rewrite:
+            follow()
 
     def updated(
         self, old: Sequence[str], names: Collection[str], users: Mapping[str, str], *, mark: str = ""
@@ -558,7 +607,7 @@ class Config:
         if name == "loadmodule" and values and BUILT_IN_MODULE.fullmatch(values[0]):
             self._modules.append(values[0])
         elif name in DIRECTIVES:
-            problems[where] = f"{where}: {_unknown(words[0])}"
+            problems[where] = f"{where}: {describe_unknown(words[0])}"
         elif not values and name != "save":  # a bare `save` removes the rules, as in Redis
             problems[where] = f"{where}: '{words[0]}' has no value"
         elif name == "user":
@@ -589,7 +638,7 @@ class Config:
     ) -> None:
         parameter = BY_ANY_NAME.get(name.lower())
         if parameter is None:
-            problems[where] = f"{where}: {_unknown(name)}"
+            problems[where] = f"{where}: {describe_unknown(name)}"
             return
         if in_file and parameter.kind.adds_up and text:
             text = f"{parameter.kind.show(self._values[parameter.name])} {text}".lstrip()
@@ -625,6 +674,17 @@ class Config:
         if problems or reader._values[parameter.name] != value:
             raise ConfigError(f"a configuration file cannot hold the value of {parameter.name}: change it")
         return line
+
+
+@contextmanager
+def _refusing(name: str) -> Iterator[None]:
+    """Turns any error into SetError. All members apply a setting at each start, so no bug may escape."""
+    try:
+        yield
+    except Exception as reason:
+        if not isinstance(reason, ValueError):
+            log.exception("an internal error in applying %s", name)
+        raise SetError(name, str(reason)) from reason
 
 
 def _words(line: str) -> list[str]:
@@ -667,7 +727,8 @@ def _without_blanks(rule: str) -> str:
     return ("#" if rule[0] == ">" else "!") + digest
 
 
-def _unknown(name: str) -> str:
+def describe_unknown(name: str) -> str:
+    """Says that no parameter has this name, and suggests a similar one."""
     why = DIRECTIVES.get(name.lower())
     if why is not None:
         return f"'{name}' is not possible here: {why}"

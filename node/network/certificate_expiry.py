@@ -52,7 +52,7 @@ class CertificateExpiry:
         self._config = config
         self._in_use: list[_Expiry] = []
         names = [each.name for each in TLS_PARAMETERS]  # each of them reloads the files
-        config.watch(names, self._check)
+        config.require(names, self._check)
         for name in names:
             config.after_change(name, self._note)
         self._note()

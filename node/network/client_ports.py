@@ -58,7 +58,9 @@ class ClientPorts:
         self._tls: TlsContext | None = None
         self._bound = self._open = False
         self._reachable = False  # only a change may be refused for shutting clients out, never the start
-        config.watch((each.name for each in TLS_PARAMETERS), self._renew)
+        names = [each.name for each in TLS_PARAMETERS]
+        config.require(names, self._wanted_context, now=False)
+        config.watch(names, self._renew)
 
     @contextmanager
     def bound(self) -> Iterator[None]:
@@ -162,24 +164,35 @@ class ClientPorts:
         if self._open:
             self.open()
 
+    def _wanted_context(self) -> tuple[TlsContext | None, str]:
+        """The context for the TLS ports, if there are any, and why it allows no handshake ('' if it does).
+
+        Raises:
+            ValueError: the settings are unusable.
+        """
+        config = self._config
+        if self._bound and not (self._plain or self._has_paths or config.integer("tls-port")):
+            raise ValueError("tls-port 0: there is no other port, so no client could connect")
+        if not (secure := [name for name in _SECURE if config.integer(name)]):
+            return None, ""
+        if not config.text("tls-cert-file") or not config.text("tls-key-file"):
+            raise ValueError(f"{secure[0]} needs tls-cert-file and tls-key-file")
+        context = self._context()
+        failure = self._handshake_failure(context) if config.is_member else ""
+        if failure and self._reachable:
+            raise ValueError(failure)
+        return context, failure
+
     def _renew(self) -> None:
         """Reloads the TLS settings for new connections. Open connections keep the old certificate.
 
         Raises:
             ValueError: the settings are unusable. The previous ones stay in effect.
         """
-        config = self._config
-        if self._bound and not (self._plain or self._has_paths or config.integer("tls-port")):
-            raise ValueError("tls-port 0: there is no other port, so no client could connect")
-        failure = ""
-        if secure := [name for name in _SECURE if config.integer(name)]:
-            if not config.text("tls-cert-file") or not config.text("tls-key-file"):
-                raise ValueError(f"{secure[0]} needs tls-cert-file and tls-key-file")
-            context = self._context()
-            if config.is_member and (failure := self._handshake_failure(context)):
-                if self._reachable:
-                    raise ValueError(failure)
-                log.warning("%s", failure)
+        context, failure = self._wanted_context()
+        if failure:
+            log.warning("%s", failure)
+        if context is not None:
             self._tls = context
         self._reachable = not failure
         if self._bound:

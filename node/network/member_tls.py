@@ -81,7 +81,9 @@ class MemberTls:
         self.replication: TlsContext | None = None
         self.to_primary: ssl.SSLContext | None = None
         self._config = config
-        config.watch((*(each.name for each in TLS_PARAMETERS), "gossip-key-file"), self._renew)
+        names = (*(each.name for each in TLS_PARAMETERS), "gossip-key-file")
+        config.require(names, self._contexts, now=False)
+        config.watch(names, self._renew)
 
     def _renew(self) -> None:
         """Rebuilds the contexts. Open connections keep their old ones.
@@ -89,7 +91,14 @@ class MemberTls:
         Raises:
             ValueError: the settings are unusable. The previous ones stay in effect.
         """
-        global _present  # noqa: PLW0603  one context serves the whole process
+        global _present
+        self.replication, self.to_primary, _present, spoken = self._contexts()
+        speak_tls(spoken)
+
+    def _contexts(
+        self,
+    ) -> tuple[TlsContext | None, ssl.SSLContext | None, TlsContext | None, ssl.SSLContext | None]:
+        """For replication and for other requests: the pump's and Python's. Raises as `_renew`."""
         config = self._config
         only = config.integer("tls-port") > 0 and config.integer("port") == 0
         replicates = config.flag("tls-replication") or (only and config.is_member)
@@ -107,10 +116,8 @@ class MemberTls:
         compiled = self._compiled() if ca and (replicates or speaks) else None
         to_primary = self._restricted() if replicates else None
         # A member that refuses new ciphers must still be heard, so here the listeners alone restrict them.
-        speak_tls(self._context(alone=not ca) if speaks else None)
-        self.to_primary = to_primary
-        self.replication = compiled if replicates else None
-        _present = compiled if speaks else None
+        spoken = self._context(alone=not ca) if speaks else None
+        return compiled if replicates else None, to_primary, compiled if speaks else None, spoken
 
     def _shown(self) -> tuple[str, str, str]:
         """The certificate, key and key password that this node uses as a client of other nodes."""
@@ -170,9 +177,11 @@ class MemberTls:
 async def watch_tls_files(config: Config) -> None:
     """Reloads the certificates and the encryption key soon after their files are replaced.
 
-    If the files do not match, as in the middle of a rotation, it logs a warning and keeps the old ones.
+    If the files do not match, as in the middle of a rotation, it logs a warning and keeps the old ones. It
+    then tries again at each poll, because the remedy may be an owner or a mode, also of a directory.
     """
     seen = [_stamps(config, names) for names in _FILES]
+    failed = list(seen)
     while True:
         now_ms = boottime_ms()  # poll on a beat, when an idle process wakes up anyway
         await trio.sleep((next_beat_ms(now_ms, _POLL_INTERVAL_MS) - now_ms) / 1000)
@@ -180,12 +189,14 @@ async def watch_tls_files(config: Config) -> None:
             found = _stamps(config, names)
             if found == seen[number]:
                 continue
-            seen[number] = found
             try:  # setting a parameter to its current value reloads the files
                 config.hold({names[0]: config.held(names[0])})
             except SetError as error:
-                log.warning("reload failed, keeping the previous files: %s", error)
+                if found != failed[number]:
+                    log.warning("reload failed, keeping the previous files: %s", error)
+                failed[number] = found
             else:
+                seen[number] = found
                 log.info("%s was reloaded", names[0])
 
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from node.config.config import Config, StartError
+from node.config.config import Config
 from node.config.tiering_parameters import check_tiering
 from node.persistence.file_keys import PARAMETER as KEY_PARAMETER
 from node.persistence.file_keys import FileKeys
@@ -40,11 +40,7 @@ class Tiering:
         self._disk: Disk | None = None
         self._file: TierFile | None = None
         self._logged = ""
-        try:
-            for name in ("tiering-max-bytes", "maxmemory", "debug-tiering"):
-                config.on_change(name, self._check)
-        except ValueError as error:
-            raise StartError(str(error)) from error
+        config.require(("tiering-max-bytes", "maxmemory", "debug-tiering"), lambda: check_tiering(config))
 
     @contextlib.asynccontextmanager
     async def opened(self) -> AsyncIterator[None]:
@@ -107,9 +103,6 @@ class Tiering:
         yield "tiering_max_bytes", self._config.integer("tiering-max-bytes")
         for name, value in tier.statistics().items():
             yield f"tiering_{name}", value
-
-    def _check(self, _value: object) -> None:
-        check_tiering(self._config)
 
     def _apply(self, _value: object) -> None:
         config, tier = self._config, self._tier

@@ -1,7 +1,8 @@
 """CONFIG SET at the proxy, which stands for the whole cluster.
 
-The primaries get the command first, as the client's own, so they check its login and the values. Then the
-cluster decides the parameters that it can share. The others belong to one machine, and stay on the primaries.
+All members are asked about the parameters that the cluster can share. Then the primaries get the command, as
+the client's own, so they check its login. Then the cluster decides those parameters. The others belong to one
+machine, and stay on the primaries.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from client.resp import as_bytes
 from client.settings import config_set, set_at_process
 from gossip.register import ChangeRefused, NoMajority
 from node.cluster.endpoints import member_address
+from node.cluster.settings import Objection
 from node.commands.arguments import shown
 from node.commands.configuration import pairs_of, set_error
 from node.config.cluster_parameters import VALUE_BYTES_MAX, shared_values
@@ -38,6 +40,25 @@ _FOR_EVERY_PROCESS: Final = frozenset({"masteruser", "masterauth", "cluster-allo
 FAILED_HALFWAY: Final = "ERR CONFIG SET changed the primaries, but"
 
 
+async def objection(router: ProcessContext, words: Sequence[bytes]) -> bytes:
+    """The encoded error if a member would refuse this CONFIG SET, before it changes anything; else empty."""
+    assert router.settings is not None
+    assert router.cluster is not None
+    pairs = [] if len(words) % 2 else pairs_of(words[2:])
+    shared = list(filter(_is_shared, pairs))
+    if any(name.lower().startswith(("tls-", "gossip-")) for name, _ in set(pairs) - set(shared)):
+        return b""  # the shared ones may depend on a file that comes with them
+    try:
+        await router.settings.check(shared_values(shared, router.settings.applied.decided.values()))
+    except Objection as error:
+        name = next(name for name, _ in shared if BY_ANY_NAME[name.lower()].name == error.parameter)
+        is_primary = router.cluster.topology.shard_led_by(error.member.id) is not None
+        return b"-%b\r\n" % set_error(SetError(name, error.why if is_primary else error.reason)).failure.text
+    except SetError:  # a repeated name, which the primaries refuse
+        pass
+    return b""
+
+
 async def follow(router: ProcessContext, identity: Identity, words: Sequence[bytes]) -> None:
     """Completes a CONFIG SET that all primaries have accepted.
 
@@ -52,7 +73,7 @@ async def follow(router: ProcessContext, identity: Identity, words: Sequence[byt
         if own := [pair for pair in pairs if _is_for_every_process(*pair)]:
             await _set_everywhere(router, identity, own)
         if shared := list(filter(_is_shared, pairs)):
-            refusal = (await router.settings.set(shared, take_back=False)).refusal
+            refusal = (await router.settings.set(shared)).refusal
             if refusal is not None:
                 raise refusal
     except SetError as error:

@@ -611,6 +611,8 @@ class Proxy:
             links = self._for_no_database(links)
         if name in namespaces.CHANGES:
             return await search.forward(self._pump, client, links, name, words, self._retries.timeout_ms())
+        if name == "config|set" and (refusal := await config_set.objection(process_of(client), words)):
+            return refusal
         reply = await self._ask_everybody(links, words)
         if name == "config|set" and reply == b"+OK\r\n":
             await config_set.follow(process_of(client), links.identity, words)

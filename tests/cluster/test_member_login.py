@@ -107,9 +107,20 @@ def test_a_new_cluster_outlives_the_rotation_of_the_manual(start, tmp_path: Path
     state = tmp_path / f"node-{cluster.ports.start}" / STATE_FILE
     wait_until(lambda: f"user/{MEMBER_USER}".encode() in state.read_bytes())
     nodes[0].execute_command("ACL", "SETUSER", MEMBER_USER, ">second")
-    with pytest.raises(redis.ResponseError, match="whatever password the clients have"):
-        nodes[0].config_set("masterauth", "NEW")
-    assert problems(nodes) == {""}
+    with pytest.raises(redis.ResponseError, match="does not have this password"):
+        nodes[0].config_set("masteruser", MEMBER_USER, "masterauth", "NEW")
+    first = nodes[0].config_get("masterauth")["masterauth"]
+    nodes[0].config_set("masterauth", "second")
+    with pytest.raises(redis.ResponseError, match=f"{cluster.ports[1]} could not afterwards"):
+        nodes[0].execute_command("ACL", "SETUSER", MEMBER_USER, f"<{first}")
+
+    # A script for Redis gives the members the clients' password.
+    for password, user in (("NEW", ""), (first, MEMBER_USER)):
+        for node in nodes:
+            node.config_set("masterauth", password)
+        assert {node.config_get("masteruser")["masteruser"] for node in nodes} == {user}
+        assert problems(nodes) == {""}
+        replicates_again(nodes)
     assert grapevine("down", "--dir", str(tmp_path)).returncode == 0  # the tools log in as members, too
 
 

@@ -140,6 +140,15 @@ def test_a_refused_change_leaves_nothing(cluster: LocalCluster, words: tuple[str
         assert not cluster.node(port).info("cluster")["grapevine_settings_refused"]
 
 
+def test_the_proxy_asks_the_replicas_before_it_changes_a_primary(cluster: LocalCluster) -> None:
+    proxy, primary = cluster.node(cluster.router_port), cluster.node(cluster.primaries()[0].port)
+    primary.config_set("appendonly", "yes")
+    with pytest.raises(redis.ResponseError, match=r"refuses it: .*needs appendonly yes"):
+        proxy.config_set("timeout", 7, "write-durability", "fsync")
+    assert (everywhere(cluster, "timeout"), shared(proxy, "GET") or None) == ({"1000"}, None)
+    primary.config_set("appendonly", "no")
+
+
 def test_it_takes_the_rights_of_config_and_logs_no_secret(cluster: LocalCluster) -> None:
     node = cluster.node(cluster.port)
     node.execute_command("ACL", "SETUSER", "viewer", "on", ">v", "+@all", "-config")

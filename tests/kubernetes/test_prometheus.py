@@ -15,7 +15,7 @@ import socket
 import subprocess
 import time
 import urllib.request
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from urllib.error import HTTPError, URLError
 from urllib.parse import urlencode
 
@@ -173,9 +173,11 @@ def prepare_trouble(cluster, prometheus, spare_port):
         primary.config_set("timeout", 1000)
     primary.config_set("timeout", 0)
     router.config_set("appendonly", "yes")
-    cluster.node(primary.info("replication")["slave0"]["port"]).config_set("appendonly", "no")
-    with prometheus.expecting("SettingRefused"), pytest.raises(redis.ResponseError, match="not all members"):
-        router.config_set("write-durability", "fsync")
+    replica = cluster.node(primary.info("replication")["slave0"]["port"])
+    replica.config_set("appendonly", "no")
+    with prometheus.expecting("SettingRefused"), suppress(redis.ResponseError):
+        replica.client_pause(4_000)  # so it misses the question before the vote
+        router.execute_command("GRAPEVINE", "CONFIG", "SET", "write-durability", "fsync")
     router.execute_command("GRAPEVINE", "CONFIG", "RESET", "write-durability", "appendonly")
     with prometheus.expecting("MemberLoginFails"):
         set_locally(router, "masteruser", "nobody", "masterauth", "secret")

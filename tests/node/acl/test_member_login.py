@@ -52,7 +52,7 @@ def test_config_set_creates_no_user_and_adds_no_password():
     node.config.set_many([("masteruser", MEMBER_USER), ("masterauth", "mine")])
     assert MEMBER_USER not in node.users.accounts
     with pytest.raises(SetError, match="first run ACL SETUSER"):
-        Ours(*OWN).config.set_many([("masterauth", "typo")])
+        Ours(*OWN).config.set_many([("masteruser", MEMBER_USER), ("masterauth", "typo")])
 
 
 def test_a_rewrite_does_not_keep_a_revoked_password_of_the_members(tmp_path):

@@ -166,18 +166,6 @@ def test_a_late_member_applies_settings_that_depend_on_later_ones():
     assert (config.text("write-durability"), list(member.applied.refused)) == ("fsync", ["hz"])
 
 
-@pytest.mark.parametrize("earlier", [{}, {"timeout": "7"}, {"timeout": None}])
-def test_a_decision_that_is_taken_back_leaves_even_local_values(earlier):
-    member = Member()
-    member.decide(maxclients="50", **earlier)
-    member.config.set_many([("timeout", "9")])
-    before = member.applied.decided
-    member.decide(timeout="1", hz="20")
-    member.hear(member.applied.decided.without(before.revision + 1, before))
-    assert [member.config.integer(name) for name in ("timeout", "hz", "maxclients")] == [9, 10, 50]
-    assert member.applied.decided.by_name == before.by_name
-
-
 def test_settings_of_a_newer_version_are_reported_and_the_others_applied():
     member = Member()
     member.hear(NO_SETTINGS.changed({"new": "1", "zone": "a", "timeout": "5"}).changed({"hz": "fast"}))
@@ -274,10 +262,3 @@ def test_namespaces_that_a_member_cannot_read_are_reported():
     member.decide(**{NAMESPACES_ROW: "this", "hz": "20", "timeout": None})
     assert member.applied.refused == {NAMESPACES_ROW: "what is this?"}
     assert member.applied.decided.values() == {"hz": "20"}
-
-
-def test_taking_a_decision_back_keeps_a_later_one():
-    before = Settings.from_data(None).changed({"hz": "15", "timeout": "1"})
-    later = before.changed({"hz": "20", "timeout": "2"}).changed({"timeout": "3"})
-    back = later.without(2, before)
-    assert (back.revision, back.values()) == (4, {"hz": "15", "timeout": "3"})

@@ -1,15 +1,19 @@
 """node/cluster/gossip_keys.py: which key file a member uses in its next life."""
 
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
-from node.cluster.gossip_keys import CHOICE_FILE, ChosenKeyFile
-from node.config.config import StartError
+from node.cluster.gossip_keys import CHOICE_FILE, PARAMETER, ChosenKeyFile, restore_choice, watch_gossip_keys
+from node.config.config import Config, StartError
 
 
 def next_life(directory: Path, given: str) -> str:
-    return ChosenKeyFile(directory, given).of_last_run()
+    choice = ChosenKeyFile(directory, given)
+    chosen = choice.of_last_run()
+    choice.drop_outdated()
+    return chosen
 
 
 def test_the_last_word_counts(tmp_path: Path) -> None:
@@ -20,6 +24,20 @@ def test_the_last_word_counts(tmp_path: Path) -> None:
     assert next_life(tmp_path, "/given") == "/chosen", "also in the life after"
     assert next_life(tmp_path, "/other") == "/other", "the command line has changed since"
     assert next_life(tmp_path, "/given") == "/given", "and what was chosen before that is over"
+
+
+def test_a_choice_after_config_rewrite_survives(tmp_path: Path) -> None:
+    for name in "ab":
+        (tmp_path / name).write_text(name * 64)
+        (tmp_path / name).chmod(0o600)
+    (tmp_path / "conf").write_text(f"dir {tmp_path}\n")
+    config = Config.load(tmp_path / "conf")
+    watch_gossip_keys(config, SimpleNamespace(use_keys=lambda _keys: None), restore_choice(config))
+    config.set_many([(PARAMETER, str(tmp_path / "a"))])
+    config.rewrite()
+    config.set_many([(PARAMETER, str(tmp_path / "b"))])
+    restore_choice(restarted := Config.load(tmp_path / "conf"))
+    assert restarted.text(PARAMETER) == str(tmp_path / "b")
 
 
 def test_plain_messages_can_be_chosen_too(tmp_path: Path) -> None:

@@ -1,20 +1,40 @@
 """Changes of a cluster's settings, on members in this process."""
 
+from contextlib import suppress
+
 import pytest
 import trio
 
-from gossip.register import ChangeRefused, NoMajority
+from gossip.register import ChangeRefused
 from gossip.settings_register import CHANGING_ROW, SETTINGS_REGISTER, Settings
 from node.cluster import settings as module
-from node.cluster.settings import OLDER, SILENT, ClusterSettings, Outcome
+from node.cluster.inquiry import OLDER, SILENT
+from node.cluster.settings import ClusterSettings, Outcome
 from node.commands import cluster_settings
+from node.config.cluster_parameters import why_not_shared
 from node.config.config import SetError
+from node.config.redis_conf import EFFECTIVE_PARAMETERS
 from node.engine.requests.reply import CommandError
 from tests.node.follow.clusters import start_ours
 from tests.support.in_process import call
 from tests.support.waiting import until
 
 ROOM = "spread-databases-limit=16"
+ODD_VALUES = (
+    "",
+    "yes",
+    "no",
+    "-1",
+    "0",
+    "1",
+    "x",
+    "a b",
+    "1 1",
+    "\udcff",
+    "10.0.0.1/8",
+    str(1 << 31),
+    str((1 << 63) - 1),
+)
 
 
 @pytest.fixture(autouse=True)
@@ -71,17 +91,62 @@ async def test_all_members_have_a_change_when_it_returns(pair):
 
 
 @pytest.mark.parametrize("refusing", [0, 1])
-async def test_a_change_that_one_member_refuses_is_taken_back(pair, refusing):
-    settings = pair.nodes[0].settings
+async def test_a_change_that_one_member_would_refuse_gets_no_vote(pair, refusing):
+    settings, config = pair.nodes[0].settings, pair.nodes[refusing].config
     await settings.set([("hz", "15")])
-    for value in ("20", "10"):
-        refuse(pair.nodes[refusing], "hz", value)
+    used = []
+    for node in pair.nodes:
+        node.config.on_change("hz", used.append, now=False)
+    config.require(["hz"], lambda: config.integer("hz") == 15 or int("not here"), now=False)
     for change in (lambda: settings.set([("hz", "20")]), lambda: settings.reset(["hz"])):
-        assert (await change()).refusal.reason == f"{pair.addresses[refusing]} refuses it: not here"
-        assert values(pair, "hz") == ["15", "15"]
-    assert (await settings.set([("hz", "20")], take_back=False)).refusal is not None
-    assert values(pair, "hz")[1 - refusing] == "20"
+        with pytest.raises(SetError, match=f"{pair.addresses[refusing]} refuses it: .*not here"):
+            await change()
+    assert (used, settings.applied.decided.revision) == ([], 1)
+
+
+async def test_of_two_changes_that_exclude_each_other_one_is_refused(pair):
+    refused = []
+
+    async def change(node, name):
+        try:
+            assert await node.settings.set([(name, "20")]) == Outcome()
+        except SetError:
+            refused.append(name)
+
+    for config in (each.config for each in pair.nodes):
+        config.require(["hz", "timeout"], lambda c=config: 1 / (c.integer("hz") - c.integer("timeout")))
+    async with trio.open_nursery() as nursery:
+        for node, name in zip(pair.nodes, ("hz", "timeout"), strict=True):
+            nursery.start_soon(change, node, name)
+    assert {*refused, *pair.nodes[0].settings.applied.decided.values()} == {"hz", "timeout"}
+    assert len(refused) == 1
+
+
+async def test_a_member_that_fails_after_the_vote_is_named(pair):
+    settings = pair.nodes[0].settings
+    refuse(pair.nodes[1], "hz", "20")
+    refusal = (await settings.set([("hz", "20")])).refusal
+    assert refusal.reason == f"{pair.addresses[1]} cannot apply it: not here"
     assert await settings.set([("timeout", "5")]) == Outcome()  # the old refusal is not about this change
+    assert await settings.reset(["hz"]) == Outcome()
+
+
+async def test_whatever_passes_the_checks_can_be_applied(node):
+    """A refusal in a callback of `on_change` would come after the vote."""
+    config = node.config
+    for row in EFFECTIVE_PARAMETERS:
+        if why_not_shared(row) or row.name.startswith(("debug-", "spread-", "log", "appendonly")):
+            continue
+        before = config.held(row.name)
+        for text in (*getattr(row.kind, "words", ()), *ODD_VALUES):
+            with suppress(SetError):
+                values = {row.name: config.from_cluster(row.name, text)}
+                config.check(values)
+                try:
+                    config.hold(values)
+                except SetError as error:
+                    pytest.fail(f"{text!r} has passed the checks: {error}")
+        config.hold({row.name: before})
 
 
 @pytest.mark.parametrize(("error", "verdict"), [("ERR unknown subcommand", OLDER), ("ERR busy", SILENT)])
@@ -129,6 +194,7 @@ async def test_an_attempt_that_lost_its_vote_is_made_again(node, monkeypatch):
     propose = node.service.propose
 
     async def loses_first(register, change):
+        monkeypatch.setattr(node.service, "propose", propose)
         change(None)
         await propose(register, lambda data: Settings.from_data(data).changed({"timeout": "5"}).to_data())
         return await propose(register, change)
@@ -136,17 +202,6 @@ async def test_an_attempt_that_lost_its_vote_is_made_again(node, monkeypatch):
     monkeypatch.setattr(node.service, "propose", loses_first)
     await node.settings.set([("hz", "20")])
     assert node.settings.applied.decided.values() == {"timeout": "5", "hz": "20"}
-
-
-async def test_a_refused_change_that_cannot_be_taken_back_says_so(node, monkeypatch):
-    async def fail_second(number, _change):
-        if number == 2:
-            raise NoMajority(SETTINGS_REGISTER, node.service.topology.voter_set, (), {}, unknown=True)
-
-    refuse(node, "hz", "20")
-    after_each_vote(monkeypatch, node, fail_second)
-    with pytest.raises(ChangeRefused, match=r"not here.*may keep the change"):
-        await node.settings.set([("hz", "20")])
 
 
 async def test_the_kind_of_a_database_changes_only_while_it_is_empty(pair):

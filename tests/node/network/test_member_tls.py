@@ -149,6 +149,18 @@ async def test_a_reload_is_no_change_for_config_rewrite(tmp_path, nursery, autoj
     assert (len(loads), file.read_text()) == (1, "tls-cert-file next.crt\n")
 
 
+async def test_a_failed_reload_is_repeated_although_the_files_look_the_same(
+    tmp_path, nursery, autojump_clock
+):
+    config, outcomes = Config.load(None, [f"tls-cert-file={tmp_path / 'crt'}"]), ["1", "1", "unreadable"]
+    config.on_change("tls-cert-file", lambda _: int(outcomes.pop()), now=False)
+    nursery.start_soon(watch_tls_files, config)
+    await trio.sleep(1)
+    (tmp_path / "crt").touch()
+    await trio.sleep(60)
+    assert outcomes == ["1"]
+
+
 async def test_a_name_that_no_file_can_have_does_not_end_the_watch(autojump_clock):
     with trio.move_on_after(30):
         await watch_tls_files(Config.load(None, ["tls-cert-file=a\0b"]))
