@@ -1,4 +1,4 @@
-"""Accepts and dials the two connections of a relayed client, as standard sockets that the pump can take over.
+"""Accepts relayed clients and dials the nodes, as standard sockets that the pump can take over.
 
 Some applications connect for each page. Trio's streams need several passes of its loop to open and close, and
 that is most of the cost of such a connection. So these functions enter the loop only when they have to wait.

@@ -161,8 +161,9 @@ class Router:
         self.endpoints = Endpoints(self.cluster, config, self.pump, self.users)
         self.proxy = Proxy(self.engine, self.pump, config)
         self.settings.on_applied = self.proxy.apply_settings
-        self.users.on_login = self.proxy.on_login
-        self.users.on_certified = self.proxy.on_certified
+        self.users.on_login = self.proxy.states.on_login
+        self.users.on_certified = self.proxy.states.on_certified
+        self.users.watchers.append(self.proxy.states.on_users_changed)
         self._tags.on_invalidated = self.proxy.hot.forget
         self.ports = ClientPorts(config, self.pump)
         for name in ("masteruser", "masterauth"):

@@ -17,7 +17,7 @@ from node.commands.arguments import (
     timeout,
     wrong_subcommand,
 )
-from node.commands.client_filters import SYNTAX, Filter, flags_of, read_filters, split_options
+from node.commands.client_filters import SYNTAX, Filter, flags_of, read_filters, split_options, state_of
 from node.commands.help import help_row
 from node.commands.table import command
 from node.commands.tracking import caching, getredir, tracking, trackinginfo
@@ -44,9 +44,8 @@ def describe(session: Session, now_ms: int, asker: Session | None = None) -> str
     """
     pending_bytes, output_bytes = session.output_pending_bytes, session.output_capacity_bytes
     query_bytes, input_bytes = session.query_buffered_bytes, session.query_capacity_bytes
-    channels, patterns, shard_channels = (
-        session.subscriptions.counts() if session.subscriptions else (0, 0, 0)
-    )
+    state = state_of(session)
+    channels, patterns, shard_channels = state.subscriptions
     finished = session.command_count - (session is asker or session.blocked)
     return (
         f"id={session.id} addr={session.address} laddr={session.local_address} fd={session.fd}"
@@ -54,13 +53,13 @@ def describe(session: Session, now_ms: int, asker: Session | None = None) -> str
         f" idle={max(0, now_ms - session.active_ms) // 1000} flags={flags_of(session)}"
         f" db={session.database_number}"
         f" sub={channels} psub={patterns} ssub={shard_channels} multi={session.queued_count}"
-        f" watch={session.watching_count}"
+        f" watch={state.watched_count}"
         f" qbuf={query_bytes} qbuf-free={input_bytes - query_bytes} argv-mem={session.argument_bytes}"
         f" multi-mem={session.queued_bytes} rbs={output_bytes} rbp={pending_bytes} obl={pending_bytes}"
         f" oll=0 omem=0 tot-mem={sys.getsizeof(session) + memory_of(session)}"
         f" events={'rw' if pending_bytes and session.fd >= 0 else 'r'} cmd={session.last_command}"
         f" user={shown(session.user.name)}"
-        f" redir={-1 if session.tracking is None else session.tracking.redirect_id} resp={session.resp}"
+        f" redir={state.redirect_id} resp={session.resp}"
         f" lib-name={shown(session.library_name)} lib-ver={shown(session.library_version)}"
         f" io-thread=0 tot-net-in={session.input_bytes} tot-net-out={session.output_bytes}"
         f" tot-cmds={finished}"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from node.commands.arguments import SYNTAX_ERROR, integer, shown
 from node.context import process_of
@@ -46,6 +46,40 @@ SYNTAX: Final = (
     *(f"NOT-{name.upper()} not-{name}:string" for name in (*_TEXTS, *_LETTERS, "type")),
     *("NOT-DB not-db:integer", "NOT-ID not-id:integer..."),
 )
+
+
+class ConnectionState(NamedTuple):
+    """What a connection remembers.
+
+    Attributes:
+        subscriptions: the numbers of channels, patterns and shard channels.
+        redirect_id: the client that gets its invalidations. 0: itself; -1: it is not tracked.
+        is_redirect_broken: that client has gone.
+    """
+
+    subscriptions: tuple[int, ...]
+    monitors: bool
+    watched_count: int
+    is_blocked: bool
+    redirect_id: int
+    broadcasts: bool
+    imports: bool
+    is_redirect_broken: bool = False
+
+
+def state_of(session: Session) -> ConnectionState:
+    """For a client of a proxy, that is the state of its node connections."""
+    tracker = session.tracking
+    return getattr(session, "state_at_nodes", None) or ConnectionState(
+        session.subscriptions.counts() if session.subscriptions else (0, 0, 0),
+        session.monitors,
+        session.watching_count,
+        session.blocked and session.steps is None,
+        -1 if tracker is None else tracker.redirect_id,
+        tracker is not None and tracker.prefixes is not None,
+        session.import_source,
+        tracker is not None and tracker.broken,
+    )
 
 
 def split_options(words: list[bytes], id_error: str) -> Iterator[tuple[str, list[bytes]]]:
@@ -145,7 +179,7 @@ def _type_of(session: Session) -> str:
 
 
 def _is_subscriber(session: Session) -> bool:
-    return session.subscriptions is not None or getattr(session, "listens", False)  # the latter at a proxy
+    return any(state_of(session).subscriptions)
 
 
 def _is_authenticated(session: Session) -> bool:
@@ -160,20 +194,20 @@ def _is_authenticated(session: Session) -> bool:
 
 def flags_of(session: Session) -> str:
     """The `flags` field of CLIENT LIST."""
-    tracker = session.tracking
+    state = state_of(session)
     return (
-        ("O" if session.monitors else "")
+        ("O" if state.monitors else "")
         + ("S" if session.is_replica else "")
         + ("M" if session.apply_stream else "")
-        + ("P" if _is_subscriber(session) else "")
+        + ("P" if any(state.subscriptions) else "")
         + ("x" if session.in_transaction else "")
-        + ("b" if session.blocked and session.steps is None else "")
-        + ("" if tracker is None else "t" + "R" * tracker.broken + "B" * (tracker.prefixes is not None))
+        + ("b" if state.is_blocked else "")
+        + ("" if state.redirect_id < 0 else "t" + "R" * state.is_redirect_broken + "B" * state.broadcasts)
         + ("d" if session.watch_broken else "")
         + ("c" if session.closing else "")
         + ("U" if session.address.startswith(("unixsocket", "/")) else "")
         + ("r" if session.readonly_mode else "")
         + ("e" if session.no_evict else "")
         + ("T" if session.no_touch else "")
-        + ("I" if session.import_source else "")
+        + ("I" if state.imports else "")
     ) or "N"

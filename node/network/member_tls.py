@@ -10,6 +10,7 @@ The cluster bus does not use TLS: its datagrams are encrypted with the keys in g
 from __future__ import annotations
 
 import logging
+import socket
 import ssl
 from collections.abc import Sequence
 from pathlib import Path
@@ -53,13 +54,13 @@ def present_context() -> TlsContext | None:
     return _present
 
 
-async def shake_hands(tls: TlsStream, sock: trio.socket.SocketType) -> None:
+async def shake_hands(tls: TlsStream, sock: trio.socket.SocketType | socket.socket) -> None:
     """Completes the TLS handshake. Raises OSError if it fails."""
     while (wants := tls.shake_hands()) < 0:
         await tls_ready(sock, wants)
 
 
-async def tls_ready(sock: trio.socket.SocketType, wants: int) -> None:
+async def tls_ready(sock: trio.socket.SocketType | socket.socket, wants: int) -> None:
     """Waits until the socket is readable or writable, as TlsStream has requested with `wants`."""
     wait = trio.lowlevel.wait_readable if wants == WANTS_READ else trio.lowlevel.wait_writable
     await wait(sock.fileno())

@@ -17,11 +17,12 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from client.resp import encode_command
-from client.topology import Address, parse_address
+from client.topology import parse_address
 from gossip.slots import slot_of
 from node.commands import find_command
 from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT
 from node.engine.requests.reply import UNBLOCK_NOTE, UNBLOCKED, CommandError
+from router.proxy.attempts import Attempts, timed_out
 from router.proxy.crossslot import CROSSSLOT
 from router.proxy.databases import are_wholes_used
 from router.proxy.fan_out import all_succeeded, fewest, join_of
@@ -34,9 +35,7 @@ from router.proxy.retries import (
     Retries,
     final_reply,
     gather,
-    redirection,
     refusal_among,
-    timed_out,
     with_asking,
 )
 from router.proxy.scripts import RUN_TEXTS
@@ -48,7 +47,6 @@ if TYPE_CHECKING:
     from node.engine.sockets.pump import Pump
 
 NO_SLOT, SEVERAL_SLOTS = -1, -2  # as Client.take_transaction returns them
-RETRY_INTERVAL_S: Final = 0.01
 # Goes ahead of a blocking write, in one piece with it. If only this is answered, the write is waiting at the
 # node. Every user may send HELLO.
 RECEIPT: Final = encode_command("HELLO")
@@ -198,13 +196,19 @@ class Wait:
 
 
 class DedicatedConnections:
-    """Lends node connections to single clients, for blocking commands and transactions with WATCH."""
+    """Lends node connections to single clients, for blocking commands and transactions with WATCH.
+
+    Attributes:
+        watched, awaited: the keys of each client that watches, or that waits in a blocking command.
+    """
 
     def __init__(self, pump: Pump, retries: Retries) -> None:
         self._pump = pump
         self._retries = retries
         self._watches: dict[Client, Watch] = {}
         self._waits: dict[Client, Wait] = {}
+        self.watched: dict[Client, set[bytes]] = {}
+        self.awaited: dict[Client, Sequence[bytes]] = {}
 
     async def wait(
         self, client: Client, links: NodeConnections, keys: Sequence[bytes], words: list[bytes]
@@ -215,7 +219,7 @@ class DedicatedConnections:
         if not waits(words):
             return await self._retries.ask(links, slot, encode_command(*words))
         reads = words[0].lower() == b"xread"
-        with self._waiting(client):
+        with self._waiting(client, keys):
             return await self._wait_at(client, links, slot, words, None if reads or not keys else keys[0])
 
     async def count_copies(self, client: Client, links: NodeConnections, words: list[bytes]) -> bytes:
@@ -231,7 +235,7 @@ class DedicatedConnections:
         """Sends a command to all primaries, on connections where no paused or running request is ahead."""
 
         async def tell(slot: int) -> bytes:
-            backend = await self._borrow(links, slot, None)
+            backend = await self._borrow(links, slot, Attempts(links, self._retries.timeout_ms()))
             if isinstance(backend, bytes):
                 return backend
             [reply] = await send_and_watch(self._pump, links, backend, encode_command(*words), 1)
@@ -247,14 +251,15 @@ class DedicatedConnections:
             self._waits[client].stop()
 
     @contextmanager
-    def _waiting(self, client: Client) -> Iterator[None]:
+    def _waiting(self, client: Client, keys: Sequence[bytes] = ()) -> Iterator[None]:
         self._waits[client] = wait = Wait()
+        self.awaited[client] = keys
         client.notes = notes = client.notes or {}
         notes[UNBLOCK_NOTE] = wait.unblock
         try:
             yield
         finally:
-            del self._waits[client], notes[UNBLOCK_NOTE]
+            del self._waits[client], self.awaited[client], notes[UNBLOCK_NOTE]
 
     async def _wait_at(
         self,
@@ -273,12 +278,12 @@ class DedicatedConnections:
                 the client has left, and the command would have to wait.
         """
         wait, reply = self._waits[client], b""
-        begun_s = served_s = trio.current_time()  # served_s: when a node last let it wait
+        begun_s, attempts = trio.current_time(), Attempts(links, self._retries.timeout_ms())
         while True:
-            target = redirection(reply) if reply.startswith(b"-ASK ") else None
-            backend = await self._borrow(links, slot, target)
+            backend = await self._borrow(links, slot, attempts)
             if isinstance(backend, bytes):
                 return backend
+            target = attempts.target
             is_late = (
                 client.was_held
                 or (reply and target is None)
@@ -315,13 +320,10 @@ class DedicatedConnections:
                     raise Broken
                 if not is_stopped and not await self._was_replaced(links, backend, takes_from, slot):
                     raise Broken
-            if trio.current_time() - sent_s > POLL_INTERVAL_S:
-                served_s = trio.current_time()
-            refused_ms = int((trio.current_time() - served_s) * 1000)
-            if refused_ms > self._retries.timeout_ms():
-                return timed_out(slot, refused_ms, reply)
-            if target is not None or not reply.startswith(b"-ASK "):
-                await trio.sleep(RETRY_INTERVAL_S)
+            if trio.current_time() - sent_s > POLL_INTERVAL_S:  # a node has let it wait
+                attempts.restart()
+            if not await attempts.again(reply):
+                return attempts.timed_out(slot)
 
     async def _send(
         self, client: Client, links: NodeConnections, backend: Backend, commands: list[bytes]
@@ -341,24 +343,19 @@ class DedicatedConnections:
         await self._retries.ask(links, slot, encode_command("EXISTS", key))
         return links.owner(slot) != parse_address(backend.address)
 
-    async def _borrow(self, links: NodeConnections, slot: int, target: Address | None) -> Backend | bytes:
-        """A connection to the slot's owner, or an error reply after the timeout or a refused login.
-
-        Args:
-            target: the node that an ASK has named in the owner's place.
-        """
-        with trio.move_on_after(self._retries.timeout_ms() / 1000):
-            while True:
-                address, target = target or links.owner(slot), None
-                if address is not None:
-                    try:
-                        backend = await links.borrow(address)
-                    except LoginRefused as error:
-                        return error.reply
-                    if backend is not None:
-                        return backend
-                await trio.sleep(RETRY_INTERVAL_S)
-        return timed_out(slot, self._retries.timeout_ms())
+    async def _borrow(self, links: NodeConnections, slot: int, attempts: Attempts) -> Backend | bytes:
+        """A connection for the next attempt, or an error reply after the timeout or a refused login."""
+        while True:
+            address, backend = attempts.target or links.owner(slot), None
+            try:
+                with trio.move_on_after(attempts.left_s):
+                    backend = None if address is None else await links.borrow(address)
+            except LoginRefused as error:
+                return error.reply
+            if backend is not None:
+                return backend
+            if not await attempts.again():
+                return attempts.timed_out(slot)
 
     # --- transactions ---------------------------------------------------------------------------------
 
@@ -373,6 +370,7 @@ class DedicatedConnections:
             _check_database(watch, links.identity)
             if watch.slot != slot:
                 raise CommandError(CROSSSLOT)
+            self.watched[client].update(keys)
             if watch.backend.closing:
                 return b"+OK\r\n"
             [reply] = await send_and_watch(self._pump, links, watch.backend, request, 1)
@@ -380,28 +378,28 @@ class DedicatedConnections:
                 self._pump.close(watch.backend, "not all keys can be watched")  # so EXEC aborts
                 return b"+OK\r\n"
             return reply
-        reply, begun_s = b"", trio.current_time()
-        while (passed_ms := int((trio.current_time() - begun_s) * 1000)) <= self._retries.timeout_ms():
-            target = redirection(reply) if reply.startswith(b"-ASK ") else None
-            backend = await self._borrow(links, slot, target)
+        attempts = Attempts(links, self._retries.timeout_ms())
+        while True:
+            backend = await self._borrow(links, slot, attempts)
             if isinstance(backend, bytes):
                 return backend
+            target = attempts.target
             commands = [ASKING] * (target is not None) + [request]
             reply = (await send_and_watch(self._pump, links, backend, b"".join(commands), len(commands)))[-1]
             if reply.startswith(b"+"):
                 self._watches[client] = Watch(backend, slot, links.identity, set(keys) if target else set())
-                client.is_watching = True
+                self.watched[client], client.is_watching = set(keys), True
                 return reply
             links.give_back(backend)
             if reply not in BROKEN and not reply.startswith(REFUSALS):
                 return reply
-            if target is not None or not reply.startswith(b"-ASK "):
-                await trio.sleep(RETRY_INTERVAL_S)
-        return timed_out(slot, passed_ms, reply)
+            if not await attempts.again(reply):
+                return attempts.timed_out(slot)
 
     def unwatch(self, client: Client) -> None:
         """Ends the client's WATCH, if any."""
         watch, client.is_watching = self._watches.pop(client, None), False
+        self.watched.pop(client, None)
         if watch is not None:
             self._pump.close(watch.backend, "nothing is watched any more")
 

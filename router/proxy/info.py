@@ -17,6 +17,7 @@ from client.topology import parse_fields
 from node.engine.requests.info_lines import human
 from node.monitoring.hit_ratio import combine
 from node.monitoring.info import ratio
+from router.proxy.info_rules import JOINS, ONE_SERVER, fields_with, rule_of
 from router.proxy.namespaces import summed_info
 
 if TYPE_CHECKING:
@@ -38,33 +39,8 @@ REQUEST: Final = encode_command("INFO", "server", "prefixes", *sorted(SUMMED_SEC
 # A request of its own, because few clients want this section and it is long with many namespaces.
 FORECAST_REQUEST: Final = encode_command("INFO", "server", "stats", "hitratio")
 
-GAUGES: Final = (
-    "used_memory", "used_memory_rss", "used_memory_peak", "used_memory_overhead", "used_memory_startup",
-    "used_memory_dataset", "used_memory_lua", "used_memory_vm_total", "used_memory_vm_eval",
-    "used_memory_scripts", "used_memory_scripts_eval", "used_memory_functions", "maxmemory",
-    "allocator_allocated", "allocator_active", "allocator_resident", "allocator_frag_bytes",
-    "rss_overhead_bytes", "mem_fragmentation_bytes", "mem_not_counted_for_evict", "mem_replication_backlog",
-    "mem_total_replication_buffers", "mem_clients_slaves", "lazyfree_pending_objects",
-    "tracking_total_keys", "tracking_total_items",
-)  # fmt: skip
-COUNTERS: Final = (
-    "keyspace_hits", "keyspace_misses", "expired_keys", "expired_keys_active", "expired_subkeys",
-    "expired_subkeys_active", "evicted_keys", "evicted_scripts", "lazyfreed_objects", "active_defrag_hits",
-    "active_defrag_misses", "active_defrag_key_hits", "active_defrag_key_misses",
-)  # fmt: skip
-SAME_EVERYWHERE: Final = ("maxmemory_policy", "number_of_functions", "number_of_libraries")
-
-# The fields of OF_PRIMARIES, by the beginning of their names. Numbers are added up, except for these.
-PREFIXES: Final = {
-    "persistence": ("rdb_", "aof_"),
-    "search": ("search_",),
-    "tiering": ("tiering_",),
-}
-SMALLEST: Final = ("rdb_last_save_time", "tiering_direct_io")
-LARGEST: Final = (
-    "_enabled", "_in_progress", "_scheduled", "_sec", "_consecutive_failures", "_full",
-    "search_number_of_indexes", "search_number_of_attributes",
-)  # fmt: skip
+# The beginnings of the names in the sections OF_PRIMARIES.
+PREFIXES: Final = {"persistence": ("rdb_", "aof_"), "search": ("search_",), "tiering": ("tiering_",)}
 
 
 class PrimaryReports:
@@ -114,9 +90,7 @@ class PrimaryReports:
             return
         commands = "total_commands_processed"
         if int(report[commands]) < int(self._by_run.pop(run, report)[commands]):  # CONFIG RESETSTAT
-            self._by_run = {
-                each: self._by_run[each] for each in self._run_at.values() if each in self._by_run
-            }
+            self.reset()
         self._by_run[run], self._run_at[address] = report, run
         for former in list(self._by_run)[: -len(self._run_at) - FORMER_PRIMARIES_MAX]:
             del self._by_run[former]
@@ -128,24 +102,46 @@ class PrimaryReports:
         runs = {self._run_at.get(address, "") for address in routes.owners}
         return list(combine(self._by_run.get(run, {}) for run in runs).items())
 
-    def add_to(self, sections: Sections, *, layout: DatabaseLayout, forwarded: Set[str]) -> None:
-        """Replaces the router's own figures in `sections` with the sums.
+    def reset(self) -> None:
+        """CONFIG RESETSTAT has succeeded: former primaries no longer count, and the next INFO asks anew."""
+        self._by_run = {each: self._by_run[each] for each in self._run_at.values() if each in self._by_run}
+        self._answered_s.clear()
+
+    def apply_rules(
+        self,
+        sections: Sections,
+        *,
+        clients: Callable[[], Iterable[tuple[str, int]]],
+        layout: DatabaseLayout,
+        forwarded: Set[str],
+    ) -> None:
+        """Replaces the router's own figures in `sections`, as info_rules.py says.
 
         Args:
+            clients: returns the fields with the rule `clients`.
             layout: the databases as the client sees them.
             forwarded: the commands that primaries execute for the router's clients.
         """
         present = [self._by_run[run] for run in dict.fromkeys(self._run_at.values()) if run in self._by_run]
-        # Former primaries count too. Otherwise a failover would look like a reset, and then like a burst.
         ever = list(self._by_run.values())
-        sums = _memory(present) | {name: _total(ever, name) for name in COUNTERS}
-        for section in sections.keys() & {"memory", "stats"}:
-            sections[section] = [(name, sums.get(name, own)) for name, own in sections[section]]
-        for section in sections.keys() & OF_PRIMARIES if present else ():
-            names = dict.fromkeys(
-                name for each in present for name in each if name.startswith(PREFIXES[section])
-            )
-            sections[section] += [(name, _joined(name, present)) for name in names]
+        known: dict[str, object] = dict(ONE_SERVER)
+        known |= _memory(present) if "memory" in sections else {}
+        known |= dict(clients()) if sections.keys() & {"clients", "stats"} else {}
+        for section in sections.keys() & OF_PRIMARIES:
+            names = (name for each in present for name in each if name.startswith(PREFIXES[section]))
+            sections[section] += [(name, "") for name in dict.fromkeys(names)]
+        for section in sections.keys() & {
+            "server",
+            "clients",
+            "memory",
+            "stats",
+            "replication",
+            *OF_PRIMARIES,
+        }:
+            sections[section] = [
+                (name, known[name] if name in known else _joined(name, own, present, ever))
+                for name, own in sections[section]
+            ]
         if "stats" in sections:
             sections["stats"].append(("grapevine_silent_primaries", len(self._silent)))
         if "commandstats" in sections:
@@ -161,12 +157,17 @@ def _total(reports: Iterable[Report], name: str) -> int:
     return sum(int(report.get(name, 0)) for report in reports)
 
 
-def _joined(name: str, reports: Iterable[Report]) -> object:
-    """One value for a field of OF_PRIMARIES. Among words, a problem wins."""
-    values = [report[name] for report in reports if name in report]
-    if not all(value.removeprefix("-").isdecimal() for value in values):
+def _joined(name: str, own: object, present: Sequence[Report], ever: Sequence[Report]) -> object:
+    """The value of a field whose rule joins the primaries' values; `own` for any other."""
+    rule = rule_of(name)
+    if rule not in JOINS:
+        return own
+    values = [report[name] for report in (ever if rule == "counter" else present) if name in report]
+    if not values:
+        return own
+    if rule == "worst" or not all(value.removeprefix("-").isdecimal() for value in values):
         return next((value for value in values if value not in ("", "ok")), values[0])
-    return (min if name in SMALLEST else max if name.endswith(LARGEST) else sum)(map(int, values))
+    return JOINS[rule](map(int, values))
 
 
 def _pairs(value: str) -> dict[str, float]:
@@ -176,7 +177,7 @@ def _pairs(value: str) -> dict[str, float]:
 def _memory(reports: Sequence[Report]) -> dict[str, object]:
     if not reports:
         return {}
-    sums = {name: _total(reports, name) for name in GAUGES}
+    sums = {name: _total(reports, name) for name in (*fields_with("sum"), "maxmemory")}
     if any(report["maxmemory"] == "0" for report in reports):  # one shard without a limit lifts the whole
         sums["maxmemory"] = 0
     used, held, resident = sums["used_memory"], sums["allocator_active"], sums["used_memory_rss"]
@@ -185,7 +186,6 @@ def _memory(reports: Sequence[Report]) -> dict[str, object]:
     return {
         **sums,
         **{f"{name}_human": human(size) for name, size in sums.items()},
-        **{name: reports[0][name] for name in SAME_EVERYWHERE if name in reports[0]},
         "used_memory_peak_perc": f"{100 * ratio(used, sums['used_memory_peak']):.2f}%",
         "used_memory_dataset_perc": f"{100 * ratio(used, used + beside):.2f}%",
         "allocator_frag_ratio": f"{ratio(held, used) or 1:.2f}",

@@ -26,6 +26,8 @@ if TYPE_CHECKING:
 
 AskAll = Callable[["NodeConnections", bytes, "Join"], Awaitable[bytes]]
 
+LIMIT_MIN_MB: Final = 8  # of `cache_memlimit`
+
 # The `stats` fields that are summed over all primaries. The other fields are taken from one node.
 COUNTED: Final = frozenset(
     b"cmd_get cmd_set cmd_flush cmd_touch cmd_meta get_hits get_misses delete_misses delete_hits incr_misses"
@@ -67,11 +69,9 @@ class WholeCluster:
             said = self._endpoint.answer(client, words)
             return said if words[0] == b"config" else said + b"END\r\n"
         if words[0] == b"cache_memlimit" and words[1:] and words[1].isdigit() and len(words[1]) < 10:
-            words = [
-                words[0],
-                b"%d" % (int(words[1]) // max(1, len(links.owners))),
-                *words[2:],
-            ]  # for each shard
+            total_mb = int(words[1])  # a total that memcached accepts must not be too small for a shard
+            share_mb = max(total_mb // max(1, len(links.owners)), min(total_mb, LIMIT_MIN_MB))
+            words = [words[0], b"%d" % share_mb, *words[2:]]
         request = encode_command("MEMCACHED", b" ".join(words) + b"\r\n")
         join: Join = fan_out.all_succeeded
         if words[0] == b"stats":

@@ -8,6 +8,8 @@ NodeConnections   one shared connection to each node in the slot map, reopened w
 from __future__ import annotations
 
 import logging
+import math
+import re
 import socket
 from collections.abc import Callable, Sequence
 from contextvars import ContextVar
@@ -16,7 +18,6 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from client.host_names import resolving
 from client.login import present_login
 from client.resp import encode_command
 from client.topology import Address, parse_address
@@ -31,7 +32,9 @@ from node.engine.requests.reply import ROUTER_NAME
 from node.engine.sockets.tls import TlsStream
 from node.network.member_tls import present_context, shake_hands
 from node.version import is_at_least
+from router.proxy.attempts import Attempts
 from router.proxy.tiering_connections import HELLO_FIELD, UNUSED, UNUSED_MS, Lanes
+from router.relay_sockets import dial
 from router.routes import owners_of
 from router.single_shard import nearest_first, readable
 
@@ -40,13 +43,14 @@ if TYPE_CHECKING:
     from node.engine.data.database_layout import DatabaseLayout
     from node.engine.requests.session import Session
     from node.engine.sockets.pump import Pump
-    from router.proxy.logins import Logins
 
 log = logging.getLogger("grapevine.router")
 
 DIAL_S: Final = 2.0
-RECONNECT_INTERVAL_S: Final = 0.01
-RECONNECT_INTERVAL_MAX_S: Final = 0.25
+RECONNECT_PAUSES_MS: Final = (10, 250)
+USERS_LAG_MS: Final = 2_000  # how long after a node the router may learn of a new password
+NOT_ACTING: Final = re.compile(rb"(?i)act.as|'grapevine'")  # in a refusal of GRAPEVINE ACT-AS
+WRONG_LOGIN: Final = (b"-WRONGPASS ", b"-NOAUTH ")
 TOO_LONG: Final = "it did not answer in time"
 BROKEN: Final = frozenset({UNSENT, UNKNOWN, SILENT})  # markers that stand in for a missing reply
 SPARE_MAX: Final = 16  # idle connections kept per node for `borrow`
@@ -63,7 +67,8 @@ class Identity:
 
     Attributes:
         name, password: from AUTH. The name is empty if the client has not logged in. The password is None
-            for a login by certificate: the router then logs in as itself, and acts as that user.
+            for a login by certificate, or if it has ended: the router then logs in as itself, and acts as
+            that user.
         resp: the protocol version.
         reads: read-only requests go to replicas.
         database: the number of the selected database.
@@ -134,6 +139,13 @@ class Identity:
         if self.whole:
             return [b"CLIENT", b"PREFIX", prefix_of(self.database)]
         return [b"SELECT", b"%d" % self.database]
+
+    @property
+    def may_read_stale(self) -> bool:
+        """Whether the hot-key cache and its replicas may answer. An attribute not named here forbids it."""
+        return self == Identity(
+            self.name, self.password, self.resp, self.reads, self.database, self.whole, self.layout
+        )
 
     @property
     def broadcasts(self) -> bool:
@@ -235,6 +247,8 @@ class NodeConnections:
     Attributes:
         pool: the compiled pool through which its clients send.
         refusal: the error reply with which a node refused the login; empty if it is accepted.
+        was_accepted: a node has accepted the login.
+        on_login_refused: called if a node does not let the router act as the user.
         is_untracked: their tracking client may cache the reply under way, but no node tracks its keys.
     """
 
@@ -244,16 +258,16 @@ class NodeConnections:
         pool: Pool,
         pump: Pump,
         start: Callable[..., None],
-        logins: Logins,
         on_push: Callable[[bytes], None] | None = None,
     ) -> None:
         self.identity = identity
         self.pool = pool
         self.refusal = b""
-        self.is_untracked = False
+        self.is_untracked = self.was_accepted = False
+        self.on_login_refused: Callable[[], None] = lambda: None
         self._pump = pump
         self._start = start
-        self._logins = logins
+        self._changed = trio.Event()
         self._on_push = on_push
         self._routes = SlotOwners()
         self._shared: dict[tuple[Address, bool], Backend] = {}  # by (address, is a replica reader)
@@ -302,10 +316,15 @@ class NodeConnections:
         self._is_beginning = True
         try:
             with trio.move_on_after(DIAL_S):
-                while self.identity.broadcasts and self._dialing:  # noqa: ASYNC110
-                    await trio.sleep(RECONNECT_INTERVAL_S / 10)
+                while self.identity.broadcasts and self._dialing:
+                    await self._changed.wait()
         finally:
             self._is_beginning = False
+
+    async def wait_changed(self, within_s: float) -> None:
+        """Waits for new routes or connections, for at most this time."""
+        with trio.move_on_after(within_s):
+            await self._changed.wait()
 
     def _wanted(self) -> set[tuple[Address, bool]]:
         wanted = {(address, False) for address in self._routes.owners}
@@ -315,7 +334,7 @@ class NodeConnections:
                 for reader, owner in zip(self._routes.readers, self._routes.owners, strict=True)
                 if reader != owner
             }
-        elif not self.identity.tracking:
+        elif self.identity.may_read_stale:
             wanted |= {(helper, False) for helpers in self._routes.helpers for helper in helpers}
         return set() if self._ended else wanted
 
@@ -324,13 +343,15 @@ class NodeConnections:
         readers = None
         if self.identity.reads:
             readers = [self._shared.get((address, True)) for address in self._routes.readers]
-        elif not self.identity.tracking:
+        elif self.identity.may_read_stale:
             self.pool.helpers = [
                 [self._shared.get((address, False)) for address in helpers]
                 for helpers in self._routes.helpers
             ]
         self._unavailable_reason()
         self.pool.connect(owners, readers, new_routes)
+        self._changed.set()
+        self._changed = trio.Event()
 
     def _unavailable_reason(self) -> None:
         """Sets the errors that clients get at once, instead of waiting for a connection."""
@@ -349,7 +370,10 @@ class NodeConnections:
         With `router-database`, a client is in a database without having asked for it, even before its login.
         Connecting anyway would only fill the nodes' ACL LOG.
         """
-        identity, engine = self.identity, self.pool.engine
+        return self._forbids(self.identity)
+
+    def _forbids(self, identity: Identity) -> bytes | None:
+        engine = self.pool.engine
         if identity.database and (not identity.whole or engine.database_layout.isolated):
             name, words = "select", [b"SELECT", b"%d" % identity.database]
         elif identity.whole:
@@ -357,7 +381,7 @@ class NodeConnections:
         else:
             return None
         user = engine.context.users.engine_user(identity.name.decode("utf-8", "surrogateescape") or DEFAULT)
-        if user is None or not (identity.name or user.open or self._logins.is_outdated(identity)):
+        if user is None or not (identity.name or user.open):
             return b"NOAUTH Authentication required."
         command = engine.registry.get(name)
         assert command is not None
@@ -373,7 +397,7 @@ class NodeConnections:
 
     async def _keep(self, place: tuple[Address, bool]) -> None:
         """Retries a shared connection until it is open or no longer needed."""
-        pause_s = RECONNECT_INTERVAL_S
+        attempts = Attempts(self, math.inf, pauses_ms=RECONNECT_PAUSES_MS)
         try:
             while place in self._wanted():
                 try:
@@ -396,8 +420,7 @@ class NodeConnections:
                     else:
                         self._pump.close(backend, UNUSED)
                     return
-                await trio.sleep(pause_s)
-                pause_s = min(pause_s * 2, RECONNECT_INTERVAL_MAX_S)
+                await attempts.again()
         finally:
             del self._dialing[place]
 
@@ -425,7 +448,13 @@ class NodeConnections:
     # --- one connection -------------------------------------------------------------------------------
 
     async def open(
-        self, address: Address, *, reading: bool = False, shared: bool = False, listens: bool = False
+        self,
+        address: Address,
+        *,
+        reading: bool = False,
+        shared: bool = False,
+        listens: bool = False,
+        identity: Identity | None = None,
     ) -> Backend | None:
         """Opens and sets up a connection. Returns None if the node cannot be reached.
 
@@ -433,25 +462,34 @@ class NodeConnections:
             reading: the node may be a replica.
             shared: all clients of this identity use it. Otherwise the caller owns it and must close it.
             listens: it is for subscriptions or MONITOR, whose messages a request's reply must not meet.
+            identity: one to try out in place of its own.
         Raises:
             LoginRefused: the node refused the login.
         """
-        if (forbidden := self.forbidden) is not None:
-            raise LoginRefused(b"-%b\r\n" % forbidden)
-        identity = self.identity
-        if self._logins.is_outdated(identity):
-            identity = replace(identity, name=identity.name or DEFAULT.encode(), password=None)
-        backend = await self._open_as(identity, address, reading=reading, shared=shared, listens=listens)
-        if backend is not None:
-            self._logins.note_accepted(identity)
-        return backend
+        attempts = Attempts(self, USERS_LAG_MS, pauses_ms=RECONNECT_PAUSES_MS)
+        while True:
+            own = self.identity
+            tried = own if identity is None else replace(identity, name=own.name, password=own.password)
+            try:
+                if (forbidden := self._forbids(tried)) is not None:
+                    raise LoginRefused(b"-%b\r\n" % forbidden)
+                return await self._open_as(tried, address, reading=reading, shared=shared, listens=listens)
+            except LoginRefused as error:
+                is_wrong = error.reply.startswith(WRONG_LOGIN)
+                if own.password is None:
+                    if is_wrong or NOT_ACTING.search(error.reply):
+                        self.on_login_refused()
+                    raise
+                # Once the router has the new password too, it acts for these clients (client_state.py).
+                if not (is_wrong and self.was_accepted and await attempts.again()):
+                    raise
 
     async def _open_as(
         self, identity: Identity, address: Address, *, reading: bool, shared: bool, listens: bool
     ) -> Backend | None:
         if not identity.redirects:
             greeting = identity.greeting(reading=reading)
-            return await self._reach(address, greeting, shared=shared, listens=listens)
+            return await self._reach(address, greeting, shared=shared, listens=listens, on_push=self._on_push)
         receiver = Identity(identity.name, identity.password, resp=3)
         connection = await self._reach(address, receiver.greeting(), listens=True, on_push=self._on_push)
         if connection is None:
@@ -488,7 +526,7 @@ class NodeConnections:
         sock, tls = dialed
         backend = Backend(self.pool.engine, address=str(address))
         backend.join(self._pump, self.pool if shared else None)
-        backend.on_push = on_push if self.identity.redirects else self._on_push
+        backend.on_push = on_push
         backend.on_resume = self._lost
         self._others.add(backend)
         try:
@@ -506,13 +544,16 @@ class NodeConnections:
             raise
         # CLIENT NO-TOUCH may be from before a login as a user who lacks it.
         errors = (each for each in replies[:-3] if each.startswith(b"-") and b"'client|no-touch'" not in each)
-        refusal = next(errors, None)
+        refusal, is_anonymous = next(errors, None), replies[-1].startswith(b"-NOAUTH ")
+        if refusal is None and is_anonymous and self.was_accepted:  # the node has got its first password
+            refusal = replies[-1]
         if refusal is not None:
             self._pump.close(backend, "the node refused the login")
             raise LoginRefused(refusal)
         if replies[-1] in BROKEN or backend.closing:
             self._pump.close(backend, "it does not answer")
             return None
+        self.was_accepted |= not is_anonymous
         if FENCES_FIELD in replies[-3] and not listens:
             backend.resume()
         if shared:
@@ -641,24 +682,15 @@ class NodeConnections:
 
 async def _dial(address: Address) -> tuple[socket.socket, TlsStream | None] | None:
     """Connects to a node, with TLS if members use it. Returns None on failure."""
-    with trio.move_on_after(DIAL_S):
+    sock, context = await dial(address.host, address.port, DIAL_S), present_context()
+    if sock is None or context is None:
+        return None if sock is None else (sock, None)
+    with sock:
         try:
-            with resolving(address.host):
-                stream = await trio.open_tcp_stream(address.host, address.port)
-        except OSError:
+            tls = TlsStream(context, sock.fileno())
+            with trio.fail_after(DIAL_S):
+                await shake_hands(tls, sock)
+        except (OSError, trio.TooSlowError) as error:
+            log.warning("no connection to %s: %s", address, str(error) or TOO_LONG)
             return None
-        with stream.socket as connected:
-            context = present_context()
-            tls = None if context is None else TlsStream(context, connected.fileno())
-            try:
-                if tls is not None:
-                    await shake_hands(tls, connected)
-            except OSError as error:
-                log.warning("no connection to %s: %s", address, error)
-                return None
-            taken = socket.socket(fileno=connected.detach())
-        taken.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        taken.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        taken.setblocking(False)
-        return taken, tls
-    return None
+        return socket.socket(fileno=sock.detach()), tls

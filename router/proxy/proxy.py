@@ -24,7 +24,7 @@ from node.commands.slot_migration import read_slot
 from node.config.config import StartError
 from node.context import process_of
 from node.engine.data.database_layout import DatabaseLayout
-from node.engine.data.whole_databases import home_of, prefix_of
+from node.engine.data.whole_databases import home_of
 from node.engine.proxy.backends import Pool
 from node.engine.proxy.forwarding import Client
 from node.engine.proxy.hot import Hot
@@ -35,38 +35,37 @@ from node.engine.sockets.pump import Pump
 from node.monitoring.info import LOCAL, collect, format_sections, section_names
 from node.network.boundary import boundary
 from router.proxy import client_tracking, config_set, fan_out, info, namespaces, reports, search
+from router.proxy.attempts import timed_out
 from router.proxy.audit import audited
+from router.proxy.client_state import CHANGES, ClientStates
 from router.proxy.command_routing import OF_A_SLOT, needs_all_shards, routings_of
 from router.proxy.crossslot import CROSSSLOT, CrossSlotErrors
 from router.proxy.databases import WITHIN, check_flush, flush_first, flush_whole, selected
 from router.proxy.dedicated_connections import DedicatedConnections
-from router.proxy.logins import Logins
 from router.proxy.memcached import WholeCluster
 from router.proxy.node_connections import (
     Identity,
     LoginRefused,
     NodeConnections,
-    SlotOwners,
     routes_of,
     serving,
 )
-from router.proxy.pubsub import COMMANDS, WHILE_SUBSCRIBED, Monitors, Subscription, ping
-from router.proxy.retries import NODE_BROKE, Broken, Retries, gather, timed_out
+from router.proxy.pubsub import COMMANDS, WHILE_SUBSCRIBED, ping
+from router.proxy.retries import NODE_BROKE, Broken, Retries, gather
 from router.proxy.scratch import count_distinct
 from router.proxy.scripts import Scripts
 from router.proxy.split import split
-from router.proxy.subscribing import Subscribing
 
 if TYPE_CHECKING:
     from gossip.topology import Topology
     from node.config.config import Config
     from node.engine.memcached.conversation import Memcached
-    from node.engine.requests.session import Session
 
 log = logging.getLogger("grapevine.router")
 
 TICK_S: Final = 0.1
 INFO_SECTIONS_MAX: Final = 64  # more arguments than that can only repeat a section
+LOGIN_TICKS: Final = 10
 IDLE_TICKS: Final = 300  # node connections without clients are closed at this interval
 
 # The client's user decides which connections it uses.
@@ -115,24 +114,19 @@ class Proxy:
             if each.databases and each.name != "select"
         }
         self._crossslot = CrossSlotErrors()
-        self._links: dict[Identity, NodeConnections] = {}
-        self._of: dict[Pool, NodeConnections] = {}
-        self._routes = SlotOwners()
-        self._changed = trio.Event()
         self._needed = trio.Event()  # set when the first node connections are created
         self._start: Callable[..., None] = _not_running
-        self._retries = Retries(
-            pump, self._begin_task, self._wait_changed, lambda: config.integer("router-timeout-ms")
-        )
+        timeout_ms = partial(config.integer, "router-timeout-ms")
+        self._retries = Retries(pump, self._begin_task, timeout_ms)
         self._dedicated = DedicatedConnections(pump, self._retries)
         self._memcached = WholeCluster(config, self._ask_all)
-        self._subscriptions: dict[Client, Subscription | Monitors] = {}
         self._changers: set[Client] = set()  # they wait for their own change of `spread-databases`
-        pump.on_close = self._gone
         self.hot = Hot()
         self._scripts = Scripts()
-        self._subscribing = Subscribing()
-        self._logins = Logins(engine)
+        self.states = ClientStates(
+            engine, pump, self._new_pool, self._begin_task, self._dedicated, timeout_ms
+        )
+        pump.on_close = self.states.gone
         config.on_change("router-hot-key-ms", lambda _: self._keep_hot(config.integer("router-hot-key-ms")))
         config.on_change("hot-key-replica-ms", partial(setattr, self.hot, "replica_ms"))
 
@@ -178,9 +172,7 @@ class Proxy:
     def welcome(self, address: str, local_address: str, *, reads: bool, isolated: bool) -> Client:
         """Creates the session of a new client. See ProxyPort for the options."""
         client = Client(self._engine, address=address, local_address=local_address)
-        identity = self._first_identity(reads=reads, isolated=isolated)
-        client.join(self._pump, self._links_of(identity).pool)
-        _enter_database(client, identity)
+        self.states.join(client, self._first_identity(reads=reads, isolated=isolated))
         if conflict := config_set.conflict_of(self._config, "router-proxy-port"):
             client.write(b"-ERR %b\r\n" % conflict.encode())
             client.close_after_reply(conflict)
@@ -189,61 +181,33 @@ class Proxy:
     def welcome_memcached(self, memcached: Memcached, address: str, local_address: str) -> MemcachedClient:
         """Creates the session of a new memcached client."""
         client = MemcachedClient(self._engine, address=address, local_address=local_address)
-        client.join(self._pump, self._links_of(Identity()).pool)
+        self.states.join(client, Identity())
         client.speak(memcached)
         return client
 
-    def _links_of(
-        self, identity: Identity, on_push: Callable[[bytes], None] | None = None
-    ) -> NodeConnections:
-        links = self._links.get(identity)
-        if links is None:
-            pool = Pool(self._engine, self._routings)
-            pool.on_retry = self._settle
-            pool.handle_in_python = self._handle_in_python
-            pool.needs_all_shards = needs_all_shards
-            pool.hot = self.hot
-            pool.scripts = self._scripts
-            pool.subscribing = self._subscribing.clients
-            pool.tracked = bool(identity.tracking)
-            links = NodeConnections(identity, pool, self._pump, self._begin_task, self._logins, on_push)
-            pool.on_lanes_busy = links.on_lanes_busy
-            self._links[identity] = self._of[pool] = links
-            links.apply_routes(self._routes)
-            self._needed.set()
-        return links
-
-    def _gone(self, session: Session) -> None:
-        """Called by the pump when a connection has ended."""
-        if isinstance(session, Client):
-            self._unsubscribe(session)
-            if self._of[session.pool].identity.owner:
-                self._end(self._of[session.pool])
-
-    def _end(self, links: NodeConnections) -> None:
-        del self._links[links.identity], self._of[links.pool]
-        links.end()
-        self.hot.forget()  # it knows a pool by its address, which the next one may get
+    def _new_pool(self) -> Pool:
+        pool = Pool(self._engine, self._routings)
+        pool.on_retry = self._settle
+        pool.handle_in_python = self._handle_in_python
+        pool.needs_all_shards = needs_all_shards
+        pool.hot = self.hot
+        pool.scripts = self._scripts
+        self._needed.set()
+        return pool
 
     # --- the cluster changes --------------------------------------------------------------------------
 
     def apply_topology(self, topology: Topology) -> None:
         """Updates the routes. Call it together with the engine's update, without awaiting in between."""
-        owners = self._routes.owners
-        self._routes = routes_of(topology, self._config.text("zone"), helped=self.hot.replica_ms > 0)
-        for links in self._links.values():
-            links.apply_routes(self._routes)
-        if owners != self._routes.owners:
-            for subscription in list(self._subscriptions.values()):
-                subscription.check_routes()
-        self._changed.set()
-        self._changed = trio.Event()
+        self.states.apply_routes(
+            routes_of(topology, self._config.text("zone"), helped=self.hot.replica_ms > 0)
+        )
 
     def apply_settings(self) -> None:
         """Takes the clients of a database that has changed its kind along. Call it after each decision."""
         conflict = config_set.conflict_of(self._config, "router-proxy-port")
-        for client in [each for each in self._pump.sessions.values() if isinstance(each, Client)]:
-            links = self._of[client.pool]
+        for client in self.states.clients():
+            links = self.states.of(client)
             identity = self._in_database(links.identity, links.identity.database)
             if identity.layout is None:
                 continue
@@ -255,13 +219,9 @@ class Proxy:
                 if client.is_watching:
                     client.close_after_reply("its watched keys' database has changed its kind")
                 links.forget_copies()
-                self._move(client, identity)
+                self.states.move(client, identity)
             else:  # its requests are bound to their slots
                 self._pump.close(client, "its database has changed its kind")
-
-    async def _wait_changed(self, within_s: float) -> None:
-        with trio.move_on_after(within_s):
-            await self._changed.wait()
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Runs the proxy's tasks and timeouts until cancelled."""
@@ -270,14 +230,15 @@ class Proxy:
             task_status.started()
             ticks = 0
             while True:
-                if not self._links:
+                if not self.states.all_links():
                     self._needed = trio.Event()
                     await self._needed.wait()
                 await trio.sleep(TICK_S)
                 ticks += 1
                 timeout_ms = self._config.integer("router-timeout-ms")
                 now_ms = self._engine.monotonic_now_ms
-                for links in list(self._links.values()):
+                self.states.review_logins(tokens=ticks % LOGIN_TICKS == 0)
+                for links in self.states.all_links():
                     links.tick(now_ms, timeout_ms)
                     for client in links.pool.waiting:
                         if (
@@ -290,11 +251,7 @@ class Proxy:
                                 or b"CLUSTERDOWN no node has taken the request for %d ms" % timeout_ms
                             )
                 if ticks % IDLE_TICKS == 0:
-                    used = {each.pool for each in self._pump.sessions.values() if isinstance(each, Client)}
-                    used |= {each.links.pool for each in self._subscriptions.values()}
-                    for links in [each for each in self._links.values() if each.pool not in used]:
-                        self._end(links)
-                    self._logins.keep_only(self._links)
+                    self.states.end_unused()
 
     def _begin_task(self, work: Callable[..., Awaitable[object]], *args: object) -> None:
         async def run() -> None:
@@ -306,12 +263,13 @@ class Proxy:
     # --- commands that are not simply forwarded -------------------------------------------------------
 
     def _settle(self, client: Client) -> None:
-        self._retries.settle(client, self._of[client.pool])
+        self._retries.settle(client, self.states.of(client))
 
     def _handle_in_python(self, client: Client, name: str, words: list[bytes]) -> None:
         """Handles a command that the compiled path passes up. The client is blocked until its reply."""
+        self.states.review_logins()
         if name == "memcached|login":  # the session has already confirmed the login
-            self.on_login(client, words[0], words[1])
+            self.states.on_login(client, words[0], words[1])
         elif name == "crossslot":  # a report; the client is not blocked
             self._note_crossslot(client, words[0].decode())
         elif name == "unwatched":  # a report
@@ -324,11 +282,11 @@ class Proxy:
             client.unblock([b"master", 0, []])
         elif name == "ping":
             client.finish(ping(words))
-        elif name in LOGINS | OWN or (name in TRACKING_INFO and not self._of[client.pool].identity.tracking):
+        elif name in LOGINS | OWN or (name in TRACKING_INFO and not self.states.of(client).identity.tracking):
             self._own(client, name, words)
-        elif name in COMMANDS:
-            self._subscribing.begin(client)
-            self._begin_task(self._subscribe, client, name, words)
+        elif name in CHANGES:
+            self.states.begin_change(client, name, words)
+            self._begin_task(self._change_state, client, name, words)
         else:
             self._begin_task(self._answer, client, name, words)
 
@@ -356,60 +314,25 @@ class Proxy:
             reply = {**reply, b"mode": b"standalone"}  # to its clients the proxy is a single server
         return client.unblock(reply)
 
-    def on_login(self, session: Session, name: bytes, password: bytes) -> None:
-        """Switches the client to node connections of the user that the router has just authenticated."""
-        if isinstance(session, Client):
-            self._move(session, replace(self._of[session.pool].identity, name=name, password=password))
-
-    def on_certified(self, session: Session) -> None:
-        """Like `on_login`, for a client that its certificate has logged in. The router vouches for it."""
-        if isinstance(session, Client):
-            self._move(
-                session, replace(self._of[session.pool].identity, name=session.user.name, password=None)
-            )
-
     def _use_login(self, client: Client, name: str) -> None:
         """Updates the client's identity after AUTH, HELLO or RESET."""
-        before = self._of[client.pool].identity
         if name == "reset":
-            self._unsubscribe(client)
-            client.lead = None
-            first = self._first_identity(
-                reads=before.reads, isolated=bool(before.layout and before.layout.isolated)
-            )
-            _enter_database(client, first)  # RESET has left it, even if the identity stays
-            return self._move(client, first)
-        client.subscribed = client.resp == 2 and isinstance(self._subscriptions.get(client), Subscription)
-        return self._move(client, replace(before, resp=client.resp))
+            before = self.states.of(client).identity
+            isolated = bool(before.layout and before.layout.isolated)
+            self.states.reset(client, self._first_identity(reads=before.reads, isolated=isolated))
+        else:
+            self.states.speak(client)
 
-    def _move(self, client: Client, identity: Identity) -> None:
-        """Switches the client to the node connections of this identity."""
-        old = self._of[client.pool]
-        if identity == old.identity:
-            return
-        client.pool = self._links_of(
-            identity, client_tracking.push_receiver(client, identity, self._pump)
-        ).pool
-        _enter_database(client, identity)
-        if old.identity.owner:
-            self._end(old)
-
-    def _unsubscribe(self, client: Client) -> None:
-        client.subscribed = client.listens = False
-        subscription = self._subscriptions.pop(client, None)
-        if subscription is not None:
-            subscription.end()
-
-    async def _subscribe(self, client: Client, name: str, words: list[bytes]) -> None:
+    async def _change_state(self, client: Client, name: str, words: list[bytes]) -> None:
         try:
             await self._answer(client, name, words)
         finally:
-            await self._subscribing.end(client)
+            await self.states.changes.end(client)
 
     async def _answer(self, client: Client, name: str, words: list[bytes]) -> None:
         if client.closing:
             return
-        links = self._of[client.pool]
+        links = self.states.of(client)
         serving.set(client.id)
         links.is_untracked = client_tracking.drop_lead(client, words)
         with (
@@ -448,7 +371,7 @@ class Proxy:
         return (
             links
             if links.forbidden is None
-            else self._links_of(replace(links.identity, database=0, whole=False))
+            else self.states.links_for(replace(links.identity, database=0, whole=False))
         )
 
     async def _info(self, client: Client, links: NodeConnections, words: list[bytes]) -> Verbatim:
@@ -459,12 +382,12 @@ class Proxy:
             links = self._for_no_database(links)
             await self._reports.refresh(links.routes, partial(self._retries.ask, links))
         sections = collect(process_of(client), names)
-        if "server" in sections and LOCAL not in names:  # as in HELLO. Cluster clients go by cluster_enabled
-            sections["server"] = list((dict(sections["server"]) | {"redis_mode": "standalone"}).items())
-        if "replication" in sections:  # stand-alone clients check for a primary before they write
+        if LOCAL not in names:
+            self._reports.apply_rules(
+                sections, clients=self.states.figures, layout=layout, forwarded=self._data_commands
+            )
+        elif "replication" in sections:
             sections["replication"] = list((dict(sections["replication"]) | {"role": "master"}).items())
-        if summed:
-            self._reports.add_to(sections, layout=layout, forwarded=self._data_commands)
         if "hitratio" in names and LOCAL not in names:
             links = self._for_no_database(links)
             await self._forecasts.refresh(links.routes, partial(self._retries.ask, links))
@@ -483,7 +406,7 @@ class Proxy:
             if not error.failure.text.startswith(reports.NO_SAMPLES.encode()):
                 raise
         plain = replace(self._for_no_database(links).identity, resp=2, tracking=(), owner=0)
-        links, request = self._links_of(plain), encode_command(*words)
+        links, request = self.states.links_for(plain), encode_command(*words)
         routes = links.routes
         changes = name.endswith(("|reset", "|purge")) or words[-1].lower() == b"reset"
 
@@ -510,11 +433,6 @@ class Proxy:
         match name:
             case "exec":
                 return await self._execute(client, links)
-            case "publish" | "spublish":
-                await self._subscribing.wait()
-                slot = slot_of(words[1]) if name == "spublish" else 0
-                client.wrote_to(slot)
-                return await self._retries.ask(links, slot, encode_command(*words))
             case "unwatch":
                 self._dedicated.unwatch(client)
                 return b"+OK\r\n"
@@ -549,21 +467,25 @@ class Proxy:
             case "script|kill" | "function|kill":
                 # A busy node would refuse the other commands that set up a connection.
                 login = Identity(links.identity.name, links.identity.password)
-                return await self._dedicated.tell_all(self._links_of(login), words)
+                return await self._dedicated.tell_all(self.states.links_for(login), words)
             case "auditlog|delete-by-pattern":
                 _run_here(client, words)
                 return b"+OK\r\n"
             case "client|no-touch":
                 _run_here(client, words)
-                self._move(client, replace(links.identity, no_touch=client.no_touch))
+                self.states.change(client, no_touch=client.no_touch)
                 return b"+OK\r\n"
             case "client|tracking":
-                return await self._track(client, links, words)
+                if words[2].lower() == b"off":
+                    _run_here(client, words)  # checks the options
+                    self.states.stop_tracking(client)
+                else:
+                    await self.states.track(client, words)
+                return b"+OK\r\n"
             case "client|import-source":
-                identity = replace(links.identity, imports=on_or_off(words[2]))
-                if identity.imports:
-                    await self._try_greeting(links, identity)
-                self._move(client, identity)
+                if imports := on_or_off(words[2]):
+                    await self.states.check_greeting(links, replace(links.identity, imports=True))
+                self.states.change(client, imports=imports)
                 return b"+OK\r\n"
             case "client|caching":
                 client.lead = client_tracking.lead_of(links.identity, words[2])
@@ -573,15 +495,19 @@ class Proxy:
             case "memcached":
                 raise CommandError("ERR MEMCACHED is for routers: memcached clients use the memcached-port")
             case "monitor":
-                self._unsubscribe(client)
-                self._subscriptions[client] = monitors = Monitors(
-                    client, self._push_connections(links), self._pump
-                )
-                reply = await monitors.begin()
-                client.listens = not reply.startswith(b"-")
-                if not client.listens:
-                    self._unsubscribe(client)
+                return await self.states.monitor(client)
+            case "config|resetstat":
+                reply = await self._ask_everybody(self._for_no_database(links), words)
+                if not reply.startswith(b"-"):
+                    process_of(client).engine.reset_statistics()
+                    process_of(client).meter.reset_statistics()
+                    self._reports.reset()
                 return reply
+            case "pubsub|numpat":
+                reply = await self._ask_everybody(self._for_no_database(links), words)
+                if reply.startswith(b"-"):
+                    return reply
+                return b":%d\r\n" % max(int(reply[1:]) - self.states.repeated_patterns(), 0)
         if name in BLOCKING:
             command = self._engine.registry.get(name)
             assert command is not None
@@ -594,7 +520,8 @@ class Proxy:
         if name in TRACKING_INFO:
             return await self._tracking_info(links, name, words)
         if name in COMMANDS:
-            return await self._listen(client, links, words)
+            is_unnamed = client.proxy_layout is not None and client.proxy_layout.zero_is_own
+            return await self.states.subscribe(client, words, self._first_database if is_unnamed else 0)
         if name.startswith("script|"):
             return self._scripts.answer(words, await self._ask_everybody(links, words))
         if name == "pfcount":
@@ -633,19 +560,10 @@ class Proxy:
         identity = self._in_database(links.identity, selected(word, self._layout_of(links.identity).count))
         if identity.layout is not None:
             identity = replace(identity, layout=replace(identity.layout, zero_is_own=False))
-        if identity.database and not identity.whole and identity not in self._links:
-            await self._try_greeting(links, identity)
-        self._move(client, identity)
+        if identity.database and not identity.whole:
+            await self.states.check_greeting(links, identity)
+        self.states.change(client, database=identity.database, whole=identity.whole, layout=identity.layout)
         return b"+OK\r\n"
-
-    async def _try_greeting(self, links: NodeConnections, identity: Identity) -> None:
-        """Raises LoginRefused if a node refuses a connection with this identity."""
-        for address in links.owners[:1]:
-            backend = await NodeConnections(
-                identity, links.pool, self._pump, self._begin_task, self._logins
-            ).open(address)
-            if backend is not None:
-                self._pump.close(backend, "the connection's options were validated")
 
     async def _ask_database(self, links: NodeConnections, name: str, words: list[bytes]) -> bytes:
         """Runs a command that applies to all keys of the client's database."""
@@ -691,46 +609,6 @@ class Proxy:
         last = next((last for first, last, _ in links.routes.ranges if first <= slot <= last), slot)
         return fan_out.scanned(reply, last)
 
-    def _push_connections(self, links: NodeConnections) -> NodeConnections:
-        """The connections for this client's push messages, also after it turns tracking off."""
-        return self._links_of(replace(links.identity, tracking=(), owner=0))
-
-    async def _listen(self, client: Client, links: NodeConnections, words: list[bytes]) -> bytes:
-        subscription = self._subscriptions.get(client)
-        if not isinstance(subscription, Subscription):
-            self._unsubscribe(client)
-            self._subscriptions[client] = subscription = Subscription(
-                client,
-                self._push_connections(links),
-                self._pump,
-                self._begin_task,
-                self._retries.timeout_ms(),
-                partial(self._unsubscribe, client),
-                self._first_database if client.proxy_layout and client.proxy_layout.zero_is_own else 0,
-            )
-        client.subscribed, client.listens = client.resp == 2, True
-        try:
-            await subscription.send(words)
-        finally:
-            if not subscription.count:
-                self._unsubscribe(client)
-        return b""
-
-    async def _track(self, client: Client, links: NodeConnections, words: list[bytes]) -> bytes:
-        """CLIENT TRACKING. Nodes track keys per connection, so the client gets its own connections."""
-        old = links.identity
-        if words[2].lower() == b"off":
-            _run_here(client, words)  # checks the options
-            client.lead = None
-            self._move(client, replace(old, tracking=(), owner=0))
-            return b"+OK\r\n"
-        said = client_tracking.tracked(old.tracking, words, self._pump)
-        identity = replace(old, tracking=said, owner=client.id)
-        await self._try_greeting(links, identity)
-        self._move(client, replace(identity, tracking=client_tracking.still_valid(said)))
-        await self._of[client.pool].begin_tracking()
-        return b"+OK\r\n"
-
     async def _tracking_info(self, links: NodeConnections, name: str, words: list[bytes]) -> bytes:
         """CLIENT TRACKINGINFO and CLIENT GETREDIR of a client that is tracked."""
         if name == "client|getredir":
@@ -765,12 +643,6 @@ def _run_here(client: Client, words: list[bytes]) -> Reply:
     assert spec is not None
     assert spec.handler is not None
     return spec.handler(client, words)
-
-
-def _enter_database(client: Client, identity: Identity) -> None:
-    number, client.proxy_layout = identity.database, identity.layout
-    client.home, client.prefix = (home_of(number), prefix_of(number)) if identity.whole else (-1, b"")
-    client.database = 0 if identity.whole else number  # for the user's rules
 
 
 def _not_running(*_: object) -> None:

@@ -1,24 +1,29 @@
-"""Relays pub/sub messages and MONITOR output to clients.
+"""Relays messages, keyspace events and MONITOR output to a client, from node connections of its own.
 
-Each subscriber has its own node connection. If that node fails, messages may be lost, so the proxy closes the
-client's connection as a single server would. Clients such as Celery then fetch what they missed.
+channels and patterns   one connection, to the owner of slot 0, where PUBLISH goes too
+shard channels          one for each slot
+keyspace events         one to each primary, because only a key's owner publishes them. So does MONITOR
+
+If one of these nodes fails, or a primary appears that the client needs, messages may be lost. The proxy then
+closes the client's connection, as a single server would. Clients such as Celery fetch what they missed.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import re
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeAlias, cast
 
 import trio
 
-from client.resp import encode_bulk, encode_command
-from client.topology import parse_address
+from client.resp import ReplyParser, encode_bulk, encode_command
+from client.topology import Address, parse_address
 from node.engine.requests.reply import CommandError
-from router.proxy.dedicated_connections import RETRY_INTERVAL_S, one_slot
-from router.proxy.key_events import BEGINNING, OF_DATABASE_ZERO, KeyEvents
-from router.proxy.node_connections import LoginRefused, NodeConnections, send_and_wait
-from router.proxy.retries import REFUSALS, timed_out
+from router.proxy.attempts import Attempts
+from router.proxy.dedicated_connections import one_slot
+from router.proxy.node_connections import BROKEN, NodeConnections, send_and_wait
+from router.proxy.retries import REFUSALS
 
 if TYPE_CHECKING:
     from node.engine.proxy.backends import Backend
@@ -26,12 +31,22 @@ if TYPE_CHECKING:
     from node.engine.requests.session import Session
     from node.engine.sockets.pump import Pump
 
-ADDS: Final = {b"subscribe": "channels", b"psubscribe": "patterns", b"ssubscribe": "shard channels"}
-TAKES: Final = {b"unsubscribe": "channels", b"punsubscribe": "patterns", b"sunsubscribe": "shard channels"}
+# What a connection is for: the shard channels of a slot, or a primary and the database that stands in for 0.
+Place: TypeAlias = int | tuple[Address, int]
+
+KINDS: Final = ("channels", "patterns", "shard channels")
+ADDS: Final = dict(zip((b"subscribe", b"psubscribe", b"ssubscribe"), KINDS, strict=True))
+TAKES: Final = dict(zip((b"unsubscribe", b"punsubscribe", b"sunsubscribe"), KINDS, strict=True))
 COMMANDS: Final = frozenset(word.decode() for word in (*ADDS, *TAKES))
 WHILE_SUBSCRIBED: Final = COMMANDS | {"ping", "quit", "reset"}  # in RESP2
-ANY_SLOT: Final = -1  # in place of a slot: the connection for ordinary channels and patterns
-EVENTS: Final = -2  # in place of a slot: keyspace notifications (key_events.py)
+ANY_SLOT: Final = -1  # in place of a slot: ordinary channels and patterns
+EVENTS: Final = -2  # in place of a slot: those that may get keyspace events
+HELD_MAX: Final = 10_000  # messages that wait for a confirmation
+
+_BEGINNINGS: Final = (b"__key", b"__subkey")
+_EVENT_CHANNEL: Final = re.compile(rb"__(?:sub)?key[a-z]+@\d+__:")
+_OF_DATABASE_ZERO: Final = re.compile(rb"(__[a-z*]+@)0(?=__:)")
+_OF_ANY_DATABASE: Final = re.compile(rb"@\d+(?=__:)")
 
 
 def ping(words: list[bytes]) -> bytes:
@@ -41,65 +56,19 @@ def ping(words: list[bytes]) -> bytes:
     return encode_command(b"pong", b"".join(words[1:]))
 
 
-def _nothing_received(client: Client, word: bytes) -> bytes:
-    """The reply to an unsubscribe command from a client without subscriptions."""
-    head, null = (b"*3", b"$-1") if client.resp == 2 else (b">3", b"_")
-    return b"%b\r\n%b%b\r\n:0\r\n" % (head, encode_bulk(word.lower()), null)
+def gets_events(kind: str, name: bytes) -> bool:
+    """Whether this subscription may get keyspace events. The pattern `*` does."""
+    if kind != "patterns":
+        return kind == "channels" and _EVENT_CHANNEL.match(name) is not None
+    literal = re.split(rb"[*?[\\]", name, maxsplit=1)[0]
+    return any(literal.startswith(each) or each.startswith(literal) for each in _BEGINNINGS)
 
 
 class Listener:
-    """The node connections whose messages one client gets."""
-
-    def __init__(self, client: Client, links: NodeConnections, pump: Pump) -> None:
-        self._client = client
-        self.links = links
-        self._pump = pump
-        self._backends: dict[int, Backend] = {}  # by slot
-
-    def _adopt(self, slot: int, backend: Backend, on_message: Callable[[bytes], None]) -> None:
-        backend.on_push = on_message
-        backend.on_resume = partial(self._lost, backend.on_resume)
-        self._backends[slot] = backend
-
-    def _lost(self, also: Callable[[Session], None] | None, session: Session) -> None:
-        """Called by the pump when one of the connections has ended."""
-        if also is not None:
-            also(session)
-        if session in self._backends.values():
-            self._miss()
-
-    def check_routes(self) -> None:
-        """Gives up a primary that has been replaced. A machine that has failed closes no connection."""
-        if any(parse_address(each.address) not in self.links.owners for each in self._backends.values()):
-            self._miss()
-
-    def _miss(self) -> None:
-        """Disconnects the client, because it may have missed messages."""
-        self._pump.close(self._client, "its subscription's node disconnected: messages may be lost")
-
-    def _pass_on(self, message: bytes) -> None:
-        if 0 < self._pump.pubsub_hard_limit_bytes < self._client.output_pending_bytes:
-            self._pump.close(self._client, "it does not read its messages")
-        else:
-            self._write(message)
-
-    def _write(self, message: bytes) -> None:
-        if self._client.resp == 2 and message.startswith(b">"):  # it has sent HELLO 2 since it subscribed
-            message = b"*" + message[1:]
-        self._client.write(message)
-
-    def end(self) -> None:
-        """Closes the node connections."""
-        backends, self._backends = self._backends, {}
-        for backend in backends.values():
-            self._pump.close(backend, "its client unsubscribed")
-
-
-class Subscription(Listener):
-    """One client's subscriptions.
+    """One client's subscriptions, or its MONITOR.
 
     Args:
-        timeout_ms: limits the wait for a connection.
+        timeout_ms: returns the limit for a command.
         on_empty: called when a node has ended the last subscription.
         unnamed_database: the database that the client takes for 0, because it has never selected one.
     """
@@ -109,179 +78,275 @@ class Subscription(Listener):
         client: Client,
         links: NodeConnections,
         pump: Pump,
-        start: Callable[..., None],
-        timeout_ms: int,
+        timeout_ms: Callable[[], int],
         on_empty: Callable[[], None],
         unnamed_database: int = 0,
     ) -> None:
-        super().__init__(client, links, pump)
-        self._start = start
-        self._timeout_ms = timeout_ms
-        self._on_empty = on_empty
+        self.links, self.monitors = links, False
+        self._client, self._pump = client, pump
+        self._timeout_ms, self._on_empty, self._unnamed_database = timeout_ms, on_empty, unnamed_database
+        self._backends: dict[Place, Backend] = {}
+        self._home: Address | None = None  # the node of its ordinary channels and patterns
         self._names: dict[tuple[str, int], set[bytes]] = {}  # by kind and slot
-        self._unnamed_database = unnamed_database
-        self._events: dict[int, KeyEvents] = {}  # by the database that stands in for 0
-        self._asked = (ANY_SLOT, b"")  # the slot and the name of the command under way
-        self._awaited = 0
-        self._refusal = b""  # MOVED or the like, for the last command
+        self._asked = b""  # the name of the command under way
+        self._owed: dict[Place, int] = {}  # the confirmations that are missing for it
+        self._refusal = b""  # MOVED or the like, for that command
         self._confirmed = trio.Event()
+        self._held: list[bytes] | None = None  # messages that must not overtake a confirmation
 
-    @property
-    def count(self) -> int:
-        """The number of its subscriptions."""
-        return sum(len(names) for names in self._names.values())
+    def names(self, kind: str) -> Iterator[bytes]:
+        """Its subscriptions of one of KINDS."""
+        return (name for (each, _), names in self._names.items() if each == kind for name in names)
 
-    def _count(self, kind: str) -> int:
-        """The count in a confirmation. As in Redis, shard channels are counted separately."""
-        sharded = kind == "shard channels"
-        return sum(
-            len(names) for (each, _), names in self._names.items() if (each == "shard channels") == sharded
+    def counts(self) -> tuple[int, ...]:
+        """The number of its subscriptions, for each of KINDS."""
+        return tuple(
+            sum(len(names) for (each, _), names in self._names.items() if each == kind) for kind in KINDS
         )
 
-    async def send(self, words: list[bytes]) -> None:
-        """Sends a subscribe or unsubscribe command, and returns when the nodes have confirmed it.
+    # --- connections ----------------------------------------------------------------------------------
+
+    async def _connect(self, place: Place, address: Address | None) -> bool:
+        """Returns whether the place has its connection. Raises LoginRefused."""
+        if place not in self._backends:
+            backend = None if address is None else await self.links.open(address, listens=True)
+            if backend is None:
+                return False
+            backend.on_push = partial(self._on_message, place)
+            backend.on_resume = partial(self._lost, backend.on_resume)
+            self._backends[place] = backend
+        return True
+
+    async def _connect_home(self) -> list[Place]:
+        address = self._home or self.links.owner(0)
+        if address is None or not await self._connect((address, 0), address):
+            return []
+        self._home = address
+        return [(address, 0)]
+
+    async def _connect_all(self, number: int) -> list[Place]:
+        """The places of all primaries; none if one cannot be reached."""
+        if number == 0 and not await self._connect_home():
+            return []
+        while missing := [each for each in self.links.owners if (each, number) not in self._backends]:
+            if not await self._connect((missing[0], number), missing[0]):
+                return []
+        return [(each, number) for each in self.links.owners]
+
+    async def _connect_slot(self, slot: int) -> list[Place]:
+        return [slot] if await self._connect(slot, self.links.owner(slot)) else []
+
+    def _lost(self, also: Callable[[Session], None] | None, session: Session) -> None:
+        """Called by the pump when one of the connections has ended."""
+        if also is not None:
+            also(session)
+        if session in self._backends.values():
+            self._miss()
+
+    def check_routes(self) -> None:
+        """Closes the client if a primary is new to it, or is gone. A failed machine closes no connection."""
+        owners = self.links.owners
+        needed = {(address, number) for number in self._numbers() for address in owners}
+        is_gone = any(parse_address(each.address) not in owners for each in self._backends.values())
+        if is_gone or not needed <= self._backends.keys():
+            self._miss()
+
+    def _numbers(self) -> set[int]:
+        """The second halves of the places that it needs at every primary."""
+        names = (name for kind in KINDS for name in self._names.get((kind, EVENTS), ()))
+        return {0} if self.monitors else set(map(self._stands_for_zero, names))
+
+    def _close_unused(self) -> None:
+        numbers = self._numbers()
+        for place in [each for each in self._backends if isinstance(each, tuple)]:
+            if place[1] not in numbers and place != (self._home, 0):
+                self._pump.close(self._backends.pop(place), "it has no subscriptions")
+
+    def _miss(self) -> None:
+        self._pump.close(self._client, "its subscription's node disconnected: messages may be lost")
+
+    def end(self) -> None:
+        """Closes the node connections."""
+        self._confirmed.set()
+        backends, self._backends = self._backends, {}
+        for backend in backends.values():
+            self._pump.close(backend, "its client unsubscribed")
+
+    # --- commands -------------------------------------------------------------------------------------
+
+    async def monitor(self) -> bytes:
+        """Starts MONITOR on all primaries, and returns the client's reply. Earlier output is dropped.
 
         Raises:
-            CommandError, LoginRefused: no node takes it.
+            CommandError, LoginRefused: a primary does not take it.
+        """
+        attempts = Attempts(self.links, self._timeout_ms())
+        while not (places := await self._connect_all(0)):
+            await self._try_again(attempts, 0)
+        self.monitors = True
+        for backend in [self._backends[place] for place in places]:
+            [reply] = await send_and_wait(backend, encode_command("MONITOR"))
+            if reply.startswith(b"-") and reply not in BROKEN:
+                raise CommandError(reply[1:-2])
+        return b"+OK\r\n"
+
+    async def send(self, words: list[bytes]) -> None:
+        """Sends a subscribe or unsubscribe command, and returns when it is in force at the nodes.
+
+        Raises:
+            CommandError, LoginRefused: a node does not take it.
         """
         word, names = words[0].lower(), words[1:]
         kind = ADDS.get(word) or TAKES[word]
-        if not names and self._names.get((kind, EVENTS)):
-            names = [*self._names[kind, EVENTS], *self._names.get((kind, ANY_SLOT), ())]
-        if kind == "shard channels" or not any(name.startswith(BEGINNING) for name in names):
-            await self._send(words)
-            return
-        for name in names:  # one by one, to keep the confirmations in order
-            if name.startswith(BEGINNING):
-                await self._subscribe_to_keys(word, kind, name)
-            else:
-                await self._send([word, name])
+        if names and kind == "shard channels":
+            groups = [(one_slot(names, 0), names)]
+        elif any(gets_events(kind, name) for name in names):  # one by one, to keep the confirmations in order
+            groups = [(EVENTS if gets_events(kind, name) else ANY_SLOT, [name]) for name in names]
+        elif names:
+            groups = [(ANY_SLOT, names)]
+        else:
+            known = [(slot, list(names)) for (each, slot), names in self._names.items() if each == kind]
+            groups = [(slot, names) for slot, names in known if names and slot != EVENTS]
+            groups += [(EVENTS, [name]) for name in self._names.get((kind, EVENTS), ())]
+        if not groups:
+            self._confirm(word, None)
+        for slot, names in groups:
+            await self._send(word, slot, names)
 
-    async def _subscribe_to_keys(self, word: bytes, kind: str, name: bytes) -> None:
-        number = self._stands_for_zero(name)
-        if (events := self._events.get(number)) is None:
-            names = partial(self._event_names, number)
-            self._events[number] = events = KeyEvents(
-                self.links, self._pump, self._pass_on, names, self._miss, number
-            )
-            self._start(events.run)
-        known = self._names.setdefault((kind, EVENTS), set())
-        await events.send(word, name, partial(known.add if word in ADDS else known.discard, name))
-        head = b"*3" if self._client.resp == 2 else b">3"
-        self._client.write(
-            b"%b\r\n%b%b:%d\r\n" % (head, encode_bulk(word), encode_bulk(name), self._count(kind))
-        )
+    async def _send(self, word: bytes, slot: int, names: list[bytes]) -> None:
+        kind, attempts = ADDS.get(word) or TAKES[word], Attempts(self.links, self._timeout_ms())
+        number = self._stands_for_zero(names[0]) if slot == EVENTS else 0
+        told = [_OF_DATABASE_ZERO.sub(rb"\g<1>%d" % number, names[0], count=1)] if number else names
+        if slot == EVENTS:
+            connect = partial(self._connect_all, number)
+        else:
+            connect = partial(self._connect_home) if slot == ANY_SLOT else partial(self._connect_slot, slot)
+        try:
+            while True:
+                places = await connect()
+                if places and not await self._ask(places, word, told):
+                    break
+                if len(places) > 1:  # the other primaries may have taken it
+                    self._miss()
+                self._release_messages()
+                self._close_if_empty(slot)
+                if places and not self._refusal.startswith(REFUSALS):
+                    raise CommandError(self._refusal[1:-2])
+                await self._try_again(attempts, slot, self._refusal if places else b"")
+            for name in names:
+                known = self._names.setdefault((kind, slot), set())
+                known.add(name) if word in ADDS else known.discard(name)
+                self._confirm(word, name)
+            self._close_if_empty(slot)
+            self.check_routes()
+        finally:
+            self._release_messages()
+            if slot == EVENTS:
+                self._close_unused()
+
+    async def _ask(self, places: Sequence[Place], word: bytes, names: list[bytes]) -> bytes:
+        """Waits for the confirmations of all these places. Returns the error of one, or nothing."""
+        self._asked, self._owed = word, dict.fromkeys(places, len(names))
+        self._refusal, self._confirmed = b"", trio.Event()
+        self._held = [] if word in ADDS else None
+        for place in places:
+            self._backends[place].say(encode_command(word, *names))
+        await self._confirmed.wait()
+        self._asked, self._owed = b"", {}
+        return self._refusal
+
+    async def _try_again(self, attempts: Attempts, slot: int, why: bytes = b"") -> None:
+        if self._client.leaves:
+            self._miss()
+        if not await attempts.again(why):
+            raise CommandError(attempts.timed_out(max(slot, 0))[1:-2])
+
+    def _close_if_empty(self, slot: int) -> None:
+        """The connection for a slot ends with its last channel, because the slot may move meanwhile."""
+        if slot >= 0 and not self._names.get(("shard channels", slot)):
+            self._names.pop(("shard channels", slot), None)
+            if (backend := self._backends.pop(slot, None)) is not None:
+                backend.close_after_reply("it has no subscriptions")
 
     def _stands_for_zero(self, name: bytes) -> int:
-        return self._unnamed_database if OF_DATABASE_ZERO.match(name) else 0
+        return self._unnamed_database if _OF_DATABASE_ZERO.match(name) else 0
 
-    def _event_names(self, number: int) -> dict[bytes, list[bytes]]:
-        return {
-            word: [
-                name for name in self._names.get((kind, EVENTS), ()) if self._stands_for_zero(name) == number
-            ]
-            for word, kind in ADDS.items()
-        }
+    # --- messages -------------------------------------------------------------------------------------
 
-    async def _send(self, words: list[bytes]) -> None:
-        name, names = words[0].lower(), words[1:]
-        kind = ADDS.get(name) or TAKES[name]
-        slot = one_slot(names, ANY_SLOT) if kind == "shard channels" else ANY_SLOT
-        if not names and slot == ANY_SLOT and kind == "shard channels":  # unsubscribe on all shards
-            subscribed = [list(known) for (each, _), known in self._names.items() if each == kind and known]
-            for known in subscribed:
-                await self._send([name, *known])
-            if not subscribed:
-                self._client.write(_nothing_received(self._client, words[0]))
-            return
-        until_s = trio.current_time() + self._timeout_ms / 1000
-        while trio.current_time() < until_s or self._client.engine.paused:
-            if connection := self._backends.get(slot) or await self._listen(slot):
-                self._awaited = max(1, len(names) or len(self._names.get((kind, slot), ())))
-                self._refusal, self._confirmed = b"", trio.Event()
-                self._asked = (slot, name)
-                connection.say(encode_command(*words))
-                await self._confirmed.wait()
-                self._asked = (ANY_SLOT, b"")
-                if slot != ANY_SLOT and not self._names.get((kind, slot)):  # the slot may move meanwhile
-                    self._names.pop((kind, slot), None)
-                    self._backends.pop(slot, None)
-                    self._pump.close(connection, "it has no subscriptions")
-                if not self._refusal:
-                    return
-            if self._client.leaves:
-                self._miss()
-            await trio.sleep(RETRY_INTERVAL_S)
-        raise CommandError(timed_out(max(slot, 0), self._timeout_ms, self._refusal)[1:-2])
-
-    async def _listen(self, slot: int) -> Backend | None:
-        address = self.links.owner(max(slot, 0))  # PUBLISH goes to the owner of slot 0 too
-        backend = None if address is None else await self.links.open(address, listens=True)
-        if backend is not None:
-            self._adopt(slot, backend, partial(self._on_message, slot))
-        return backend
-
-    def _on_message(self, slot: int, message: bytes) -> None:
+    def _on_message(self, place: Place, message: bytes) -> None:
         """Handles a message, a confirmation or an error from a node."""
-        if message.startswith(REFUSALS):
+        if self.monitors:
+            if self._client.listens:
+                self._pass_on(message)
+            return
+        if message.startswith(b"-"):
             self._refusal = message
             self._confirmed.set()
             return
-        if message.startswith(b"-"):
-            self._answered(message, self._awaited)
-            return
         _, _, word, rest = message.split(b"\r\n", 3)
-        kind = ADDS.get(word) or TAKES.get(word)
-        if kind is None:
-            self._pass_on(message)
-            return
-        names = self._names.setdefault((kind, slot), set())
-        if not rest.startswith((b"$-1", b"_")):
-            length, _, rest = rest.partition(b"\r\n")
-            name = rest[: int(length[1:])]
-            names.add(name) if word in ADDS else names.discard(name)
-        elif self._client.resp == 2:
-            message = message.replace(b"_", b"$-1")
-        # A node also sends `sunsubscribe` by itself, when the channel's slot moves away.
-        confirms = self._asked == (slot, word)
-        self._answered(message[: message.rindex(b":")] + b":%d\r\n" % self._count(kind), int(confirms))
-        if not names and slot != self._asked[0] and slot in self._backends:
-            del self._names[kind, slot]
-            self._backends.pop(slot).close_after_reply("its slot has moved")
-            if not self.count and not self._client.blocked:
+        if word == self._asked and place in self._owed:
+            self._owed[place] -= 1
+            if not any(self._owed.values()):
+                self._confirmed.set()
+        elif word == b"sunsubscribe" and isinstance(place, int):
+            self._on_slot_moved(place, _first_bulk(rest)[0])
+        elif word.endswith(b"message"):
+            self._on_published(place, message, _first_bulk(rest)[1] if word == b"pmessage" else rest)
+
+    def _on_slot_moved(self, slot: int, name: bytes) -> None:
+        """A node ends a subscription by itself when the channel's slot moves away."""
+        self._names.get(("shard channels", slot), set()).discard(name)
+        self._confirm(b"sunsubscribe", name)
+        if slot not in self._owed:
+            self._close_if_empty(slot)
+            if not any(self.counts()) and not self._client.blocked:
                 self._on_empty()
 
-    def _answered(self, message: bytes, count: int) -> None:
-        self._write(message)
-        self._awaited -= count
-        if self._awaited <= 0:
-            self._confirmed.set()
+    def _on_published(self, place: Place, message: bytes, from_channel: bytes) -> None:
+        if isinstance(place, tuple):
+            if _EVENT_CHANNEL.match(from_channel, from_channel.index(b"\n") + 1):
+                if (hot := self.links.pool.hot) is not None:  # the client may read the key next
+                    hot.forget()
+                message = _as_of_zero(message) if place[1] else message
+            elif place != (self._home, 0):  # what clients publish reaches every primary
+                return
+        if self._held is None:
+            self._pass_on(message)
+        elif len(self._held) < HELD_MAX:
+            self._held.append(message)
+        else:
+            self._miss()
 
-    def end(self) -> None:
-        self._confirmed.set()
-        for events in self._events.values():
-            events.end()
-        super().end()
+    def _release_messages(self) -> None:
+        held, self._held = self._held, None
+        for message in held or ():
+            self._pass_on(message)
+
+    def _confirm(self, word: bytes, name: bytes | None) -> None:
+        """Writes a confirmation. As in Redis, shard channels are counted separately."""
+        channels, patterns, shard_channels = self.counts()
+        count = shard_channels if (ADDS.get(word) or TAKES[word]) == "shard channels" else channels + patterns
+        head, null = (b"*3", b"$-1\r\n") if self._client.resp == 2 else (b">3", b"_\r\n")
+        told = null if name is None else encode_bulk(name)
+        self._client.write(b"%b\r\n%b%b:%d\r\n" % (head, encode_bulk(word), told, count))
+
+    def _pass_on(self, message: bytes) -> None:
+        if 0 < self._pump.pubsub_hard_limit_bytes < self._client.output_pending_bytes:
+            self._pump.close(self._client, "it does not read its messages")
+        elif self.monitors:
+            self._client.write(message)
+        else:  # it may have sent HELLO since it subscribed
+            self._client.write((b"*" if self._client.resp == 2 else b">") + message[1:])
 
 
-class Monitors(Listener):
-    """MONITOR through the proxy: relays the MONITOR output of all primaries."""
+def _first_bulk(data: bytes) -> tuple[bytes, bytes]:
+    """The content of the bulk string at the front, and what follows it."""
+    length, _, rest = data.partition(b"\r\n")
+    return rest[: int(length[1:])], rest[int(length[1:]) + 2 :]
 
-    async def begin(self) -> bytes:
-        """Starts MONITOR on all primaries, and returns the client's reply. Earlier output is dropped."""
-        for address, slot in zip(self.links.owners, self.links.routes.slots, strict=True):
-            try:
-                backend = await self.links.open(address, listens=True)
-            except LoginRefused as error:
-                return error.reply
-            if backend is None:
-                return b"-ERR %b cannot be reached\r\n" % str(address).encode()
-            self._adopt(slot, backend, self._on_message)
-            [reply] = await send_and_wait(backend, encode_command("MONITOR"))
-            if reply.startswith(b"-"):
-                return reply
-        return b"+OK\r\n"
 
-    def _on_message(self, line: bytes) -> None:
-        if self._client.listens:
-            self._pass_on(line)
+def _as_of_zero(message: bytes) -> bytes:
+    """The message with database 0 in its channel and its pattern."""
+    kind, *names, payload = cast("list[bytes]", ReplyParser().feed(b"*" + message[1:])[0])
+    renamed = (_OF_ANY_DATABASE.sub(b"@0", name, count=1) for name in names)
+    return encode_command(kind, *renamed, payload)

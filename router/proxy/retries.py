@@ -17,21 +17,20 @@ from typing import TYPE_CHECKING, Final, NamedTuple, cast
 import trio
 
 from client.resp import encode_command
-from client.topology import Address, BadView, parse_address
 from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT
 from node.engine.proxy.forwarding import after_loss
 from node.network.boundary import boundary
+from router.proxy.attempts import PAUSES_MS, Attempts, timed_out
 from router.proxy.node_connections import BROKEN, LoginRefused, NodeConnections, send_and_wait, serving
 from router.proxy.repeats import Aspect, commands_of, footprint_of, is_repeatable, unrepeatable
 from router.proxy.suspect_requests import NOT_RESENT, suspect_error
 
 if TYPE_CHECKING:
+    from client.topology import Address
     from node.engine.proxy.backends import Backend
     from node.engine.proxy.forwarding import Client
     from node.engine.sockets.pump import Pump
 
-PAUSE_MS: Final = 1
-PAUSE_MAX_MS: Final = 50
 POLL_INTERVAL_S: Final = 1.0
 REFUSALS: Final = (
     b"-MOVED ", b"-ASK ", b"-TRYAGAIN ", b"-CLUSTERDOWN ", b"-LOADING ", b"-MASTERDOWN ", b"-READONLY ",
@@ -71,36 +70,17 @@ class Unanswered(NamedTuple):
         return self.why not in BROKEN and not self.why.startswith(REFUSALS)
 
 
-def redirection(reply: bytes) -> Address | None:
-    """The address in a MOVED or ASK reply; None for any other reply."""
-    words = reply.split()
-    if words[:1] not in ([b"-ASK"], [b"-MOVED"]) or len(words) != 3:
-        return None
-    try:
-        return parse_address(words[2].decode("latin-1"))
-    except BadView:
-        return None
-
-
 class Retries:
     """Resends requests until they are answered or time out.
 
     Args:
         start: starts a task that may run as long as the router.
-        changed: waits for new routes, for at most the given seconds.
         timeout_ms: returns the current limit for a request, over all its attempts.
     """
 
-    def __init__(
-        self,
-        pump: Pump,
-        start: Callable[..., None],
-        changed: Callable[[float], Awaitable[None]],
-        timeout_ms: Callable[[], int],
-    ) -> None:
+    def __init__(self, pump: Pump, start: Callable[..., None], timeout_ms: Callable[[], int]) -> None:
         self._pump = pump
         self._start = start
-        self._changed = changed
         self.timeout_ms = timeout_ms
         self._back: dict[Client, trio.Event] = {}  # set when all resent requests have returned
 
@@ -130,14 +110,16 @@ class Retries:
         Raises:
             Broken: they must not run twice, and it is unknown whether they were executed.
         """
-        begun_ms = since_ms or links.pool.engine.monotonic_now_ms
-        why, lost_before, may_have_run = after, False, False
+        attempts = Attempts(links, self.timeout_ms(), why=after, since_ms=since_ms)
+        lost_before = may_have_run = False
         while True:
-            if why.startswith(b"-ASK "):
-                got = await _ask_there(links, why, request, replies)
+            if attempts.target is not None:
+                got = await _ask_there(links, attempts.target, request, replies)
             else:
-                got = await _attempt(links, links.pool.backend(slot), request, replies, again=bool(why))
-            last, was_redirected = got[-1], why.startswith(b"-ASK ")
+                got = await _attempt(
+                    links, links.pool.backend(slot), request, replies, again=bool(attempts.why)
+                )
+            last = got[-1]
             if last in (UNKNOWN, SILENT):
                 if error := _blame(request, last, lost_before=lost_before):
                     return error
@@ -147,12 +129,11 @@ class Retries:
                     raise Broken
                 lost_before, may_have_run = lost_before or last == UNKNOWN, True
             why = last if last in BROKEN else refusal_among(got) or b""
-            passed_ms = links.pool.engine.monotonic_now_ms - begun_ms
-            if not why or passed_ms > self.timeout_ms() or links.pool.unavailable_reason(slot):
-                reply = (links.refusal or timed_out(slot, passed_ms, why)) if why else final_reply(got)
+            if not why or links.pool.unavailable_reason(slot) or not await attempts.again(why):
+                reply = (
+                    (links.refusal or timed_out(slot, attempts.passed_ms, why)) if why else final_reply(got)
+                )
                 return after_loss(reply) if may_have_run else reply
-            if was_redirected or not why.startswith(b"-ASK "):
-                await self._changed(min(max(PAUSE_MS, passed_ms / 4), PAUSE_MAX_MS) / 1000)
 
     async def ask_each(self, links: NodeConnections, requests: Sequence[tuple[int, bytes]]) -> list[bytes]:
         """`ask` for each (slot, request), several at a time. Raises Broken as `ask` does."""
@@ -195,7 +176,8 @@ class Retries:
             del self._back[client]
 
     async def _round(self, client: Client, links: NodeConnections, lost_before: set[int]) -> None:
-        passed_ms = client.engine.monotonic_now_ms - client.retry_ms
+        attempts = Attempts(links, self.timeout_ms(), since_ms=client.retry_ms)
+        passed_ms = attempts.passed_ms
         if not self._answer_hopeless(client, links, passed_ms, lost_before):
             return
         requests = _unanswered(client)
@@ -204,8 +186,8 @@ class Retries:
             if each.slot in moving and not await self._resend_alone(client, links, each):
                 return
         requests = [each for each in requests if each.slot not in moving]
-        if requests and (passed_ms > PAUSE_MAX_MS or not any(each.why in BROKEN for each in requests)):
-            await self._changed(min(max(PAUSE_MS, passed_ms / 4), PAUSE_MAX_MS) / 1000)
+        if requests and (passed_ms > PAUSES_MS[1] or not any(each.why in BROKEN for each in requests)):
+            await attempts.pause()
             if client.closing:
                 return
         sent = []
@@ -215,7 +197,7 @@ class Retries:
             if sent[-1] and why == UNKNOWN:
                 lost_before.add(number)
         if sent and not any(sent):  # there is no connection yet
-            await self._changed(PAUSE_MS / 1000)
+            await attempts.pause()
 
     async def _resend_alone(self, client: Client, links: NodeConnections, each: Unanswered) -> bool:
         """Resends a request, and waits for its final reply. Returns whether the client is still there."""
@@ -311,11 +293,10 @@ async def _attempt(
     return await send_and_wait(backend, request, replies)
 
 
-async def _ask_there(links: NodeConnections, why: bytes, request: bytes, replies: int) -> list[bytes]:
-    """`_attempt` at the node in the ASK reply `why`."""
-    address = redirection(why)
-    backend = None if address is None else links.known(address)
-    if address is not None and (backend is None or backend.closing):
+async def _ask_there(links: NodeConnections, address: Address, request: bytes, replies: int) -> list[bytes]:
+    """`_attempt` at the node that an ASK has named."""
+    backend = links.known(address)
+    if backend is None or backend.closing:
         try:
             backend = await links.open(address)
         except LoginRefused as error:
@@ -373,9 +354,3 @@ def final_reply(replies: Sequence[bytes]) -> bytes:
 
 class Broken(Exception):
     """The connection broke after a request that must not be sent twice."""
-
-
-def timed_out(slot: int, passed_ms: int, why: bytes = b"") -> bytes:
-    """The error for a request that no node served in time."""
-    last = b"" if not why.startswith(b"-") else b"; the last node said: " + why[1:].rstrip()
-    return b"-CLUSTERDOWN no node has served slot %d for %d ms%b\r\n" % (slot, passed_ms, last)

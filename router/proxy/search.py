@@ -7,12 +7,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-import trio
-
 from client.resp import encode_command
 from node.commands import all_commands
 from node.engine.proxy.backends import UNSENT
-from router.proxy.dedicated_connections import RETRY_INTERVAL_S, send_and_watch
+from router.proxy.attempts import Attempts
+from router.proxy.dedicated_connections import send_and_watch
 from router.proxy.node_connections import BROKEN, NodeConnections
 from router.proxy.retries import REFUSALS, Broken
 from router.proxy.suspect_requests import suspect_error
@@ -41,10 +40,10 @@ async def forward(
     request, writes = encode_command(*words), name in WRITES
     for slot in links.routes.slots if writes else ():
         client.wrote_to(slot)
-    until_s, turn = trio.current_time() + timeout_ms / 1000, client.id + client.command_count
+    attempts, turn = Attempts(links, timeout_ms), client.id + client.command_count
     refusal = b"-CLUSTERDOWN no node has taken the request for %d ms\r\n" % timeout_ms
     asked: set[Address] = set()
-    while trio.current_time() < until_s:
+    while True:
         turn += 1
         if links.owners:
             address = links.owners[turn % len(links.owners)]
@@ -62,8 +61,8 @@ async def forward(
                 refusal = reply
             else:
                 return reply
-        await trio.sleep(RETRY_INTERVAL_S)
-    return refusal
+        if not await attempts.again():
+            return refusal
 
 
 async def _ask(pump: Pump, links: NodeConnections, address: Address, request: bytes) -> bytes:

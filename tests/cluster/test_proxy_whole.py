@@ -6,6 +6,7 @@ import os
 import re
 import signal
 import socket
+import time
 from contextlib import ExitStack, closing, contextmanager, nullcontext
 from itertools import product
 
@@ -13,14 +14,18 @@ import pytest
 
 from bench.harness.samples import rows, sample
 from client.resp import ReplyParser, encode_command
+from client.topology import parse_fields
 from router.commands import has_keys
 from router.proxy import command_routing
 from router.proxy.dedicated_connections import waits
+from router.proxy.info import FRESH_S
+from router.proxy.info_rules import CLIENT_LIST, INFO, ONE_SERVER, fields_with, rule_of
+from router.proxy.info_rules import JOINS as JOINS_OF_INFO
 from router.proxy.proxy import HANDLED_IN_PYTHON
 from router.proxy.reports import JOINS
 from router.proxy.retries import REFUSALS
 from tests.cluster.local import running_cluster
-from tests.support.oracle import Ours, Wire
+from tests.support.oracle import NodeServer, Ours, Wire
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -575,6 +580,72 @@ def test_monitoring_reads_the_truth(cluster, say, connect):
     assert say.value("LASTSAVE") == min(connect(port).value("LASTSAVE") for port in cluster.ports)
 
 
+def test_each_field_of_info_follows_its_rule(cluster, say, connect):
+    def read(talk):
+        return parse_fields(talk("INFO everything"))
+
+    nodes = list(map(connect, cluster.ports))
+    for line in ("CONFIG RESETSTAT", "MGET a b none other", "EXPIRE a 100", "EVAL return(1) 1 a"):
+        assert not say(line).startswith(b"-")
+    assert not [name for name in read(say) if name.startswith("errorstat_")]
+    unmet = {name for name in read(say) if name in read(nodes[0]) and rule_of(name) in JOINS_OF_INFO}
+    assert len(unmet) > 70
+    assert [name for name in read(say) if rule_of(name) is None] == []
+    named = {name for rule in INFO for name in fields_with(rule) if rule != "router"}
+    assert {name.partition("_")[0] for name in named - read(say).keys()} <= {"tiering", "search"}
+
+    def are_met():
+        """Some figures change all the time, so each must lie between a look before and one after."""
+        before, _, own, after = list(map(read, nodes)), time.sleep(FRESH_S), read(say), list(map(read, nodes))
+        for name in list(unmet):
+            looks = [[each[name] for each in look] for look in (before, after)]
+            if rule_of(name) == "worst":
+                is_met = own[name] in looks[0]
+            else:
+                low, high = sorted(JOINS_OF_INFO[rule_of(name)](map(int, look)) for look in looks)
+                is_met = low <= int(own[name]) <= high
+            unmet.difference_update([name] * is_met)
+        return not unmet
+
+    wait_until(are_met, "all fields", describe=lambda: unmet)
+    assert ONE_SERVER.items() <= read(say).items()
+
+
+def test_info_and_client_list_show_what_connections_remember(say, connect):
+    """The same clients at a stand-alone node give the same figures."""
+    states = (
+        "SUBSCRIBE a __keyevent@0__:set|PSUBSCRIBE * b*", "SSUBSCRIBE c", "WATCH {a}1 {a}2|WATCH {a}3",
+        "HELLO 3|CLIENT TRACKING ON BCAST", "CLIENT TRACKING ON", "SELECT 1|BLPOP x y 0", "MULTI|GET a",
+        "MONITOR",
+    )  # fmt: skip
+
+    def look(talk):
+        info = parse_fields(talk("INFO clients stats"))
+        lines = [
+            dict(each.split("=") for each in line.split())
+            for line in talk.value("CLIENT LIST").decode().splitlines()
+        ]
+        assert all(line.keys() <= set(" ".join(CLIENT_LIST.values()).split()) for line in lines)
+        shown = [*CLIENT_LIST["clients"].split(), "db", "multi", "resp"]
+        return (
+            {name: info[name] for name in fields_with("clients") if name != "connected_clients"},
+            int(info["connected_clients"]) - len(lines),
+            {line["name"]: [line[name] for name in shown] for line in lines if line["name"].startswith("c")},
+            talk("PUBSUB NUMPAT"),
+        )
+
+    with NodeServer() as node:
+        alone = connect(node.port)
+        for number, lines in enumerate(states):
+            for talk in (connect(), connect(node.port)):
+                talk.send(f"CLIENT SETNAME c{number}", *lines.split("|"))
+        wait_until(
+            lambda: len(look(alone)[2]) == len(states) and look(say) == look(alone),
+            "the same figures",
+            describe=lambda: (look(say), look(alone)),
+        )
+
+
 def test_a_transaction_cannot_become_a_tunnel(cluster, connect):
     node = connect(cluster.port)
     assert (
@@ -592,6 +663,8 @@ def test_the_memcached_port_is_one_cache(cluster, say, connect):
         assert [connect(port).value("CONFIG GET maxmemory")[1] for port in cluster.ports] == [
             b"%d" % (32 << 20)
         ] * 2
+        client.sendall(b"cache_memlimit 10\r\n")
+        assert client.recv(100) == b"OK\r\n"
     finally:
         assert [connect(port)("CONFIG SET maxmemory 0") for port in cluster.ports] == [OK, OK]
     client.sendall(b"ma counter N0 T60\r\n")

@@ -30,6 +30,7 @@ class Nodes:
             first, last = (16_384 * part // OWNERS for part in (owner, owner + 1))
             self.engine.set_slot_range(first, last - 1, owner)
         self.pool = Pool(self.engine, routings_of(self.engine.registry, all_commands(), HANDLED_IN_PYTHON))
+        self.pool.uses_hot = True
         self.refused: list[Client] = []
         self.aside: list[tuple[str, list[bytes]]] = []
         self.pool.on_retry = self.refused.append

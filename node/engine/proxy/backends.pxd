@@ -67,8 +67,10 @@ cdef class Pool:
     cdef readonly list waiting  # clients that wait for a usable connection
     cdef public Hot hot  # the hot-key state, shared by all pools; or None
     cdef public object scripts  # the scripts that clients have run (router/proxy/scripts.py); None: not recorded
-    cdef public bint tracked  # the nodes track the keys read here, so the hot-key cache and replicas must not answer
-    cdef public dict subscribing  # the clients whose subscriptions PUBLISH must not overtake, shared by all pools; or None
+    cdef public bint uses_hot  # `hot` may answer its clients' reads. Otherwise it only learns of their writes
+    cdef public dict changing  # the clients whose change of state is not in force yet, shared by all pools; or None
+    cdef public object holds  # callable(client, name, whether it may write): the request waits for them, until Client.go_on
+    cdef public object state_of  # callable(client): what node connections remember for it
     cdef public object on_retry  # callable(client): all requests that the client must resend are known
     cdef public object handle_in_python  # callable(client, name, words): answers with Client.finish
     cdef public object needs_all_shards  # callable(words): whether one shard could run only a part of the command

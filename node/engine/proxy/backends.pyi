@@ -40,8 +40,10 @@ class Pool:
     waiting: list[Client]
     hot: Hot | None
     scripts: Any
-    tracked: bool
-    subscribing: dict[Client, float] | None
+    uses_hot: bool
+    changing: dict[Client, Any] | None
+    holds: Callable[[Client, str, bool], bool]
+    state_of: Callable[[Client], object] | None
     on_retry: Callable[[Client], None]
     handle_in_python: Callable[[Client, str, list[bytes]], None]
     needs_all_shards: Callable[[list[bytes]], bool] | None

@@ -312,6 +312,8 @@ cdef class Client(Requester):
                 return WAITS
         if self.transaction is not None and is_queued(command):
             return self._queue(command)
+        if self.pool.changing and not command.flags & FLAG_READONLY and self.pool.holds(self, command.name, _may_write(command)):
+            return self._wait_for_replies(0)
         if routing == ROUTING_IN_PYTHON or self.subscribed:
             return self._hand_to_python(command)
         if routing == ROUTING_OWN or routing == ROUTING_REFUSED:
@@ -333,15 +335,13 @@ cdef class Client(Requester):
             self._refuse(self.crossslot_error)
             _report_crossslot(self, command.name)
             return TAKEN
-        if command.flags & FLAG_PUBSUB and self.pool.subscribing:
-            return self._hand_to_python(command)
         if slot == NO_KEYS:
             # Any node can answer it. PUBLISH counts the subscribers of its node, and the proxy's are at the owner of slot 0.
             slot = 0 if command.flags & FLAG_PUBSUB else <int> (self.id & 16383)
         reads = command.flags & (FLAG_READONLY | FLAG_WRITE) == FLAG_READONLY and not self.is_watching
         if routing == ROUTING_SCRIPT and self.pool.scripts is not None:
             self.pool.scripts.asked_for(self.pool.find(slot, reads, self), command.name, span_bytes(self.argv[1]))
-        if self.pool.hot is None or self.pool.tracked or not reads:
+        if not reads or not self.pool.uses_hot or self.pool.hot is None or self.listens:
             outcome = self._send_one(slot, reads, raw)
         elif self.pool.hot.keep_ms > 0 and self.argc == 2 and command.name == "get" and _may_read_cached(self, command):
             outcome = self._send_hot(slot, raw)
@@ -643,6 +643,11 @@ cdef class Client(Requester):
         return f"CROSSSLOT Keys in request don't hash to the same slot: {remedy}".encode()
 
     @property
+    def state_at_nodes(self):
+        """What node connections remember for it. CLIENT LIST shows that."""
+        return None if self.pool.state_of is None else self.pool.state_of(self)
+
+    @property
     def is_idle(self):
         """Whether it has no request under way and no open transaction."""
         return self.first == self.next and not self.blocked and not self.in_waiting and self.transaction is None
@@ -700,6 +705,12 @@ cdef class Client(Requester):
             self.in_waiting = True
             self.pool.waiting.append(self)
         return WAITS
+
+    def go_on(self):
+        """Takes up the request that Pool.holds has held."""
+        self.waits = False
+        if self.waker is not None:
+            self.waker(self)
 
     def refuse(self, bytes text not None):
         """Makes the client's next request fail with this error, because it has waited too long for a node."""

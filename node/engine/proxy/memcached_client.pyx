@@ -128,6 +128,8 @@ cdef class MemcachedClient(Client):
                 return self._answer(line, raw)
         if self.engine.pause_mode != PAUSE_NONE and self._is_paused(FLAG_WRITE):  # a node holds every MEMCACHED
             return WAITS
+        if self.pool.changing and line.verb != VERB_GET and line.verb != VERB_GETS and self.pool.holds(self, "memcached", True):
+            return self._wait_for_replies(0)
         if VERB_FLUSH_ALL <= line.verb <= VERB_LIST or (line.verb <= VERB_GETS and self._asks_for_nodes()):
             return self._hand_line_to_python(line, raw)
         if self.argc <= first_key:

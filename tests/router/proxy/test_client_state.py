@@ -249,6 +249,36 @@ async def test_a_client_whose_request_has_timed_out_can_log_in_again(nursery, tm
                 assert [await client.reply(), await client.reply()] == [b"OK", 1]
 
 
+@pytest.mark.parametrize("first", ["node", "router"])
+async def test_only_kept_connections_outlive_the_first_password(nursery, tmp_path, first):
+    node, address = await start_node(nursery, tmp_path)
+    async with proxy_for(address, tmp_path) as (router, proxy), talking(proxy, "GET k") as kept:
+        [links] = router.proxy.states.all_links()
+        (node if first == "node" else router).users.set_user("default", [">pw"])
+        await kept.send(b"BLPOP", b"none", b"0.001")  # it needs a new node connection
+        await until(lambda: links.identity.password is None or first == "node")
+        (router if first == "node" else node).users.set_user("default", [">pw"])
+        # This node is in no cluster, so it lets no router act for a user. The client must not stay in vain.
+        with pytest.raises(trio.BrokenResourceError), trio.fail_after(20):  # noqa: PT012
+            await kept.reply()
+            await kept(b"SUBSCRIBE", b"news")
+            await kept.reply()
+        async with talking(proxy) as stranger:
+            assert "NOAUTH" in str(await stranger(b"GET", b"k"))
+            [client] = router.proxy.states.clients()
+            assert router.proxy.states.of(client).identity.password == b""
+
+
+async def test_the_router_does_not_act_for_a_login_that_no_node_has_accepted(nursery, tmp_path):
+    node, address = await start_node(nursery, tmp_path)
+    node.users.set_user("default", [">pw"])
+    async with proxy_for(address, tmp_path) as (router, proxy), talking(proxy) as early:
+        assert "NOAUTH" in str(await early(b"GET", b"k"))
+        router.users.set_user("default", [">pw"])
+        with pytest.raises(trio.BrokenResourceError), trio.fail_after(20):
+            await early.reply()
+
+
 async def test_a_watch_ends_when_it_would_at_a_node(nursery, tmp_path):
     node, address = await start_node(nursery, tmp_path)
     async with proxy_for(address, tmp_path) as (_, proxy):

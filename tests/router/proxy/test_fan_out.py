@@ -5,9 +5,10 @@ from __future__ import annotations
 import pytest
 
 from client.topology import Address
+from router.proxy.attempts import redirection
 from router.proxy.dedicated_connections import shortened, waits
 from router.proxy.fan_out import join_of, scan_slot, scanned
-from router.proxy.retries import is_repeatable, redirection
+from router.proxy.repeats import is_repeatable
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ import trio
 from client.topology import Address
 from node.engine.data.database_layout import DatabaseLayout
 from node.monitoring.info import collect, section_names
-from router.proxy.info import COUNTERS, FRESH_S, GAUGES, SAME_EVERYWHERE, WAIT_S, PrimaryReports
+from router.proxy.info import FRESH_S, WAIT_S, PrimaryReports
 from router.proxy.node_connections import SlotOwners
 from tests.support.oracle import Ours
 
@@ -40,7 +40,9 @@ class Shards:
         await self.reports.refresh(SlotOwners(owners, slots=(0, 1)), self.ask)
         self.waited_s = trio.current_time() - began_s
         sections = collect(self.router, section_names(["all"]))
-        self.reports.add_to(sections, layout=DatabaseLayout(16, frozenset({0, 1})), forwarded={"get"})
+        self.reports.apply_rules(
+            sections, clients=tuple, layout=DatabaseLayout(16, frozenset({0, 1})), forwarded={"get"}
+        )
         return {name: value for fields in sections.values() for name, value in fields}
 
 
@@ -55,7 +57,6 @@ async def shards(nursery):
 async def test_the_primaries_are_added_up(shards, autojump_clock):
     shards.run(1, "SELECT 1", "SET a 1")
     found = await shards.info()
-    assert {*GAUGES, *COUNTERS, *SAME_EVERYWHERE} <= found.keys()
     assert (found["keyspace_hits"], found["keyspace_misses"]) == (2, 2)
     assert (found["maxmemory_human"], found["maxmemory_policy"]) == ("20.00M", "allkeys-lfu")
     assert found["used_memory"] == sum(each.engine.keyspace.memory()["used_bytes"] for each in shards.nodes)

@@ -1,0 +1,100 @@
+"""The one rule by which the proxy tries again: for a request, a subscription or a connection.
+
+A first ASK is followed at once. After any other refusal the proxy pauses for a quarter of the time that has
+passed, or until the routes or connections change. It gives up at the timeout, but not during CLIENT PAUSE.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from client.topology import Address, BadView, parse_address
+
+if TYPE_CHECKING:
+    from router.proxy.node_connections import NodeConnections
+
+PAUSES_MS: Final = (1, 50)
+
+
+class Attempts:
+    """The attempts of one request.
+
+    Args:
+        timeout_ms: the limit over all of them; may be infinite.
+        why: the refusal of an attempt that was made already.
+        since_ms: when the timeout began, if not now.
+        pauses_ms: the shortest and the longest pause.
+    Attributes:
+        why: the last refusal, or the marker of a broken connection; empty before the first.
+        target: the node that an ASK has named for the next attempt; None: the slot's owner.
+    """
+
+    def __init__(
+        self,
+        links: NodeConnections,
+        timeout_ms: float,
+        *,
+        why: bytes = b"",
+        since_ms: int = 0,
+        pauses_ms: tuple[int, int] = PAUSES_MS,
+    ) -> None:
+        self._links, self._engine = links, links.pool.engine
+        self._timeout_ms, self._pauses_ms = timeout_ms, pauses_ms
+        self._since_ms = since_ms or self._engine.monotonic_now_ms
+        self.why, self.target = why, _asked(why)
+
+    @property
+    def passed_ms(self) -> int:
+        """The part of the timeout that is used."""
+        return self._engine.monotonic_now_ms - self._since_ms
+
+    @property
+    def left_s(self) -> float:
+        """The part of the timeout that is left."""
+        return max(self._timeout_ms - self.passed_ms, 0) / 1000
+
+    def restart(self) -> None:
+        """Begins the timeout anew, because a node has served the request until now."""
+        self._since_ms = self._engine.monotonic_now_ms
+
+    async def again(self, why: bytes = b"") -> bool:
+        """Records a failed attempt, and waits until the next is due. Returns False at the timeout."""
+        was_redirected = self.target is not None
+        self.why, self.target = why, _asked(why)
+        if self._engine.paused:  # so are the primaries
+            self.restart()
+        if self.passed_ms >= self._timeout_ms:
+            return False
+        if was_redirected or self.target is None:
+            await self.pause()
+        return True
+
+    async def pause(self) -> None:
+        """Waits until another attempt may succeed."""
+        shortest_ms, longest_ms = self._pauses_ms
+        await self._links.wait_changed(min(max(shortest_ms, self.passed_ms / 4), longest_ms) / 1000)
+
+    def timed_out(self, slot: int) -> bytes:
+        """The client's error after the last attempt."""
+        return timed_out(slot, self.passed_ms, self.why)
+
+
+def redirection(reply: bytes) -> Address | None:
+    """The address in a MOVED or ASK reply; None for any other reply."""
+    words = reply.split()
+    if words[:1] not in ([b"-ASK"], [b"-MOVED"]) or len(words) != 3:
+        return None
+    try:
+        return parse_address(words[2].decode("latin-1"))
+    except BadView:
+        return None
+
+
+def _asked(reply: bytes) -> Address | None:
+    return redirection(reply) if reply.startswith(b"-ASK ") else None
+
+
+def timed_out(slot: int, passed_ms: int, why: bytes = b"") -> bytes:
+    """The error for a request that no node served in time."""
+    last = b"" if not why.startswith(b"-") else b"; the last node said: " + why[1:].rstrip()
+    return b"-CLUSTERDOWN no node has served slot %d for %d ms%b\r\n" % (slot, passed_ms, last)

@@ -1,0 +1,365 @@
+"""Owns what a client's connection remembers: login, database, subscriptions, tracking and watches.
+
+All of it lives on node connections that the client does not see, and one rule holds for all of it:
+
+    1. The reply comes when the state is in force at the nodes.
+    2. A later request of another client does not overtake it (state_changes.py).
+    3. Pushes keep their order with the replies.
+    4. If a node connection is lost, the state is restored without a gap, or else the client learns of it:
+
+    login, database, protocol   every new connection repeats them (Identity), also after a new password
+    tracking                    restored, and the client's whole cache is invalidated
+    WATCH                       EXEC fails, as if the key had changed
+    subscriptions, MONITOR      the client is closed
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from node.acl.users import DEFAULT
+from node.commands.arguments import shown
+from node.commands.client_filters import ConnectionState
+from node.engine.data.whole_databases import home_of, prefix_of
+from node.engine.proxy.backends import Backend
+from node.engine.proxy.forwarding import Client
+from router.proxy import client_tracking
+from router.proxy.node_connections import Identity, NodeConnections, SlotOwners
+from router.proxy.pubsub import ADDS, COMMANDS, KINDS, Listener, gets_events
+from router.proxy.state_changes import StateChanges
+
+if TYPE_CHECKING:
+    from node.engine.proxy.backends import Pool
+    from node.engine.requests.engine import Engine
+    from node.engine.requests.session import Session
+    from node.engine.sockets.pump import Pump
+    from router.proxy.dedicated_connections import DedicatedConnections
+
+CHANGES: Final = COMMANDS | {"client|tracking"}  # the commands that others must not overtake
+LOGIN_LOST: Final = "its password has changed, and the nodes do not let the router act for it"
+
+
+class ClientStates:
+    """The node connections of all clients, and what is remembered on them.
+
+    Args:
+        new_pool: creates a pool for one Identity.
+        start: starts a task that may run as long as the router.
+        dedicated: keeps the connections of watches and blocking commands.
+        timeout_ms: returns the current limit for a request.
+    """
+
+    def __init__(
+        self,
+        engine: Engine,
+        pump: Pump,
+        new_pool: Callable[[], Pool],
+        start: Callable[..., None],
+        dedicated: DedicatedConnections,
+        timeout_ms: Callable[[], int],
+    ) -> None:
+        self._engine, self._pump, self._new_pool, self._start = engine, pump, new_pool, start
+        self._dedicated, self._timeout_ms = dedicated, timeout_ms
+        self.changes = StateChanges(CHANGES, start)
+        self._of: dict[Pool, NodeConnections] = {}
+        self._joinable: dict[Identity, NodeConnections] = {}  # the others only keep the clients they have
+        self._listeners: dict[Client, Listener] = {}
+        self._routes = SlotOwners()
+        self._have_users_changed = False
+
+    # --- node connections -----------------------------------------------------------------------------
+
+    def clients(self) -> list[Client]:
+        """All clients of the proxy."""
+        return [each for each in self._pump.sessions.values() if isinstance(each, Client)]
+
+    def all_links(self) -> list[NodeConnections]:
+        """The node connections of all identities."""
+        return list(self._of.values())
+
+    def of(self, client: Client) -> NodeConnections:
+        """The node connections that the client uses now."""
+        return self._of[client.pool]
+
+    def links_for(
+        self, identity: Identity, on_push: Callable[[bytes], None] | None = None
+    ) -> NodeConnections:
+        """The node connections of this identity. They are opened if it is new."""
+        links = self._joinable.get(identity)
+        if links is None:
+            pool = self._new_pool()
+            pool.changing, pool.holds, pool.state_of = (
+                self.changes.changing,
+                self.changes.holds,
+                self._state_of,
+            )
+            pool.uses_hot = identity.may_read_stale
+            links = NodeConnections(identity, pool, self._pump, self._start, on_push)
+            pool.on_lanes_busy = links.on_lanes_busy
+            self._joinable[identity] = self._of[pool] = links
+            links.apply_routes(self._routes)
+        return links
+
+    def join(self, client: Client, identity: Identity) -> None:
+        """Gives a new client its node connections."""
+        self.review_logins()
+        client.join(self._pump, self.links_for(identity).pool)
+        _enter_database(client, identity)
+
+    def move(self, client: Client, identity: Identity) -> None:
+        """Switches the client to the node connections of this identity."""
+        old = self.of(client)
+        if identity != old.identity:
+            client.pool = self.links_for(identity, self._push_receiver(client, identity)).pool
+            if old.identity.owner:
+                self._end(old)
+        _enter_database(client, identity)
+
+    def change(self, client: Client, **changes: object) -> None:
+        """`move` to the client's identity with other values for these attributes."""
+        self.move(client, replace(self.of(client).identity, **changes))  # type: ignore[arg-type]
+
+    def reset(self, client: Client, first: Identity) -> None:
+        """RESET."""
+        self._stop_listening(client)
+        client.lead = None
+        self.move(client, first)
+
+    def gone(self, session: Session) -> None:
+        """Called by the pump when a connection has ended."""
+        if isinstance(session, Client):
+            self._stop_listening(session)
+            if self.of(session).identity.owner:
+                self._end(self.of(session))
+
+    def _end(self, links: NodeConnections) -> None:
+        if self._joinable.get(links.identity) is links:
+            del self._joinable[links.identity]
+        del self._of[links.pool]
+        links.end()
+        if links.pool.hot is not None:
+            links.pool.hot.forget()  # it knows a pool by its address, which the next one may get
+
+    def end_unused(self) -> None:
+        """Closes the node connections that have no clients."""
+        users = self._users_of_pools()
+        for links in [each for each in self._of.values() if each.pool not in users]:
+            self._end(links)
+
+    def _users_of_pools(self) -> dict[Pool, list[Client]]:
+        users = defaultdict(list)
+        for client in self.clients():
+            users[client.pool].append(client)
+        for client, listener in self._listeners.items():
+            users[listener.links.pool].append(client)
+        return users
+
+    def apply_routes(self, routes: SlotOwners) -> None:
+        """Adopts a new slot map."""
+        owners, self._routes = self._routes.owners, routes
+        for links in self.all_links():
+            links.apply_routes(routes)
+        if owners != routes.owners:
+            for listener in list(self._listeners.values()):
+                listener.check_routes()
+
+    async def check_greeting(self, links: NodeConnections, identity: Identity) -> None:
+        """Raises LoginRefused if a node refuses a connection with this identity."""
+        for address in () if identity in self._joinable else links.owners[:1]:
+            backend = await links.open(address, identity=identity)
+            if backend is not None:
+                self._pump.close(backend, "the connection's options were validated")
+
+    # --- logins ---------------------------------------------------------------------------------------
+
+    def on_login(self, session: Session, name: bytes, password: bytes) -> None:
+        """Switches the client to node connections of the user that the router has just authenticated."""
+        if isinstance(session, Client):
+            self.change(session, name=name, password=password)
+
+    def on_certified(self, session: Session) -> None:
+        """Like `on_login`, for a client that its certificate has logged in. The router vouches for it."""
+        if isinstance(session, Client):
+            self.change(session, name=session.user.name, password=None)
+
+    def on_users_changed(self) -> None:
+        """A password may have ended. The next `review_logins` finds out."""
+        self._have_users_changed = True
+
+    def review_logins(self, *, tokens: bool = False) -> None:
+        """Lets connections outlive their password, as on one server.
+
+        The router then logs in as itself, and acts as their user. It does so only for the clients that have
+        logged in, and only if a node has accepted that login too: a router may know the users late. Clients
+        that arrive afterwards do not get these node connections.
+
+        Args:
+            tokens: look also if no user has changed, because a token ends by itself.
+        """
+        has_changed, self._have_users_changed = self._have_users_changed, False
+        if not (has_changed or tokens):
+            return
+        doubtful = (each for each in self._of.values() if has_changed or each.identity.name)
+        outdated = [each for each in doubtful if self._is_outdated(each.identity)]
+        users = self._users_of_pools() if outdated else {}
+        for links in outdated:
+            before, clients = links.identity, users.get(links.pool, [])
+            known = [each for each in clients if each.authenticated]
+            if not (known and links.was_accepted):
+                for client in known:
+                    self._pump.close(client, LOGIN_LOST)
+                continue
+            del self._joinable[before]
+            links.identity = replace(before, name=before.name or DEFAULT.encode(), password=None)
+            links.on_login_refused = partial(self._close_clients, links)
+            self._joinable.setdefault(links.identity, links)
+            for client in clients:
+                if not client.authenticated and client.pool is links.pool:
+                    self.move(client, before)
+
+    def _is_outdated(self, identity: Identity) -> bool:
+        if identity.password is None:
+            return False
+        if not identity.name:  # memcached clients have no layout, and are asked for a login at once
+            return identity.layout is not None and not self._engine.default_user.open
+        return not self._engine.context.users.accepts(shown(identity.name), identity.password)
+
+    def _close_clients(self, links: NodeConnections) -> None:
+        for client in self._users_of_pools().get(links.pool, ()):
+            self._pump.close(client, LOGIN_LOST)
+
+    # --- subscriptions and MONITOR --------------------------------------------------------------------
+
+    def begin_change(self, client: Client, name: str, words: list[bytes]) -> None:
+        """The router has taken one of CHANGES. Call `changes.end` when it is answered."""
+        kind = ADDS.get(name.encode())
+        if name == "client|tracking":
+            hears_writes = any(word.lower() == b"bcast" for word in words)
+        else:
+            hears_writes = kind is not None and any(gets_events(kind, each) for each in words[1:])
+        self.changes.begin(client, hears_writes=hears_writes)
+
+    def speak(self, client: Client) -> None:
+        """The client may have changed its protocol."""
+        listener = self._listeners.get(client)
+        client.subscribed = client.resp == 2 and listener is not None and not listener.monitors
+        self.change(client, resp=client.resp)
+
+    async def subscribe(self, client: Client, words: list[bytes], unnamed_database: int) -> bytes:
+        """A command that subscribes or unsubscribes. Raises CommandError or LoginRefused."""
+        listener = self._listeners.get(client)
+        if listener is None or listener.monitors:
+            listener = self._new_listener(client, unnamed_database)
+        client.subscribed, client.listens = client.resp == 2, True
+        try:
+            await listener.send(words)
+        finally:
+            if not any(listener.counts()):
+                self._stop_listening(client)
+        return b""
+
+    async def monitor(self, client: Client) -> bytes:
+        """MONITOR. Raises CommandError or LoginRefused."""
+        try:
+            reply = await self._new_listener(client).monitor()
+            client.listens = True
+        finally:
+            if not client.listens:
+                self._stop_listening(client)
+        return reply
+
+    def _new_listener(self, client: Client, unnamed_database: int = 0) -> Listener:
+        self._stop_listening(client)
+        # These connections stay when the client turns tracking off.
+        links = self.links_for(replace(self.of(client).identity, tracking=(), owner=0))
+        on_empty = partial(self._stop_listening, client)
+        listener = Listener(client, links, self._pump, self._timeout_ms, on_empty, unnamed_database)
+        self._listeners[client] = listener
+        return listener
+
+    def _stop_listening(self, client: Client) -> None:
+        client.subscribed = client.listens = False
+        listener = self._listeners.pop(client, None)
+        if listener is not None:
+            listener.end()
+
+    def repeated_patterns(self) -> int:
+        """By how much the primaries' sum of PUBSUB NUMPAT is too high, for this router's clients."""
+        everywhere = {name for name in self._names("patterns") if gets_events("patterns", name)}
+        return len(everywhere) * max(len(self._routes.owners) - 1, 0)
+
+    def _names(self, kind: str) -> set[bytes]:
+        return {name for listener in self._listeners.values() for name in listener.names(kind)}
+
+    # --- tracking -------------------------------------------------------------------------------------
+
+    async def track(self, client: Client, words: list[bytes]) -> None:
+        """CLIENT TRACKING ON. Nodes track keys per connection, so the client gets its own connections.
+
+        Raises:
+            CommandError, LoginRefused: the options are wrong.
+        """
+        links = self.of(client)
+        said = client_tracking.tracked(links.identity.tracking, words, self._pump)
+        await self.check_greeting(links, replace(links.identity, tracking=said, owner=client.id))
+        self.change(client, tracking=client_tracking.still_valid(said), owner=client.id)
+        await self.of(client).begin_tracking()
+
+    def stop_tracking(self, client: Client) -> None:
+        """CLIENT TRACKING OFF."""
+        client.lead = None
+        self.change(client, tracking=(), owner=0)
+
+    def _push_receiver(self, client: Client, identity: Identity) -> Callable[[bytes], None] | None:
+        receiver, hot = client_tracking.push_receiver(client, identity, self._pump), client.pool.hot
+        if receiver is None or hot is None:
+            return receiver
+
+        def receive(message: bytes) -> None:
+            hot.forget()  # the client may fill its cache again over a connection that is not tracked
+            receiver(message)
+
+        return receive
+
+    # --- what monitoring sees -------------------------------------------------------------------------
+
+    def _state_of(self, client: Client) -> ConnectionState:
+        identity, listener = self.of(client).identity, self._listeners.get(client)
+        return ConnectionState(
+            subscriptions=(0, 0, 0) if listener is None else listener.counts(),
+            monitors=listener is not None and listener.monitors,
+            watched_count=len(self._dedicated.watched.get(client, ())),
+            is_blocked=client in self._dedicated.awaited,
+            redirect_id=client_tracking.redirected_to(identity) if identity.tracking else -1,
+            broadcasts=identity.broadcasts,
+            imports=identity.imports,
+        )
+
+    def figures(self) -> Iterator[tuple[str, int]]:
+        """The fields of INFO that count this router's clients and what they remember."""
+        watched, awaited = self._dedicated.watched, self._dedicated.awaited
+        sessions = self._pump.sessions.values()
+        yield "connected_clients", sum(not isinstance(each, Backend) for each in sessions)
+        yield "blocked_clients", len(awaited)
+        yield "tracking_clients", sum(bool(each.identity.owner) for each in self._of.values())
+        yield "pubsub_clients", sum(not each.monitors for each in self._listeners.values())
+        yield "watching_clients", len(watched)
+        for name, keys_by_client in (("total_watched_keys", watched), ("total_blocking_keys", awaited)):
+            yield (
+                name,
+                len({(each.database_number, key) for each, keys in keys_by_client.items() for key in keys}),
+            )
+        for name, kind in zip(
+            ("pubsub_channels", "pubsub_patterns", "pubsubshard_channels"), KINDS, strict=True
+        ):
+            yield name, len(self._names(kind))
+
+
+def _enter_database(client: Client, identity: Identity) -> None:
+    number, client.proxy_layout = identity.database, identity.layout
+    client.home, client.prefix = (home_of(number), prefix_of(number)) if identity.whole else (-1, b"")
+    client.database = 0 if identity.whole else number  # for the user's rules

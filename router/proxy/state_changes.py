@@ -1,0 +1,113 @@
+"""Keeps requests behind the changes of state that have reached the router before them.
+
+A subscription or CLIENT TRACKING takes effect on node connections of its own, one command at a time. Many
+clients do not wait for the reply, because on one server a later PUBLISH or SET cannot overtake them. So the
+router holds those requests of other clients that the changing client must hear of.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import trio
+
+if TYPE_CHECKING:
+    from node.engine.proxy.forwarding import Client
+
+# A change that waits for a failed node must not hold up the clients of the other nodes for long.
+PUBLISH_WAIT_S: Final = 2.0
+OTHERS_WAIT_S: Final = 0.5
+POLL_INTERVAL_S: Final = 0.001
+PUBLISHES: Final = frozenset({"publish", "spublish"})
+MAY_PUBLISH: Final = PUBLISHES | {"eval", "evalsha", "fcall", "exec"}
+RELEASED_NOTE: Final = "released"  # in Session.notes: its command count and input bytes when it began to wait
+
+
+class Change(NamedTuple):
+    """`hears_writes`: the client will be told of changed keys, and not only of published messages."""
+
+    begun_s: float
+    hears_writes: bool
+
+
+class StateChanges:
+    """
+    Args:
+        commands: the names of the commands that `begin` is called for.
+        start: starts a task that may run as long as the router.
+    Attributes:
+        changing: see Pool.changing.
+    """
+
+    def __init__(self, commands: frozenset[str], start: Callable[..., None]) -> None:
+        self.changing: dict[Client, Change] = {}
+        self._commands, self._start = commands, start
+        self._held: set[Client] = set()
+        self._changed = trio.Event()
+
+    def begin(self, client: Client, *, hears_writes: bool) -> None:
+        """The client has sent a command that changes what it is told."""
+        before = self.changing.get(client)
+        self.changing[client] = Change(
+            trio.current_time(), hears_writes or bool(before and before.hears_writes)
+        )
+
+    async def end(self, client: Client) -> None:
+        """That command is answered. The client counts until its next request is taken: it may be another."""
+        change, taken_bytes = self.changing.get(client), client.taken_bytes
+        self._announce()
+        if change is None:
+            return
+        with trio.move_on_at(change.begun_s + PUBLISH_WAIT_S):
+            while (  # noqa: ASYNC110
+                self.changing.get(client) is change
+                and taken_bytes == client.taken_bytes < client.input_bytes
+                and not client.closing
+            ):
+                await trio.sleep(POLL_INTERVAL_S)
+        if self.changing.get(client) is change:
+            self._forget(client)
+
+    def holds(self, client: Client, name: str, may_write: bool) -> bool:
+        """Whether the client's next request must wait. If so, the client goes on by itself later."""
+        if name in self._commands:
+            return False
+        if client in self.changing:
+            self._forget(client)
+        if client in self._held:
+            return True
+        count, input_bytes = (client.notes or {}).get(RELEASED_NOTE, (-1, -1))
+        if count == client.command_count or input_bytes == client.input_bytes:  # it has waited already
+            return False
+        wait_s = PUBLISH_WAIT_S if name in PUBLISHES else OTHERS_WAIT_S
+        is_heard, now_s = name in MAY_PUBLISH or name.startswith("pubsub|"), trio.current_time()
+        ahead = [
+            (other, change.begun_s + wait_s, other.input_bytes)
+            for other, change in self.changing.items()
+            if (is_heard or (may_write and change.hears_writes)) and now_s < change.begun_s + wait_s
+        ]
+        if ahead:
+            client.notes = notes = client.notes or {}
+            notes[RELEASED_NOTE] = client.command_count, client.input_bytes
+            self._held.add(client)
+            self._start(self._release, client, ahead)
+        return bool(ahead)
+
+    async def _release(self, client: Client, ahead: list[tuple[Client, float, int]]) -> None:
+        try:
+            for other, until_s, arrived_bytes in ahead:
+                with trio.move_on_at(until_s):
+                    while other in self.changing and other.taken_bytes <= arrived_bytes:
+                        await self._changed.wait()
+        finally:
+            self._held.remove(client)
+        client.go_on()
+
+    def _forget(self, client: Client) -> None:
+        del self.changing[client]
+        self._announce()
+
+    def _announce(self) -> None:
+        self._changed.set()
+        self._changed = trio.Event()
