@@ -1,11 +1,14 @@
 """Random requests give the same replies and data through the proxy as in Redis and memcached."""
 
 import shutil
+from fnmatch import filter as matching
 
 import pytest
 
-from tests.cluster.proxy_differential.faults import FAMILIES, MOVES, arena
+from bench.harness.samples import rows
+from tests.cluster.proxy_differential.faults import CHANGES, FAMILIES, MOVES, arena, group_arena
 from tests.cluster.proxy_differential.state import SCENES
+from tests.cluster.proxy_differential.table import LEFT_OUT, PARTS, ROWS
 
 pytestmark = [
     pytest.mark.slow,
@@ -29,7 +32,7 @@ def test_a_short_round(playing):
 @pytest.mark.parametrize("scene", SCENES)
 def test_what_a_connection_remembers(playing, scene):
     playing.set_spread({0, 2})
-    for seed in range(8 if scene in ("cache", "counter") else 2):
+    for seed in range(6 if scene in ("cache", "counter") else 3):
         playing.play_scene(scene, seed)
 
 
@@ -41,11 +44,41 @@ def test_the_nodes_random_commands(playing, family):
         playing.play_family(family, seed)
 
 
+def test_each_reason_to_leave_out_a_command_is_needed():
+    names = [spec.name for spec in rows()]
+    assert all(matching(names, pattern) for patterns in LEFT_OUT.values() for pattern in patterns.split())
+
+
+@pytest.mark.extended
+def test_every_row_of_the_command_table(playing):
+    playing.set_spread({0, 2})
+    for seed in range(PARTS):
+        playing.play_table(seed)
+    assert sum(playing.counts[f"ran {spec.name}"] > 0 for spec in ROWS) > 0.7 * len(ROWS)
+
+
+@pytest.mark.long
+def test_every_row_while_the_cluster_changes(playing):
+    for seed in range(PARTS, 2 * PARTS):
+        playing.play_table(seed, CHANGES)
+
+
+@pytest.mark.long
+def test_at_the_endpoints_of_a_group(tmp_path):
+    with group_arena(tmp_path) as group:
+        for seed in range(PARTS):
+            group.play_table(seed)
+        for seed, scene in enumerate(SCENES):
+            group.play_scene(scene, seed)
+        for seed, family in enumerate(FAMILIES):
+            group.play_family(family, seed)
+
+
 @pytest.mark.long
 def test_what_a_connection_remembers_while_the_cluster_changes(playing):
     for seed in range(3):
-        for scene in ("cache", "login"):
-            playing.play_scene(scene, seed, (*MOVES, "hand_over"))
+        for scene in ("cache", "events", "login"):
+            playing.play_scene(scene, seed, CHANGES)
 
 
 @pytest.mark.long

@@ -6,6 +6,8 @@ dialects  The random requests of each protocol, and how replies and data are rea
 clients   Sends each batch to both sides, and compares.
 databases One client that sees whole databases, and changes which are spread.
 families  The node's random commands of each data type, one at a time.
+table     Every row of the command table: alone, in a transaction and in a script.
+setting   What a seed draws: endpoint, database, protocol, user, hot keys and faults.
 state     Tracking, subscriptions, watches and logins.
-faults    The cluster, and what is done to it.
+faults    The cluster and the group, and what is done to them.
 """

@@ -6,8 +6,9 @@ import time
 from pathlib import Path
 from random import Random
 
-from tests.cluster.proxy_differential.faults import BREAKS, FAMILIES, MOVES, arena
+from tests.cluster.proxy_differential.faults import BREAKS, CHANGES, FAMILIES, MOVES, arena, group_arena
 from tests.cluster.proxy_differential.state import SCENES
+from tests.cluster.proxy_differential.table import PARTS, ROWS
 
 parser = argparse.ArgumentParser(description=__doc__)
 parser.add_argument("--minutes", type=float, default=30)
@@ -18,17 +19,24 @@ options = parser.parse_args()
 
 with (
     tempfile.TemporaryDirectory() as directory,
-    arena(Path(directory), memcached=not options.no_memcached) as playing,
+    arena(Path(directory), memcached=not options.no_memcached) as proxy,
+    group_arena(Path(directory, "group")) as group,
 ):
     seed, end_s = options.seed, time.monotonic() + 60 * options.minutes
     while time.monotonic() < end_s:
         kinds = (MOVES, (*MOVES, *BREAKS[:2] * 10, BREAKS[2]), (*MOVES, *BREAKS[:2] * 3, *BREAKS))[seed % 3]
-        faults = Random(seed).choices(kinds, k=len(kinds) + 6)
-        playing.explore(seed, steps=300)  # it leaves a random layout for the round
-        for scene in SCENES:
-            playing.play_scene(scene, seed, (*MOVES, "hand_over"))
-        for name in FAMILIES:
-            playing.play_family(name, seed)
-        playing.play(seed, faults, batches=40, pause_s=options.pause_ms / 1000)
-        print(f"seed {seed}: {dict(sorted(playing.counts.items()))}", flush=True)
+        proxy.explore(seed, steps=300)  # it leaves a random layout for the round
+        for playing, changes in ((proxy, CHANGES), (group, ())):
+            for number, scene in enumerate(SCENES):
+                playing.play_scene(scene, 100 * seed + number, changes)
+            for number, name in enumerate(FAMILIES):
+                playing.play_family(name, 100 * seed + number)
+            for number in range(PARTS):
+                playing.play_table(100 * seed + number, changes if number == seed % PARTS else ())
+        proxy.play(
+            seed, Random(seed).choices(kinds, k=len(kinds) + 6), batches=40, pause_s=options.pause_ms / 1000
+        )
+        counts = proxy.counts + group.counts
+        ran = {name: counts.pop(name) for name in list(counts) if name.startswith("ran ")}
+        print(f"seed {seed}: {len(ran)} of {len(ROWS)} rows ran, {dict(sorted(counts.items()))}", flush=True)
         seed += 1

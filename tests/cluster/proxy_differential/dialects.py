@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import re
 import struct
 from dataclasses import dataclass, field
 from random import Random
@@ -245,7 +246,8 @@ class Text:
             f"prepend {other} 0 0 3 noreply|{value}", f"incr {number} 1", f"incr {number} 5 noreply",
             f"get {key}", f"get {key} {other} {number}", f"gat 9000 {key}", f"touch {key} 9000",
             f"delete {key}", f"delete {other} noreply", f"ms {key} 3|{value}", f"ms {key} 3 MA|{value}",
-            f"mg {key} v", f"md {key}", f"ma {number} N0 J100 v", f"incr {number} x", "nosuch", "mn",
+            f"mg {key} v", f"md {key}", f"ma {number} N0 J100 v",
+            f"ma {number} N0 J100 T9000 t", f"incr {number} x", "nosuch", "mn",
         ))  # fmt: skip
         names = [] if "noreply" in line else [line.split()[0]]
         keys = [(0, each) for each in (key, other, number) if each in line]
@@ -268,6 +270,7 @@ class Text:
     def comparable(unit: Unit, replies: list[bytes], *, rough: bool) -> list[object]:
         if rough and unit.names in (["delete"], ["md"]):
             return []
+        replies = [re.sub(rb"^(?:HD|OK) t\d+", b"HD expires", reply) for reply in replies]
         return [b"HD\r\n" if reply == b"OK\r\n" else reply.replace(b" \r\n", b"\r\n") for reply in replies]
 
     @staticmethod

@@ -6,15 +6,16 @@ A refusal that the manual states is the only other outcome. Redis then does not 
 from __future__ import annotations
 
 import re
-from random import Random
 
 from tests.cluster.proxy_differential.dialects import DATABASES
+from tests.cluster.proxy_differential.setting import Setting
 from tests.support.collections_oracle import Family, Rolled, equal
 from tests.support.old_peer import request_for_old_peer
 from tests.support.oracle import Wire, decoded, same
 from tests.support.protocol import split_replies
 
 # The proxy's nodes and Redis share no clock. The other words are about a server's storage, not its data.
+# table.py sends these commands.
 LEFT_OUT = re.compile(
     rb"(?i)[ph]*expire(at)?|h?p?(ttl|expiretime)|p?setex|h[gs]etex|[ep]x(at)?|time|restore|dump|object"
     rb"|memory|debug|config|x(auto)?claim|xpending|xinfo"
@@ -23,31 +24,29 @@ LEFT_OUT = re.compile(
 REFUSALS = re.compile(
     rb"CROSSSLOT|through a router|in cluster mode|denied in Cluster mode|one shard only"
     rb"|Script attempted to access|SELECT cannot|spread database and a whole one"
-    rb"|SWAPDB needs|'no-cluster' flag"
+    rb"|SWAPDB needs|'no-cluster' flag|send PUBSUB on its own"
+    rb"|need a spread database|needs other nodes cannot run inside|changes the cluster cannot run inside"
 )
 
 
-def play(family: Family, seed: int, ours: Wire, theirs: Wire, *, length: int, spread: set[int]) -> int:
+def play(family: Family, setting: Setting, ours: Wire, theirs: Wire, *, length: int) -> int:
     """Compares one sequence, and then all databases. Returns how many commands both have run."""
-    chooser, chance, ran = Rolled(seed), Random(seed), []
-    # These scripts use keys that they do not declare, and some hide the refusal.
-    usable = [each for each in DATABASES if family.name != "scripts" or each not in spread] or [15]
-    opening = [
-        "RESET",
-        "FLUSHALL",
-        "SCRIPT FLUSH",
-        f"HELLO {chance.choice((2, 3))}",
-        f"SELECT {chance.choice(usable)}",
-    ]
+    seed, spread, ran = setting.seed, setting.arena.spread, []
+    chooser, opening = Rolled(seed), setting.opening
+    if family.name == "scripts" and setting.database in spread:
+        opening[-1] = (
+            "SELECT 15"  # these scripts use keys that they do not declare, and some hide the refusal
+        )
     for side in (ours, theirs):
-        side.pipeline([line.encode().split() for line in opening])
+        side.pipeline([line.encode().split() for line in ("FLUSHALL", "SCRIPT FLUSH", *opening)])
+    setting.rotate()
     queued: list[list[bytes]] | None = None
 
     def compare(words: list[bytes]) -> bool:
         """False: a script was refused midway, so Redis cannot follow."""
         nonlocal queued
         name, own = words[0].lower(), ours.call(*words)
-        if b"-" in own and REFUSALS.search(own):
+        if setting.arena.is_proxy and b"-" in own and REFUSALS.search(own):
             if name.startswith((b"eval", b"fcall")) or own.startswith(b"*"):
                 return False
             if name == b"exec":
@@ -70,7 +69,7 @@ def play(family: Family, seed: int, ours: Wire, theirs: Wire, *, length: int, sp
                 is_same |= (
                     name == b"copy" and own[:4] == its[:4] == b"-ERR"
                 )  # another of two errors comes first
-            assert is_same, (family.name, seed, opening, words, own[:300], its[:300], ran[-12:])
+            assert is_same, (family.name, setting, words, own[:300], its[:300], ran[-12:])
         if own == b"+QUEUED\r\n" and queued is not None:
             queued.append(words)
         elif name in (b"multi", b"exec", b"discard") and len(words) == 1:

@@ -13,31 +13,35 @@ import time
 from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, nullcontext, suppress
 from pathlib import Path
 from random import Random
 from subprocess import STDOUT, Popen
+from typing import NamedTuple
 
 import redis
 
 from client.ports import free_ports
 from gossip.slots import slot_of
 from node.engine.data.whole_databases import home_of
+from tests.cluster.group import running_group
 from tests.cluster.local import HERE, LocalCluster, running_cluster
-from tests.cluster.proxy_differential import families
+from tests.cluster.proxy_differential import families, table
 from tests.cluster.proxy_differential.clients import DEADLINE_S, Client
 from tests.cluster.proxy_differential.databases import Explorer
 from tests.cluster.proxy_differential.dialects import DATABASES, SCRIPT, TAGS, USER, Binary, Resp, Text
+from tests.cluster.proxy_differential.setting import Setting
 from tests.cluster.proxy_differential.state import Scenes
 from tests.cluster.slot_moves import until_over
 from tests.support import collections_oracle
 from tests.support.memcached import real_memcached
-from tests.support.oracle import RedisServer, Wire
+from tests.support.oracle import NodeServer, RedisServer, Wire, decoded
 from tests.support.waiting import wait_until
 
 FAMILIES = collections_oracle.families()
 MOVES = ("move_by_key", "move_at_once")
 BREAKS = ("cut_request", "cut_reply", "hand_over", "crash")
+CHANGES = (*MOVES, "hand_over", "stall_replica")  # between a client's requests
 SETTINGS = ("write-durability=quorum", "appendonly=no")
 SLOTS = [*(slot_of(tag.encode()) for tag in TAGS), *map(home_of, DATABASES)]
 
@@ -51,6 +55,13 @@ dial, offset = node_connections._dial, int(sys.argv[1])
 node_connections._dial = lambda address: dial(address._replace(port=address.port + offset))
 sys.exit(server.main(sys.argv[2:]))
 """
+
+
+class Peers(NamedTuple):
+    """The ports of the single servers."""
+
+    redis: int
+    node: int
 
 
 class Wires:
@@ -122,19 +133,123 @@ class Wires:
             end.close()
 
 
-class Arena:
-    """Two shards with a replica each behind a proxy, and the peers.
+class Endpoints:
+    """What a cluster's proxy and a group's endpoints are both tested with.
 
     Attributes:
+        port, reader_port: under test.
+        other_port: leads to the same data, through another router if there is one.
+        spread: the databases in which keys of several slots do not go together.
         counts: requests, outcomes and faults so far.
     """
 
-    def __init__(self, cluster: LocalCluster, wires: Wires, ports: dict[str, tuple[int, int]]) -> None:
-        self.cluster, self._wires, self._ports = cluster, wires, ports
+    is_proxy = True
+
+    def __init__(self, ports: tuple[int, int, int], members: list[int], peers: Peers) -> None:
+        self.port, self.reader_port, self.other_port = ports
+        self._members, self._peers = members, peers
         self.counts: Counter[str] = Counter()
         self._chance = Random()
-        self.spread = {0}
-        self.port, self.reader_port = ports["resp"][0], ports["reader"][0]
+        self.spread: set[int] = set()
+
+    def close_clients(self) -> None:
+        """Ends the connections that faults have opened."""
+
+    def set_hot_keys(self, keep_ms: int) -> None:
+        """Only a proxy has that cache."""
+
+    def slow_replies(self, _chance: Random) -> AbstractContextManager[None]:
+        return nullcontext()
+
+    def set_password(self, user: str, password: str) -> None:
+        """Returns when all members have only this password for the user."""
+        with redis.Redis(port=self.port) as node:
+            _insist(node, f"ACL SETUSER {user} on resetpass >{password} ~* &* +@all")
+        digest = hashlib.sha256(password.encode()).hexdigest()
+        for port in self._members:
+            with redis.Redis(port=port) as node:
+                wait_until(lambda node=node: digest in str(node.execute_command("ACL LIST")), "the password")
+
+    @contextmanager
+    def _drawn(self, seed: int, faults: tuple[str, ...] = ()) -> Iterator[Setting]:
+        self._chance.seed(seed)
+        setting = Setting(self, seed, faults)
+        try:
+            setting.begin()
+            yield setting
+        finally:
+            self.set_hot_keys(0)
+            self.close_clients()
+
+    @contextmanager
+    def _wire(self, port: int, lines: list[str]) -> Iterator[Wire]:
+        with socket.create_connection(("127.0.0.1", port), DEADLINE_S) as link, closing(Wire(link)) as wire:
+            replies = wire.pipeline([line.encode().split() for line in lines])
+            assert not any(each.startswith(b"-") for each in replies), replies
+            yield wire
+
+    def _clean_up(self, peer_port: int) -> None:
+        for port in (self.port, peer_port):
+            with self._wire(port, ["FLUSHALL", "FUNCTION FLUSH", "SCRIPT FLUSH"]) as wire:
+                for number in DATABASES:
+                    wire.call(b"SELECT", b"%d" % number)
+                    names = decoded(wire.call(b"FT._LIST"))
+                    wire.pipeline(
+                        [[b"FT.DROPINDEX", name] for name in names] if isinstance(names, list) else []
+                    )
+                wire.call(b"SCRIPT", b"LOAD", SCRIPT.encode())
+
+    def play_scene(self, scene: str, seed: int, faults: tuple[str, ...] = ()) -> None:
+        """One of state.SCENES."""
+        with self._drawn(seed, faults) as setting:
+            Scenes(setting).play(scene)
+        self.counts[scene] += 1
+
+    def play_family(self, name: str, seed: int, *, length: int = 60) -> None:
+        """One sequence of a family of commands, beside Redis."""
+        with self._drawn(seed) as setting, ExitStack() as stack:
+            stack.callback(self._clean_up, self._peers.redis)
+            ours = stack.enter_context(self._wire(setting.port, setting.login))
+            theirs = stack.enter_context(self._wire(self._peers.redis, []))
+            self.counts["requests"] += families.play(FAMILIES[name], setting, ours, theirs, length=length)
+
+    def play_table(self, seed: int, faults: tuple[str, ...] = ()) -> None:
+        """A share of the command table's rows, beside a stand-alone node."""
+        with self._drawn(seed, faults) as setting, ExitStack() as stack:
+            stack.callback(self._clean_up, self._peers.node)
+            ours = reads = stack.enter_context(self._wire(setting.port, setting.login + setting.opening))
+            if setting.read_port != setting.port:
+                reads = stack.enter_context(self._wire(setting.read_port, setting.login + setting.opening))
+            theirs = stack.enter_context(self._wire(self._peers.node, setting.opening))
+            sequence = table.Sequence(setting, ours, reads, theirs)
+            sequence.play()
+        self.counts += sequence.counts
+
+
+class GroupEndpoints(Endpoints):
+    """A replication group. Its endpoints close their connections at a failover, so it gets no faults."""
+
+    is_proxy = False
+
+
+class Arena(Endpoints):
+    """Two shards with a replica each behind a proxy, and the peers."""
+
+    def __init__(
+        self, cluster: LocalCluster, wires: Wires, ports: dict[str, tuple[int, int]], peers: Peers
+    ) -> None:
+        port, members = ports["resp"][0], [*cluster.ports, cluster.router_port, ports["resp"][0]]
+        super().__init__((port, ports["reader"][0], cluster.proxy_port), members, peers)
+        self.cluster, self._wires, self._ports = cluster, wires, ports
+        self.spread, self._hot_key_ms = {0}, 0
+
+    def close_clients(self) -> None:
+        self.cluster.close()
+
+    def set_hot_keys(self, keep_ms: int) -> None:
+        if keep_ms != self._hot_key_ms:
+            assert self.cluster.node(self.port).config_set("router-hot-key-ms", keep_ms)
+            self._hot_key_ms = keep_ms
 
     def explore(self, seed: int, *, steps: int) -> None:
         """Lets one client use and change all databases. They are empty afterwards."""
@@ -147,28 +262,6 @@ class Arena:
         self.counts += explorer.counts
         self.set_spread(explorer.spread)
 
-    def play_scene(self, scene: str, seed: int, faults: tuple[str, ...] = ()) -> None:
-        """One of state.SCENES."""
-        self._chance.seed(seed)
-        with closing(self.cluster):
-            Scenes(self, seed, faults).play(scene)
-        self.counts[scene] += 1
-
-    def play_family(self, name: str, seed: int, *, length: int = 60) -> None:
-        """One sequence of a family of commands."""
-        with ExitStack() as stack:
-            links = (
-                socket.create_connection(("127.0.0.1", port), DEADLINE_S) for port in self._ports["resp"]
-            )
-            wires = [stack.enter_context(closing(Wire(stack.enter_context(link)))) for link in links]
-            try:
-                self.counts["requests"] += families.play(
-                    FAMILIES[name], seed, *wires, length=length, spread=self.spread
-                )
-            finally:
-                for wire in wires:
-                    wire.pipeline([[b"RESET"], [b"FLUSHALL"], [b"SCRIPT", b"LOAD", SCRIPT.encode()]])
-
     @contextmanager
     def slow_replies(self, chance: Random) -> Iterator[None]:
         """One node's replies and pushes do not reach the router meanwhile."""
@@ -178,13 +271,6 @@ class Arena:
             time.sleep(0.01)  # gives the others time to overtake it
         finally:
             self._wires.slow_ports = set()
-
-    def set_password(self, user: str, password: str) -> None:
-        """Returns when all members have only this password for the user."""
-        _insist(self.cluster.node(self.port), f"ACL SETUSER {user} on resetpass >{password} ~* &* +@all")
-        digest = hashlib.sha256(password.encode()).hexdigest()
-        for node in map(self.cluster.node, (*self.cluster.ports, self.port)):
-            wait_until(lambda node=node: digest in str(node.execute_command("ACL LIST")), "the password")
 
     def set_spread(self, spread: set[int]) -> None:
         """Empties all databases, and makes these spread."""
@@ -248,6 +334,21 @@ class Arena:
         replica = self.cluster.node(self._replica_of(self._chance.choice(self.cluster.primaries()).port))
         _insist(replica, "CLUSTER FAILOVER")
         wait_until(lambda: replica.role()[0] == b"master", "the failover", within_s=DEADLINE_S)
+        self.cluster.whole(DEADLINE_S)
+
+    def stall_replica(self) -> None:
+        """A replica hangs until the router has given it up."""
+        port = self._replica_of(self._chance.choice(self.cluster.primaries()).port)
+        pid, router = self.cluster.pid(port), self.cluster.node(self.port)
+        os.kill(pid, signal.SIGSTOP)
+        try:
+            wait_until(
+                lambda: "fail" in router.cluster("NODES")[f"127.0.0.1:{port}"]["flags"].split(","),
+                "its failure",
+                within_s=DEADLINE_S,
+            )
+        finally:
+            os.kill(pid, signal.SIGCONT)
         self.cluster.whole(DEADLINE_S)
 
     def crash(self) -> None:
@@ -331,6 +432,19 @@ def arena(directory: Path, *, memcached: bool = True) -> Iterator[Arena]:
             wait_until(lambda each=each: USER[0] in cluster.node(each).acl_users(), "the user")
         ports = dict.fromkeys(("text", "binary") * memcached, (memcached_port, cache.port))
         ports["resp"], ports["reader"] = (port, peer.port), (reader_port, peer.port)
-        yield Arena(cluster, wires, ports)
+        yield Arena(cluster, wires, ports, Peers(peer.port, stack.enter_context(NodeServer()).port))
         assert router.poll() is None
         assert "Traceback" not in (directory / "router.log").read_text()
+
+
+@contextmanager
+def group_arena(directory: Path) -> Iterator[GroupEndpoints]:
+    settings = (f"--set={each}" for each in SETTINGS)
+    with (
+        running_group(directory, *settings, replicas=1) as group,
+        RedisServer() as peer,
+        NodeServer() as node,
+    ):
+        yield GroupEndpoints(
+            (group.primary, group.reader, group.primary), group.nodes, Peers(peer.port, node.port)
+        )

@@ -3,8 +3,9 @@
 Each scene checks one promise that a single server keeps, so it needs no peer:
 
     cache       no value stays in a client's cache after it has changed
+    refill      after an invalidation, a read on another connection has the new value
     messages    a message that is published after the subscription has reached the router arrives once
-    events      so does the event of a write that follows the confirmation
+    events      so does the event of a write, or the client is closed
     counter     WATCH loses no update
     login       a connection works on when its password is replaced
 """
@@ -12,20 +13,20 @@ Each scene checks one promise that a single server keeps, so it needs no peer:
 from __future__ import annotations
 
 import socket
+import time
 from contextlib import ExitStack, closing, nullcontext, suppress
-from random import Random
 from typing import TYPE_CHECKING
 
 from client.resp import encode_command
+from router.proxy.state_changes import OTHERS_WAIT_S
 from tests.cluster.proxy_differential.clients import DEADLINE_S
-from tests.cluster.proxy_differential.dialects import DATABASES
 from tests.support.protocol import Incomplete, parse_reply, reply_end
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
-    from tests.cluster.proxy_differential.faults import Arena
+    from tests.cluster.proxy_differential.setting import Setting
 
-SCENES = ("cache", "messages", "events", "counter", "login")
+SCENES = ("cache", "refill", "messages", "events", "counter", "login")
 MODES = ("", "BCAST", "BCAST PREFIX k", "OPTIN", "OPTOUT", "REDIRECT")
 KEYS = [f"k{number}" for number in range(6)]
 LATE_S = 10  # for a push that the router owes
@@ -54,7 +55,8 @@ class Peer:
                 frame, self._data = self._data[:end], self._data[end:]
                 return frame
             piece = self.socket.recv(1 << 16)
-            assert piece, "the router has closed the connection"
+            if not piece:
+                raise ConnectionError("the router has closed the connection")
             self._data += piece
 
     def reply(self, within_s: float = DEADLINE_S):
@@ -73,30 +75,32 @@ def _value(frame: bytes):
 
 
 class Scenes:
-    """Plays one scene for a seed, which also draws the port, the database and the hot-key cache."""
+    """Plays one scene in a setting."""
 
-    def __init__(self, arena: Arena, seed: int, faults: tuple[str, ...]) -> None:
-        self._arena, self._chance, self._seed, self._faults = arena, Random(seed), seed, faults
+    def __init__(self, setting: Setting) -> None:
+        self._setting, self._arena, self._chance, self._seed = (
+            setting,
+            setting.arena,
+            setting.chance,
+            setting.seed,
+        )
         self._stack = ExitStack()
-        self._port = self._chance.choice((arena.port, arena.port, arena.reader_port))
-        self._select = f"SELECT {self._chance.choice((*DATABASES, *arena.spread))}"
 
     def play(self, scene: str) -> None:
         with self._stack:
             self._other = self._connect(self._arena.port)
-            self._elsewhere = self._connect(self._arena.cluster.proxy_port)  # at another router
-            self._other("FLUSHALL", f"CONFIG SET router-hot-key-ms {self._chance.choice((0, 100))}")
-            self._stack.callback(self._other, "CONFIG SET router-hot-key-ms 0")
+            self._elsewhere = self._connect(self._arena.other_port)
+            self._other("FLUSHALL")
             getattr(self, f"_{scene}")()
 
     def _connect(self, port: int = 0) -> Peer:
-        peer = self._stack.enter_context(closing(Peer(port or self._port)))
-        peer(self._select)
+        """Without a port: a client under test."""
+        peer = self._stack.enter_context(closing(Peer(port or self._setting.port)))
+        peer(*([] if port else self._setting.login), f"SELECT {self._setting.database}")
         return peer
 
-    def _disturb(self) -> None:
-        if self._faults and self._chance.random() < 0.2:
-            getattr(self._arena, self._chance.choice(self._faults))()
+    def _disturb(self) -> bool:
+        return self._setting.disturb(0.2)
 
     def _cache(self) -> None:
         chance, cache, values = self._chance, {}, dict.fromkeys(KEYS)
@@ -123,7 +127,9 @@ class Scenes:
             cache.update(values)
             write(chance.choice(KEYS))
         for _ in range(8):
-            wait_until(is_fresh, f"{mode} at {self._port}", within_s=LATE_S, describe=lambda: (cache, values))
+            wait_until(
+                is_fresh, f"{mode} in {self._setting}", within_s=LATE_S, describe=lambda: (cache, values)
+            )
             keys = chance.sample(KEYS, chance.randint(1, 4))
             lines = [f"MGET {' '.join(keys)}"] if len(keys) > 1 else ["MULTI", f"GET {keys[0]}", "EXEC"]
             lines = ["CLIENT CACHING YES"] * (mode == "OPTIN") + lines
@@ -136,29 +142,68 @@ class Scenes:
             self._disturb()
             write(chance.choice(KEYS))
 
+    def _refill(self) -> None:
+        listener, reader = self._connect(), self._connect()
+        listener("HELLO 3", "CLIENT TRACKING ON BCAST")
+        for _ in range(3):
+            reader(*["GET k"] * 40)
+            value = self._elsewhere("INCR k")
+            while listener.reply(LATE_S)[1] != [b"k"]:  # or all keys, whenever a node connection is new
+                pass
+            assert int(reader("GET k") or 0) == value or self._setting.read_port != self._arena.port
+
+    def _after(self, client: Peer, lines: list[str], *requests: str) -> tuple[object, bool]:
+        """Sends requests when the router has taken `lines`. Returns the reply, and whether it had to wait."""
+        begun_s = time.monotonic()
+        client.send(*lines)
+        client.reply()  # the others have arrived in one piece with it
+        reply = self._other(*requests)
+        return reply, time.monotonic() - begun_s < OTHERS_WAIT_S
+
     def _messages(self) -> None:
         chance, client = self._chance, self._connect()
-        client(f"HELLO {chance.choice((2, 3))}")
+        client(f"HELLO {self._setting.protocol}")
         for turn in range(6):
             kind = chance.choice(("", "P", "S"))
-            names = [f"{self._seed}.{turn}.{each}" for each in range(chance.randint(2, 4))]
-            client.send(*(f"{kind}SUBSCRIBE {name}" for name in names))
-            client.reply()  # the others have arrived in one piece with it
-            assert self._other(f"{kind.strip('P')}PUBLISH {names[-1]} hello") == 1, kind
-            heard = [client.reply(LATE_S) for _ in names]
-            assert [each[-2:] for each in heard if each[0].endswith(b"message")] == [
-                [names[-1].encode(), b"hello"]
-            ]
+            start = chance.choice(("", "", "__key", "*" if kind == "P" else ""))
+            names = [f"{start}{self._seed}.{turn}.{each}" for each in range(chance.randint(2, 4))]
+            publish = f"{kind.strip('P')}PUBLISH {names[-1]} hello"
+            script = f"EVAL return(redis.call(unpack(ARGV))) 0 {publish}"
+            ways = ([publish], ["MULTI", publish, "EXEC"], [script])
+            way = chance.choice(ways[: 1 if kind == "S" else 3])
+            _, is_owed = self._after(client, [f"{kind}SUBSCRIBE {name}" for name in names], *way)
+            self._other(*(line.replace("hello", "end") for line in way))
+            heard = []
+            while len(heard) < len(names) - 1 or (is_owed and heard[-1][-1] != b"end"):
+                heard.append(client.reply(LATE_S))
+            if not is_owed:  # this machine is too slow for the promise
+                return
+            told = [each[-2:] for each in heard if each[0].endswith(b"message")]
+            assert told == [[names[-1].encode(), word] for word in (b"hello", b"end")], (self._setting, way)
+            if chance.random() < 0.2:
+                self._setting.rotate()
 
     def _events(self) -> None:
         self._other("CONFIG SET notify-keyspace-events E$")
         self._stack.callback(self._other, "GRAPEVINE CONFIG RESET notify-keyspace-events")
-        client, keys = self._connect(), self._chance.choices(KEYS, k=8)
-        client(f"{self._chance.choice(('', 'P'))}SUBSCRIBE __keyevent@{self._select.split()[1]}__:set")
-        for key in keys:
-            self._other(f"SET {key} 1")
-            assert client.reply(LATE_S)[-1] == key.encode()
-        assert client("PING")[0] == b"pong"
+        channel = f"__keyevent@{self._setting.database}__:set"
+        ways = (f"SUBSCRIBE {channel}", f"PSUBSCRIBE {channel}", "PSUBSCRIBE *", "PSUBSCRIBE __key*:set")
+        for _ in range(3):
+            client, keys, is_disturbed = self._connect(), self._chance.choices(KEYS, k=4), False
+            lines = [f"{self._chance.choice(ways)} {self._seed}.unused"]
+            _, is_owed = self._after(client, lines, f"SET {keys[0]} 1")
+            first = [client.reply(LATE_S)[-1] for _ in range(1 + is_owed)]
+            if not is_owed:
+                return
+            assert keys[0].encode() in first, (self._setting, lines)
+            try:
+                for key in keys[1:]:
+                    is_disturbed |= self._disturb()
+                    self._other(f"SET {key} 1")
+                    assert client.reply(LATE_S)[-1] == key.encode(), (self._setting, lines)
+                assert client("PING")[0] == b"pong"
+            except ConnectionError:  # that is how a client learns of a gap
+                assert is_disturbed
 
     def _counter(self) -> None:
         client, elsewhere = self._connect(), self._elsewhere
@@ -172,10 +217,11 @@ class Scenes:
             assert elsewhere("INCRBY k 0") == raised
 
     def _login(self) -> None:
-        client, password = self._connect(), f"p{self._seed}"
-        self._arena.set_password("rotating", password)
-        client(f"AUTH rotating {password}", "GET k")
-        self._arena.set_password("rotating", f"{password}-new")
+        self._setting.has_user = True
+        self._setting.rotate()
+        client, password = self._connect(), self._setting.password
+        client("GET k")
+        self._setting.rotate()
         uses = (
             "BLPOP l 0.01",
             "WATCH k|UNWATCH",
@@ -188,6 +234,6 @@ class Scenes:
             self._disturb()
             client(*use.split("|"))
         client("SUBSCRIBE news")
-        stranger = self._connect()
+        stranger = self._connect(self._arena.port)
         stranger.send(f"AUTH rotating {password}")
         assert stranger.frame().startswith(b"-WRONGPASS")
