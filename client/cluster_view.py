@@ -7,6 +7,7 @@ from typing import Self
 from client.node_view import NodeView, Views
 from client.problems import state_text
 from client.topology import Address, NodeLine
+from gossip.slots import numbered
 
 
 @dataclass(frozen=True, slots=True)
@@ -15,7 +16,7 @@ class Row:
 
     node: str
     role: str  # primary, replica, router, or 'unknown' for one that does not answer
-    shard: int  # from 1, in the order of the slots; 0 for none
+    shard: int  # from 1; 0 for none
     slots: str  # '0-5460'; '' for a replica or router
     address: str
     pid: int  # 0 when unknown
@@ -124,10 +125,12 @@ def build_rows(views: Views) -> list[Row]:
 def _shards(answered: Sequence[NodeView]) -> dict[str, int]:
     """The number of each shard by its primary's id.
 
-    Shards are numbered by their lowest slot, which stays the same when a replica takes over.
+    The members tell it. Those before 0.8 do not, so their shards get the free numbers in the order of slots.
     """
     lines = {line.id: line for view in answered for line in view.lines if line.slots}
-    return {
-        line.id: number
-        for number, line in enumerate(sorted(lines.values(), key=lambda each: each.first_slot), 1)
-    }
+    numbers: dict[str, int] = {}
+    for view in answered:
+        number, primary_id = view.number("grapevine_shard_number"), view.primary_id or view.id
+        if number and primary_id in lines and number not in numbers.values():
+            numbers.setdefault(primary_id, number)
+    return numbered(sorted(lines, key=lambda each: lines[each].first_slot), numbers)

@@ -3,7 +3,8 @@
 from collections.abc import Sequence
 from typing import Final
 
-from client.cluster_view import timed_out
+from client.cluster_view import ClusterView, timed_out
+from client.errors import Failed
 from client.login import PASSWORD_VARIABLE
 from client.node_view import POLL_TIMEOUT_MS, NodeView, observe_all
 from client.tls import present_tls
@@ -37,10 +38,25 @@ async def discover(address: Address) -> tuple[NodeView | str, dict[Address, Node
     return view, seen
 
 
+async def members_at(address: Address) -> dict[Address, NodeView | str]:
+    """The views of all members. Raises Failed if none answers at `address`."""
+    first, members = await discover(address)
+    if isinstance(first, str):
+        raise Failed(explain_no_answer(address, first))
+    return members
+
+
+async def shards_at(address: Address) -> list[NodeView]:
+    """The views of the primaries that answer, or of a stand-alone node. Raises Failed if there is none."""
+    if not (shards := ClusterView.of(await members_at(address)).shards()):
+        raise Failed(f"no primary of the cluster at {address} answers: see grapevine status")
+    return shards
+
+
 async def first_answering(addresses: Sequence[Address]) -> Address:
-    """The first of these members that answers. If none does, the first one, so that an error can name it."""
+    """The first of these that answers and is still a member. Else the first, so that an error can name it."""
     for address in addresses:
-        if isinstance((await observe_all([address]))[address], NodeView):
+        if isinstance(view := (await observe_all([address]))[address], NodeView) and not view.removed:
             return address
     return addresses[0]
 

@@ -108,6 +108,11 @@ class NodeView:
         return Place(own.host, self.info.get("availability_zone", ""))
 
     @property
+    def removed(self) -> bool:
+        """Whether CLUSTER FORGET has taken it out of its cluster, and it has joined none since."""
+        return bool(self.number("grapevine_removed"))
+
+    @property
     def fullness(self) -> float:
         """The used part of the room for data, where 1 is full; 0 without a limit."""
         if not self.data_bytes_max:

@@ -147,8 +147,11 @@ async def _cluster_config(members: Views, *words: str) -> dict[str, str]:
 
 def as_dict(reply: Sequence[Reply]) -> dict[str, str]:
     """A reply of names and values."""
-    texts = [word.decode(errors="surrogateescape") for word in reply if isinstance(word, bytes)]
-    return dict(zip(texts[::2], texts[1::2], strict=True))
+    return {
+        name.decode(errors="surrogateescape"): value.decode(errors="surrogateescape")
+        for name, value in zip(reply[::2], reply[1::2], strict=False)
+        if isinstance(name, bytes) and isinstance(value, bytes)
+    }
 
 
 async def _ask(address: Address, *words: str) -> Reply:

@@ -16,6 +16,8 @@ PORT: Final = 7000
 URL_PORT: Final = 6379  # for a URL without a port
 PORT_MAX: Final = 65_535
 
+_keeps_login = False
+
 
 class Url(NamedTuple):
     """A parsed `redis://user:password@host:port/database`. The scheme `rediss` means TLS."""
@@ -83,19 +85,11 @@ def add_access(parser: argparse.ArgumentParser, *, optional: bool = False) -> No
     """Adds the options for a member's address and the login. `enter` applies them.
 
     Args:
-        optional: the command has another way to find the cluster; host and port are None unless given.
+        optional: the command goes by --dir unless it gets an address.
     """
-    instead = "instead of --dir" if optional else "default: %(default)s"
-    parser.add_argument(
-        "--host",
-        type=_host,
-        default=None if optional else HOST,
-        metavar="H",
-        help=f"address of any member ({instead})",
-    )
-    parser.add_argument(
-        "--port", type=port, default=None if optional else PORT, metavar="P", help=f"its port ({instead})"
-    )
+    host, number = ("instead of --dir",) * 2 if optional else (f"default: {HOST}", f"default: {PORT}")
+    parser.add_argument("--host", type=_host, metavar="H", help=f"address of any member ({host})")
+    parser.add_argument("-p", "--port", type=port, metavar="P", help=f"its port ({number})")
     parser.add_argument(
         "-u", "--url", type=url, metavar="URL",
         help="address and credentials as rediss://user:password@host:port, or redis:// without TLS",
@@ -109,6 +103,9 @@ def add_credentials(parser: argparse.ArgumentParser) -> None:
         "--user", default="", metavar="NAME",
         help="user name; the password comes from REDISCLI_AUTH, as for redis-cli",
     )  # fmt: skip
+    parser.add_argument(
+        "-a", metavar="PASSWORD", dest="password", help="the password; other users of this machine can see it"
+    )
     parser.add_argument(
         "--password-file", type=password_file, metavar="FILE",
         help="read the password from this file instead",
@@ -143,11 +140,17 @@ def speak(options: argparse.Namespace, given: Url | None = None) -> None:
     from client.tls import speak_tls, trusting
 
     user = options.user or (given.user if given else "")
-    password = (given.password if given else "") or options.password_file
+    password = options.password or (given.password if given else "") or options.password_file
     if user or password:
         log_in_as(Login(user, password or present_login().password))
     if options.tls or options.cacert or options.cert or (given and given.tls):
         speak_tls(trusting(options.cacert, cert_file=options.cert, key_file=options.key))
+
+
+def keep_login() -> None:
+    """The user has named the present login, so `enter_own` must not replace it."""
+    global _keeps_login  # noqa: PLW0603  a process is one user everywhere
+    _keeps_login = True
 
 
 def enter_own(directory: Path, settings: Sequence[str] = ()) -> None:
@@ -169,6 +172,8 @@ def enter_own(directory: Path, settings: Sequence[str] = ()) -> None:
         speak_as_in(directory, config.text("tls-ca-cert-file"))
     except ValueError as error:
         raise ConfigError(str(error)) from None
+    if _keeps_login:
+        return
     if (password := read_password(directory)) and config.text("masteruser") != MEMBER_USER:
         log_in_as(Login(password=password))
     elif config.text("masterauth"):

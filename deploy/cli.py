@@ -14,7 +14,8 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from deploy.access import add_access, enter, port
+from deploy.access import add_access, enter, enter_own, keep_login, port
+from deploy.common_options import PASSWORD_WARNING, MainParser, add_common_options
 from deploy.following.options import add_follow_options, add_skip_types
 from deploy.machines.options import add_setup_options
 from node.config.argument_parser import Parser
@@ -42,9 +43,9 @@ OTHER_PACKAGES: Final = {
 }
 
 
-def _bytes(text: str) -> int:
+def _count(text: str) -> int:
     if not text.isdecimal():
-        raise argparse.ArgumentTypeError(f"{text!r} is not a number of bytes")
+        raise argparse.ArgumentTypeError(f"{text!r} is not a whole number")
     return int(text)
 
 
@@ -59,7 +60,7 @@ def _hit_ratio(text: str) -> float:
 
 
 def build_parser() -> Parser:
-    parser = Parser(
+    parser = MainParser(
         prog="grapevine",
         description="A distributed, self-healing in-memory cache cluster that Redis clients use unmodified.",
         epilog="Run grapevine COMMAND --help for the options of a command.",
@@ -92,6 +93,7 @@ def build_parser() -> Parser:
     )  # fmt: skip
     up.add_argument("--replicas", type=int, metavar="N", help="replicas of each shard (default: 1)")
     up.add_argument(
+        "-p",
         "--port",
         type=int,
         metavar="P",
@@ -179,7 +181,7 @@ def build_parser() -> Parser:
     up.add_argument("--no-restart", action="store_true", help="do not restart processes that die")
     up.add_argument(
         "--log-bytes-max",
-        type=_bytes,
+        type=_count,
         metavar="N",
         help="rotate a process's log at this size, keeping one old file; 0: never (default: 64 MiB)",
     )
@@ -319,6 +321,27 @@ def build_parser() -> Parser:
         )
     )
 
+    _add_namespace(
+        commands.add_parser(
+            "namespace",
+            help="list, define or delete groups of keys with their own limits",
+            description="A namespace counts the keys with certain prefixes or in one database, and can give"
+            " them a quota, TTLs or protection from eviction. See docs/use/namespaces.md.",
+        )
+    )
+
+    audit = commands.add_parser(
+        "audit",
+        help="show who has flushed, deleted or changed what",
+        description="Shows the newest audit entries of all members, one row for each request. Older ones are"
+        " in the members' logs. See docs/operate/audit-log.md.",
+    )
+    add_access(audit)
+    audit.add_argument(
+        "--count", type=_count, default=50, metavar="N", help="rows to show, up to 200 (default: %(default)s)"
+    )
+    audit.add_argument("--json", action="store_true", help="print JSON")
+
     recover = commands.add_parser(
         "recover",
         help="make the survivors a working cluster after a majority of the voters is lost for good",
@@ -410,6 +433,7 @@ def build_parser() -> Parser:
 
     for name, text in OTHER_PACKAGES.items():
         commands.add_parser(name, help=text, add_help=False)
+    add_common_options(parser)
     return parser
 
 
@@ -443,7 +467,9 @@ def _database(text: str) -> int:
 def _add_config(parser: argparse.ArgumentParser) -> None:
     actions = parser.add_subparsers(dest="action", metavar="ACTION", required=True, parser_class=Parser)
     change = actions.add_parser("set", help="set parameters for all members: all of them or none")
-    change.add_argument("words", nargs="+", metavar="NAME VALUE", help="a parameter and its value")
+    change.add_argument(
+        "words", nargs="+", metavar="NAME=VALUE", help="a parameter and its value; also as two words"
+    )
     show = actions.add_parser("get", help="show the cluster's settings and the members' values")
     show.add_argument(
         "words", nargs="*", metavar="NAME", help="a parameter or a pattern (default: those that are set)"
@@ -453,6 +479,35 @@ def _add_config(parser: argparse.ArgumentParser) -> None:
     reset.add_argument("words", nargs="+", metavar="NAME", help="a parameter")
     parser.set_defaults(json=False)
     for each in (change, show, reset):
+        add_access(each)
+
+
+def _add_namespace(parser: argparse.ArgumentParser) -> None:
+    actions = parser.add_subparsers(dest="action", metavar="ACTION", required=True, parser_class=Parser)
+    show = actions.add_parser("list", help="show each namespace's definition, keys and memory")
+    show.add_argument("--json", action="store_true", help="print JSON")
+    change = actions.add_parser("set", help="define a namespace, or change the options that you name")
+    change.add_argument("name", metavar="NAME")
+    change.add_argument(
+        "--prefix",
+        action="append",
+        metavar="PREFIX",
+        help="its keys begin with this; repeatable, replaces all",
+    )
+    change.add_argument(
+        "--db", type=_database, metavar="N", help="its database; without --prefix, all of that"
+    )
+    change.add_argument(
+        "--maxmemory", metavar="SIZE", help="quota on each shard, such as 1.5gb or 10%%; 0: none"
+    )
+    change.add_argument(
+        "--evict", choices=("yes", "no"), help="no: refuse its writes, and never evict its keys"
+    )
+    change.add_argument("--default-ttl", metavar="S", help="seconds for keys that are written without a TTL")
+    change.add_argument("--max-ttl", metavar="S", help="the longest TTL in seconds; 0: none")
+    delete = actions.add_parser("delete", help="delete a namespace; its keys stay")
+    delete.add_argument("name", metavar="NAME")
+    for each in (show, change, delete):
         add_access(each)
 
 
@@ -633,14 +688,20 @@ class _BadOptions(Exception):
 def _command(options: argparse.Namespace, screen: Screen) -> int:
     if options.command == "up":
         return _up(options, screen)
+    if options.password is not None:
+        if not options.no_auth_warning:
+            print(PASSWORD_WARNING, file=sys.stderr)
+        _enter(options)
+        keep_login()
     if options.command == "down":
         from deploy.commands.down import down
 
-        return down(options.directory.absolute(), screen, force=options.force)
+        return down(_local_directory(options), screen, force=options.force, dry_run=options.dry_run)
     if options.command == "enable-cluster":
         from deploy.commands.cluster_mode import enable_cluster
 
-        return enable_cluster(options.directory.absolute(), screen, agreed=options.yes, force=options.force)
+        agreed = options.yes and not options.dry_run
+        return enable_cluster(_local_directory(options), screen, agreed=agreed, force=options.force)
     if options.command == "restart":
         return _restart(options, screen)
     if options.command == "setup":
@@ -649,12 +710,28 @@ def _command(options: argparse.Namespace, screen: Screen) -> int:
         from deploy.commands.setup_machines import SetupOptions, setup
 
         wanted = SetupOptions(**{each.name: getattr(options, each.name) for each in fields(SetupOptions)})
-        return setup(wanted, screen)
+        return setup(wanted, screen, dry_run=options.dry_run)
     if options.command == "scale":
         return _scale(options, screen)
-    address = _enter(options)
-    if options.command not in ("follow", "recover", "restore") and not options.url:
-        address = _member_to_ask(address, DIRECTORY)
+    return _at_address(options, screen)
+
+
+def _at_address(options: argparse.Namespace, screen: Screen) -> int:
+    """Runs a command that needs no launcher."""
+    if options.cluster_directory is not None:
+        address = _enter_directory(options)
+    else:
+        address = _enter(options)
+        if options.command not in ("follow", "recover", "restore") and not options.url:
+            address = _member_to_ask(address, DIRECTORY)
+    if options.command == "namespace":
+        from deploy.commands.namespace import namespace
+
+        return namespace(address, options, screen)
+    if options.command == "audit":
+        from deploy.commands.audit import audit
+
+        return audit(address, options.count, screen, as_json=options.json)
     if options.command == "follow":
         from deploy.commands.follow import follow
 
@@ -662,14 +739,16 @@ def _command(options: argparse.Namespace, screen: Screen) -> int:
     if options.command == "config":
         from deploy.commands.config import config
 
-        return config(address, options.action, options.words, screen, as_json=options.json)
+        return config(
+            address, options.action, options.words, screen, as_json=options.json, dry_run=options.dry_run
+        )
     if options.command == "delete":
         from deploy.commands.delete import delete
 
         # Clients send no SELECT for a URL's database 0, so they stay where `router-database` has put them.
         in_url = (options.url.database or None) if options.url else 0
         database = in_url if options.db is None else options.db
-        return delete(address, options.match, database, screen, agreed=options.yes)
+        return delete(address, options.match, database, screen, agreed=options.yes, dry_run=options.dry_run)
     if options.command == "advise":
         from deploy.commands.advise import advise
 
@@ -677,7 +756,7 @@ def _command(options: argparse.Namespace, screen: Screen) -> int:
     if options.command == "recover":
         from deploy.commands.recover import recover
 
-        return recover(address, screen, agreed=options.yes)
+        return recover(address, screen, agreed=options.yes, dry_run=options.dry_run)
     if options.command == "rebalance":
         from deploy.commands.rebalance import rebalance
 
@@ -700,10 +779,48 @@ def _enter(options: argparse.Namespace) -> Address:
         raise _BadOptions(str(error)) from None
 
 
+def _enter_directory(options: argparse.Namespace) -> Address:
+    """Like `_enter`. What the other options leave open comes from the directory of a running cluster."""
+    from client.login import log_in_as, present_login
+    from deploy.local.member_to_ask import running_member
+    from deploy.local.record import RecordError, existing_record
+    from node.config.config import ConfigError
+
+    directory, login = options.cluster_directory.absolute(), present_login()
+    try:
+        enter_own(directory, existing_record(directory).settings)
+        if options.user:  # its password may be in the environment
+            log_in_as(login)
+        address = _enter(options)
+        return address if options.url or options.host or options.port else running_member(directory)
+    except (RecordError, ConfigError, OSError) as error:
+        raise _BadOptions(str(error)) from None
+
+
+def _local_directory(options: argparse.Namespace) -> Path:
+    """The directory that --dir names, or that of the cluster at the given address."""
+    named: Path = options.directory
+    if options.url or options.user or options.password_file:
+        _enter(options)
+        if options.user or options.password_file or options.url.password:
+            keep_login()
+    if options.url or options.host or options.port:
+        if not _find_directory(options):
+            raise _BadOptions(
+                f"no process of grapevine up on this machine answers at {_enter(options)} with this login:"
+                " name the cluster's directory with --dir"
+            )
+        if named is not DIRECTORY and named.resolve() != options.directory.resolve():
+            raise _BadOptions(f"that address belongs to the cluster in {options.directory}, not in {named}")
+    return Path(options.directory).absolute()
+
+
 def _up(options: argparse.Namespace, screen: Screen) -> int:
     from client.topology import EndpointPorts
     from deploy.commands.up import UpOptions, up
+    from deploy.harms import harms_of_values
     from deploy.local.shared_settings import settings_of
+    from deploy.rolling import canonical
     from node.config.config import Config, ConfigError
     from node.config.redis_defaults import differing_defaults
 
@@ -720,6 +837,8 @@ def _up(options: argparse.Namespace, screen: Screen) -> int:
             " its own; use --port and --dir",
             file=sys.stderr,
         )
+    if not screen.accepts(harms_of_values(canonical([*said, *options.settings]))):
+        return 1
     directory: Path = options.directory.absolute()
     mode = (f"router-mode={options.router_mode}",) if options.router_mode else ()
     requested = UpOptions(
@@ -737,6 +856,7 @@ def _up(options: argparse.Namespace, screen: Screen) -> int:
         restore=tuple(options.restore),
         host=options.host,
         fork=options.fork,
+        dry_run=options.dry_run,
     )  # fmt: skip
     return up(requested, screen, detach=options.detach)
 
@@ -745,18 +865,21 @@ def _save_or_load(options: argparse.Namespace, address: Address, screen: Screen)
     key_file = str(options.key_file) if options.key_file else None
     if options.command == "restore":
         from deploy.backups.nodes_key import find_key_file_if_here
-        from deploy.commands.restore import restore
+        from deploy.commands.restore import describe_restore, restore
         from deploy.commands.verify import verify
 
         keys = find_key_file_if_here(address) if key_file is None else key_file
-        if options.verify:
-            return verify(options.sources, options.until, screen, keys, skip_types=options.skip_types)
+        if options.verify or options.dry_run:
+            status = verify(options.sources, options.until, screen, keys, skip_types=options.skip_types)
+            return status if status or options.verify else describe_restore(address, screen)
         return restore(address, options.sources, options.until, screen, keys, skip_types=options.skip_types)
     if options.no_encryption:
         key_file = ""
     if options.command == "backup":
-        from deploy.commands.backup import backup
+        from deploy.commands.backup import backup, describe_save
 
+        if options.dry_run:
+            return describe_save(address, options.directory, screen)
         return backup(address, options.directory, screen, key_file)
     from deploy.commands.backups import copy, listing, stored_listing
 
@@ -767,7 +890,7 @@ def _save_or_load(options: argparse.Namespace, address: Address, screen: Screen)
     if bool(options.copy) != bool(options.directory):
         raise _BadOptions("--copy NAME and --to DIR must be used together", 2)
     if options.copy:
-        return copy(address, options.copy, options.directory, screen, key_file)
+        return copy(address, options.copy, options.directory, screen, key_file, dry_run=options.dry_run)
     return listing(address, screen, as_json=options.json)
 
 
@@ -818,11 +941,21 @@ def _restart(options: argparse.Namespace, screen: Screen) -> int:
     if _is_remote(options):
         if options.config or options.settings:
             raise _BadOptions("--config and --set need --dir: with --url, change each process's file first")
-        return restart_remote(_enter(options), options.program, screen, force=options.force)
+        return restart_remote(
+            _enter(options), options.program, screen, force=options.force, dry_run=options.dry_run
+        )
     if options.program is not None:
         raise _BadOptions("--exec needs --url: the launcher restarts a local cluster by itself")
     directory = options.directory.absolute()
-    return restart(directory, options.config, options.settings, screen, force=options.force)
+    return restart(
+        directory,
+        options.config,
+        options.settings,
+        screen,
+        force=options.force,
+        dry_run=options.dry_run,
+        accepts=screen.accepts,
+    )
 
 
 def _member_to_ask(address: Address, directory: Path) -> Address:
@@ -857,6 +990,7 @@ def _on_screen(options: argparse.Namespace) -> int:
         screen = Screen(f"stop it  {how}", options.directory)
     else:
         screen = Screen()
+    screen.asks = not (options.yes or options.dry_run or getattr(options, "auto", False))
     try:
         return _flushed(_command(options, screen))
     except _BadOptions as error:

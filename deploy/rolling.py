@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from typing import Final
 
 import trio
@@ -12,7 +13,11 @@ from client.connection import TIMEOUT_MS
 from client.errors import Failed
 from client.health import SPARES_ALLOWED, find_troubles
 from client.node_view import NodeView, observe_all
+from client.problems import ProblemKind
+from client.settings import settings_at, values_at
 from client.topology import Address, parse_info
+from deploy.local.plan import last_settings
+from node.config.parameter_kinds import BadValue
 from node.config.redis_conf import BY_ANY_NAME, EFFECTIVE_PARAMETERS
 
 POLL_S: Final = 0.2
@@ -21,34 +26,72 @@ END_S: Final = 600.0  # for a process to save its data and end
 ORDER: Final = ("replica", "primary", "router")
 
 
+class Unhealthy(Failed):
+    """The cluster has not become healthy in time. `troubles` says what is wrong."""
+
+    def __init__(self, troubles: Sequence[str]) -> None:
+        self.troubles = "; ".join(troubles)
+        super().__init__(f"the cluster is not healthy, so no other node is stopped: {self.troubles}")
+
+
 async def wait_healthy(
-    names: Mapping[Address, str], check: Callable[[], None] = lambda: None
+    names: Mapping[Address, str],
+    check: Callable[[], None] = lambda: None,
+    *,
+    limit_s: float | None = None,
+    only_answers: bool = False,
 ) -> dict[Address, NodeView]:
     """Waits until all members answer and each replica could take over. Returns their views.
 
     Args:
-        names: each member's name in messages.
+        names: each process's name in messages. One that the cluster has removed is left out.
         check: called before each poll; it may raise.
+        limit_s: None for HEALTHY_S.
+        only_answers: any state will do.
     Raises:
-        Failed: not within HEALTHY_S.
+        Unhealthy: not in time.
     """
-    deadline_s = trio.current_time() + HEALTHY_S
+    limit_s = HEALTHY_S if limit_s is None else limit_s
+    deadline_s = trio.current_time() + limit_s
     while True:
         check()
         seen = await observe_all(names, TIMEOUT_MS)
+        seen = {at: view for at, view in seen.items() if isinstance(view, str) or not view.removed} or seen
         views = {at: view for at, view in seen.items() if isinstance(view, NodeView)}
-        troubles = find_troubles(seen, SPARES_ALLOWED) or [
+        troubles = find_troubles(seen, {ProblemKind.NO_ANSWER} if only_answers else SPARES_ALLOWED) or [
             f"{names[at]} is not in sync"
             for at, view in views.items()
-            if view.role == "replica" and not await is_in_sync(view)
+            if view.role == "replica" and not only_answers and not await is_in_sync(view)
         ]
         if not troubles:
             return views
         if any(map(is_loading, seen.values())):
-            deadline_s = trio.current_time() + HEALTHY_S
+            deadline_s = trio.current_time() + limit_s
         if trio.current_time() > deadline_s:
-            raise Failed(f"the cluster is not healthy, so no other node is stopped: {'; '.join(troubles)}")
+            raise Unhealthy(troubles)
         await trio.sleep(POLL_S)
+
+
+async def overridden(address: Address, changes: Sequence[str]) -> list[str]:
+    """A sentence for each of these `name=value` that this member's cluster overrides. Raises Failed."""
+    if not (given := canonical(changes)):
+        return []
+    return [
+        f"the cluster's setting of {name} overrides the new value, until you run grapevine config"
+        f" reset {name}"
+        for name, value in sorted((await settings_at(address)).items())
+        if given.get(name, value) != value
+    ]
+
+
+def canonical(settings: Sequence[str]) -> dict[str, str]:
+    """The valid ones of these `name=value`, with names and values as CONFIG GET shows them."""
+    found = {}
+    for name, text in last_settings(settings).items():
+        if (row := BY_ANY_NAME.get(name)) is not None:
+            with suppress(BadValue):
+                found[row.name] = row.kind.show(row.kind.parse(text, row.default))
+    return found
 
 
 def is_loading(view: NodeView | str) -> bool:
@@ -73,6 +116,13 @@ async def parameters(address: Address, *names: str) -> dict[str, str]:
     assert isinstance(reply, list)
     words = [word.decode(errors="replace") for word in reply if isinstance(word, bytes)]
     return dict(zip(words[::2], words[1::2], strict=True))
+
+
+async def own_parameters(view: NodeView) -> dict[str, str]:
+    """For `describe_changes`: all of a process's own values; none if it does not tell them."""
+    with suppress(Failed):
+        return await values_at(view)
+    return {}
 
 
 def describe_changes(before: Mapping[str, str], after: Mapping[str, str]) -> str:

@@ -21,6 +21,7 @@ from rich.table import Table
 from client.cluster_view import Row
 from client.databases import Database
 from client.failover_history import ElectionReport
+from client.machine_loss import MachineLoss
 from client.namespace_usage import Usage
 from client.node_view import ShapeView
 from client.ports import BUS_OFFSET
@@ -58,6 +59,7 @@ class Screen:
             farewell: the line after the table of a cluster that has become ready.
             directory: the cluster's.
         """
+        self.asks = False
         self._farewell = farewell
         self._directory = directory
         self._console = _Console(highlight=False, soft_wrap=True, emoji=False)  # a key may contain :smile:
@@ -110,7 +112,8 @@ class Screen:
         if self._directory is not None:
             needs = ClientOptions.of(self._directory)
             for line in needs.exports(self._directory):
-                self._console.say(line, markup=False)
+                if not any(hint.split()[0] == line.split()[0] for hint in hints):  # the launcher knows better
+                    self._console.say(line, markup=False)
         for line in hints:
             self._console.say(line, markup=False)
         if entry.role == "node":  # a memcached node: the console needs its Redis port
@@ -127,12 +130,17 @@ class Screen:
         """Prints a warning on standard error, so that it cannot get into a script's input."""
         self._errors.say(f"[yellow]warning:[/yellow] {escape(text)}")
 
-    def accepts(self, consequences: Sequence[str], *, agreed: bool) -> bool:
-        """Warns of a change's harm, and asks at a terminal unless `agreed`. A script goes on."""
-        self.quiet()
-        for text in consequences:
+    def accepts(self, harms: Sequence[str]) -> bool:
+        """Warns of what a change will do, and then calls `goes_on`."""
+        for text in harms:
             self.warn(text)
-        return not consequences or agreed or not (sys.stdin and sys.stdin.isatty()) or self.confirm("go on")
+        return not harms or self.goes_on()
+
+    def goes_on(self) -> bool:
+        """After a warning: asks a person at a terminal, if `asks` is set. A script always goes on."""
+        self.quiet()
+        is_seen = sys.stdin is not None and sys.stdin.isatty() and sys.stdout.isatty()
+        return not (self.asks and is_seen) or self.confirm("go on")
 
     def confirm(self, verb: str) -> bool:
         """Asks whether to do something, such as `delete`. Reports a failure unless the user types yes."""
@@ -234,6 +242,8 @@ class Screen:
         warnings: Sequence[str] = (),
         databases: Sequence[Database] = (),
         routers: Sequence[Mapping[str, str]] = (),
+        shards: Sequence[Mapping[str, int]] = (),
+        machine_loss: MachineLoss | None = None,
     ) -> None:
         document = {
             "healthy": not troubles,
@@ -248,6 +258,8 @@ class Screen:
             "namespaces": {name: each._asdict() for name, each in namespaces.items()},
             "databases": [asdict(each) for each in databases],
             "routers": routers,
+            "shards": shards,
+            "machine_loss": None if machine_loss is None else machine_loss._asdict(),
             "members": [asdict(row) for row in rows],
         }
         print(json.dumps(document, indent=1))

@@ -17,7 +17,7 @@ encloses at least one byte, only those bytes are hashed:
 """
 
 from binascii import crc_hqx
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 SLOT_COUNT: Final = 16_384
@@ -45,3 +45,10 @@ def slot_ranges(slots: Sequence[int]) -> list[tuple[int, int]]:
         else:
             ranges.append((slot, slot))
     return ranges
+
+
+def numbered(shards: Sequence[str], known: Mapping[str, int]) -> dict[str, int]:
+    """The numbers by which people know these shards: the `known` ones, else the lowest free ones in order."""
+    taken = {known[each] for each in shards if each in known}
+    free = (number for number in range(1, len(shards) + 1) if number not in taken)
+    return {each: known.get(each) or next(free) for each in shards}

@@ -39,16 +39,23 @@ def open_target(place: Location, key_file: str) -> AbstractAsyncContextManager[B
     return writing(lambda: DirectoryTarget(place, SealedFiles(keys)))
 
 
+def check_place(directory: Location) -> None:
+    """Raises Failed if a new backup cannot become this directory. A store is not asked."""
+    if isinstance(directory, S3Url):
+        return
+    if directory.exists() and (not directory.is_dir() or any(directory.iterdir())):
+        raise Failed(f"{directory} already exists: choose a new directory, or move that one away")
+    if not directory.name or directory.is_symlink() or directory.is_mount():  # `commit` would fail
+        raise Failed(f"{directory} cannot be replaced by a backup: name a new directory inside it")
+
+
 class DirectoryTarget:
     """Implements BackupTarget. `beside`: the directory that holds the files until `commit`."""
 
     remote = False
 
     def __init__(self, directory: Path, files: Files) -> None:
-        if directory.exists() and (not directory.is_dir() or any(directory.iterdir())):
-            raise Failed(f"{directory} already exists: choose a new directory, or move that one away")
-        if not directory.name or directory.is_symlink() or directory.is_mount():  # `commit` would fail
-            raise Failed(f"{directory} cannot be replaced by a backup: name a new directory inside it")
+        check_place(directory)
         self._directory, self._files = directory, files
         self.beside = directory.with_name(f"{directory.name}.partial")
         if self.beside.is_dir() and not all(_OWN_FILE.fullmatch(each.name) for each in self.beside.iterdir()):

@@ -16,11 +16,11 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from client.connection import TIMEOUT_MS, NoAnswer
-from client.discovery import explain_no_answer, first_answering
+from client.discovery import explain_no_answer, first_answering, shards_at
 from client.errors import Failed, NotYet
 from client.node_view import client_map, observe
 from client.topology import Address, BadView
-from deploy.backups.backup_directory import describe_backup, open_target
+from deploy.backups.backup_directory import check_place, describe_backup, open_target
 from deploy.backups.nodes_key import find_key_file
 from deploy.backups.survivors import begin_salvage
 from node.backups.manifest import Manifest
@@ -57,6 +57,20 @@ def backup(address: Address, directory: Location, reporter: Reporter, key_file: 
         )
         return 1
     reporter.note(describe_backup(manifest, directory, key_file))
+    return 0
+
+
+def describe_save(address: Address, directory: Location, reporter: Reporter) -> int:
+    """Says what `backup` would save. Returns 1 if that cannot work."""
+    try:
+        check_place(directory)
+        shards = trio.run(shards_at, address)
+    except (Failed, OSError) as error:
+        reporter.failed(str(error))
+        return 1
+    reporter.note(
+        f"would save {sum(each.keys for each in shards)} keys of {len(shards)} shards to {directory}"
+    )
     return 0
 
 

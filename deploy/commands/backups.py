@@ -15,10 +15,10 @@ from client.discovery import discover, explain_no_answer
 from client.errors import Failed
 from client.node_view import NodeView
 from client.topology import Address
-from deploy.backups.backup_directory import describe_backup, open_target
+from deploy.backups.backup_directory import check_place, describe_backup, open_target
 from deploy.backups.backup_files import keys_in
 from deploy.backups.nodes_key import find_key_file
-from node.backups.kept import Inventory, take_inventory
+from node.backups.kept import Inventory, KeptBackup, take_inventory
 from node.backups.manifest import Manifest, ShardFile
 from node.backups.object_store import ObjectStore
 from node.backups.primaries import Primary, first_failure
@@ -159,13 +159,25 @@ def _size(count_bytes: int) -> str:
     return f"{count_bytes / 1e6:.1f} MB"
 
 
-def copy(address: Address, name: str, directory: Location, screen: Screen, key_file: str | None) -> int:
+def copy(
+    address: Address,
+    name: str,
+    directory: Location,
+    screen: Screen,
+    key_file: str | None,
+    *,
+    dry_run: bool = False,
+) -> int:
     """Copies all parts of a backup into a new directory or prefix. Returns 0 when the copy is complete.
 
     Args:
         key_file: as for deploy.commands.backup.backup.
     """
     try:
+        if dry_run:
+            check_place(directory)
+            screen.note(f"would copy {_size(trio.run(_whole, address, name).manifest.bytes)} to {directory}")
+            return 0
         if key_file is None:
             key_file = find_key_file(address)
         manifest = trio.run(_copy, address, name, directory, screen, key_file)
@@ -187,13 +199,18 @@ async def _copy(address: Address, name: str, directory: Location, screen: Screen
     return manifest
 
 
-async def _fetch(address: Address, name: str, target: BackupTarget, screen: Screen) -> Manifest:
+async def _whole(address: Address, name: str) -> KeptBackup:
     kept = (await find_kept(address)).backups.get(name)
     if kept is None:
         raise Failed(f"there is no backup {name}: grapevine backups lists them")
     if kept.missing:
         lost = ", ".join(f"{shard.place} (slots {shard.slots})" for shard in kept.missing)
         raise Failed(f"backup {name} is incomplete: restart the node that stores the missing part: {lost}")
+    return kept
+
+
+async def _fetch(address: Address, name: str, target: BackupTarget, screen: Screen) -> Manifest:
+    kept = await _whole(address, name)
     manifest = kept.manifest
     receiver = Receiver(screen.progress, manifest.bytes)
     shards = list(manifest.shards)

@@ -9,22 +9,46 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from client.call import call_ok
 from client.discovery import discover, explain_no_answer
 from client.errors import Failed
 from client.node_view import NodeView, Views
-from client.settings import cluster_settings, member_with_settings, reset_in_cluster, set_in_cluster
+from client.settings import (
+    check_at,
+    cluster_settings,
+    member_with_settings,
+    reset_in_cluster,
+    set_in_cluster,
+    values_at,
+)
 from client.topology import Address
-from deploy.rolling import parameters
+from deploy.harms import harms_of
+from node.config.cluster_parameters import shared_parameter, shared_values
+from node.config.config import SetError, describe_unknown
+from node.config.parameter_kinds import BadSize, BadValue
 from node.config.redis_conf import BY_ANY_NAME, EVERY_PARAMETER
+from node.config.size_advice import legal_size
+from node.databases import SETTING
 from node.slots.shape_planner import some
+from node.version import GRAPEVINE_VERSION, is_at_least
 
 if TYPE_CHECKING:
     from deploy.screen import Screen
 
 SECRET: Final = "(secret)"
+_MAJOR, _MINOR = map(int, GRAPEVINE_VERSION.split(".")[:2])
+_NEXT_VERSION: Final = (_MAJOR, _MINOR + 1)
 
 
-def config(address: Address, action: str, words: Sequence[str], screen: Screen, *, as_json: bool) -> int:
+def config(
+    address: Address,
+    action: str,
+    words: Sequence[str],
+    screen: Screen,
+    *,
+    as_json: bool,
+    dry_run: bool = False,
+) -> int:
     """Returns 0 on success.
 
     Args:
@@ -32,31 +56,88 @@ def config(address: Address, action: str, words: Sequence[str], screen: Screen, 
         words: names and values for `set`, names for `reset`, names or patterns for `get`.
     """
     try:
-        trio.run(_config, address, action, words, screen, as_json)
+        pairs = _pairs(words, screen) if action == "set" else []
+        members = trio.run(_members, address)
+        if action == "get":
+            trio.run(_show, members, words, screen, as_json)
+            return 0
+        names = [name for name, _ in pairs] or list(words)
+        versions = {each.version for each in members.values() if isinstance(each, NodeView)}
+        is_newer = any(is_at_least(each, _NEXT_VERSION) for each in versions)
+        values = _stored(pairs, names, is_newer=is_newer and not dry_run)
+        if dry_run:
+            trio.run(_check, members, values)
+        if not screen.accepts(trio.run(harms_of, members, values)):
+            return 1
+        if dry_run:
+            notes = [f"would {action} {', '.join(names)}: no member that answers refuses that"]
+        elif pairs:
+            notes = [f"the cluster has set {', '.join(names)}", *trio.run(set_in_cluster, members, pairs)]
+        else:
+            notes = [f"each member uses its own configuration for {', '.join(names)}"]
+            notes += trio.run(reset_in_cluster, members, names)
     except Failed as error:
         screen.failed(str(error))
         return 1
+    for line in notes:
+        screen.note(line)
     return 0
 
 
-async def _config(address: Address, action: str, words: Sequence[str], screen: Screen, as_json: bool) -> None:
-    if action == "set" and len(words) % 2:
-        raise Failed("config set takes pairs of NAME VALUE. Put quotes around a value with spaces")
+def _pairs(words: Sequence[str], screen: Screen) -> list[tuple[str, str]]:
+    """Reads `NAME VALUE` and `NAME=VALUE`, and puts sizes such as 1.5gb into Redis's syntax."""
+    pairs, rest = [], iter(words)
+    for word in rest:
+        name, equals, text = word.partition("=")
+        if (value := text if equals else next(rest, None)) is None:
+            raise Failed(
+                "config set takes NAME=VALUE, or pairs of NAME VALUE. Put quotes around a value with spaces"
+            )
+        if (row := BY_ANY_NAME.get(name.lower())) is not None:
+            try:
+                row.kind.parse(value, row.default)
+            except BadValue as reason:
+                if isinstance(reason, BadSize) and (legal := legal_size(value)):
+                    screen.note(f"{value} is {legal}")
+                    value = legal
+        pairs.append((name, value))
+    return pairs
+
+
+def _stored(
+    pairs: Sequence[tuple[str, str]], names: Sequence[str], *, is_newer: bool
+) -> Mapping[str, str | None]:
+    """The change as the cluster would store it. Raises Failed."""
+    for name in names:
+        if name.lower() not in BY_ANY_NAME:
+            if is_newer:  # the cluster may know it
+                return {}
+            raise Failed(describe_unknown(name))
+    try:
+        return shared_values(pairs, {}) if pairs else {shared_parameter(name).name: None for name in names}
+    except SetError as error:
+        raise Failed(str(error)) from None
+
+
+async def _members(address: Address) -> Views:
     first, members = await discover(address)
     if isinstance(first, str):
         raise Failed(explain_no_answer(address, first))
     if not first.cluster:
         raise Failed(f"{address} is a stand-alone node, not a cluster: use CONFIG SET and CONFIG REWRITE")
-    if action == "get":
-        await _show(members, words, screen, as_json)
-    elif action == "set":
-        notes = await set_in_cluster(members, list(zip(words[::2], words[1::2], strict=True)))
-        for line in (f"the cluster has set {', '.join(words[::2])}", *notes):
-            screen.note(line)
-    else:
-        notes = await reset_in_cluster(members, words)
-        for line in (f"each member uses its own configuration for {', '.join(words)}", *notes):
-            screen.note(line)
+    return members
+
+
+async def _check(members: Views, values: Mapping[str, str | None]) -> None:
+    """Asks the members as the cluster would before its vote. Raises Failed."""
+    for address in [at for at, view in members.items() if isinstance(view, NodeView)]:
+        if others := {name: value for name, value in values.items() if name != SETTING}:
+            await check_at(address, others)
+        if SETTING in values:
+            wanted = [] if (text := values[SETTING]) is None else [text]
+            match await call_ok(address, "GRAPEVINE", "CONFIG", "OBJECTION", *wanted):
+                case [int(), bytes(why)] if why:
+                    raise Failed(f"{SETTING}: {why.decode().replace('this member', str(address))}")
 
 
 async def _show(members: Views, patterns: Sequence[str], screen: Screen, as_json: bool) -> None:
@@ -65,16 +146,16 @@ async def _show(members: Views, patterns: Sequence[str], screen: Screen, as_json
     present: dict[Address, dict[str, str]] = {}
     silent = {str(at): each for at, each in members.items() if isinstance(each, str)}
 
-    async def ask(address: Address) -> None:
+    async def ask(view: NodeView) -> None:
         try:
-            present[address] = await parameters(address)
+            present[view.address] = await values_at(view)
         except Failed as error:
-            silent[str(address)] = str(error)
+            silent[str(view.address)] = str(error)
 
     async with trio.open_nursery() as nursery:
-        for at, each in members.items():
+        for each in members.values():
             if isinstance(each, NodeView):
-                nursery.start_soon(ask, at)
+                nursery.start_soon(ask, each)
     found = {name: (decided.get(name), _by_value(name, present)) for name in names or sorted(decided)}
     if as_json:
         shown = {name: {"cluster": value, "members": places} for name, (value, places) in found.items()}
@@ -100,7 +181,7 @@ def _names(patterns: Sequence[str]) -> list[str]:
         elif fitting := sorted(each.name for each in EVERY_PARAMETER if fnmatchcase(each.name, pattern)):
             names |= dict.fromkeys(fitting)
         else:
-            raise Failed(f"there is no parameter '{pattern}' (docs/reference/parameters.md)")
+            raise Failed(f"{describe_unknown(pattern)} (docs/reference/parameters.md)")
     return list(names)
 
 

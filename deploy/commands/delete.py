@@ -20,7 +20,15 @@ if TYPE_CHECKING:
     from deploy.screen import Screen
 
 
-def delete(address: Address, pattern: str, database: int | None, screen: Screen, *, agreed: bool) -> int:
+def delete(
+    address: Address,
+    pattern: str,
+    database: int | None,
+    screen: Screen,
+    *,
+    agreed: bool,
+    dry_run: bool = False,
+) -> int:
     """Counts, asks unless `agreed`, and deletes. Returns 0 if no matching key is left, 130 after Ctrl-C.
 
     Args:
@@ -40,7 +48,7 @@ def delete(address: Address, pattern: str, database: int | None, screen: Screen,
         screen.note(f"{found} in database {database}{', such as' if deletion.samples else ''}")
         for key in deletion.samples:
             screen.note(f"  {quoted(key)}")
-        if not agreed and not deletion.matches:
+        if dry_run or (not agreed and not deletion.matches):
             return 0
         if not agreed and not screen.confirm("delete"):
             return 1

@@ -34,7 +34,7 @@ LAST_MS: Final = 12_000  # the end of that time, in which nodes that cannot be a
 POLL_INTERVAL_S: Final = 1
 
 
-def down(directory: Path, reporter: Reporter, *, force: bool = False) -> int:
+def down(directory: Path, reporter: Reporter, *, force: bool = False, dry_run: bool = False) -> int:
     """Returns 0 when nothing of this cluster runs any more, and no primary has missed its last snapshot.
 
     Args:
@@ -53,6 +53,10 @@ def down(directory: Path, reporter: Reporter, *, force: bool = False) -> int:
     launcher = record.launcher
     plan = record.plan(directory)
     last_save = trio.run(LastSave.ask, plan) if find_running(plan, record) else LastSave(plan)
+    if dry_run:
+        count = len(find_running(plan, record))
+        reporter.note(f"would stop {count} processes of the cluster in {directory}; {last_save.outlook()}")
+        return 0
     watch = _SaveWatch(last_save, force=force)
     if launcher is not None and is_alive(launcher):
         reporter.progress(f"waiting for the launcher (process {launcher.pid}) to stop the cluster")

@@ -18,7 +18,7 @@ from deploy.following.check import check, follows, histories, product
 from deploy.following.findings import Finding, accepting
 from deploy.following.follower import FollowProgress, promote, read_progress, start
 from deploy.following.left_behind import list_left_behind
-from deploy.following.options import PASSWORD_VARIABLE
+from deploy.following.options import ACTIONS, PASSWORD_VARIABLE
 from deploy.following.side import Layout, Side, for_each, survey
 from deploy.following.switch import switch
 from deploy.following.switch_core import SAMPLE_KEYS, TIMEOUT_S
@@ -107,6 +107,14 @@ class _Follow:
         progress = await read_progress(cluster)
         following = progress.newest.mode == "following"
         match self._action:
+            case "start" if self._options.dry_run:
+                problems = await self._check(cluster, await survey(self._other()))
+                return int(not self._options.force and not all(each.only_switch for each in problems))
+            case "finish" | "back" | "release" | "promote" if self._options.dry_run and (
+                following or self._action != "finish"
+            ):
+                show_progress(progress, self._screen)
+                self._screen.note(f"--{self._action} would {ACTIONS[self._action]}")
             case "show":
                 show_progress(progress, self._screen)
                 return int(following and not progress.in_sync)

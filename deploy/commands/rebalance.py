@@ -18,6 +18,7 @@ from client.node_view import NodeView
 from client.slot_moves import Interrupted, move_slots
 from client.topology import Address
 from deploy.commands.placement import repair_placement
+from deploy.harms import is_accepted
 from deploy.local.interrupts import until_interrupted
 from deploy.local.reshaping import dead_nodes, missed_replicas, nodes_of, shortages
 from gossip.slots import SLOT_COUNT, slot_ranges
@@ -87,6 +88,8 @@ class _Rebalance:
         show_moves(self._screen, nodes, moves, views)
         if warning := await room_warning(nodes, moves, views.values()):
             self._screen.note(warning)
+            if not await is_accepted(self._screen, (), stop, has_warned=True):
+                raise Interrupted
         if not self._dry_run:
             await move_slots(moves, {view.id: at for at, view in views.items()}, self._screen, stop)
             self._screen.note(f"all {len(wanted)} shards are balanced")

@@ -42,7 +42,7 @@ POLL_S: Final = 0.2
 RUN_AGAIN: Final = "Run grapevine recover again"
 
 
-def recover(address: Address, screen: Screen, *, agreed: bool) -> int:
+def recover(address: Address, screen: Screen, *, agreed: bool, dry_run: bool = False) -> int:
     """Returns 0 when the survivors serve all slots, and 1 otherwise.
 
     Args:
@@ -51,6 +51,8 @@ def recover(address: Address, screen: Screen, *, agreed: bool) -> int:
     try:
         survey, plan = trio.run(_plan, address, screen)
         _show(plan, screen)
+        if dry_run:
+            return 0
         if not agreed:
             if not screen.confirm("recover"):
                 return 1

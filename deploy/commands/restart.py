@@ -2,12 +2,17 @@
 
 One process at a time gets SIGTERM, and the launcher starts it again: replicas, then primaries, which hand
 their shard over before they end, then routers. The next one follows when every replica is in sync.
+
+New parameters that fail on the way are taken back, also at the processes that have them already. They may
+also be the remedy for an unhealthy cluster. Then every process must answer before another is stopped, and a
+primary needs a replica in sync or its files, but other troubles are borne until they end.
 """
 
 from __future__ import annotations
 
 import signal
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -15,12 +20,14 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from client.errors import Failed
-from client.node_view import NodeView
+from client.node_view import NodeView, observe_all
 from client.settings import settings_at
 from client.topology import Address
 from deploy.access import enter_own
 from deploy.commands.scale import scaling_alone
+from deploy.harms import harms_of
 from deploy.local.adoption import Adopted
+from deploy.local.default_user import WantedPassword, require_password
 from deploy.local.interrupts import until_interrupted
 from deploy.local.launcher import RESIZE, log_path
 from deploy.local.password import shared_config
@@ -36,18 +43,23 @@ from deploy.local.record import (
 )
 from deploy.local.shared_settings import for_existing_cluster, settings_of, with_changes
 from deploy.local.spawn import last_line
+from deploy.local.supervision import BACKOFF_MOST_MS
 from deploy.rolling import (
     END_S,
     ORDER,
     POLL_S,
+    Unhealthy,
+    canonical,
     describe_changes,
-    parameters,
+    is_in_sync,
+    overridden,
+    own_parameters,
     wait_healthy,
     wait_out_leases,
 )
 from deploy.stopping import Unsaved, find_unsaved, refuse_data_loss
 from node.config.config import Config, ConfigError
-from node.config.redis_conf import BY_ANY_NAME
+from node.slots.shape_planner import some
 from node.version import GRAPEVINE_VERSION
 
 if TYPE_CHECKING:
@@ -55,21 +67,37 @@ if TYPE_CHECKING:
 
 REFUSAL_S: Final = 2.0  # between two checks whether a process has failed to save
 LAUNCHER_S: Final = 10.0
+PATIENCE_S: Final = 5.0  # for troubles to pass by themselves, before they are borne
+REVIVE_S: Final = 2.5 * BACKOFF_MOST_MS / 1000  # for the launcher to start a dead process again
 
 
 def restart(
-    directory: Path, file: Path | None, settings: Sequence[str], reporter: Reporter, *, force: bool
+    directory: Path,
+    file: Path | None,
+    settings: Sequence[str],
+    reporter: Reporter,
+    *,
+    force: bool,
+    dry_run: bool = False,
+    accepts: Callable[[Sequence[str]], bool] = lambda _harms: True,
 ) -> int:
     """Returns 0 when every process has restarted and the cluster is healthy.
 
     Args:
         file, settings: the parameters to change during the restart. All others stay.
         force: also restart a node whose data would be lost.
+        accepts: gets the harm that the new parameters would do, and says whether to go on.
     """
     try:
         rolling = RollingRestart(directory, reporter)
         with scaling_alone(directory):
             wanted = _merged(rolling.record.settings, file, settings, reporter)
+            shared_config(directory, wanted)  # a wrong value is refused before all waiting
+            if not accepts(trio.run(rolling.harms, wanted)):
+                return 1
+            if dry_run:
+                trio.run(partial(rolling.describe, wanted, force=force))
+                return 0
             return trio.run(until_interrupted, partial(rolling.run, wanted, force=force))
     except (Failed, RecordError, ConfigError, OSError) as error:
         reporter.failed(str(error))
@@ -118,51 +146,131 @@ class RollingRestart:
         self._launcher = record.launcher
         self._plan = record.plan(directory)
         self._processes = {self._plan.address_of(each.port): each for each in self._plan.processes()}
+        self._names = {address: process.name for address, process in self._processes.items()}
+        self._bears_troubles = False
 
     @property
     def record(self) -> ClusterRecord:
         """The launcher's latest record of the cluster."""
         return existing_record(self._directory)
 
+    def _changes(self, settings: Sequence[str]) -> list[str]:
+        """The settings that give a parameter another value than the launcher does now."""
+        before = last_settings(self.record.settings)
+        return [
+            f"{name}={value}" for name, value in last_settings(settings).items() if before.get(name) != value
+        ]
+
+    async def harms(self, settings: Sequence[str]) -> list[str]:
+        """What these settings would do to the data or the clients."""
+        if not (values := canonical(self._changes(settings))):
+            return []
+        members = await observe_all(self._names)
+        with suppress(Failed, StopIteration):
+            decided = await settings_at(
+                next(at for at, each in members.items() if isinstance(each, NodeView))
+            )
+            values = {name: value for name, value in values.items() if name not in decided}
+        return await harms_of(members, values)
+
+    async def describe(self, settings: tuple[str, ...], *, force: bool) -> None:
+        """Says what `run` would do. Raises Failed where that would refuse at once."""
+        views = {
+            at: view for at, view in (await observe_all(self._names)).items() if isinstance(view, NodeView)
+        }
+        try:
+            views = await wait_healthy(self._names, limit_s=PATIENCE_S)
+        except Unhealthy as error:
+            if settings == self.record.settings:
+                raise
+            self._reporter.note(f"the cluster is not healthy, which the change may mend: {error.troubles}")
+        await self.refuse_data_loss(() if force else views.values(), views, settings)
+        names = [self._names[each.address] for each in sorted(views.values(), key=_order)]
+        changed = ", ".join(canonical(self._changes(settings))) or "no parameter"
+        self._reporter.note(f"would restart {', '.join(names)}, and change {changed}")
+
     async def run(self, settings: tuple[str, ...], stop: trio.Event, *, force: bool) -> int:
         """Restarts all processes with these settings, unless `stop` is set. Returns the exit status."""
-        views = await self.wait_healthy()
-        await self.refuse_data_loss(() if force else views.values(), views, settings)
-        old_settings = self.record.settings
-        await self._use(settings)
-        waiting = set(views)
-        while waiting:
-            if stop.is_set():
-                self._reporter.note(f"interrupted: {len(waiting)} processes have not restarted")
+        old_settings, changes = self.record.settings, self._changes(settings)
+        touched: list[Address] = []  # may have started with the new settings
+        try:
+            views = await (self._prepare(settings, touched) if changes else self.wait_healthy())
+            await self.refuse_data_loss(() if force else views.values(), views, settings)
+            await self._use(settings)
+            if left := await self._roll(set(views), views, touched, stop, force=force):
+                self._reporter.note(f"interrupted: {left} processes have not restarted")
                 return 130
-            view = min((views[at] for at in waiting), key=lambda each: (ORDER.index(each.role), each.pid))
-            process = self._processes[view.address]
-            before = await parameters(view.address)
-            await self.refuse_data_loss(() if force else [view], views)  # its replicas may have changed
-            try:
-                views = await self.restart_one(view)
-            except Failed as error:
-                if settings == old_settings or len(waiting) < len(self._processes):
-                    raise
-                await self._use(old_settings)
-                if (key := self._key_of(process)) is not None:
-                    send_signal(key, signal.SIGTERM)
-                raise Failed(f"{error}. It restarts with the old parameters, which stay") from None
-            waiting.remove(view.address)
-            self._reporter.note(
-                f"{process.name} restarted{describe_changes(before, await parameters(view.address))}"
-            )
+            views = await self.wait_healthy()
+        except Failed as error:
+            if self.record.settings == old_settings:
+                raise
+            self._reporter.note(f"{error}. Going back to the old parameters")
+            raise Failed(
+                f"{error}. {await self._go_back(old_settings, touched, stop, force=force)}"
+            ) from None
         if others := {view.version for view in views.values()} - {GRAPEVINE_VERSION}:
             self._reporter.note(f"the launcher still starts version {min(others)}, not {GRAPEVINE_VERSION}")
-        if given := last_settings([each for each in settings if each not in old_settings]):
-            names = {BY_ANY_NAME[name].name for name in given if name in BY_ANY_NAME}
-            for name in sorted(names & (await settings_at(min(views))).keys()):
-                self._reporter.note(
-                    f"warning: the cluster's setting of {name} overrides the new value, until you run"
-                    f" grapevine config reset {name}"
-                )
+        if password := last_settings(changes).get("requirepass"):
+            await require_password(list(views), WantedPassword(password, is_new=True, replaces=True))
+        for text in await overridden(min(views), changes):
+            self._reporter.note(f"warning: {text}")
         self._reporter.note(f"all {len(views)} processes have restarted, and the cluster is healthy")
         return 0
+
+    async def _prepare(self, settings: tuple[str, ...], touched: list[Address]) -> dict[Address, NodeView]:
+        """The views of all members. Processes that do not start get the new settings first."""
+        try:
+            return await wait_healthy(self._names, limit_s=PATIENCE_S)
+        except Unhealthy as error:
+            self._reporter.note(f"the cluster is not healthy, which the change may mend: {error.troubles}")
+        self._bears_troubles = True
+        touched += (at for at, view in (await observe_all(self._names)).items() if isinstance(view, str))
+        if touched:
+            await self._use(settings)
+            await wait_healthy(self._names, limit_s=REVIVE_S, only_answers=True)
+        return await self._settle()
+
+    async def _roll(
+        self,
+        waiting: set[Address],
+        views: Mapping[Address, NodeView],
+        touched: list[Address],
+        stop: trio.Event,
+        *,
+        force: bool,
+    ) -> int:
+        """Restarts these processes, and adds each to `touched`. Returns how many `stop` has spared."""
+        while (waiting := waiting & views.keys()) and not stop.is_set():
+            view = min((views[at] for at in waiting), key=_order)
+            before = await own_parameters(view)
+            await self.refuse_data_loss(() if force else [view], views)  # its replicas may have changed
+            touched.append(view.address)
+            views = await self.restart_one(view)
+            waiting.remove(view.address)
+            changes = describe_changes(before, await own_parameters(view))
+            self._reporter.note(f"{self._names[view.address]} restarted{changes}")
+        return len(waiting)
+
+    async def _go_back(
+        self, settings: tuple[str, ...], touched: Sequence[Address], stop: trio.Event, *, force: bool
+    ) -> str:
+        """Gives these processes the old settings again. Returns a sentence on how far that has worked."""
+        await self._use(settings)
+        self._bears_troubles = True
+        silent = {at for at, view in (await observe_all(touched)).items() if isinstance(view, str)}
+        for address in silent.intersection(touched[-1:]):  # it may run, and be out of reach
+            if (key := self._key_of(self._processes[address])) is not None:
+                send_signal(key, signal.SIGTERM)
+        waiting, restarted = set(touched) - silent, list[Address]()
+        try:
+            await wait_healthy(self._names, limit_s=REVIVE_S, only_answers=True)
+            await self._roll(set(waiting), await self._settle(), restarted, stop, force=force)
+        except Failed as error:
+            self._reporter.note(str(error))
+            del restarted[-1:]
+        if names := [self._names[at] for at in sorted(waiting.difference(restarted))]:
+            return f"The old parameters stay, but {some(names)} will have them only after grapevine restart"
+        return "It restarts with the old parameters, which stay"
 
     async def restart_one(self, view: NodeView) -> dict[Address, NodeView]:
         """Stops a process and waits for its restart. Returns the result of `wait_healthy`."""
@@ -179,9 +287,18 @@ class RollingRestart:
                     break
         if is_alive(key):
             raise Failed(f"{process.name} does not exit, or cannot save: see {log_path(self._plan, process)}")
-        await self.wait_healthy((process, key))
+        await self._settle((process, key))
         await wait_out_leases(view.address)
-        return await self.wait_healthy()
+        return await self._settle()
+
+    async def _settle(self, ended: tuple[ProcessPlan, ProcessKey] | None = None) -> dict[Address, NodeView]:
+        """As `wait_healthy`. While troubles are borne, it is enough that all processes answer."""
+        if not self._bears_troubles:
+            return await self.wait_healthy(ended)
+        await wait_healthy(self._names, partial(self._check_started, ended), only_answers=True)
+        with suppress(Unhealthy):
+            return await wait_healthy(self._names, limit_s=PATIENCE_S)
+        return await wait_healthy(self._names, only_answers=True)
 
     async def wait_healthy(
         self, ended: tuple[ProcessPlan, ProcessKey] | None = None
@@ -193,13 +310,15 @@ class RollingRestart:
         Raises:
             Failed: the cluster is not healthy within HEALTHY_S, or that process does not start.
         """
-        names = {address: process.name for address, process in self._processes.items()}
-        return await wait_healthy(names, lambda: None if ended is None else self._check_started(*ended))
+        return await wait_healthy(self._names, partial(self._check_started, ended))
 
     def _key_of(self, process: ProcessPlan) -> ProcessKey | None:
         return next((each.key for each in self.record.started if each.name == process.name), None)
 
-    def _check_started(self, process: ProcessPlan, before: ProcessKey) -> None:
+    def _check_started(self, ended: tuple[ProcessPlan, ProcessKey] | None) -> None:
+        if ended is None:
+            return
+        process, before = ended
         key = self._key_of(process)
         if key is not None and key != before and not is_alive(key):
             raise Failed(f"{process.name} does not start: {last_line(log_path(self._plan, process))}")
@@ -217,8 +336,18 @@ class RollingRestart:
         """
         settings = self.record.settings if settings is None else settings
         then = shared_config(self._directory, settings).shown()
+        able = [
+            each
+            for each in views.values()
+            if not self._bears_troubles
+            or (each.role == "replica" and each.link_up and await is_in_sync(each))
+        ]
         for view in restarting:
-            await refuse_data_loss(view, views.values(), self._processes[view.address].name, then)
+            await refuse_data_loss(view, able, self._processes[view.address].name, then)
+            if self._bears_troubles and view.role == "replica" and view.keys and not _is_led(view, views):
+                raise Failed(
+                    f"{self._names[view.address]} may have its shard's only copy: accept that with --force"
+                )
 
     async def _use(self, settings: tuple[str, ...]) -> None:
         """Makes the launcher start processes with these settings."""
@@ -237,3 +366,11 @@ class RollingRestart:
                     f" kill -9 {self._launcher.pid}, then grapevine up --detach --dir {self._directory}"
                 )
             await trio.sleep(POLL_S / 4)
+
+
+def _is_led(replica: NodeView, views: Mapping[Address, NodeView]) -> bool:
+    return any(each.id == replica.primary_id and each.owned and each.keys for each in views.values())
+
+
+def _order(view: NodeView) -> tuple[int, int]:
+    return ORDER.index(view.role), view.pid

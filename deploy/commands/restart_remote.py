@@ -32,7 +32,7 @@ from deploy.rolling import (
     POLL_S,
     describe_changes,
     is_loading,
-    parameters,
+    own_parameters,
     wait_healthy,
     wait_out_leases,
 )
@@ -42,7 +42,9 @@ if TYPE_CHECKING:
     from deploy.local.report import Reporter
 
 
-def restart_remote(address: Address, program: str | None, reporter: Reporter, *, force: bool) -> int:
+def restart_remote(
+    address: Address, program: str | None, reporter: Reporter, *, force: bool, dry_run: bool = False
+) -> int:
     """Returns 0 when every process has restarted and the cluster is healthy.
 
     Args:
@@ -52,7 +54,7 @@ def restart_remote(address: Address, program: str | None, reporter: Reporter, *,
     """
     try:
         words = () if program is None else _split(program)
-        return trio.run(until_interrupted, partial(_roll, address, words, reporter, force))
+        return trio.run(until_interrupted, partial(_roll, address, words, reporter, force, dry_run))
     except (Failed, NoAnswer, BadView) as error:
         reporter.failed(str(error))
         return 1
@@ -69,7 +71,7 @@ def _split(program: str) -> list[str]:
 
 
 async def _roll(
-    address: Address, words: Sequence[str], reporter: Reporter, force: bool, stop: trio.Event
+    address: Address, words: Sequence[str], reporter: Reporter, force: bool, dry_run: bool, stop: trio.Event
 ) -> int:
     first, seen = await discover(address)
     if isinstance(first, str):
@@ -86,8 +88,12 @@ async def _roll(
             return 130
         for each in () if force else sorted(waiting):
             await refuse_data_loss(views[each], views.values(), str(each))
-        view = min((views[at] for at in waiting), key=lambda each: (ORDER.index(each.role), each.address))
-        before = await parameters(view.address)
+        order = sorted((views[at] for at in waiting), key=lambda each: (ORDER.index(each.role), each.address))
+        if dry_run:
+            reporter.note(f"would restart {', '.join(str(each.address) for each in order)}")
+            return 0
+        view = order[0]
+        before = await own_parameters(view)
         reporter.progress(f"restarting {view.address}")
         await (_run(words, view) if words else _shut_down(view.address))
         await _wait_for_restart(view)
@@ -97,7 +103,7 @@ async def _roll(
         waiting.remove(view.address)
         version = views[view.address].version
         upgraded = "" if version == view.version else f"; version {view.version} -> {version}"
-        changes = describe_changes(before, await parameters(view.address))
+        changes = describe_changes(before, await own_parameters(view))
         reporter.note(f"{view.address} restarted{upgraded}{changes}")
     versions = " and ".join(sorted({view.version for view in views.values()}))
     reporter.note(

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from client.connection import TIMEOUT_MS, ConnectionLost
-from client.discovery import discover
+from client.discovery import discover, shards_at
 from client.errors import Failed, NotYet
 from client.health import SPARES_ALLOWED, find_troubles
 from client.node_view import NodeView
@@ -92,6 +92,19 @@ def restore(
     except Failed as error:
         reporter.failed(str(error))
         return 1
+    return 0
+
+
+def describe_restore(address: Address, reporter: Reporter) -> int:
+    """Says where `restore` would put a backup. Returns 1 if the cluster is not empty."""
+    try:
+        shards = trio.run(shards_at, address)
+        if keys := sum(each.keys for each in shards):
+            raise Failed(f"the cluster has {keys} keys, and a restore needs an empty one")
+    except Failed as error:
+        reporter.failed(str(error))
+        return 1
+    reporter.note(f"would restore it into {len(shards)} shards")
     return 0
 
 

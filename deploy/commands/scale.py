@@ -30,13 +30,15 @@ from client.resp import ErrorReply
 from client.slot_moves import Interrupted, is_moving, move_slots, repeated_failure
 from client.topology import Address
 from deploy.access import enter_own
+from deploy.backups.hand_over import hand_over_backups
 from deploy.commands.placement import repair_placement
 from deploy.commands.rebalance import check_copies, check_versions, room_warning, see, show_moves
+from deploy.harms import harms_of, is_accepted
 from deploy.local.formation import Command
 from deploy.local.interrupts import until_interrupted
 from deploy.local.launcher import RESIZE, answering_port
 from deploy.local.password import shared_config
-from deploy.local.plan import MEMCACHED, PORT_MAX, ClusterPlan, last_settings
+from deploy.local.plan import MEMCACHED, PORT_MAX, ClusterPlan, ProcessPlan, last_settings
 from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import (
     ClusterRecord,
@@ -45,7 +47,15 @@ from deploy.local.record import (
     existing_record,
     write_wanted,
 )
-from deploy.local.reshaping import ScaleStep, dead_nodes, foresee, missed_replicas, next_step, nodes_of
+from deploy.local.reshaping import (
+    ScaleStep,
+    dead_nodes,
+    foresee,
+    missed_replicas,
+    next_step,
+    nodes_of,
+    shape_of,
+)
 from deploy.local.tls_files import ca_file
 from gossip.pacing import pause_ms
 from gossip.shape import Shape, ShapeError
@@ -98,13 +108,19 @@ async def scale_until(
     """Like `scale`, inside trio. Setting `stop` interrupts it."""
     try:
         record = scalable(directory)
-        shape = Shape(
-            record.shards if shards is None else shards, record.replicas if replicas is None else replicas
-        )
+        Shape(1 if shards is None else shards, replicas or 0)  # refuses impossible numbers at once
         enter_own(directory, record.settings)
         with scaling_alone(directory):
+            there = shape_of((await _see(record.plan(directory))).values(), shards)
+            shape = Shape(
+                there.shards if shards is None else shards, there.replicas if replicas is None else replicas
+            )
             found = await forecast(record.plan(directory), record, shape)
             _foretell(found, shape, screen)
+            if found is not None:
+                harms = await harms_of(found.views, {}, replicas=shape.replicas)
+                if not await is_accepted(screen, harms, stop, has_warned=found.lacks_room):
+                    return 1
             if found is not None and not dry_run:
                 first, *later = found.shapes
                 await _Scaling(directory, first, screen, found.down).run(stop, ending)
@@ -119,7 +135,7 @@ async def scale_until(
     except Interrupted:
         screen.note(
             "interrupted: the cluster is consistent. Run the same command to resume, or use --shards"
-            f" {record.shards} --replicas {record.replicas} to go back"
+            f" {there.shards} --replicas {there.replicas} to go back"
         )
         return 130
     except (Failed, RecordError, ShapeError, ConfigError, OSError) as error:
@@ -140,6 +156,7 @@ class Forecast:
         down: the ports of the nodes that are down.
         shapes: the shapes to reach in turn. The current one comes first if a shard needs a new replica before
             it may receive slots.
+        lacks_room: `text` has that warning.
     """
 
     text: str
@@ -148,6 +165,7 @@ class Forecast:
     views: Mapping[Address, NodeView]
     down: Sequence[int]
     shapes: Sequence[Shape]
+    lacks_room: bool = False
 
 
 async def forecast(plan: ClusterPlan, record: ClusterRecord, shape: Shape) -> Forecast | None:
@@ -158,7 +176,7 @@ async def forecast(plan: ClusterPlan, record: ClusterRecord, shape: Shape) -> Fo
     """
     if record.plain and shape.shards != 1:
         raise Failed("cluster mode is disabled here, so there is one shard: see grapevine enable-cluster")
-    views = await see(plan.address_of(await answering_port(plan)), needs_slots=False, needs_all=False)
+    views = await _see(plan)
     listed = plan.listed_addresses(views.values())
     there = {port: views[at] for port, at in listed.items() if at in views}
     dead = {line.address for line in dead_nodes(views.values())}
@@ -172,6 +190,7 @@ async def forecast(plan: ClusterPlan, record: ClusterRecord, shape: Shape) -> Fo
         and all(node.slots or node.primary_id for node in nodes)
         and not moves
         and not down
+        and len(there) == plan.node_count
         and (record.shards, record.replicas) == _numbers(shape)
         and wanted
     ):
@@ -183,15 +202,21 @@ async def forecast(plan: ClusterPlan, record: ClusterRecord, shape: Shape) -> Fo
     text = f"to {shape}: {nodes_text}, {sum(len(move.slots) for move in moves)} slots move"
     if down:
         text += f"; down, and removed with their files: {some([f'node-{port}' for port in down])}"
+    if strangers := [f"node-{port}" for port in listed if port not in there and port not in down]:
+        text += f"; no members, and removed with their files unless they join: {some(strangers)}"
     shapes = [shape]
     if missed_replicas(views.values(), moves, shape.replicas):
-        current = Shape(record.shards, record.replicas)
+        current = shape_of(views.values(), None)
         check_copies(missed_replicas(views.values(), foresee(nodes, current)[1]))
         shapes.insert(0, current)
         text += "; new nodes replace them first"
     if warning := await room_warning(everybody, moves, views.values()):
         text += f"; {warning}"
-    return Forecast(text, everybody, moves, views, down, shapes)
+    return Forecast(text, everybody, moves, views, down, shapes, bool(warning))
+
+
+async def _see(plan: ClusterPlan) -> dict[Address, NodeView]:
+    return await see(plan.address_of(await answering_port(plan)), needs_slots=False, needs_all=False)
 
 
 def _foretell(found: Forecast | None, shape: Shape, screen: Screen) -> None:
@@ -317,6 +342,8 @@ class _Scaling:
                 await resize(self._directory, self._shape, plan.node_ports)
                 return
             waits = self._waits(step, views)
+            if any(views[port].removed for port in step.retire if port in views):
+                waits = ""  # the cluster has no say about them
             going = some([f"node-{port}" for port in step.retire])  # a refused removal is a wait too
             pending = waits or (f"{going} to be removed" if going else "")
             if pending != waiting or not waiting:
@@ -411,16 +438,22 @@ class _Scaling:
         stop.
         """
         staying = [port for port in plan.node_ports if port not in going]
-        asked = next((port for port in staying if port in views), None)
+        asked = next((port for port in staying if port in views and not views[port].removed), None)
         if asked is None:  # without a view, a node with slots would pass for one that is forgotten already
             self._refusal = " (none of the other nodes answers)"
             await trio.sleep(POLL_INTERVAL_S)
             return
         self._refusal = ""  # an earlier FORGET may have succeeded without an answer
-        ids = {line.address: line.id for view in views.values() for line in view.lines}
+        members = {port: view for port, view in views.items() if not view.removed}
+        await hand_over_backups(
+            [members[port] for port in going if port in members and not members[port].owned],
+            [members[port] for port in staying if port in members],
+            self._reporter,
+        )
+        ids = {line.address: line.id for view in members.values() for line in view.lines}
         listed = plan.listed_addresses(views.values())
         for port in going:
-            if member_id := views[port].id if port in views else ids.get(listed[port]):
+            if member_id := members[port].id if port in members else ids.get(listed[port]):
                 await self._send(Command(asked, ("CLUSTER", "FORGET", member_id)), plan)
             if self._refusal and "Unknown node" not in self._refusal:
                 await trio.sleep(POLL_INTERVAL_S)
@@ -479,7 +512,8 @@ def ports_for_new_nodes(plan: ClusterPlan, count: int) -> list[int]:
         if {port - BUS_OFFSET, port, port + BUS_OFFSET} & {*plan.router_ports, *plan.node_ports, *found}:
             continue
         at = plan.client_address_of(port)
-        if is_free(at.port, at.host) and (not pages or can_bind(pages + port - first, SOCK_STREAM, at.host)):
+        offset = plan.http_offset(ProcessPlan(f"node-{port}", "node", port))
+        if is_free(at.port, at.host) and (not pages or can_bind(pages + offset, SOCK_STREAM, at.host)):
             found.append(port)
             if len(found) == count:
                 return found

@@ -21,14 +21,16 @@ from client.node_view import NodeView, observe, observe_all
 from client.resp import ErrorReply
 from client.slot_moves import Interrupted
 from client.topology import Address, BadView
+from deploy.backups.hand_over import hand_over_backups
 from deploy.commands.placement import repair_placement, replace_replica
 from deploy.commands.rebalance import check_copies, room_warning, see
 from deploy.commands.scale_first import form, wait_for_nodes
+from deploy.harms import harms_of, is_accepted
 from deploy.local.interrupts import until_interrupted
-from deploy.local.reshaping import dead_nodes, foresee, missed_replicas, nodes_of
+from deploy.local.reshaping import dead_nodes, foresee, missed_replicas, nodes_of, shape_of
 from deploy.machines.roles import next_trade, planned_nodes
 from deploy.rolling import wait_healthy
-from gossip.shape import COPIES_MAX, Shape, ShapeError
+from gossip.shape import Shape, ShapeError
 
 if TYPE_CHECKING:
     from deploy.local.report import Reporter
@@ -83,7 +85,7 @@ async def _want(
         if stop.is_set():
             return 130
         views = list((await see(address, needs_slots=False, needs_all=False)).values())
-        there = _shape_of(views, shards)
+        there = shape_of(views, shards)
         shape = Shape(
             there.shards if shards is None else shards, there.replicas if replicas is None else replicas
         )
@@ -95,6 +97,9 @@ async def _want(
             screen.note(warning)
         for line in dead:
             screen.note(f"{line.address} is down, so it does not count")
+        harms = await harms_of({view.address: view for view in views}, {}, replicas=shape.replicas)
+        if not await is_accepted(screen, harms, stop, has_warned=bool(warning)):
+            return 1
         if dry_run:
             if shape == there:  # else the roles are not known yet
                 await repair_placement(address, screen, stop, dry_run=True)
@@ -103,8 +108,19 @@ async def _want(
             await _spread(views, shape, screen, stop)
     status = await reach(address, shape, screen, stop)
     if status == 0:
+        await _prepare_surplus(address, shape, screen)
         await repair_placement(address, screen, stop, dry_run=False)
     return status
+
+
+async def _prepare_surplus(address: Address, shape: Shape, reporter: Reporter) -> None:
+    """The operator may stop any node without slots next, so none of them may keep a part of a backup."""
+    views = (await discover(address))[1].values()
+    nodes = [each for each in views if isinstance(each, NodeView) and each.role != "router"]
+    if (surplus := len(nodes) - shape.nodes) > 0:
+        primaries = [each for each in nodes if each.owned]
+        await hand_over_backups([each for each in nodes if not each.owned], primaries, reporter)
+        reporter.note(f"surplus nodes: {surplus}. They stay members until you remove them")
 
 
 def _by_port(view: NodeView) -> tuple[int, str]:
@@ -180,17 +196,3 @@ async def reach(address: Address, shape: Shape, reporter: Reporter, stop: trio.E
         await trio.sleep(POLL_INTERVAL_S)
     reporter.note("scaling continues in the background; grapevine status shows the progress")
     return 130
-
-
-def _shape_of(views: list[NodeView], shards: int | None) -> Shape:
-    """The wanted shape if one is set, or else the current one.
-
-    Nodes without a role count as replicas only if the requested `shards` keep the present number.
-    """
-    wanted = next((view.shape for view in views if view.shape is not None), None)
-    if wanted is not None:
-        return Shape(wanted.shards, wanted.replicas)
-    primaries = sum(bool(view.owned) for view in views)
-    others = [view for view in views if view.role != "router" and not view.owned]
-    count = sum(bool(view.primary_id) or shards in (None, primaries) for view in others)
-    return Shape(primaries, min((count + len(dead_nodes(views))) // max(1, primaries), COPIES_MAX - 1))

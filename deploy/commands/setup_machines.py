@@ -65,7 +65,7 @@ class SetupOptions:
     wheel: Path | None = None
 
 
-def setup(options: SetupOptions, reporter: Reporter) -> int:
+def setup(options: SetupOptions, reporter: Reporter, *, dry_run: bool = False) -> int:
     """Returns 0 when all files are written. Wrong options change nothing."""
     directory = options.directory
     try:
@@ -85,6 +85,9 @@ def setup(options: SetupOptions, reporter: Reporter) -> int:
             _check_secrets(directory)
             in_file = Config.load(shared_file if shared_file.exists() else None).shared()
             refuse_other_layout(in_file, options.settings)
+        if dry_run:
+            reporter.note(f"would write the files for {len(members)} processes into {directory}")
+            return 0
         if notice := empty_password_notice(directory, replaced=True):
             reporter.note(notice)
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from client.cluster_view import ClusterView, build_rows
+from client.cluster_view import ClusterView, Row, build_rows
 from client.crashes import recent_crash
 from client.databases import Database, databases_of
 from client.discovery import BUSY_TIMEOUT_MS, discover, explain_no_answer
@@ -17,6 +17,7 @@ from client.errors import Failed
 from client.failover_history import collect
 from client.health import REPORTED, find_troubles, judge, majority_trouble, read_only_state
 from client.login import present_login
+from client.machine_loss import machine_loss
 from client.namespace_usage import Usage, total_usage
 from client.node_view import NodeView, observe_all
 from client.problems import ProblemKind
@@ -87,6 +88,9 @@ def status(address: Address, screen: Screen, *, as_json: bool) -> int:
     orphaned = _without_launcher(view) if _is_here(address) else ""
     namespaces = total_usage(each.info for each in ClusterView.of(seen).shards())
     databases, routers = databases_of(seen), _client_addresses(answered)
+    usage, loss = _shard_usage(rows, answered), machine_loss(seen) if view.cluster else None
+    if view.removed:
+        troubles.insert(0, f"{address} was removed from its cluster: ask another member")
     progress = None
     if (read_only := read_only_state(seen)) and not lost:
         try:
@@ -99,9 +103,12 @@ def status(address: Address, screen: Screen, *, as_json: bool) -> int:
             rows, troubles, launcher_died=bool(orphaned), plain=plain, endpoints=endpoints, shape=view.shape,
             follow=[{"address": str(at), **asdict(each)} for at, each in shards.items()], crashes=crashes,
             warnings=warnings, namespaces=namespaces, databases=databases, routers=routers,
+            shards=usage, machine_loss=loss,
         )  # fmt: skip
     else:
         screen.table(rows, plain=plain)
+        if usage:
+            _show_shards(usage, screen)
         if databases:
             _show_databases(databases, screen)
         if namespaces:
@@ -119,6 +126,8 @@ def status(address: Address, screen: Screen, *, as_json: bool) -> int:
         if view.shape is not None and view.shape.to_do:
             shape = Shape(view.shape.shards, view.shape.replicas)
             screen.note(f"scaling to {shape}: {view.shape.to_do}")
+        if loss is not None:
+            screen.note(str(loss))
         for text in (*crashes, *(f"warning: {each}" for each in warnings), *troubles):
             screen.note(text)
         if orphaned:
@@ -138,6 +147,37 @@ def _client_addresses(views: Mapping[Address, NodeView]) -> list[dict[str, str]]
             port = where.port if is_proxy else each.number("grapevine_proxy_port")
             found.append({"plain": str(Address(where.host, port)) if port else "", "cluster": str(where)})
     return found
+
+
+def _shard_usage(rows: Sequence[Row], views: Mapping[Address, NodeView]) -> list[dict[str, int]]:
+    """The data of each shard whose primary answers."""
+    numbers = {row.address: row.shard for row in rows}
+    found = (
+        {
+            "shard": numbers[str(at)],
+            "keys": view.keys,
+            "bytes": view.data_bytes,
+            "bytes_max": view.data_bytes_max,
+        }
+        for at, view in views.items()
+        if view.owned and view.role == "primary"
+    )
+    return sorted(found, key=lambda each: each["shard"])
+
+
+def _show_shards(usage: Sequence[Mapping[str, int]], screen: Screen) -> None:
+    rows = [
+        (
+            str(each["shard"]),
+            f"{each['keys']:,}",
+            size(each["bytes"]),
+            f"{size(limit)} ({percent(each['bytes'] / limit)} used)"
+            if (limit := each["bytes_max"])
+            else "none",
+        )
+        for each in usage
+    ]
+    screen.rows(("shard", "keys", "memory", "limit"), rows)
 
 
 def _show_databases(databases: Sequence[Database], screen: Screen) -> None:

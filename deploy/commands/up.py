@@ -10,8 +10,9 @@ import contextlib
 import os
 import signal
 import sys
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Collection, Container, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -19,18 +20,26 @@ import trio
 
 from client.errors import Failed
 from client.ports import BUS_OFFSET, LOCAL_HOST, is_free, reserve_ports
-from client.topology import EndpointPorts
+from client.topology import Address, EndpointPorts
 from deploy.access import enter_own
 from deploy.backups.backup_files import BackupSource
 from deploy.backups.log_source import open_source
 from deploy.commands.restore import fill
 from deploy.local.adoption import find_running
+from deploy.local.default_user import WantedPassword, password_hint, require_password
 from deploy.local.encryption_key import encryption_key, make_encryption_key
 from deploy.local.endpoint_ports import NOWHERE, choose_endpoints
 from deploy.local.fork_server import ForkServer
 from deploy.local.launcher import Launcher, StartFailed
 from deploy.local.logs import LOG_BYTES_MAX
-from deploy.local.password import empty_password_notice, make_password, own_config, shared_config
+from deploy.local.password import (
+    empty_password_notice,
+    make_password,
+    own_config,
+    password_file,
+    read_password,
+    shared_config,
+)
 from deploy.local.plan import (
     ENDPOINT_PARAMETERS,
     MEMCACHED,
@@ -42,7 +51,7 @@ from deploy.local.plan import (
     proxy_port_in,
 )
 from deploy.local.ports import ROUTER_PORT, PortTaken, check_ports, choose_router_port
-from deploy.local.processes import ProcessKey, identify
+from deploy.local.processes import ProcessKey, identify, is_alive
 from deploy.local.proxy_port import refuse_other_layout, with_proxy_port, with_room_to_spread
 from deploy.local.record import (
     ClusterRecord,
@@ -61,10 +70,12 @@ from deploy.local.shared_settings import (
     without_member_login,
 )
 from deploy.local.tls_files import ca_file
+from deploy.rolling import overridden
 from gossip.state import STATE_FILE
 from node.config.config import Config, ConfigError, StartError
 from node.config.s3_url import Location
 from node.network.listeners import addresses_to_bind
+from node.slots.shape_planner import some
 
 if TYPE_CHECKING:
     from deploy.screen import Screen
@@ -103,6 +114,7 @@ class UpOptions:
     restore: tuple[Location, ...] = ()  # the backup that a new cluster begins with
     host: str | None = None  # the first address, if each process gets its own
     fork: bool = False  # fork the processes from a preloaded one
+    dry_run: bool = False  # only check the options, and describe the cluster
 
 
 class UpError(Exception):
@@ -234,7 +246,7 @@ def up(options: UpOptions, screen: Screen, *, detach: bool) -> int:
     ready.
     """
     hide_typed_secrets()
-    return _detached(options, screen) if detach else _launch(options, screen)
+    return _detached(options, screen) if detach and not options.dry_run else _launch(options, screen)
 
 
 def _launch(options: UpOptions, reporter: Reporter) -> int:
@@ -245,13 +257,12 @@ def _launch(options: UpOptions, reporter: Reporter) -> int:
 
 def _run(options: UpOptions, reporter: Reporter, stack: contextlib.ExitStack) -> int:
     """Runs the launcher. `stack` is closed once the backup is restored, or at the end."""
-    known = None
-    fork_server = (
-        ForkServer.fork() if options.fork or _is_large(options) else None
-    )  # before there are threads
+    known, has_made_password = None, False
+    forks = (options.fork or _is_large(options)) and not options.dry_run
+    fork_server = ForkServer.fork() if forks else None  # before there are threads
     try:
-        lock = DirectoryLock.take(options.directory)
-        if lock is None:
+        lock = None if options.dry_run else DirectoryLock.take(options.directory)
+        if lock is None and (not options.dry_run or _has_launcher(options.directory)):
             raise UpError(_already_running(options.directory))
         before = read_record(options.directory)
         running = {} if before is None else find_running(before.plan(options.directory), before)
@@ -264,7 +275,7 @@ def _run(options: UpOptions, reporter: Reporter, stack: contextlib.ExitStack) ->
                     " --dir for a new one, or empty this one (FLUSHALL at each primary) and use grapevine"
                     " restore"
                 )
-            if options.encrypts:  # open_source needs the new cluster's key
+            if options.encrypts and not options.dry_run:  # open_source needs the new cluster's key
                 make_encryption_key(options.directory)
             source = stack.enter_context(open_source(options.restore, None, reporter, _key_file(options)))
             options = _as_saved(options, source)
@@ -316,9 +327,14 @@ def _run(options: UpOptions, reporter: Reporter, stack: contextlib.ExitStack) ->
             )
         enter_own(options.directory, plan.settings)  # to ask who has a taken port
         trio.run(check_ports, plan, running)
+        if lock is None:
+            reporter.note(_describe_start(plan, known, running))
+            return 0
         if notice := empty_password_notice(options.directory, replaced=options.auth):
             reporter.note(notice)
+        has_made_password = options.auth and not read_password(options.directory)
         _make_secrets(options, config, plan)
+        wanted_password = None if running else _wanted_password(options, known, is_made=has_made_password)
         enter_own(options.directory, plan.settings)
         if before is not None and known is None:
             _forget_failed_start(before, options.directory)
@@ -341,6 +357,7 @@ def _run(options: UpOptions, reporter: Reporter, stack: contextlib.ExitStack) ->
                 restart=options.restart,
                 log_bytes_max=LOG_BYTES_MAX if options.log_bytes_max is None else options.log_bytes_max,
                 fill=None if source is None else bring,
+                confirm=partial(_confirm, options, wanted_password, reporter),
                 fork_server=fork_server,
                 fork_later=options.fork,
             ).run
@@ -349,6 +366,8 @@ def _run(options: UpOptions, reporter: Reporter, stack: contextlib.ExitStack) ->
         if known is not None:  # restore the old record, so that the next start does not inherit the fault
             with contextlib.suppress(OSError):
                 write_record(options.directory, replace(known, launcher=None, started=()))
+                if has_made_password:
+                    password_file(options.directory).unlink()
         reporter.failed(str(error))
         return 1
     except (UpError, PlanError, RecordError, PortTaken, ConfigError, StartError, Failed) as error:
@@ -361,6 +380,43 @@ def _run(options: UpOptions, reporter: Reporter, stack: contextlib.ExitStack) ->
         return 1
     lock.release()
     return 0
+
+
+def _wanted_password(
+    options: UpOptions, known: ClusterRecord | None, *, is_made: bool
+) -> WantedPassword | None:
+    """`is_made`: --auth has just generated the file. A new cluster gets its users from the configuration."""
+    if typed := last_settings(options.settings).get("requirepass"):
+        is_new = known is not None and typed != last_settings(known.settings).get("requirepass")
+        return WantedPassword(typed, is_new, replaces=True)
+    return (
+        WantedPassword(read_password(options.directory), is_made and known is not None)
+        if options.auth
+        else None
+    )
+
+
+async def _confirm(
+    options: UpOptions, password: WantedPassword | None, reporter: Reporter, members: Sequence[Address]
+) -> list[str]:
+    """Holds the options against what the cluster stores, which overrides them. Returns hints for clients."""
+    if password is not None:
+        await require_password(members, password)
+    with contextlib.suppress(Failed):  # the launcher's user may lack the permission
+        for text in await overridden(members[0], options.settings):
+            reporter.note(f"warning: {text}")
+    return await password_hint(members[0], options.directory)
+
+
+def _has_launcher(directory: Path) -> bool:
+    record = read_record(directory)
+    return record is not None and record.launcher is not None and is_alive(record.launcher)
+
+
+def _describe_start(plan: ClusterPlan, known: ClusterRecord | None, running: Collection[str]) -> str:
+    names = some([each.name for each in plan.processes() if each.name not in running]) or "no process"
+    shape = f"a new cluster of {plan.shards} shards with {plan.replicas} replicas each"
+    return f"would start {names}: {'the cluster' if known else shape} in {plan.directory}"
 
 
 def _is_large(options: UpOptions) -> bool:

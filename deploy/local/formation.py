@@ -10,6 +10,9 @@ A first start passes through these conditions, each for all processes:
 After that the cluster is *formed*, and later starts only wait: the nodes' state files hold their roles, which
 differ from the plan after a failover. A node that stays without a role has lost its state file. It becomes a
 replica of the shard with the fewest copies, and one of its former replicas takes over.
+
+The cluster says who belongs to it, and the plan does not. A process that was removed, or a node that the
+wanted shape has no use for, is left as it is and named.
 """
 
 from collections import Counter
@@ -59,6 +62,8 @@ class Formation:
         self._plan = plan
         self._empty = empty
         self._assign = assign
+        self._processes = list(plan.processes())  # without those that the cluster has removed
+        self._nodes = list(plan.nodes())
         self._sent_ms: dict[Command, int] = {}
         self._idle_since_ms: dict[int, int] = {}
 
@@ -75,11 +80,15 @@ class Formation:
             return FormationStep((), f"{_some(silent)} to answer")
         if plan.engine == MEMCACHED:  # memcached nodes are independent
             return FormationStep((), "")
-        loading = [each.name for each in plan.nodes() if views[each.port].loading]
+        if not self._assign and not all(views[each.port].removed for each in plan.nodes()):
+            views = {port: view for port, view in views.items() if not view.removed}
+            self._processes = [each for each in plan.processes() if each.port in views]
+            self._nodes = [each for each in self._processes if each.kind == "node"]
+        loading = [each.name for each in self._nodes if views[each.port].loading]
         if loading and not self._assign:
             return FormationStep((), f"{_some(loading)} to load data")
-        ids = {views[each.port].id for each in plan.nodes()}
-        lonely = [each.name for each in plan.processes() if not ids <= views[each.port].known_ids]
+        ids = {views[each.port].id for each in self._nodes}
+        lonely = [each.name for each in self._processes if not ids <= views[each.port].known_ids]
         if lonely:
             return FormationStep(self._introduction(views, now_ms), f"{_some(lonely)} to meet the others")
         if self._assign:
@@ -89,12 +98,23 @@ class Formation:
             return FormationStep((), self._unready(views))
         return FormationStep(self._replacement(views, now_ms), self._unready(views))
 
+    def odd_ones(self, views: Mapping[int, NodeView]) -> list[str]:
+        """A sentence about the processes that run without a part in the ready cluster."""
+        removed = [each.name for each in self._plan.processes() if each not in self._processes]
+        spare = [each.name for each in self._nodes if each.port in self._without_role(views)]
+        scale = f"grapevine scale --dir {self._plan.directory} stops such nodes"
+        return [
+            *[f"{_some(removed)}: removed from the cluster. CLUSTER MEET brings it back, and {scale}"]
+            * bool(removed),
+            *[f"{_some(spare)}: without a role in the cluster's shape. {scale}"] * bool(spare),
+        ]
+
     def _introduction(self, views: Mapping[int, NodeView], now_ms: int) -> tuple[Command, ...]:
         """Reintroduces the seed node if it lost its state file and the others have formed without it."""
         seed = self._plan.seed or self._plan.node_ports[0]
-        if len(views[seed].known_ids) > 1:
+        met = next((each.port for each in self._nodes if len(views[each.port].known_ids) > 1), None)
+        if seed not in views or len(views[seed].known_ids) > 1:
             return ()
-        met = next((port for port in self._plan.node_ports if len(views[port].known_ids) > 1), None)
         if met is None:
             return ()
         host, port = self._plan.address_of(met)
@@ -156,43 +176,51 @@ class Formation:
         if not self._empty:
             return []
         ids = {view.id for view in views.values()}
-        followed = {each.port: views[each.port].primary_id for each in self._plan.nodes()}
+        followed = {each.port: views[each.port].primary_id for each in self._nodes}
         return [port for port, primary_id in followed.items() if primary_id and primary_id not in ids]
 
     def _idle(self, views: Mapping[int, NodeView]) -> list[int]:
+        """The nodes that lack a role, unless the cluster's wanted shape is complete without them."""
+        idle = self._without_role(views)
+        shape = next((view.shape for view in views.values() if view.shape is not None), None)
+        is_complete = shape is not None and len(self._nodes) - len(idle) >= shape.shards * (
+            1 + shape.replicas
+        )
+        return [] if is_complete else idle
+
+    def _without_role(self, views: Mapping[int, NodeView]) -> list[int]:
         """Nodes that neither own slots nor are replicas."""
         return [
             each.port
-            for each in self._plan.nodes()
+            for each in self._nodes
             if views[each.port].role != "replica" and not views[each.port].owned
         ]
 
     def _unready(self, views: Mapping[int, NodeView]) -> str:
         """What we still wait for; '' when all slots are served and every replica is in sync."""
-        plan = self._plan
-        for process in plan.processes():
+        for process in self._processes:
             if not views[process.port].covers_all_slots:
                 return f"{process.name} to learn the slot map"
-        replicas = [each for each in plan.nodes() if views[each.port].role == "replica"]
+        replicas = [each for each in self._nodes if views[each.port].role == "replica"]
         behind = [each.name for each in replicas if not views[each.port].link_up or views[each.port].loading]
         if behind:
             return f"{_some(behind)} to be in sync"
         idle = self._idle(views)
         if idle:
-            return f"{_some([each.name for each in plan.nodes() if each.port in idle])} to get a role"
-        online = sum(views[each.port].replicas_online for each in plan.nodes())
+            return f"{_some([each.name for each in self._nodes if each.port in idle])} to get a role"
+        online = sum(views[each.port].replicas_online for each in self._nodes)
         if online < len(replicas):
             return (
                 f"{len(replicas) - online} of {len(replicas)} replicas to be counted in sync by their primary"
             )
-        for process in plan.processes():
+        for process in self._processes:
             if not views[process.port].serving:
                 return f"{process.name} to serve"
-        for process in plan.nodes():
+        for process in self._nodes:
             view = views[process.port]
             if view.owned and view.writes_refused:
                 return f"{process.name} to accept writes ({view.writes_refused})"
-        voters = [views[each.port].voters for each in plan.processes()]
+        voters = [views[each.port].voters for each in self._processes]
         if len(voters) >= VOTERS_MIN and 0 < min(voters) < VOTERS_MIN:
             return f"{VOTERS_MIN} members to vote, so that one may fail"
         return ""

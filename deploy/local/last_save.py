@@ -109,6 +109,10 @@ class LastSave:
         """What became of the data, once all processes have ended."""
         if lost := sorted({*self.discarded, *self.missing_snapshots()}):
             return f"the unsaved data of {some(lost)} is lost"
+        return self.outlook()
+
+    def outlook(self) -> str:
+        """What becomes of the data if every last save succeeds."""
         if self.plan.engine == MEMCACHED:
             return "the nodes start empty next time"
         if self._in_memory:

@@ -42,6 +42,7 @@ from client.errors import Failed
 from client.node_view import NodeView, observe_all
 from client.ports import LOCAL_HOST
 from client.resp import ErrorReply
+from client.settings import settings_at
 from client.topology import Address, parse_address
 from deploy.local.adoption import Adopted, Running, find_running, running_as
 from deploy.local.crowding import CATCH_UP_S, crowded_settings, until_caught_up, usable_cores
@@ -54,6 +55,7 @@ from deploy.local.logs import LOG_BYTES_MAX, shorten
 from deploy.local.memcached import memcached_row
 from deploy.local.password import (
     own_config,
+    password_file,
     password_settings,
     read_password,
     shared_config,
@@ -64,6 +66,7 @@ from deploy.local.plan import (
     ClusterPlan,
     ProcessPlan,
     describe_data,
+    last_settings,
     node_arguments,
 )
 from deploy.local.processes import bytes_read, identify, is_alive
@@ -108,6 +111,7 @@ FULL_BYTES: Final = 256 << 10  # a disk with less free space counts as full
 FORM_MS: Final = 60_000  # counts from the last progress in loading or copying data
 FORM_PER_PROCESS_MS: Final = 1_000
 TAKE_OVER_MS: Final = 20_000  # wait for an adopted cluster to be healthy, then report what is missing
+LOCKED_OUT_S: Final = 5  # by then, every member knows the cluster's users
 RECORD_RETRY_S: Final = 1
 SAVE_RETRY_S: Final = 2  # between two attempts to stop a primary that cannot save
 ENABLE_CLUSTER: Final = signal.SIGUSR1  # from deploy/commands/cluster_mode.py
@@ -222,6 +226,7 @@ class Launcher:
         log_bytes_max: the size at which a process's log is rotated (deploy/local/logs.py); 0: never.
         argv: returns the command line of a process.
         fill: loads data into the new cluster before it counts as ready.
+        confirm: gets the members' addresses just before that. It returns more hints, or raises Failed.
         fork_server: forks the processes; else each is started by its command line.
         fork_later: also fork those that start after the cluster is ready. They would miss an upgrade.
     """
@@ -236,6 +241,7 @@ class Launcher:
         log_bytes_max: int = LOG_BYTES_MAX,
         argv: Argv = process_argv,
         fill: Callable[[], Awaitable[None]] | None = None,
+        confirm: Callable[[Sequence[Address]], Awaitable[Sequence[str]]] | None = None,
         fork_server: ForkServer | None = None,
         fork_later: bool = True,
     ) -> None:
@@ -245,6 +251,7 @@ class Launcher:
         self._log_bytes_max = log_bytes_max
         self._argv = argv
         self._fill = fill
+        self._confirm = confirm
         self._restart = restart
         self._fork_server = fork_server
         self._fork_later = fork_later
@@ -400,6 +407,7 @@ class Launcher:
 
     async def _resize(self, wanted: WantedNodes, nursery: trio.Nursery) -> None:
         """Stops all nodes that are no longer wanted at once, then starts the new ones."""
+        has_pages = self.plan.router_port and last_settings(self.plan.settings).get("http-port", "0") != "0"
         plan = replace(
             self.plan,
             shards=wanted.shards,
@@ -407,6 +415,7 @@ class Launcher:
             ports=wanted.ports,
             settings=self.plan.settings if wanted.settings is None else wanted.settings,
             first_shards=self.plan.first_shards or self.plan.shards,
+            router_index=self.plan.first_router_index if has_pages else self.plan.router_index,
         )
         nodes = {child.plan.port: child for child in self._children if child.plan.kind == "node"}
         staying = [port for port in wanted.ports if port in nodes]
@@ -426,6 +435,7 @@ class Launcher:
         names = {child.plan.name for child in going}
         started = tuple(each for each in self.record.started if each.name not in names)
         record = replace(self.record, shards=plan.shards, replicas=plan.replicas, ports=plan.ports)
+        record = replace(record, router_index=plan.router_index)
         self._set_record(
             replace(record, first_shards=plan.first_shards, settings=plan.settings, started=started)
         )
@@ -698,6 +708,7 @@ class Launcher:
         seen: dict[Address, NodeView | str] = {}
         limit_ms = (TAKE_OVER_MS if self._taken_over else FORM_MS) + count * FORM_PER_PROCESS_MS
         progress: object = None
+        admitted_s = trio.current_time()
         with trio.move_on_after(limit_ms / 1000) as limit:
             while True:
                 began_ms = _now_ms()
@@ -706,6 +717,14 @@ class Launcher:
                 views = {ports[where]: view for where, view in seen.items() if isinstance(view, NodeView)}
                 if progress != (progress := self._loaded_so_far(views)) and not self._taken_over:
                     limit.deadline = max(limit.deadline, trio.current_time() + limit_ms / 1000)
+                if self._taken_over or not self.record.formed or not all(map(_refuses_login, seen.values())):
+                    admitted_s = trio.current_time()
+                elif trio.current_time() - admitted_s > LOCKED_OUT_S:
+                    self._failure = (
+                        "the cluster's users have been changed, and its members have no valid login: write"
+                        f" the password of the user default into {password_file(self.plan.directory)}"
+                    )
+                    return False
                 step = formation.next(views, _now_ms())
                 if step.ready and self._fill is not None:
                     fill, self._fill = self._fill, None
@@ -717,16 +736,8 @@ class Launcher:
                         return False
                     continue
                 if step.ready:
-                    for child in self._children:
-                        child.core.formed()
-                    self._ready = True
-                    self._set_record(replace(self.record, formed=True))
-                    if self.plan.engine != MEMCACHED:
-                        with suppress(ConfigError):  # the file has changed since the processes read it
-                            config = shared_config(self.plan.directory, self.plan.settings)
-                            self.reporter.note(describe_data(config.shared()))
-                    self._report_ready(seen)
-                    return True
+                    limit.deadline = math.inf
+                    return await self._become_ready(seen, formation.odd_ones(views))
                 waiting_for = step.waiting_for
                 self.reporter.progress(f"waiting for {waiting_for}")
                 for first in range(0, len(step.commands), COMMANDS_AT_ONCE):
@@ -752,6 +763,31 @@ class Launcher:
         )
         return False
 
+    async def _become_ready(self, seen: Mapping[Address, NodeView | str], odd_ones: Sequence[str]) -> bool:
+        members = {at: view for at, view in seen.items() if isinstance(view, NodeView) and not view.removed}
+        hints: Sequence[str] = ()
+        if self._confirm is not None and self.plan.engine != MEMCACHED:
+            try:
+                hints = await self._confirm(list(members))
+            except Failed as error:
+                self._failure = str(error)
+                return False
+        for child in self._children:
+            child.core.formed()
+        self._ready = True
+        self._set_record(replace(self.record, formed=True))
+        if self.plan.engine != MEMCACHED:
+            with suppress(ConfigError):  # the file has changed since the processes read it
+                config = shared_config(self.plan.directory, self.plan.settings)
+                settings = {}
+                with suppress(Failed):  # the launcher's user may lack the permission
+                    settings = await settings_at(next(iter(members)))
+                self.reporter.note(describe_data([*config.shared(), *map("=".join, settings.items())]))
+            for text in odd_ones:
+                self.reporter.note(f"warning: {text}")
+        self._report_ready(members, hints)
+        return True
+
     def _loaded_so_far(self, views: Mapping[int, NodeView]) -> list[int]:
         """Figures that change while a node loads or copies data. It is silent while it scans its AOF."""
         return [
@@ -762,12 +798,13 @@ class Launcher:
             if child.process is not None
         ]
 
-    def _report_ready(self, seen: Mapping[Address, NodeView | str]) -> None:
+    def _report_ready(self, seen: Mapping[Address, NodeView | str], first_hints: Sequence[str] = ()) -> None:
         rows = build_rows(seen)
         independent = self.plan.engine == MEMCACHED
         if independent:
             rows = [memcached_row(row) for row in rows]
-        hints = hints_of(self.plan)
+        ports = tuple(port for port in self.plan.node_ports if self.plan.address_of(port) in seen)
+        hints = (*first_hints, *hints_of(replace(self.plan, ports=ports)))
         if host := self._announced_host():
             rows = [replace(row, address=str(parse_address(row.address)._replace(host=host))) for row in rows]
             hints = (*hints, f"remote   clients on other machines use {host} in place of {LOCAL_HOST}")
@@ -878,6 +915,10 @@ async def _poll(
         if any(isinstance(view, str) or len(view.lines) < most for view in again.values()):
             return last | again
     return await observe_all(addresses)
+
+
+def _refuses_login(view: NodeView | str) -> bool:
+    return isinstance(view, str) and ("NOAUTH" in view or "WRONGPASS" in view)
 
 
 def _now_ms() -> int:

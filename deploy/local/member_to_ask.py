@@ -1,4 +1,4 @@
-"""Finds another node of a local cluster when the one that a command names is down."""
+"""Finds a node of a local cluster to talk to: by the directory, or in place of one that is down."""
 
 from pathlib import Path
 
@@ -6,8 +6,9 @@ import trio
 
 from client.discovery import first_answering
 from client.topology import Address
+from deploy.local.adoption import find_running
 from deploy.local.processes import is_alive
-from deploy.local.record import RecordError, read_record
+from deploy.local.record import RecordError, existing_record, read_record
 
 
 def member_to_ask(address: Address, directory: Path) -> Address:
@@ -26,3 +27,17 @@ def member_to_ask(address: Address, directory: Path) -> Address:
     if address not in (plan.address_of(record.port), *nodes):
         return address
     return trio.run(first_answering, list(dict.fromkeys([address, *nodes])))
+
+
+def running_member(directory: Path) -> Address:
+    """A member of the cluster in `directory`. Raises RecordError if none runs: another may have its ports."""
+    record = existing_record(directory)
+    plan = record.plan(directory)
+    running = find_running(plan, record)
+    if not running:
+        raise RecordError(
+            f"the cluster in {directory} is not running: grapevine up --dir {directory} starts it"
+        )
+    return trio.run(
+        first_answering, [plan.address_of(each.port) for each in plan.processes() if each.name in running]
+    )

@@ -169,6 +169,7 @@ class ClusterPlan:
         memcached_port: the routers' port that serves the whole cluster to memcached clients; 0: none.
         memcached_tls: memcached clients use TLS.
         routers: the number of routers, from `router_port` on. They share `memcached_port`.
+        router_index: the first router's position, fixed when the nodes first change; 0: after the last node.
     """
 
     shards: int
@@ -188,6 +189,7 @@ class ClusterPlan:
     memcached_port: int = 0
     routers: int = 1
     memcached_tls: bool = False
+    router_index: int = 0
 
     def __post_init__(self) -> None:
         if self.engine == MEMCACHED and (self.replicas or self.router_port or self.plain):
@@ -334,11 +336,20 @@ class ClusterPlan:
         return self.zones[(shard + copy) % len(self.zones)]
 
     def index_of(self, process: ProcessPlan) -> int:
-        """The process's position, from 0. The routers come last."""
-        port = process.port
+        """The process's position, from 0. The routers follow the nodes of the first start."""
         if process.kind == "router":
-            port += self.node_ports[-1] + 1 - self.router_port
-        return port - self._first_port
+            return self.first_router_index + process.port - self.router_port
+        return process.port - self._first_port
+
+    @property
+    def first_router_index(self) -> int:
+        return self.router_index or self.node_ports[-1] + 1 - self._first_port
+
+    def http_offset(self, process: ProcessPlan) -> int:
+        """How far the process's `http-port` is above the given one. Later nodes skip those of the routers."""
+        index = self.index_of(process)
+        is_later = process.kind == "node" and index >= self.first_router_index
+        return index + len(self.router_ports) * is_later
 
     def slot_range(self, shard: int) -> tuple[int, int]:
         """First and last slot of a shard: contiguous, sizes differ by one at most."""
@@ -399,7 +410,7 @@ def node_arguments(plan: ClusterPlan, process: ProcessPlan) -> list[str]:
     for setting in plan.settings:
         name, value = _parted(setting)
         if name == "http-port" and value.isdecimal() and int(value):
-            setting = f"http-port={int(value) + plan.index_of(process)}"  # noqa: PLW2901
+            setting = f"http-port={int(value) + plan.http_offset(process)}"  # noqa: PLW2901
         if name in UNIX_SOCKETS and process.port != (plan.router_port or plan.node_ports[0]):
             continue  # only one process can listen at a path
         if name.startswith("tiering-") if process.kind == "router" else name == PROXY_PORT and not plan.plain:

@@ -71,12 +71,14 @@ class ClusterRecord:
     memcached_port: int = 0  # the routers' port for memcached clients
     routers: int = 1
     memcached_tls: bool = False  # memcached clients speak TLS
+    router_index: int = 0  # see ClusterPlan
 
     def plan(self, directory: Path) -> ClusterPlan:
         return ClusterPlan(
             self.shards, self.replicas, self.port, self.router_port, directory, self.settings, self.zones,
             self.endpoints, self.plain, self.ports, self.first_shards, self.host, self.engine,
             memcached_port=self.memcached_port, routers=self.routers, memcached_tls=self.memcached_tls,
+            router_index=self.router_index,
         )  # fmt: skip
 
     def with_started(self, new: Started) -> Self:
@@ -152,7 +154,10 @@ def write_record(directory: Path, record: ClusterRecord) -> None:
     Raises:
         OSError: it could not be written, and is unchanged.
     """
-    text = json.dumps({"format": FORMAT, **asdict(record)}, indent=1) + "\n"
+    fields = asdict(record)
+    if not record.router_index:  # 0.7 refuses a field that it does not know
+        del fields["router_index"]
+    text = json.dumps({"format": FORMAT, **fields}, indent=1) + "\n"
     replace_file(_path(directory), text.encode())
 
 

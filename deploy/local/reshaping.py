@@ -10,7 +10,7 @@ from client.namespace_usage import node_usage
 from client.node_view import NodeView
 from client.topology import Address, NodeLine
 from deploy.local.formation import Command
-from gossip.shape import Shape
+from gossip.shape import COPIES_MAX, Shape
 from node.slots import shape_planner
 from node.slots.shape_planner import PlannedNode, moves_to, primaries_of, some
 from node.slots.slot_balance import Move
@@ -62,6 +62,20 @@ def dead_nodes(views: Collection[NodeView]) -> list[NodeLine]:
     lines = [line for view in views for line in view.lines if line.address not in answered]
     doubted = {line.id for line in lines if "fail" not in line.flags}
     return list({line.id: line for line in lines if line.id not in doubted}.values())
+
+
+def shape_of(views: Collection[NodeView], shards: int | None) -> Shape:
+    """The cluster's wanted shape if one is set, or else its current one.
+
+    Nodes without a role count as replicas only if the requested `shards` keep the present number.
+    """
+    wanted = next((view.shape for view in views if view.shape is not None), None)
+    if wanted is not None:
+        return Shape(wanted.shards, wanted.replicas)
+    primaries = sum(bool(view.owned) for view in views)
+    others = [view for view in views if view.role != "router" and not view.owned]
+    count = sum(bool(view.primary_id) or shards in (None, primaries) for view in others)
+    return Shape(primaries, min((count + len(dead_nodes(views))) // max(1, primaries), COPIES_MAX - 1))
 
 
 def missed_replicas(
@@ -164,6 +178,9 @@ def next_step(
         down: the ports of nodes that are not waited for, unless they own slots. While they stay silent, new
             nodes take their places. They are removed last, when every shard has its replicas in sync.
     """
+    removed = [port for port, view in views.items() if view.removed]
+    if 0 < len(removed) < len(views):  # it would never join again
+        return ScaleStep(retire=tuple(removed))
     owners = {line.address for view in views.values() for line in view.lines if line.slots}
     replaced = [port for port in down if port in places and port not in views and places[port] not in owners]
     ports = sorted(places.keys() - replaced) if views else sorted(places)

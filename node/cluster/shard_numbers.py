@@ -7,21 +7,13 @@ free one.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from itertools import count
+from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from gossip.slots import SLOT_COUNT
+from gossip.slots import SLOT_COUNT, numbered
 
 if TYPE_CHECKING:
     from gossip.topology import Topology
-
-
-def numbered(shards: Sequence[str], known: Mapping[str, int]) -> dict[str, int]:
-    """The number of each of these shards, which are in the order of their slots."""
-    taken = {known[each] for each in shards if each in known}
-    free = (number for number in count(1) if number not in taken)
-    return {each: known.get(each) or next(free) for each in shards}
 
 
 class ShardNumbers:

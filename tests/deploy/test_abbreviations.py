@@ -32,6 +32,7 @@ RELEASED = {
     " force replace no-users no-wait compress sample timeout no-way-back writers-stopped host"
     " port url user password-file tls cacert cert key",
     "status": "host port url user password-file tls cacert cert key json failovers",
+    "delete": "match db yes host port url user password-file tls cacert cert key",
     "recover": "host port url user password-file tls cacert cert key yes",
     "console": "host port url user password-file tls cacert cert key",
     "backup": "host port url user password-file tls cacert cert key to encryption-key-file no-encryption",

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from deploy.cli import build_parser
+from deploy.common_options import CHANGING, GROUPS, TALKING, command_parsers
 from deploy.local.spawn import child_environment, grapevine_argv
 
 
@@ -46,6 +47,8 @@ def test_version_names_the_distribution() -> None:
         (["up", "--dir", "damaged", "--detach"], 1, "cluster.json is damaged"),
         (["down", "--dir", "nowhere"], 1, "there is no cluster in"),
         (["down", "--dir", "damaged"], 1, "cluster.json is damaged"),
+        (["status", "--dir", "nowhere"], 1, "there is no cluster in"),
+        (["down", "-p", "1"], 1, "no process of grapevine up on this machine answers"),
         (["status", "--port", "65536"], 2, "'65536' is not a port"),
         (["status", "--port", "1"], 1, "no member of a cluster answers on 127.0.0.1:1"),
     ],
@@ -89,3 +92,24 @@ def test_a_typing_error_gets_a_suggestion(typed: str, meant: str, capsys) -> Non
     with pytest.raises(SystemExit):
         build_parser().parse_args(typed.split())
     assert f"did you mean {meant}?" in capsys.readouterr().err
+
+
+def test_all_commands_have_a_group_and_the_common_options() -> None:
+    parsers = dict(command_parsers(build_parser()))
+    grouped = [name for names in GROUPS.values() for name in names]
+    assert sorted(grouped) == sorted({name.split()[0] for name in parsers})
+    assert parsers.keys() >= CHANGING
+    for name, parser in parsers.items():
+        wanted = ["--dir", "-p", "-u", "-a"] * (name.split()[0] in TALKING) + ["--dry-run", "--yes"] * (
+            name in CHANGING
+        )
+        assert [each for each in wanted if not parser.has_option(each)] == [], name
+
+
+@pytest.mark.extended
+def test_a_dry_start_makes_no_directory(tmp_path: Path) -> None:
+    words = ["up", "--dry-run", "--detach", "--auth", "--port", "0", "--set", "maxmemory=512"]
+    done = grapevine(*words, cwd=tmp_path)
+    assert (done.returncode, list(tmp_path.iterdir())) == (0, [])
+    assert "would start" in done.stdout
+    assert "write 512mb" in done.stderr

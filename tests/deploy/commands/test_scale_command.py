@@ -13,11 +13,11 @@ from client.topology import Address
 from deploy.cli import main
 from deploy.commands.scale import _Scaling, ports_for_new_nodes, resize
 from deploy.commands.scale_memcached import _announce_nodes
-from deploy.commands.scale_remote import _shape_of
 from deploy.local.certificates import make_certificates
 from deploy.local.plan import ClusterPlan
 from deploy.local.processes import identify
 from deploy.local.record import ClusterRecord, read_record, write_record
+from deploy.local.reshaping import shape_of
 from gossip.shape import Shape
 from tests.cluster.local import grapevine, running_cluster
 from tests.support.in_process import call, start_node
@@ -31,7 +31,7 @@ from tests.support.waiting import wait_until
 def test_the_nodes_for_new_shards_do_not_count_as_replicas(spares, shards, replicas):
     views = node_views([Address("127.0.0.1", port) for port in range(7000, 7004)])
     views += [replace(views[0], id=f"spare{number}") for number in range(spares)]
-    assert _shape_of(views, shards) == Shape(2, replicas)
+    assert shape_of(views, shards) == Shape(2, replicas)
 
 
 def test_a_new_node_avoids_the_http_port_that_the_router_has(tmp_path):

@@ -1,0 +1,163 @@
+"""Foresees when a change would evict a large share of the keys, refuse all writes or lock the operator out.
+
+Such a change is legal, so the tools warn and ask. Only harm that the change adds is named.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+from ipaddress import ip_address
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from client.call import call_ok
+from client.errors import Failed
+from client.login import present_login
+from client.node_view import NodeView, Views
+from client.settings import configured_at, values_at
+from client.tls import present_tls
+from client.topology import Address
+from client.units import percent, size
+from node.config.security_parameters import read_network
+from node.slots.shape_planner import some
+
+if TYPE_CHECKING:
+    from deploy.screen import Screen
+
+LARGE_SHARE: Final = 0.2  # of one shard's keys
+FULL: Final = 0.95  # of maxmemory; a node that evicts stands at about that
+TINY_BYTES: Final = 1 << 20
+RELEVANT: Final = (
+    *("maxmemory", "maxmemory-policy", "min-replicas-to-write", "min-replicas-max-lag", "write-durability"),
+    *("write-quorum", "maxclients", "client-allow", "protected-mode", "tls-auth-clients"),
+)
+_EVICTS: Final = "evicts"
+
+
+def harms_of_values(values: Mapping[str, str]) -> list[str]:
+    """What needs no look at a cluster. `values`: as CONFIG GET shows them."""
+    if 0 < (limit_bytes := int(values.get("maxmemory", 0))) < TINY_BYTES:
+        unit = f". For megabytes, write {limit_bytes}mb" * bool(limit_bytes % 1024 or limit_bytes <= 16_384)
+        return [f"maxmemory {limit_bytes} is in bytes, and leaves hardly any room for keys{unit}"]
+    return []
+
+
+async def harms_of(
+    members: Views, values: Mapping[str, str | None], *, replicas: int | None = None
+) -> list[str]:
+    """A sentence for each harm. Members that cannot be asked count for nothing.
+
+    Args:
+        values: as CONFIG GET shows them; None for a reset to each member's configuration.
+        replicas: of each shard after the change; None if that stays.
+    """
+    values = {name: value for name, value in values.items() if name in RELEVANT}
+    given = {name: value for name, value in values.items() if value is not None}
+    views = [each for each in members.values() if isinstance(each, NodeView)]
+    found: dict[str, list[str]] = {}
+    lost_keys: list[float] = []
+
+    async def ask(view: NodeView) -> None:
+        with suppress(Failed):
+            now = await values_at(view, *RELEVANT)
+            resets = list(values.keys() - given.keys())
+            then = {**now, **(await configured_at(view.address, resets) if resets else {}), **given}
+            if now.keys() < set(RELEVANT):  # an older version
+                return
+            host = await _own_host(view.address, {each.address.host for each in views})
+            before = _troubles(view, now, view.replicas_online, host, len(views))
+            after = _troubles(
+                view, then, view.replicas_online if replicas is None else replicas, host, len(views)
+            )
+            for text in after:
+                if text not in before:
+                    found.setdefault(text, []).append(str(view.address))
+            if _EVICTS in after and _EVICTS not in before:
+                lost_keys.append(view.keys * _excess(view, then))
+
+    if values or replicas is not None:
+        async with trio.open_nursery() as nursery:
+            for view in views:
+                nursery.start_soon(ask, view)
+    harms = harms_of_values(given)
+    if evicting := found.pop(_EVICTS, []):
+        share = sum(lost_keys) / sum(each.keys for each in views if each.role == "primary")
+        keys = f"{sum(lost_keys):,.0f} keys, {percent(share)} of all"
+        harms.append(f"{some(sorted(evicting))} will evict about {keys}")
+    return harms + [f"{some(sorted(where))} {text}" for text, where in sorted(found.items())]
+
+
+def _excess(view: NodeView, values: Mapping[str, str]) -> float:
+    """The share of a node's data that has no room; below 0 if there is room to spare."""
+    if not (limit_bytes := int(values["maxmemory"])) or not view.data_bytes:
+        return -1.0
+    return 1 - (limit_bytes + view.number("tiering_capacity_bytes")) / view.data_bytes
+
+
+def _troubles(
+    view: NodeView, values: Mapping[str, str], replicas: int, host: str, member_count: int
+) -> list[str]:
+    """What is wrong at a member with these parameters. `host`: from `_own_host`."""
+    found = []
+    if view.role == "primary" and (view.owned or not view.cluster):
+        excess, policy = _excess(view, values), values["maxmemory-policy"]
+        databases = (line for name, line in view.info.items() if name[:2] == "db" and name[2:].isdecimal())
+        expiring = sum(int(line.partition("expires=")[2].partition(",")[0] or 0) for line in databases)
+        evictable = 0 if policy == "noeviction" else expiring if policy.startswith("volatile-") else view.keys
+        if evictable and min(excess, evictable / view.keys) >= LARGE_SHARE:
+            found.append(_EVICTS)
+        if not policy.startswith("allkeys-") and excess - evictable / max(1, view.keys) >= FULL - 1:
+            limit = size(int(values["maxmemory"]))
+            found.append(
+                f"will refuse writes: {size(view.data_bytes)} fill {limit}, and {policy} frees too little"
+            )
+        if int(values["min-replicas-max-lag"]) and int(values["min-replicas-to-write"]) > replicas:
+            found.append("will refuse all writes: there are fewer replicas than min-replicas-to-write")
+        if values["write-durability"] != "async" and int(values["write-quorum"]) > 1 + replicas:
+            found.append("will refuse all writes: there are fewer copies than write-quorum")
+    if int(values["maxclients"]) <= view.clients + view.replicas_online + member_count:
+        found.append("will have no room for new connections, also for the one that would raise maxclients")
+    networks = [read_network(each) for each in values["client-allow"].split()]
+    if host and networks and not any(ip_address(host) in each for each in networks):
+        found.append(f"will lock you out: client-allow lacks {host}")
+    if host and values["protected-mode"] == "yes" and not present_login().password:
+        found.append("will lock you out: protected-mode admits other machines only with a password")
+    if present_tls() is not None and values["tls-auth-clients"] == "yes":
+        found.append("will lock out every client without a certificate, also this command without --cert")
+    return found
+
+
+async def _own_host(address: Address, member_hosts: Collection[str]) -> str:
+    """Our IP address as this member sees it; '' if that is always admitted, or unknown."""
+    with suppress(Failed, ValueError):
+        if isinstance(line := await call_ok(address, "CLIENT", "INFO"), bytes):
+            host = line.decode().partition(" addr=")[2].partition(" ")[0].rpartition(":")[0].strip("[]")
+            return "" if ip_address(host).is_loopback or host in member_hosts else host
+    return ""
+
+
+async def is_accepted(
+    screen: Screen, harms: Sequence[str], stop: trio.Event, *, has_warned: bool = False
+) -> bool:
+    """`Screen.accepts` for a command that handles Ctrl-C by `stop`, which then means no.
+
+    Args:
+        has_warned: the command has shown a warning of its own, so it asks even without `harms`.
+    """
+    if not harms and not has_warned:
+        return True
+    for text in harms:
+        screen.warn(text)
+    answers: list[bool] = []
+
+    async def ask() -> None:
+        answers.append(await trio.to_thread.run_sync(screen.goes_on, abandon_on_cancel=True))
+        nursery.cancel_scope.cancel()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(ask)
+        await stop.wait()
+        nursery.cancel_scope.cancel()
+    return any(answers)

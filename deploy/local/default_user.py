@@ -1,0 +1,82 @@
+"""Compares the password that `grapevine up` gives the processes with the cluster's user `default`.
+
+Once ACL SETUSER has changed that user, the cluster stores it, and `requirepass` has no effect.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from client.call import call_ok
+from client.errors import Failed
+from client.topology import Address
+from deploy.local.password import password_file, read_password
+
+VOTE_MS: Final = 15_000
+POLL_S: Final = 0.05
+
+
+@dataclass(frozen=True, slots=True)
+class WantedPassword:
+    """The password that this start's options ask for.
+
+    Attributes:
+        is_new: no earlier start has had it. Otherwise the cluster may have revoked it, and it stays revoked.
+        replaces: the user's other passwords end.
+    """
+
+    text: str
+    is_new: bool = False
+    replaces: bool = False
+
+
+async def require_password(members: Sequence[Address], wanted: WantedPassword) -> None:
+    """Gives `default` the password if that user needs none, or if it is new. Raises Failed."""
+    digest = _digest(wanted.text)
+    try:
+        present = await _passwords(members[0])
+    except Failed:  # a restricted masteruser; the configuration then decides
+        return
+    if present is not None and (digest in present or not wanted.is_new):
+        return
+    rules = [*["resetpass"] * wanted.replaces, f"#{digest.decode()}"]
+    try:
+        await call_ok(members[0], "ACL", "SETUSER", "default", *rules, timeout_ms=VOTE_MS)
+        with trio.fail_after(VOTE_MS / 1000):
+            for address in members:
+                while digest not in (await _passwords(address) or ()):  # noqa: ASYNC110  another process
+                    await trio.sleep(POLL_S)
+    except (Failed, trio.TooSlowError) as error:
+        raise Failed(f"cannot give the user default its password: {error or 'no answer'}") from None
+
+
+async def password_hint(member: Address, directory: Path) -> list[str]:
+    """A line for the user if the directory has a password that is not the cluster's."""
+    try:
+        own = read_password(directory)
+        present = await _passwords(member) if own else None
+    except (Failed, OSError):
+        return []
+    if not own or _digest(own) in (present or ()):
+        return []
+    if present is None:
+        return ["password none: the cluster's user default has nopass. Start with --auth to require one"]
+    return [f"password the user default has another one than {password_file(directory)}: update that file"]
+
+
+async def _passwords(address: Address) -> list[bytes] | None:
+    """The digests of the passwords of `default`; None if it needs none."""
+    match await call_ok(address, "ACL", "GETUSER", "default"):
+        case [b"flags", list(flags), b"passwords", list(digests), *_]:
+            return None if b"nopass" in flags else [each for each in digests if isinstance(each, bytes)]
+    raise Failed(f"{address} does not show the user default")
+
+
+def _digest(password: str) -> bytes:
+    return hashlib.sha256(password.encode(errors="surrogateescape")).hexdigest().encode()
