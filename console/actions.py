@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -20,7 +21,7 @@ from client.errors import Failed
 from client.health import SPARES_ALLOWED, find_troubles
 from client.node_view import NodeView, Views
 from client.resp import ErrorReply, Reply
-from client.settings import member_with_settings, set_in_cluster
+from client.settings import member_with_settings, set_in_cluster, values_at
 from client.slot_moves import move_slots
 from client.topology import Address
 from client.units import size
@@ -180,9 +181,10 @@ def _parameter(name: str, value: str, members: Views) -> ConfirmedAction:
         row.kind.parse(value, row.default)
     except BadValue as error:
         raise ActionFailed(f"{name}: {error}") from None
-    if member_with_settings(members) is not None:
-        if why := why_not_shared(row):
-            raise ActionFailed(f"{name} cannot be set for a whole cluster: {why}")
+    is_cluster, why = member_with_settings(members) is not None, why_not_shared(row)
+    if is_cluster and why and (name == "zone" or "announce-" in name or name.endswith("-port")):
+        raise ActionFailed(f"{name} cannot be set for a whole cluster: {why}")  # it tells the members apart
+    if is_cluster and not why:
         return ConfirmedAction(
             f"{name} becomes {value or 'empty'} on all members, also after restarts and on later ones."
             f" grapevine config reset {name} takes that back.",
@@ -208,7 +210,7 @@ async def _set_in_cluster(name: str, value: str, members: Views, _reporter: Repo
 
 
 async def _set_everywhere(name: str, value: str, targets: Sequence[Address], _reporter: Reporter) -> str:
-    """For stand-alone and older nodes: sets a parameter on all, and rolls it back if one refuses."""
+    """For what a cluster cannot store: sets a parameter on all, and rolls it back if one refuses."""
     before: dict[Address, bytes] = {}
     for address in targets:
         match await _request(address, "CONFIG", "GET", name):
@@ -253,18 +255,16 @@ async def parameters(members: Views) -> list[dict[str, object]]:
     """All parameters except secrets, with each member's value."""
     found: dict[str, dict[str, list[str]]] = {}
 
-    async def ask(address: Address) -> None:
-        reply = await _request(address, "CONFIG", "GET", "*")
-        if isinstance(reply, list):
-            for name, value in zip(reply[::2], reply[1::2], strict=False):
-                if isinstance(name, bytes) and isinstance(value, bytes):
-                    values = found.setdefault(name.decode(), {})
-                    values.setdefault(value.decode("utf-8", "replace"), []).append(str(address))
+    async def ask(view: NodeView) -> None:
+        with suppress(Failed):
+            for name, value in (await values_at(view)).items():
+                shown = value.encode(errors="surrogateescape").decode(errors="replace")
+                found.setdefault(name, {}).setdefault(shown, []).append(str(view.address))
 
     async with trio.open_nursery() as nursery:
-        for address, each in members.items():
+        for each in members.values():
             if isinstance(each, NodeView):
-                nursery.start_soon(ask, address)
+                nursery.start_soon(ask, each)
     return [
         {
             "name": row.name, "unit": row.unit, "doc": row.doc, "runtime": row.runtime,

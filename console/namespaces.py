@@ -1,23 +1,18 @@
-"""The view of namespaces, and the action that makes one."""
+"""The view of namespaces, and the actions that make, change and delete one."""
 
 from __future__ import annotations
 
 from dataclasses import asdict
-from typing import Final
 
 import trio
 
 from client.cluster_view import ClusterView
+from client.errors import Failed
 from client.namespace_usage import node_usage, total_usage
 from client.node_view import Views
-from client.resp import ErrorReply, Reply
 from console.actions import ActionFailed, ConfirmedAction
 from console.authentication import Json
 from console.data_connection import (
-    as_bytes,
-    as_fields,
-    as_int,
-    as_list,
     bytes_argument,
     database_argument,
     holders,
@@ -28,24 +23,23 @@ from console.survey import pattern_of
 from console.text import plain
 from deploy.hit_ratio_advice import hit_ratio_advice
 from deploy.local.report import Reporter
-from node.config.namespace_definitions import Definition, parse_definition
+from deploy.namespaces import OPTIONS, changed, parse_listing, quota_harms, read_definitions, set_words
+from node.config.namespace_definitions import Definition
 from node.config.parameter_kinds import BadValue
-
-OPTIONS: Final = ("maxmemory", "evict", "default-ttl", "max-ttl")
 
 
 async def list_namespaces(members: Views, _arguments: Json) -> Json:
     """Each namespace's figures from INFO, and its definition if the user may run NAMESPACE LIST."""
     shards = ClusterView.of(members).shards()
-    definitions: dict[str, Reply] = {}
+    definitions: dict[str, Definition] = {}
     if shards and "namespace|list" not in await denied_commands(members):  # a poll must not crowd the ACL log
         async with open_member(shards[0].address) as node:
             (reply,) = await node.pipeline([("NAMESPACE", "LIST")])
-        definitions = {} if isinstance(reply, ErrorReply) else as_fields(reply)  # 0.6.0 lacks the command
+        definitions = parse_listing(reply)  # 0.6.0 lacks the command
     return await trio.to_thread.run_sync(_table, members, definitions)  # it grows with shards and namespaces
 
 
-def _table(members: Views, definitions: dict[str, Reply]) -> Json:
+def _table(members: Views, definitions: dict[str, Definition]) -> Json:
     usages = total_usage(each.info for each in ClusterView.of(members).shards())
     advice = hit_ratio_advice(members)
     return {
@@ -62,49 +56,68 @@ def _table(members: Views, definitions: dict[str, Reply]) -> Json:
     }
 
 
-def _definition(reply: Reply) -> Json:
-    fields = as_fields(reply)
-    prefixes = map(as_bytes, as_list(fields["prefixes"]))
+def _definition(definition: Definition) -> Json:
+    prefixes = map(_bytes, definition.prefixes)
     return {
-        "db": as_int(fields["db"]),
+        "db": definition.database,
         "prefixes": [{"prefix": plain(each), "pattern": pattern_of(each)} for each in prefixes],
-        "default_ttl_s": as_int(fields["default-ttl"]),
-        "max_ttl_s": as_int(fields["max-ttl"]),
+        "maxmemory": definition.maxmemory,
+        "default_ttl_s": definition.default_ttl_s,
+        "max_ttl_s": definition.max_ttl_s,
     }
 
 
+def _bytes(text: str) -> bytes:
+    return text.encode("utf-8", "surrogateescape")
+
+
+def _field(arguments: Json, name: str) -> str:
+    return bytes_argument(arguments, name, "").decode("utf-8", "surrogateescape")
+
+
 async def plan_namespace(members: Views, arguments: Json) -> ConfirmedAction:
-    """The action that makes the namespace `namespace` from `db`, `prefix` and the OPTIONS that are not empty.
+    """The action on the namespace `namespace` that `change` names: `edit`, `delete`, or none for a new one.
+
+    A new one takes `db` and `prefix`. It and an edited one get the OPTIONS; an empty one has its default.
 
     Raises:
-        ActionFailed: the definition is invalid, or the name is taken: NAMESPACE SET would replace that one.
+        ActionFailed: the definition is invalid, or the name is taken, or no longer exists.
         HttpRefusal: bad arguments, or no primary answers.
     """
-    prefix = bytes_argument(arguments, "prefix", "")
-    words = [bytes_argument(arguments, "namespace"), b"DB", b"%d" % database_argument(arguments)]
-    words += [b"PREFIX", prefix] if prefix else []
-    for option in OPTIONS:
-        if value := bytes_argument(arguments, option, "").strip():
-            words += [option.upper().encode(), value]
-    try:
-        definition = parse_definition([each.decode("utf-8", "surrogateescape") for each in words])
-    except BadValue as error:
-        raise ActionFailed(str(error)) from None
+    name, change = _field(arguments, "namespace"), _field(arguments, "change")
     shards, primaries = ClusterView.of(members).shards(), holders(members)
-    if definition.name in dict(node_usage(shards[0].info)):
-        raise ActionFailed(f"namespace {definition.name} exists: choose another name, or use NAMESPACE SET")
+    options = {each: value for each in OPTIONS if (value := _field(arguments, each).strip())}
+    old = new = None
+    try:
+        if not change:
+            prefixes = tuple(filter(None, [_field(arguments, "prefix")]))
+            new = changed(Definition(name, database_argument(arguments), prefixes), options)
+            if name in dict(node_usage(shards[0].info)):
+                raise ActionFailed(f"namespace {name} exists: choose another name, or edit that one")
+        elif (old := (await read_definitions(shards)).get(name)) is None:
+            raise ActionFailed(f"there is no namespace {name}")
+        elif change != "delete":
+            new = changed(Definition(name, old.database, old.prefixes), options)
+    except (BadValue, Failed) as error:
+        raise ActionFailed(str(error)) from None
+    words = ("DEL", name) if new is None else ("SET", *set_words(new))
 
     async def do(_reporter: Reporter) -> str:
         for address in primaries[:1] if shards[0].cluster else primaries:
             async with open_member(address) as node:
-                await node.ask("NAMESPACE", "SET", *words)
-        return f"Namespace {definition.name} is defined."
+                await node.ask("NAMESPACE", *map(_bytes, words))
+        return f"Namespace {name} is {'deleted' if new is None else 'defined'}."
 
-    return ConfirmedAction(_describe(definition, prefix), do)
+    harms = [f"Warning: {each}." for each in quota_harms(shards, old, new) if old is not None]
+    if new is None:
+        parts = [f"The namespace {name} ends, with its quota, TTLs and protection. Its keys stay.", *harms]
+        return ConfirmedAction(f"{' '.join(parts)}\n\nTo get it back: NAMESPACE SET {old}", do)
+    return ConfirmedAction(f"{' '.join([*_describe(new), *harms])}\n\nNAMESPACE SET {new}", do)
 
 
-def _describe(definition: Definition, prefix: bytes) -> str:
-    keys = f"that begin with {plain(prefix)} " if prefix else ""
+def _describe(definition: Definition) -> list[str]:
+    prefixes = " or ".join(plain(_bytes(each)) for each in definition.prefixes)
+    keys = f"that begin with {prefixes} " if prefixes else ""
     parts = [f"The keys {keys}in database {definition.database} form the namespace {definition.name}."]
     if not definition.evicts:
         parts.append("They are never evicted.")
@@ -115,4 +128,4 @@ def _describe(definition: Definition, prefix: bytes) -> str:
         parts.append(f"A key that is written without a TTL expires after {definition.default_ttl_s:,} s.")
     if definition.max_ttl_s:
         parts.append(f"A key that is written expires within {definition.max_ttl_s:,} s.")
-    return f"{' '.join(parts)}\n\nNAMESPACE SET {definition}"
+    return parts

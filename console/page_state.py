@@ -42,14 +42,18 @@ def build_state(members: Views, rates: Mapping[str, SampleRates]) -> Json:
     rows = build_rows(members)
     views = {str(address): each for address, each in members.items() if isinstance(each, NodeView)}
     advice = advise(members, rows)
+    totals, forecast = _totals(views, rates), hit_ratio_advice(members)
+    if (measured := forecast.total) is not None and measured.curve and measured.hit_ratio is not None:
+        # The forecast shows this figure on the same page.
+        totals |= {"hit_ratio": measured.hit_ratio, "hit_ratio_window_s": measured.window_s}
     return {
         "level": "good" if not advice else "bad" if advice[0].level == "bad" else "warn",
         "headline": f"{_headline(rows, [each.what for each in advice])} {read_only_state(members)}".rstrip(),
         "advice": [{"level": each.level, "what": each.what, "do": each.do} for each in advice],
         "shape": _shape(views),
         "slots": not any(each.plain for each in views.values()) and any(row.slots for row in rows),
-        "totals": _totals(views, rates),
-        "forecast": asdict(replace(hit_ratio_advice(members), namespaces={})),  # those have their own view
+        "totals": totals,
+        "forecast": asdict(replace(forecast, namespaces={})),  # those have their own view
         "databases": [asdict(each) for each in databases_of(members)],
         "members": [_member(row, views.get(row.address), rates.get(row.address)) for row in rows],
         "slow": _slow(views),

@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 import secrets
 from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -26,6 +27,8 @@ from console.members import observe_cluster
 from console.scaling import plan_scale
 from console.sessions import LoginSession, is_here
 from deploy.commands.backups import find_kept
+from deploy.harms import harms_of
+from deploy.rolling import canonical
 from node.commands.table import CommandSpec
 from node.monitoring.audit_log import AuditLog
 from node.monitoring.http import HttpRequest, HttpResponse, Page
@@ -64,7 +67,11 @@ class RunningCluster:
     async def plan(self, name: str, fields: Mapping[str, str], members: Views) -> ConfirmedAction:
         if name == "scale":
             return await plan_scale(fields, members)
-        return actions.plan(name, fields, members)
+        action = actions.plan(name, fields, members)
+        if name != "parameter":
+            return action
+        harms = await harms_of(members, canonical([f"{fields.get('name')}={fields.get('value', '')}"]))
+        return replace(action, text=" ".join([action.text, *(f"Warning: {each}." for each in harms)]))
 
     async def backups(self, members: Views) -> list[Json]:
         first = next(address for address, each in members.items() if isinstance(each, NodeView))

@@ -112,7 +112,7 @@ function numbers(totals) {
   const metrics = [
     ["requests per second", count(totals.requests_s), "requests_s"],
     ["latency, p50 / p99", `${time(totals.p50_us)} / ${time(totals.p99_us)}`, "p99_us"],
-    ["hit ratio", percent(totals.hit_ratio), "hit_ratio"],
+    [totals.hit_ratio_window_s ? `hit ratio, last ${age(totals.hit_ratio_window_s)}` : "hit ratio", percent(totals.hit_ratio), "hit_ratio"],
     [`memory, ${used}${totals.disk_bytes ? `; ${size(totals.disk_bytes)} on disk` : ""}`, size(totals.memory_bytes), "memory_bytes"],
     ["keys", count(totals.keys), "keys"],
     ["clients", count(totals.clients), "clients"],

@@ -28,7 +28,7 @@ const sentence = (text) => make("p", {}, text.split("`").map((part, at) => at % 
 function forecast({ sentences, total }) {
   if (!total?.curve.length) return make("p", { class: "dim" }, `Hit ratio at other sizes. ${sentences.join(" ")}`);
   return make("div", { class: "card cards" },
-    make("div", {}, make("h3", {}, "Simulated hit ratio by memory"), curve(total.curve)),
+    make("div", {}, make("h3", {}, "Hit ratio by memory: measured now, else simulated"), curve(total.curve.map((each) => each.percent === 100 ? { ...each, hit_ratio: total.hit_ratio ?? each.hit_ratio } : each))),
     make("div", {}, make("h3", {}, "Why reads miss"), reasons(total.misses),
       make("p", { class: "dim" }, `From ${count(total.sampled_reads)} of ${count(total.reads)} reads in the last ${age(total.window_s)}.`)),
     make("div", {}, sentences.map(sentence)));
@@ -40,11 +40,20 @@ const makeNamespace = (prefix, db) => propose({ name: "namespace" }, "A namespac
   { name: "namespace", label: "Name", required: true, autocapitalize: "off", value: (prefix.match(/[\p{L}\p{N}_]+/gu) || []).join("-") },
   { name: "prefix", label: "Prefix (empty for the whole database)", spellcheck: "false", autocapitalize: "off", value: prefix },
   { name: "db", label: "Database", type: "number", min: 0, value: db || 0 },
-  { name: "maxmemory", label: "Quota on each shard, such as 500mb or 10%", placeholder: "none", autocapitalize: "off" },
-  { name: "evict", label: "When memory is short", choices: [["yes", "evict its keys"], ["no", "keep its keys, and refuse its writes"]] },
-  { name: "default-ttl", label: "Default TTL in seconds", type: "number", min: 1, placeholder: "none" },
-  { name: "max-ttl", label: "Longest TTL in seconds", type: "number", min: 1, placeholder: "none" },
+  ...namespaceLimits({}, true),
 ]);
+
+const namespaceLimits = ({ maxmemory, default_ttl_s, max_ttl_s }, evict) => [
+  { name: "maxmemory", label: "Quota on each shard, such as 500mb or 10%", placeholder: "none", autocapitalize: "off", value: maxmemory === "0" ? "" : maxmemory },
+  { name: "evict", label: "When memory is short", choices: [["yes", "evict its keys"], ["no", "keep its keys, and refuse its writes"]], value: evict ? "yes" : "no" },
+  { name: "default-ttl", label: "Default TTL in seconds", type: "number", min: 1, placeholder: "none", value: default_ttl_s || "" },
+  { name: "max-ttl", label: "Longest TTL in seconds", type: "number", min: 1, placeholder: "none", value: max_ttl_s || "" },
+];
+
+const namespaceButtons = ({ name, evict, definition }) => definition && [
+  may("namespace|set") ? small("edit", `edit ${name}`, () => propose({ name: "namespace", namespace: name, change: "edit" }, `The limits of ${name}`, namespaceLimits(definition, evict)), `edit ${name}`) : null,
+  may("namespace|del") ? small("delete", `delete ${name}`, () => act({ name: "namespace", namespace: name, change: "delete" }), `delete ${name}`) : null,
+];
 
 const prefixLink = ({ prefix, pattern }, db) => pattern ? make("a", { href: address("keys", { pattern, db }), "data-key": `prefix ${prefix}` }, make("code", {}, prefix)) : prefix;
 
@@ -81,9 +90,9 @@ function namespaceTables({ namespaces, incomplete }) {
   const at = (figures, part) => percent(figures.curve.find((each) => each.percent === part)?.hit_ratio);
   return [
     incomplete ? make("p", { class: "warn" }, "A shard does not answer, so its figures are missing.") : null,
-    table(["namespace", "#keys", "#memory", "#quota", "#hits", "#misses", "#writes", "#evictions", "#expirations", "#refusals"], namespaces.map((each) => [
+    table(["namespace", "#keys", "#memory", "#quota", "#hits", "#misses", "#writes", "#evictions", "#expirations", "#refusals", "#"], namespaces.map((each) => [
       [make("b", {}, each.name), namespaceRules(each)], ...(each.counting ? ["counting", "counting"] : [count(each.keys), size(each.bytes)]), quota(each),
-      ...[each.hits, each.misses, each.writes, each.evictions, each.expirations].map(count), make("span", { class: each.refusals ? "bad" : null }, count(each.refusals)),
+      ...[each.hits, each.misses, each.writes, each.evictions, each.expirations].map(count), make("span", { class: each.refusals ? "bad" : null }, count(each.refusals)), namespaceButtons(each),
     ]), ["No namespaces yet. ", make("a", { href: "#memory" }, "Memory by prefix"), " shows which keys could form one."]),
     recent.length ? [make("h3", {}, `Hits and misses in the last ${age(recent[0].recent.window_s)}`),
       table(["namespace", "#hit ratio", "#at 0.5 ×", "#at 2 ×", "#at 4 ×", "#misses: new", "#evicted", "#expired", "#deleted", "#never read", "#evicted at age"], recent.map(({ name, recent: each }) => [

@@ -130,3 +130,12 @@ def test_the_console_makes_a_namespace_and_replaces_none(tmp_path):
             assert complaint in page.ask("act", wanted | change | {"sure": True}, status=409)["error"]
         ((name, made),) = node.execute_command("NAMESPACE LIST").items()
         assert (name, made[b"prefixes"], made[b"maxmemory"]) == (b"odd", [b"a \xff:"], b"1mb")
+
+        edit = {"name": "namespace", "namespace": "odd", "change": "edit", "evict": "no", "max-ttl": "60"}
+        page.do(**edit)
+        changes = {b"maxmemory": b"0", b"evict": b"no", b"max-ttl": 60}
+        assert node.execute_command("NAMESPACE LIST") == {name: made | changes}
+        assert "To get it back: NAMESPACE SET odd" in page.ask("act", edit | {"change": "delete"})["ask"]
+        page.do(**edit | {"change": "delete"})
+        assert not node.execute_command("NAMESPACE LIST")
+        assert "no namespace odd" in page.ask("act", edit, status=409)["error"]
