@@ -20,6 +20,8 @@ from pathlib import Path
 
 from chaos.lifecycle import machine
 from chaos.lifecycle.events import EVENTS, WALKS, Upgrade
+from chaos.lifecycle.operator.run import HABITS, drawn_events
+from chaos.lifecycle.operator.steps import DRAWS
 from chaos.lifecycle.run import Plan, Result
 from deploy.local.spawn import grapevine_argv
 
@@ -33,7 +35,7 @@ INNER = (
 def _events(text: str) -> list[str]:
     events = [each.strip() for each in text.split(",")]
     for event in events:
-        if event.partition(":")[0] not in EVENTS | WALKS:
+        if event.partition(":")[0] not in {*EVENTS, *WALKS, *DRAWS, *HABITS}:
             raise argparse.ArgumentTypeError(f"{event!r} is none of {', '.join(EVENTS | WALKS)}")
     return events
 
@@ -81,6 +83,12 @@ def build_parser() -> argparse.ArgumentParser:
         help="start with this grapevine and upgrade",
     )
     add("--program", type=_program, metavar="PROGRAM", help="test this grapevine (default: the running one)")
+    add(
+        "--operator",
+        action="store_true",
+        help="run random sequences of an operator's commands instead, and check what each promises; with"
+        " --minutes, it goes on after a failure",
+    )
     add("--full", action="store_true", help="keep every shard at maxmemory, with ballast that may be evicted")
     add("--set", type=_setting, action="append", default=[], metavar="NAME=VALUE", help="set a parameter")
     add(
@@ -163,7 +171,7 @@ def _report_failure(plan: Plan, begun: int, options: argparse.Namespace) -> None
     deadline_s = time.monotonic() + options.shrink_minutes * 60
     events = shrink(plan.events[: max(1, begun)], fails, lambda: time.monotonic() < deadline_s)
     words = ["--seed", str(plan.seed), "--events", ",".join(events), *["--full"] * plan.is_full]
-    words += ["--restarts", str(options.restarts)]
+    words += ["--operator"] if plan.is_operator else ["--restarts", str(options.restarts)]
     for option, values in (
         ("--program", options.program),
         ("--released", plan.released),
@@ -171,6 +179,24 @@ def _report_failure(plan: Plan, begun: int, options: argparse.Namespace) -> None
     ):
         words += [word for value in values or () for word in (option, value)]
     _say(f"shortest failing list found:\n  grapevine chaos lifecycle {shlex.join(words)}")
+
+
+def _operate(plan: Plan, options: argparse.Namespace) -> int:
+    """Runs one sequence, or one after the other for --minutes. Returns the exit status."""
+    failed, steps, first_seed = [], 0, plan.seed
+    while True:
+        _say(f"seed {plan.seed}")
+        plan = replace(plan, events=options.events or drawn_events(plan.seed))
+        result = _run(plan)
+        steps += result.begun
+        if result.failure:
+            failed.append(plan.seed)
+            _report_failure(plan, result.begun, options)
+        if not options.minutes or time.time() > plan.until_s:
+            break
+        plan = replace(plan, seed=plan.seed + 1)
+    _say(f"{steps} steps in {plan.seed - first_seed + 1} sequences; failing seeds: {failed or 'none'}")
+    return int(bool(failed))
 
 
 def main(argv: Sequence[str]) -> int:
@@ -183,10 +209,17 @@ def main(argv: Sequence[str]) -> int:
     began_s, program = time.time(), options.program or grapevine_argv([])
     until_s = began_s + 60 * (options.minutes or float("inf"))
     total = Result()
+    if options.operator and (options.full or options.released or options.set):
+        parser.error("--operator chooses its own clusters: leave --full, --released and --set out")
+    known = {*DRAWS, *HABITS} if options.operator else {*EVENTS, *WALKS}
+    if strange := [each for each in options.events or () if each.partition(":")[0] not in known]:
+        parser.error(f"{strange[0]} {'is no step of' if options.operator else 'needs'} --operator")
     if options.restarts is None:
         options.restarts = 100 if options.minutes or options.events or options.released else QUICK_RESTARTS
     try:
         machine.check_available()
+        if options.operator:
+            return _operate(Plan(seed, [], program, [], [], until_s, is_operator=True), options)
         while True:
             _say(f"seed {seed}")
             events = options.events or shuffled(seed, 2 if options.minutes else 1)

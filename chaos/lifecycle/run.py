@@ -18,6 +18,7 @@ from chaos.lifecycle.clients import Writers
 from chaos.lifecycle.events import EVENTS, WALKS, RestartFromLog, Upgrade
 from chaos.lifecycle.kinds import items_of
 from chaos.lifecycle.model import Failure, Model
+from chaos.lifecycle.operator.run import Operator
 from chaos.lifecycle.region import Region
 from chaos.lifecycle.world import FULL, TIERING, World
 from client.connection import NoAnswer
@@ -33,6 +34,7 @@ class Plan:
     released: the program that runs until the first upgrade, if the events have one.
     until_s: Unix time after which no event starts.
     is_full: every event begins with all shards at maxmemory.
+    is_operator: the events are an operator's steps (operator/).
     restart_share: of the events are followed by a restart of every node from its files, and a second check.
     """
 
@@ -44,6 +46,7 @@ class Plan:
     until_s: float = float("inf")
     is_full: bool = False
     restart_share: float = 1.0
+    is_operator: bool = False
 
 
 @dataclass(slots=True)
@@ -98,6 +101,17 @@ async def _live(world: World, plan: Plan, result: Result) -> None:
         nursery.cancel_scope.cancel()
 
 
+async def _operate(disk: Path, plan: Plan, result: Result) -> None:
+    operator = Operator(plan.program, disk, plan.seed)
+    await operator.start()
+    for event in plan.events:
+        if time.time() > plan.until_s:
+            break
+        result.begun += 1
+        await operator.take(event)
+    await operator.finish()
+
+
 def main(directory: Path) -> None:
     """Reads plan.json in the directory. Writes result.json, and after a failure the clusters' logs."""
     plan, result = Plan(**json.loads((directory / "plan.json").read_text())), Result()
@@ -105,7 +119,10 @@ def main(directory: Path) -> None:
     machine.prepare(world.disk)
     take_detour(machine.connect_as_client)
     try:
-        trio.run(_live, world, plan, result)
+        if plan.is_operator:
+            trio.run(_operate, world.disk, plan, result)
+        else:
+            trio.run(_live, world, plan, result)
     except* (Failure, NoAnswer) as group:
         error: BaseException = group
         while isinstance(error, BaseExceptionGroup):

@@ -1,0 +1,96 @@
+"""Random sequences of an operator's commands: their alphabet, and runs on real clusters."""
+
+import subprocess
+from dataclasses import replace
+from random import Random
+
+import pytest
+
+from chaos.lifecycle import machine
+from chaos.lifecycle.operator.look import Look
+from chaos.lifecycle.operator.steps import DRAWS, PARAMETERS_LEFT_OUT, first_options
+from client.topology import Address
+from deploy.cli import OTHER_PACKAGES, build_parser
+from deploy.common_options import command_parsers
+from deploy.local.spawn import child_environment, grapevine_argv
+from node.config.redis_conf import EFFECTIVE_PARAMETERS
+from tests.support.views import node_views
+
+# The runner adds these to any command, but for TLS and the password's file (tests/deploy/test_access.py).
+COMMON = "--help --dir --host --port --url --user -a --no-auth-warning --dry-run --yes"
+COMMON += " --tls --cacert --cert --key --password-file"
+LEFT_OUT = {
+    "the lifecycle's own events run it": "recover follow enable-cluster",
+    "it changes no cluster": f"console completion setup {' '.join(OTHER_PACKAGES)}",
+    "another kind of cluster, with its own tests": "up--engine up--nodes up--threads up--zones"
+    " up--cluster-mode up--primary-port up--reader-port up--sentinel-port up--memcached-port scale--nodes"
+    " up--at-rest-encryption up--no-restart up--log-bytes-max up--restore",
+    "it is --set from a file": "up--config restart--config",
+    "it needs processes that no launcher has": "restart--exec rebalance--use-empty",
+    "it runs until Ctrl-C": "scale--auto scale--min scale--max scale--memory scale--load scale--after"
+    " scale--cool-down",
+    "tests/cluster/test_scale.py": "scale--ending",
+    "it needs keys, a store or a log": "backup--encryption-key-file backups--encryption-key-file"
+    " backups--no-encryption backups--from restore--encryption-key-file restore--until restore--skip-types",
+}
+
+
+def some_look(rng: Random) -> Look:
+    views = node_views([Address("127.0.0.1", port) for port in range(7000, 7004)])
+    members = {each.address.port: replace(each) for each in views[: rng.choice((2, 4))]}
+    facts = {
+        "shape": [len(members) // 4] * 2, "members": list(members), "users": "", "writable": True,
+        "settings": rng.choice(({}, {"hz": "5"})), "namespaces": rng.choice(([], [b"shop"])),
+        "backups": rng.choice(({}, {"automatic": True})),
+    }  # fmt: skip
+    values = {"maxclients": "9", "http-port": "0", "appendonly": "yes", "maxmemory": "0"}
+    return Look(
+        facts | {f"{port} {name}": value for port in members for name, value in values.items()}, members
+    )
+
+
+def test_the_steps_use_every_command_and_option_unless_there_is_a_reason() -> None:
+    rng, parsers = Random(1), dict(command_parsers(build_parser()))
+    lines = [("up", *first_options(rng)) for _ in range(30)]
+    for step in filter(None, (draw(rng, some_look(rng)) for draw in DRAWS.values() for _ in range(60))):
+        lines += [each.words for each in (*step.actions, *step.opposite) if each.kind == "grapevine"]
+    used = set()
+    for words in lines:
+        name = words[0] if words[0] in parsers else " ".join(words[:2])
+        used |= {name, *(name + word for word in words)}
+    left_out, unused = " ".join(LEFT_OUT.values()).split(), set()
+    for name, parser in parsers.items():
+        options = {each.option_strings[-1] for each in parser._actions if each.option_strings}
+        if name not in left_out:
+            unused |= {name, *(name + each for each in options - {*COMMON.split()})} - used
+    assert unused == {each for each in left_out if "--" in each}
+    assert all(
+        any(row.name.startswith(start) for row in EFFECTIVE_PARAMETERS) for start in PARAMETERS_LEFT_OUT
+    )
+
+
+def operate(*words: object) -> None:
+    try:
+        machine.check_available()
+    except machine.Unavailable as error:
+        pytest.skip(str(error))
+    command = ["chaos", "lifecycle", "--operator", "--shrink-minutes", "0", *map(str, words)]
+    done = subprocess.run(
+        grapevine_argv(command), env=child_environment(), capture_output=True, text=True, check=False
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.extended
+def test_a_short_sequence() -> None:
+    operate(
+        "--seed", 1, "--events", "other-ways:0,config_at_once:1,config_get:3,namespace:4,forget:5,scale:6"
+    )
+
+
+@pytest.mark.slow
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(100, 110))
+def test_random_sequences(seed: int) -> None:
+    operate("--seed", seed)
