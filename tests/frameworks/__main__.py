@@ -73,6 +73,8 @@ LANGUAGES: Final = {
     "rust": Language("cargo", (("cargo", "build", "--quiet"),), ()),
     "ruby": Language("ruby", (("ruby", "-e", "gem 'sidekiq'"),), ("ruby",)),
     "php": Language("php", (("php", "-r", "exit(extension_loaded('memcached') ? 0 : 1);"),), ("php",)),
+    "php_redis": Language("php", (("php", "-r", "exit(extension_loaded('redis') ? 0 : 1);"),), ("php",)),
+    "ruby_rails": Language("ruby", (("ruby", "-e", "gem 'activesupport'; gem 'redis'"),), ("ruby",)),
 }
 
 
@@ -133,9 +135,15 @@ JOBS: Final = {
     "jedis": Job("java", "JedisJob", ("group", "cluster", "proxy")),
     "lettuce": Job("java", "LettuceJob", ("group", "cluster", "proxy")),
     "redisson": Job("java", "RedissonJob", ("group", "cluster", "proxy")),
+    "spring": Job("java", "SpringJob", ("group", "cluster", "proxy")),
     "go-redis": Job("go", "./job", ("group", "cluster", "proxy")),
     "redis-rs": Job("rust", "target/debug/frameworks", ("group", "cluster", "proxy")),
     "sidekiq": Job("ruby", "sidekiq_job.rb", ("group", "proxy")),
+    "rails": Job("ruby_rails", "rails_cache.rb", ("group", "proxy")),
+    "phpredis": Job("php_redis", "phpredis.php", ("group", "proxy")),
+    "predis": Job("php_redis", "predis.php", ("group", "proxy")),
+    "symfony": Job("php_redis", "symfony.php", ("group", "proxy")),
+    "laravel": Job("php_redis", "laravel.php", ("group", "proxy")),
     "memcached": Job("python", "memcached_clients.py", memcached=True),
     "django-memcached": Job("python", "django_memcached.py", memcached=True),
     "php-memcached": Job("php", "memcached.php", memcached=True),
