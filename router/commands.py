@@ -20,6 +20,7 @@ from gossip.slots import slot_of
 from node.cluster.endpoints import redirection
 from node.commands.table import CommandSpec
 from node.context import process_of
+from node.engine.proxy.forwarding import Client
 from node.engine.requests.reply import CommandError, Reply
 from router.redirected_clients import ASK_FOR_SLOTS
 
@@ -95,7 +96,7 @@ def redirect(session: "Session", args: list[bytes]) -> Reply:
 def refuse(session: "Session", args: list[bytes]) -> Reply:
     """Answers a command that needs data which a router does not have."""
     name = args[0].decode("latin-1").upper()
-    port = process_of(session).config.integer("router-proxy-port")
+    port = 0 if isinstance(session, Client) else process_of(session).config.integer("router-proxy-port")
     raise CommandError(
         f"ERR {name} needs data, and this is a router, which holds none: "
         f"send it to each primary (CLUSTER SLOTS names them){f', or to port {port}' if port else ''}"

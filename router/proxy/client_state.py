@@ -116,7 +116,7 @@ class ClientStates:
         if identity != old.identity:
             client.pool = self.links_for(identity, self._push_receiver(client, identity)).pool
             if old.identity.owner:
-                self._end(old)
+                self._end(old, quietly=not identity.tracking)
         _enter_database(client, identity)
 
     def change(self, client: Client, **changes: object) -> None:
@@ -134,13 +134,14 @@ class ClientStates:
         if isinstance(session, Client):
             self._stop_listening(session)
             if self.of(session).identity.owner:
-                self._end(self.of(session))
+                self._end(self.of(session), quietly=True)
 
-    def _end(self, links: NodeConnections) -> None:
+    def _end(self, links: NodeConnections, *, quietly: bool = False) -> None:
+        """`quietly`: their client tracks no more, so nobody has a cache to invalidate."""
         if self._joinable.get(links.identity) is links:
             del self._joinable[links.identity]
         del self._of[links.pool]
-        links.end()
+        links.end(quietly=quietly)
         if links.pool.hot is not None:
             links.pool.hot.forget()  # it knows a pool by its address, which the next one may get
 
@@ -344,7 +345,7 @@ class ClientStates:
         watched, awaited = self._dedicated.watched, self._dedicated.awaited
         sessions = self._pump.sessions.values()
         yield "connected_clients", sum(not isinstance(each, Backend) for each in sessions)
-        yield "blocked_clients", len(awaited)
+        yield "blocked_clients", len(awaited) + sum(each.stalled for each in sessions)
         yield "tracking_clients", sum(bool(each.identity.owner) for each in self._of.values())
         yield "pubsub_clients", sum(not each.monitors for each in self._listeners.values())
         yield "watching_clients", len(watched)

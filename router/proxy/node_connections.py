@@ -673,8 +673,9 @@ class NodeConnections:
         further = [each for lanes in self._lanes.values() for each in lanes.backends if each.lanes is None]
         return [*self._shared.values(), *further]
 
-    def end(self) -> None:
-        """Closes all connections."""
+    def end(self, *, quietly: bool = False) -> None:
+        """Closes all connections. That invalidates a tracking client's cache, unless `quietly`."""
+        self._on_push = None if quietly else self._on_push
         self._ended = True
         for backend in [*self._in_routes(), *self._retired, *self._others]:
             self._pump.close(backend, "its clients have gone")

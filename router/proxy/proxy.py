@@ -73,6 +73,7 @@ LOGINS: Final = frozenset({"auth", "hello", "reset"})
 BLOCKING: Final = frozenset(spec.name for spec in all_commands() if "blocking" in spec.flags)
 ENDINGS: Final = frozenset({"exec", "discard", "unwatch"})
 COPIES: Final = frozenset({"wait", "waitaof"})  # they count the copies that have the client's writes
+RUN_AT_NODES: Final = frozenset({"exec", "publish", "spublish"})  # besides the data commands
 TRACKING_INFO: Final = frozenset({"client|trackinginfo", "client|getredir"})
 OWN: Final = frozenset({"quit", "discard", "debug"})
 PAUSES: Final = frozenset({"client|pause", "client|unpause"})
@@ -384,7 +385,10 @@ class Proxy:
         sections = collect(process_of(client), names)
         if LOCAL not in names:
             self._reports.apply_rules(
-                sections, clients=self.states.figures, layout=layout, forwarded=self._data_commands
+                sections,
+                clients=self.states.figures,
+                layout=layout,
+                forwarded=self._data_commands | RUN_AT_NODES,
             )
         elif "replication" in sections:
             sections["replication"] = list((dict(sections["replication"]) | {"role": "master"}).items())

@@ -646,6 +646,24 @@ def test_info_and_client_list_show_what_connections_remember(say, connect):
         )
 
 
+def test_a_paused_client_counts_as_blocked(say, connect):
+    assert say("CLIENT PAUSE 100000 WRITE") == OK
+    try:
+        connect().send("SET a 2")
+        wait_until(lambda: b"blocked_clients:1\r" in say("INFO clients"), "the paused client")
+    finally:
+        assert say("CLIENT UNPAUSE") == OK
+
+
+def test_the_end_of_tracking_invalidates_nothing(say, connect):
+    listener = connect()
+    number = listener.value("CLIENT ID")
+    listener("SUBSCRIBE __redis__:invalidate")
+    for line in (f"CLIENT TRACKING ON REDIRECT {number}", "MGET a b", "CLIENT TRACKING OFF"):
+        assert not say(line).startswith(b"-")
+    assert listener.value("PING") == [b"pong", b""]
+
+
 def test_a_transaction_cannot_become_a_tunnel(cluster, connect):
     node = connect(cluster.port)
     assert (
