@@ -12,7 +12,8 @@ differ from the plan after a failover. A node that stays without a role has lost
 replica of the shard with the fewest copies, and one of its former replicas takes over.
 
 The cluster says who belongs to it, and the plan does not. A process that was removed, or a node that the
-wanted shape has no use for, is left as it is and named.
+wanted shape has no use for, is left as it is and named. So is a primary that goes on refusing writes: the
+cause may be a setting, which only a running cluster can take back.
 """
 
 from collections import Counter
@@ -28,6 +29,7 @@ from gossip.slots import SLOT_COUNT
 RESEND_MS: Final = 1_000
 VOTERS_MIN: Final = 3  # a new cluster has one voter, whose failure would stop all decisions
 IDLE_MS: Final = 3_000  # by then, a member of a formed cluster has resumed its old role
+REFUSING_MS: Final = 5_000  # by then, a primary whose replicas are in sync takes writes, if it ever will
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,6 +68,7 @@ class Formation:
         self._nodes = list(plan.nodes())
         self._sent_ms: dict[Command, int] = {}
         self._idle_since_ms: dict[int, int] = {}
+        self._refusing_since_ms: int | None = None
 
     def next(self, views: Mapping[int, NodeView], now_ms: int) -> FormationStep:
         """Decides the next step from one poll of the processes.
@@ -95,8 +98,8 @@ class Formation:
             step = self._assignment(views, now_ms)
             if step is not None:
                 return step
-            return FormationStep((), self._unready(views))
-        return FormationStep(self._replacement(views, now_ms), self._unready(views))
+            return FormationStep((), self._unready(views, now_ms))
+        return FormationStep(self._replacement(views, now_ms), self._unready(views, now_ms))
 
     def odd_ones(self, views: Mapping[int, NodeView]) -> list[str]:
         """A sentence about the processes that run without a part in the ready cluster."""
@@ -107,6 +110,7 @@ class Formation:
             *[f"{_some(removed)}: removed from the cluster. CLUSTER MEET brings it back, and {scale}"]
             * bool(removed),
             *[f"{_some(spare)}: without a role in the cluster's shape. {scale}"] * bool(spare),
+            *(f"{name} refuses writes: {why}" for name, why in self._refusing(views)),
         ]
 
     def _introduction(self, views: Mapping[int, NodeView], now_ms: int) -> tuple[Command, ...]:
@@ -196,7 +200,12 @@ class Formation:
             if views[each.port].role != "replica" and not views[each.port].owned
         ]
 
-    def _unready(self, views: Mapping[int, NodeView]) -> str:
+    def _refusing(self, views: Mapping[int, NodeView]) -> list[tuple[str, str]]:
+        """The name and the error of each primary that refuses writes."""
+        primaries = [each for each in self._nodes if views[each.port].owned]
+        return [(each.name, why) for each in primaries if (why := views[each.port].writes_refused)]
+
+    def _unready(self, views: Mapping[int, NodeView], now_ms: int) -> str:
         """What we still wait for; '' when all slots are served and every replica is in sync."""
         for process in self._processes:
             if not views[process.port].covers_all_slots:
@@ -216,10 +225,11 @@ class Formation:
         for process in self._processes:
             if not views[process.port].serving:
                 return f"{process.name} to serve"
-        for process in self._nodes:
-            view = views[process.port]
-            if view.owned and view.writes_refused:
-                return f"{process.name} to accept writes ({view.writes_refused})"
+        for name, why in self._refusing(views):
+            if self._refusing_since_ms is None:
+                self._refusing_since_ms = now_ms
+            if self._assign or now_ms - self._refusing_since_ms < REFUSING_MS:
+                return f"{name} to accept writes ({why})"
         voters = [views[each.port].voters for each in self._processes]
         if len(voters) >= VOTERS_MIN and 0 < min(voters) < VOTERS_MIN:
             return f"{VOTERS_MIN} members to vote, so that one may fail"

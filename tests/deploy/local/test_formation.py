@@ -8,7 +8,7 @@ import pytest
 
 from client.node_view import NodeView
 from client.topology import Address, NodeLine, SlotRange
-from deploy.local.formation import IDLE_MS, RESEND_MS, Command, Formation
+from deploy.local.formation import IDLE_MS, REFUSING_MS, RESEND_MS, Command, Formation
 from deploy.local.plan import ClusterPlan
 
 PLAN = ClusterPlan(2, 1, 7000, 6379, Path("/somewhere"))
@@ -257,6 +257,14 @@ def test_a_restarted_cluster_is_not_ready_while_anything_is_missing(
     assert Formation(PLAN, assign=False).next(cluster.views(), 0).ready
     harm(cluster)
     assert Formation(PLAN, assign=False).next(cluster.views(), 0).waiting_for == waiting_for
+
+
+def test_a_cluster_that_goes_on_refusing_writes_starts_so_that_it_can_be_corrected() -> None:
+    cluster, formation = grown(), Formation(PLAN, assign=False)
+    cluster.writes_refused = "NOREPLICAS x"
+    assert not formation.next(cluster.views(), 7).ready
+    assert formation.next(cluster.views(), 7 + REFUSING_MS).ready
+    assert formation.odd_ones(cluster.views())[0] == "node-7000 refuses writes: NOREPLICAS x"
 
 
 def test_a_member_that_knows_too_few_others_holds_everything_up() -> None:
