@@ -1,7 +1,7 @@
 # Every target prepares .venv first (deploy/prepare.sh: quick when nothing changed).
 # Options for a target's command go into ARGS: make test ARGS="-k router -x"
 .DEFAULT_GOAL := help
-.PHONY: help up manage test long quick peers lowest pythons machines frameworks awsclients console sanitize mutants kubernetes partitions lifecycle interruptions site image build wheel bench lint clean
+.PHONY: help up manage test long quick peers lowest pythons machines frameworks awsclients console sanitize mutants kubernetes partitions lifecycle operator interruptions site image build wheel bench lint clean
 ARGS ?=
 BIN := .venv/bin
 export PATH := $(PATH):$(CURDIR)/.venv/peers/bin
@@ -90,6 +90,11 @@ partitions: ## cut the network between real processes in namespaces, and time th
 lifecycle: ## take every kind of data through every event, from an upgrade of the last release on
 	$(PREPARE) run
 	@released="$$(sh tests/build_released.sh)" && $(BIN)/grapevine chaos lifecycle $${released:+--released "$$released"} $(ARGS)
+
+# It needs what lifecycle needs. ARGS goes to grapevine chaos lifecycle.
+operator: ## run random sequences of an operator's commands for ten minutes, and check what each promises
+	$(PREPARE) run
+	@$(BIN)/grapevine chaos lifecycle --operator --minutes 10 --shrink-minutes 2 $(ARGS)
 
 # It needs what lifecycle needs, and takes hours. ARGS goes to grapevine chaos lifecycle.
 interruptions: ## interrupt every operation at every step with every fault, on real processes

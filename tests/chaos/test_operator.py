@@ -1,4 +1,4 @@
-"""Random sequences of an operator's commands: their alphabet, and runs on real clusters."""
+"""An operator's commands: the alphabet, and fixed sequences. `make operator` runs random ones."""
 
 import subprocess
 from dataclasses import replace
@@ -69,7 +69,8 @@ def test_the_steps_use_every_command_and_option_unless_there_is_a_reason() -> No
     )
 
 
-def operate(*words: object) -> None:
+def operate(*words: object) -> str:
+    """Returns the output, which has a line for each command."""
     try:
         machine.check_available()
     except machine.Unavailable as error:
@@ -79,6 +80,7 @@ def operate(*words: object) -> None:
         grapevine_argv(command), env=child_environment(), capture_output=True, text=True, check=False
     )
     assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
 
 
 @pytest.mark.slow
@@ -91,6 +93,5 @@ def test_a_short_sequence() -> None:
 
 @pytest.mark.slow
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(100, 110))
-def test_random_sequences(seed: int) -> None:
-    operate("--seed", seed)
+def test_a_cluster_whose_setting_refuses_all_writes_starts_and_is_corrected() -> None:
+    assert "write-quorum 3" in operate("--seed", 1, "--events", "config_set:53")

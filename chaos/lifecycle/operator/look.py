@@ -11,6 +11,7 @@ from client.call import call, call_ok
 from client.connection import NoAnswer
 from client.errors import Failed
 from client.login import Login, acting_as
+from client.namespace_usage import node_usage
 from client.node_view import NodeView, observe_all
 from client.resp import ErrorReply
 from client.settings import as_dict
@@ -24,6 +25,8 @@ PORTS: Final = (*range(FIRST_PORT, FIRST_PORT + 8), ROUTER_PORT)
 OBSERVER: Final = Login("observer", "eyes")
 KEY_COUNT: Final = 300
 VALUE: Final = "v" * 10_000
+FULL: Final = 0.9
+TROUBLES: Final = ("silent", "unlinked", "unserved")
 
 
 def at(port: int) -> Address:
@@ -58,7 +61,15 @@ class Look:
 
     @property
     def _is_full(self) -> bool:
-        return any(each.fullness > 0.9 for each in self.members.values())
+        """Whether a node is at maxmemory, or a namespace at its quota."""
+        views = self.members.values()
+        usages = (usage for view in views for _, usage in node_usage(view.info))
+        return any(each.fullness > FULL for each in (*views, *usages))
+
+    @property
+    def troubles(self) -> list[str]:
+        """What a look at a cluster at rest does not show."""
+        return [f"{name} is {self.facts[name]}" for name in TROUBLES if self.facts[name]]
 
     def differences(self, other: Look, ignored: Collection[str] = ()) -> list[str]:
         """How `other` differs, but for the facts that have one of the `ignored` words in their name."""

@@ -26,7 +26,16 @@ import trio
 
 from chaos.lifecycle.model import Failure
 from chaos.lifecycle.operator.look import KEY_COUNT, OBSERVER, VALUE, Look, admits, at, look
-from chaos.lifecycle.operator.steps import DRAWS, Action, Result, Step, first_options, has_warned
+from chaos.lifecycle.operator.steps import (
+    DOWN_AND_UP,
+    DRAWS,
+    MEMORY_FACTS,
+    Action,
+    Result,
+    Step,
+    first_options,
+    has_warned,
+)
 from client.call import call, connect
 from client.connection import NoAnswer
 from client.errors import Failed
@@ -38,7 +47,7 @@ from node.backups.local_backup import make_kept
 
 STEPS: Final = 12
 COMMAND_S: Final = 150
-SETTLE_S: Final = 20
+SETTLE_S: Final = 60  # only a failure takes that long
 INTERRUPTED: Final = 130
 HABITS: Final = ("dry-run", "ctrl-c", "other-ways")
 """A sequence may have these besides its kinds of steps."""
@@ -70,7 +79,7 @@ class Operator:
         log_in_as(OBSERVER)
         words = ("up", "--detach", "--fork", "--dir", "DIR", *first_options(self._rng))
         await self._must([Action("grapevine", words)])
-        self._now = await self._until(lambda _look: [], "after up")
+        self._now = await self._until(lambda now: now.troubles, "after up")
         await self._fill()
 
     async def finish(self) -> None:
@@ -110,10 +119,17 @@ class Operator:
             raise Failure(f"shards have changed their numbers: {moved}")
         is_harmed = before.facts["writable"] and not self._now.facts["writable"]
         if step.opposite and (step.is_passing or is_harmed or rng.random() < 0.5):
+            if is_harmed and rng.random() < 0.5:
+                await self._down_and_up_in_harm()
             await self._must(step.opposite)
             spared = ["keys", *["members"] * ("members" in step.touches)]
             self._now = await self._until(lambda now: before.differences(now, spared), "after the opposite")
         await self._fill()
+
+    async def _down_and_up_in_harm(self) -> None:
+        """People try this first. A cluster that then stays down cannot be corrected."""
+        await self._must(DOWN_AND_UP)
+        await self._until(lambda now: self._now.differences(now, MEMORY_FACTS), "after down and up")
 
     async def _dry_run(self, action: Action, before: Look) -> None:
         is_changing = not CHANGING.isdisjoint((" ".join(action.words[:1]), " ".join(action.words[:2])))
@@ -139,7 +155,8 @@ class Operator:
         is_long = first.words[:1] in (("scale",), ("restart",), ("rebalance",)) and not step.taken
         after_s = self._rng.uniform(0.3, 3) if "ctrl-c" in self._habits and is_long else None
         status, output = await self._perform(first, after_s)
-        if after_s is not None and status in (INTERRUPTED, -signal.SIGINT):
+        # Python ends with status 1 if Ctrl-C comes while it starts.
+        if after_s is not None and (status in (INTERRUPTED, -signal.SIGINT) or "KeyboardInterrupt" in output):
             status, more = await self._perform(first)
             output += more
         return (status, output) if status or not later else (0, await self._must(later))
@@ -173,7 +190,7 @@ class Operator:
 
     async def _until(self, problems_of: Callable[[Look], list[str]], when: str) -> Look:
         """The first look without problems. Raises Failure if there is none within SETTLE_S."""
-        deadline_s = trio.current_time() + SETTLE_S
+        began_s = trio.current_time()
         while True:
             try:
                 problems = problems_of(now := await look())
@@ -181,9 +198,9 @@ class Operator:
                 problems = [str(error)]
             if not problems:
                 return now
-            if trio.current_time() > deadline_s:
+            if (waited_s := trio.current_time() - began_s) > SETTLE_S:
                 raise Failure(f"{when}: {'; '.join(problems[:4])}")
-            await trio.sleep(0.4)
+            await trio.sleep(0.3 + waited_s / 4)
 
     async def _fill(self) -> None:
         """Writes the keys again, as far as they have room."""
@@ -195,7 +212,8 @@ class Operator:
             own = [key for key in keys if any(first <= slot_of(key) <= last for first, last in owned)]
             async with connect(at(port)) as node:
                 await node.pipeline([encode_command("SET", key, VALUE) for key in own])
-        self._now = await self._until(lambda _look: [], "after writing")
+        before = self._now
+        self._now = await self._until(lambda now: before.differences(now, MEMORY_FACTS), "after writing")
 
     async def _must(self, actions: Sequence[Action]) -> str:
         output = ""

@@ -92,6 +92,9 @@ def _redis(port: int, line: str, *more: str) -> Action:
     return Action("redis", (*line.split(), *more), port)
 
 
+DOWN_AND_UP: Final = (_tool("down --dir DIR"), _tool("up --detach --fork --dir DIR"))
+
+
 def _values_of(row: Parameter) -> list[str]:
     kind, default = row.kind, row.default
     if row.name in USUAL_VALUES:
@@ -135,8 +138,8 @@ def _config_back(look: Look, names: Sequence[str]) -> list[Action]:
     kept = [word for name in names if name in _settings(look) for word in (name, _settings(look)[name])]
     others = [name for name in names if name not in _settings(look)]
     return [
-        *[_tool("config set CLUSTER", *kept)] * bool(kept),
         *[_tool("config reset CLUSTER", *others)] * bool(others),
+        *[_tool("config set CLUSTER", *kept)] * bool(kept),
     ]
 
 
@@ -144,13 +147,15 @@ def config_set(rng: Random, look: Look) -> Step:
     pairs = dict(
         _parameter(rng, [each for each in PARAMETERS if each.runtime]) for _ in range(rng.choice((1, 1, 2)))
     )
+    if "write-quorum" in pairs:  # it means nothing alone
+        pairs["write-durability"] = "quorum"
     words = [word for pair in pairs.items() for word in pair]
     action = _tool("config set CLUSTER", *(map("=".join, pairs.items()) if rng.random() < 0.2 else words))
     return Step(
         [action],
         ["settings", *_names(*pairs), *MEMORY_FACTS],
         lambda result: all(_is_in_force(result.after, *pair) for pair in pairs.items()),
-        _config_back(look, list(pairs)) if len({name in _settings(look) for name in pairs}) == 1 else (),
+        _config_back(look, list(pairs)),
         may_refuse=True,
     )
 
