@@ -63,8 +63,8 @@ class Look:
     def _is_full(self) -> bool:
         """Whether a node is at maxmemory, or a namespace at its quota."""
         views = self.members.values()
-        usages = (usage for view in views for _, usage in node_usage(view.info))
-        return any(each.fullness > FULL for each in (*views, *usages))
+        quotas = (usage.fullness for view in views for _, usage in node_usage(view.info))
+        return any(each > FULL for each in (*(view.fullness for view in views), *quotas))
 
     @property
     def troubles(self) -> list[str]:
