@@ -3,6 +3,7 @@ from node.engine.memory.span cimport Span
 
 cdef enum:
     NO_DATABASE = -1
+    CLOSED_AS_WHOLE = 2  # in Engine.closed_spread; a spread database that is changing has 1
 
 
 # False for most names that `named_database` rejects, at the cost of one comparison.

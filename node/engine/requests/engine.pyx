@@ -19,6 +19,7 @@ from node.engine.memory.entry cimport Entry, entry_type
 from node.engine.data.evictor cimport Evictor
 from node.engine.requests.gate cimport Gate
 from node.engine.data.entries cimport GONE_EVICTED
+from node.engine.data.whole_databases cimport CLOSED_AS_WHOLE
 from node.engine.data.keyspace cimport Key, Keyspace
 from node.engine.requests.registry cimport Command, Registry, timing_class
 from node.engine.memory.span cimport span_of
@@ -132,7 +133,7 @@ cdef class Engine:
         self.database_layout, self.changing_databases = layout, changing
         self.closed_whole = changing | layout.spread if layout.isolated else changing
         for number in range(<int> sizeof(self.closed_spread)):
-            self.closed_spread[number] = layout.is_whole(number) or number in changing
+            self.closed_spread[number] = CLOSED_AS_WHOLE if layout.is_whole(number) else number in changing
 
     def set_owners(self, list endpoints, list secure_endpoints=None):
         """Replaces the addresses that MOVED and ASK name, by owner index. At most 32,767.

@@ -17,7 +17,7 @@ the arrived one, else of the arriving one.
 
 from libc.stdint cimport INT64_MAX, uint8_t, uint64_t
 
-from node.engine.data.whole_databases cimport NO_DATABASE, named_database
+from node.engine.data.whole_databases cimport CLOSED_AS_WHOLE, NO_DATABASE, named_database
 from node.engine.memory.buf cimport buf_append, buf_free, buf_reserve
 from node.engine.memory.checkpoints cimport progress, require_open
 from node.engine.structures.database cimport GROUP_SLOTS, Database
@@ -311,6 +311,10 @@ cdef inline bint _indexes_database(Index index, int number) noexcept:
     return index.documents is not None and number % index.keyspace.shown_count == index.database
 
 
+cdef inline bint _is_whole(Engine engine, int number) noexcept:
+    return <size_t> number < sizeof(engine.closed_spread) and engine.closed_spread[number] == CLOSED_AS_WHOLE
+
+
 cdef bint _covers(Index index, Entry *entry) noexcept:
     cdef Span *prefixes = <Span *> index.prefix_spans.data
     cdef Span name = entry_key(entry)
@@ -321,7 +325,7 @@ cdef bint _covers(Index index, Entry *entry) noexcept:
                 # The keys of whole databases lie among those of database 0. Only a prefix that names one includes it.
                 if named_database(name) in (NO_DATABASE, named_database(prefixes[at])) or index.database or not index.keyspace.cluster:
                     return True
-                if not index.engine.database_layout.is_whole(named_database(name)):
+                if not _is_whole(index.engine, named_database(name)):
                     return True
     return False
 
