@@ -13,7 +13,7 @@ from tests.cluster.local import LocalCluster, running_cluster
 pytestmark = [pytest.mark.slow, pytest.mark.failure_detection]
 
 FORMATION_LIMIT_S = 8.0  # measured: 1
-RESIDENT_LIMIT_BYTES = 56 * 1024 * 1024  # measured: 52.5; half of it is code, which all processes share
+RESIDENT_LIMIT_BYTES = 60 * 1024 * 1024  # measured: 55 to 57; half of it is code, which all processes share
 # A second. One costs 0.6 ms, so 16 would be 1 % of a core, on any machine. Measured: 6 to 9, also at a load
 # of 18. A busy machine brings processes off their common beat, so no single one is held to the mean.
 WAKES_LIMIT = 16

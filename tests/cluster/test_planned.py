@@ -15,7 +15,7 @@ from gossip.slots import slot_of
 from tests.cluster.access import logged_in, open_socket
 from tests.cluster.local import LocalCluster, running_cluster
 
-pytestmark = [pytest.mark.slow, pytest.mark.extended]
+pytestmark = [pytest.mark.slow, pytest.mark.failure_detection]  # the pauses are those of the default lease
 
 ROUNDS = 5
 PAUSE_LIMIT_MS = 50.0  # on a machine that is not busy, where a vote takes some 10 ms
