@@ -317,7 +317,7 @@ class AppendLog:
         """
         await self._blocking(self._files.make_directory, self.directory)
         base = await self.claim(self.manifest.next_base(self._config.text("appendfilename")))
-        await self._blocking(self._files.copy, path, self.directory / base.name)
+        await self._blocking(self._files.copy_or_link, path, self.directory / base.name)
         self.manifest = LogManifest(base)
         self._other_bytes = self._rewritten_bytes = await self._blocking(self._files.size, path) or 0
 

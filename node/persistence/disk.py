@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import logging
 import os
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
@@ -20,6 +21,8 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 if TYPE_CHECKING:
     from node.engine.files.records import RecordSealer
+
+log = logging.getLogger("grapevine.persistence")
 
 SYNC_BYTES: Final = 4 << 20  # flush after this many bytes, so that the last fsync is short
 _VECTORS_MAX: Final = 512
@@ -116,6 +119,16 @@ class Files:
         """Replaces `target` with a flushed copy, which a later write to `source` does not change."""
         self.remove(target)
         Files().copy_end(source, 0, target)  # a subclass would decrypt it
+
+    def copy_or_link(self, source: Path, target: Path) -> None:
+        """Like `copy`. Without room for one, it links: a node must start on a tight disk too."""
+        try:
+            self.copy(source, target)
+        except OSError as error:
+            if error.errno not in NO_ROOM:
+                raise
+            self.link(source, target)
+            log.warning("no room to copy %s: do not write to it until the log is rewritten", source)
 
     def copy_end(self, path: Path, begin: int, target: Path) -> None:
         """Copies the file from byte `begin` on into the new file `target`."""

@@ -249,13 +249,7 @@ class LogLoader:
             # Each failed start leaves a copy of `path` there, and those must not pile up.
             if not await self._blocking(_is_copy, self._files, target, path):
                 await claim(base)
-            try:
-                await self._blocking(self._files.copy, path, target)
-            except OSError as error:
-                if error.errno not in NO_ROOM:
-                    raise
-                log.warning("no room to copy %s: do not write to it until the log is rewritten", path)
-                await self._blocking(self._files.link, path, target)
+            await self._blocking(self._files.copy_or_link, path, target)
         return await self.load(LogManifest(base))
 
     # --- inside -------------------------------------------------------------------------------------------

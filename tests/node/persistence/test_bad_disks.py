@@ -156,6 +156,18 @@ def test_a_node_starts_on_a_full_disk(tmp_path, encrypted, torn):
         assert node.start().call(b"STRLEN", b"text") == length
 
 
+def test_a_log_begins_where_no_second_copy_of_the_snapshot_fits(tmp_path):
+    with small_disk(tmp_path / "disk") as data:
+        with OnDisk(tmp_path, data) as node:
+            node.start().call(b"SET", b"large", os.urandom(2_500_000))
+            assert node.call(b"SAVE") == OK
+        (tmp_path / "again").mkdir()
+        with OnDisk(tmp_path / "again", data, *LOG) as node:
+            assert node.start().call(b"SET", b"k", b"1") == OK
+            node.kill()
+            assert node.start().call(b"DBSIZE") == 2
+
+
 @pytest.mark.parametrize("fault", ["full", "eio"])
 def test_a_node_serves_while_its_text_log_cannot_be_written(tmp_path, fault):
     with bad_disk(tmp_path, fault) as disk:
