@@ -23,6 +23,7 @@ from gossip.recovery_register import RECOVERY_REGISTER, Recovery
 from gossip.search_register import NO_INDEXES, SEARCH_REGISTER, SearchIndexes
 from gossip.settings_register import NO_SETTINGS, SETTINGS_REGISTER, Settings
 from gossip.shape import SHAPE_REGISTER, Wish
+from gossip.slots import slot_ranges
 from gossip.votes import MessageError, Plain, VoterSet
 
 SLOT_COUNT: Final = 16384
@@ -91,8 +92,8 @@ class ShardView:
         synced: with `quorum`, each member must also have the write on disk.
         giving: slots that may be about to move to another shard, as '<migration name> <target shard>
             <first>-<last> ...'. The next primary must confirm their owner before it serves them.
-        emptied: slots that have left this shard with their keys, as '<first>-<last> ...'. Keys of them in an
-            older copy are outdated. The list may be incomplete.
+        emptied: slots that have left this shard with their keys (`write_emptied`). Keys of them in an older
+            copy are outdated. Slots that left under version 0.7 are missing.
     """
 
     id: str
@@ -173,7 +174,16 @@ def _slots_named(words: list[str]) -> list[int]:
 
 @lru_cache(maxsize=16)  # a tool's move asks for each of its slots
 def _emptied_slots(text: str) -> frozenset[int]:
-    return frozenset(_slots_named(text.split()))
+    if not text.startswith("x"):
+        return frozenset(_slots_named(text.split()))
+    return frozenset(slot for slot, bit in enumerate(reversed(f"{int(text[1:], 16):b}")) if bit == "1")
+
+
+def write_emptied(slots: Iterable[int]) -> str:
+    """The shorter of '<first>-<last> ...' and 'x<bitmap in hex>', so never more than about 4 KB."""
+    ranges = slot_ranges(sorted(slots))
+    bitmap = sum((2 << last) - (1 << first) for first, last in ranges)
+    return min(" ".join(f"{first}-{last}" for first, last in ranges), f"x{bitmap:x}", key=len)
 
 
 def rules_from_data(data: Plain) -> str:

@@ -133,12 +133,13 @@ async def _fill(
     places = [
         (int(each.facts.get("epoch", -1)), min(slot_set(each.ranges), default=-1)) for each in primaries
     ]
+    strays = 0
     try:
         _check_databases(primaries, source)
         progress = _Progress(reporter, primaries, source)
         await _feed_all(primaries, source, progress, strays=False)
         if source.manifest is not None and _taken(primaries) < source.manifest.keys:
-            await _feed_all([*filter(_knows_strays, primaries)], source, progress, strays=True)
+            strays = await _add_strays(primaries, source, progress)
         _check_counts(primaries, source)
         await _adopt_databases(primaries, reporter)
         await _define_namespaces(primaries, source, reporter)
@@ -147,6 +148,11 @@ async def _fill(
         raise Failed(f"{error}. The cluster is empty again: retry the restore") from None
     finally:
         close_all(primaries)
+    if strays:
+        reporter.note(
+            f"{strays} keys were on a shard that did not own their slot, and are restored as redis-cli"
+            " --cluster fix would move them: one that a client had deleted at the owner is back"
+        )
     for what in _lines_of(primaries, "left-out"):
         reporter.note(f"left out {what}")
     for number in _lines_of(primaries, "doubtful-databases"):
@@ -204,6 +210,13 @@ async def _feed_all(
         async with trio.open_nursery() as nursery:
             for primary in primaries:
                 nursery.start_soon(_feed, primary, source, progress, strays)
+
+
+async def _add_strays(primaries: Sequence[Primary], source: BackupSource, progress: _Progress) -> int:
+    """The second pass. Returns the number of keys that it has added."""
+    before = sum(each.number("keys") for each in primaries)
+    await _feed_all([*filter(_knows_strays, primaries)], source, progress, strays=True)
+    return sum(each.number("keys") for each in primaries) - before
 
 
 def _knows_strays(primary: Primary) -> bool:

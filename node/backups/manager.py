@@ -19,6 +19,7 @@ from node.backups.backup_commands import BackupCommands
 from node.backups.dump import DumpStage, ShardDump
 from node.backups.manifest import Ranges, slot_set, write_slots
 from node.backups.restore import BadBackup, ShardRestore
+from node.cluster.replies import shard_id_of
 from node.config.config import Config
 from node.engine.data.rdb import SnapshotError
 from node.engine.data.snapshot import SnapshotBusy
@@ -36,6 +37,7 @@ from node.version import GRAPEVINE_VERSION
 
 if TYPE_CHECKING:
     from node.cluster.member_node import ClusterNode
+    from node.cluster.shard_role import ShardRole
 
 log = logging.getLogger("grapevine.backups")
 
@@ -53,6 +55,18 @@ class Place:
     shard_id: str
     epoch: int
     ranges: Ranges
+
+
+def check_keys_placed(role: ShardRole) -> None:
+    """Raises CommandError (TRYAGAIN) if a backup now would have old keys of this primary, or lack some."""
+    if role.misplaced_keys.superseded():
+        raise CommandError("TRYAGAIN slots have just left this node, and it still has their old keys")
+    for slot, target in role.routes.migrating.items():
+        if not role.topology.ranges_of(shard_id_of(role.topology, target)):
+            raise CommandError(
+                f"TRYAGAIN keys of slot {slot} are at a shard without slots, which a backup leaves out:"
+                " finish the move, or run redis-cli --cluster fix"
+            )
 
 
 class Backups:
@@ -140,8 +154,8 @@ class Backups:
         """Like `_check_place`, and our keys must agree with the slots that it names."""
         if (role := role_with_slots(self._engine)) is not None:
             role.observe()  # slots that have just become ours may still be hidden
-            if role.election.leads and role.misplaced_keys.superseded():
-                raise CommandError("TRYAGAIN slots have just left this node, and it still has their old keys")
+            if role.election.leads:
+                check_keys_placed(role)
         return self._check_place()
 
     def salvage(self, session: Session) -> Reply:

@@ -580,6 +580,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self.routes.apply(self.service.client_topology, election.shard, leads=election.leads, follows=follows)
         if moving and not self.copy.loading:
             self.misplaced_keys.check()
+            self.manual_moves.inherited_marks.check()
         self.manual_moves.pass_on()
         self.on_route()
         self.serve_or_not()

@@ -18,6 +18,7 @@ from node.engine.commands.keys import propagate_deletions
 from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.requests.reply import OK, CommandError, Reply
 from node.slots.databases import shift_slots, slot_size, used_databases
+from node.slots.inherited_marks import imports_slot
 from node.slots.move_rules import check_databases
 from node.slots.slot_export import Ranges, SlotExport, slots_in, write_ranges
 from node.slots.slot_import import parse_ranges
@@ -154,6 +155,7 @@ def sync_slots(session: Session, args: list[bytes]) -> Reply:
     """CLUSTER SYNCSLOTS word ...: the migration protocol. Most words come from the source's primary.
 
     SHIFT comes from our own primary. EXPORT and COUNT come from a primary that wants to import our slots.
+    IMPORTS asks whether a key-by-key move to us goes on.
     """
     word = args[2].lower()
     if word == b"shift":
@@ -168,6 +170,8 @@ def sync_slots(session: Session, args: list[bytes]) -> Reply:
     match word, args[4:]:
         case b"count", []:
             return slot_size(session.engine.keyspace, read_slot(args[3]))
+        case b"imports", []:
+            return int(imports_slot(role, read_slot(args[3])))
         case b"export", [target, ranges]:
             job = partial(_export_on_request, role, name, _sent_ranges(ranges), target)
             return role.background_jobs.start(session, job)

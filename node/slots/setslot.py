@@ -31,6 +31,7 @@ from gossip.topology import SLOT_COUNT, SLOTS_REGISTER, MemberView
 from node.cluster.member_requests import ask_member
 from node.engine.requests.reply import CommandError
 from node.slots.databases import slot_size
+from node.slots.inherited_marks import InheritedMarks
 from node.slots.move_rules import check_mark, check_setslot
 from node.slots.slot_import import QUIET_MS
 from node.slots.slot_marks import IMPORTING, LEAVING, MIGRATING, STABLE
@@ -76,6 +77,7 @@ class ManualMoves:
         self._inherited: set[int] = set()  # slots that a former primary proposed to give away
         self._settling = self._voting = False
         self._due: dict[int, _Due] = {}
+        self.inherited_marks = InheritedMarks(node)
 
     # -- marks
 
@@ -94,6 +96,7 @@ class ManualMoves:
             CommandError: see `check_mark`.
         """
         check_mark(self._node, slot, importing=kind == IMPORTING)
+        self.inherited_marks.slots.discard(slot)
         routes = self._node.routes
         if kind != IMPORTING and routes.importing.pop(slot, None) is not None:
             self._node.misplaced_keys.note_import_ended(slot)
@@ -143,6 +146,7 @@ class ManualMoves:
         self._inherited.discard(slot)
         if kind == MIGRATING:
             routes.migrating[slot] = member_id
+            self.inherited_marks.slots.add(slot)
         elif kind == IMPORTING:
             routes.importing[slot] = member_id
         elif kind == LEAVING:

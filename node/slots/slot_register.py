@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING, Final
 
 from gossip.membership import Membership
 from gossip.register import Change, ChangeRefused, NoMajority
-from gossip.slots import slot_ranges
 from gossip.topology import (
     SLOTS_REGISTER,
     ShardView,
     owners_from_ranges,
     ranges_from_data,
     ranges_from_owners,
+    write_emptied,
 )
 from gossip.votes import Plain
 
@@ -29,7 +29,6 @@ if TYPE_CHECKING:
 log = logging.getLogger("grapevine.cluster")
 
 RETRY_INTERVAL_MS: Final = 100
-EMPTIED_RANGES_MAX: Final = 32  # so that a shard's register fits into a datagram
 
 
 async def confirmed_owners(service: Membership) -> list[str]:
@@ -203,13 +202,8 @@ def emptying(member_id: str, seen: ShardView, news: Mapping[int, bool]) -> Chang
 
 
 def _emptied(shard: ShardView, news: Mapping[int, bool]) -> ShardView:
-    """Beyond the limit, the newest ranges stay, then the longest. Keys of a forgotten one are only kept."""
-    if not news:
-        return shard
-    ranges = slot_ranges(sorted(slot for slot in shard.emptied_slots() | news.keys() if news.get(slot, True)))
-    ranked = sorted(ranges, key=lambda each: (each[0] not in news and each[1] not in news, each[0] - each[1]))
-    kept = sorted(ranked[:EMPTIED_RANGES_MAX])
-    return replace(shard, emptied=" ".join(f"{first}-{last}" for first, last in kept))
+    slots = (slot for slot in shard.emptied_slots() | news.keys() if news.get(slot, True))
+    return replace(shard, emptied=write_emptied(slots)) if news else shard
 
 
 def new_epoch(member_id: str, seen: ShardView, *, floor: int = 0) -> Change:

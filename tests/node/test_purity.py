@@ -42,7 +42,7 @@ def imported(core: str) -> set[str]:
 @pytest.mark.parametrize(
     "core",
     [
-        *("cluster/election", "cluster/shard_register", "slots/slot_register", "cluster/in_sync"),
+        *("cluster/election", "cluster/shard_register", "cluster/in_sync"),
         *("cluster/failover_record", "cluster/replica_migration", "cluster/replies"),
         *("cluster/health", "slots/routes", "slots/move_rules", "lifecycle/throttle"),
     ],
@@ -52,7 +52,11 @@ def test_cores_do_no_io(core: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "core", ["cluster/shard_role", "cluster/planned_failover", "cluster/durability", "cluster/failover_log"]
+    "core",
+    [
+        *("cluster/shard_role", "cluster/planned_failover", "cluster/durability", "cluster/failover_log"),
+        *("slots/slot_register", "slots/misplaced_keys", "slots/inherited_marks"),
+    ],
 )
 def test_these_only_write_to_the_log(core: str) -> None:
     assert not imported(core) & (FORBIDDEN - {"logging"})

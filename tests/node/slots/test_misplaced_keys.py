@@ -4,15 +4,21 @@ from dataclasses import replace
 
 import pytest
 import trio
+from hypothesis import given
+from hypothesis import strategies as st
 
-from gossip.topology import SLOTS_REGISTER, shard_register
+from gossip.topology import SLOTS_REGISTER, ShardView, shard_register
+from node.backups.manager import check_keys_placed
 from node.cluster.background_jobs import JOBS_MAX
 from node.cluster.shard_role import ShardRole
-from node.slots.slot_marks import IMPORTING
+from node.engine.requests.reply import CommandError
+from node.slots.slot_marks import IMPORTING, MIGRATING
+from node.slots.slot_register import emptying
 from tests.node.slots.two_shards import AFTER, BEFORE, OTHER_SLOT, SLOT
 
 ALL_GONE = ((0, 16383, "t"),)
 BOTH = frozenset({SLOT, OTHER_SLOT})
+MARK = (MIGRATING, SLOT, "b")
 
 
 def take_over_late(shards, emptied, ranges):
@@ -85,3 +91,39 @@ async def test_a_primary_without_slots_may_not_leave_with_the_only_copy_of_a_key
         assert not ShardRole.may_go(shards.source)
         shards.source.imports.dismiss([slot])
     assert ShardRole.may_go(shards.source)
+
+
+@given(st.sets(st.integers(0, 16383)), st.integers(1, 300))
+def test_the_register_forgets_no_emptied_slot(slots, step):
+    slots |= set(range(0, 16384, step))
+    shard = ShardView("s", "a", ("a",), 1)
+    after = ShardView.from_data("s", emptying("a", shard, dict.fromkeys(slots, True))(shard.to_data()))
+    assert after.emptied_slots() == slots
+    assert len(after.emptied) < 5_000
+
+
+@pytest.mark.parametrize(
+    ("event", "stays"),
+    [
+        (lambda shards: None, False),
+        (lambda shards: shards.at("IMPORTS", lambda: b"-LOADING\r\n"), False),
+        (lambda shards: shards.target.manual_moves.mark(IMPORTING, SLOT, "a"), True),
+        (lambda shards: shards.at("IMPORTS", lambda: b"-ERR syntax error\r\n"), True),
+        (lambda shards: setattr(shards.target, "has_lease", False), True),
+        (lambda shards: shards.at(SLOTS_REGISTER, lambda: shards.source.manual_moves.mark(*MARK)), True),
+    ],
+    ids=["called off", "target loads", "goes on", "older target", "target in doubt", "begun again"],
+)
+async def test_a_mark_from_a_file_stays_unless_its_move_has_ended(shards, autojump_clock, event, stays):
+    event(shards)
+    shards.source.manual_moves.replace([MARK])
+    await trio.sleep(5)
+    assert shards.source.call("SET {k}new 1") == (f"-ASK {SLOT} b:7000" if stays else "+OK")
+
+
+async def test_a_backup_waits_while_keys_are_at_a_shard_without_slots(shards):
+    shards.source.manual_moves.mark(*MARK)
+    check_keys_placed(shards.source)
+    shards.change_slots(((0, 16383, "s"),))
+    with pytest.raises(CommandError, match=f"TRYAGAIN keys of slot {SLOT}"):
+        check_keys_placed(shards.source)

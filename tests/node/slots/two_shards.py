@@ -159,7 +159,7 @@ class Line:
     def __init__(self, voters):
         self._voters, self.session, self.closed = voters, voters.target.node.connect(), False
 
-    async def ask(self, data, last):
+    async def ask(self, data, last, count=1):
         await trio.lowlevel.checkpoint()
         words = parse_reply(data)[0]
         answer = self._voters.reach(words[2 if words[0] == b"CLUSTER" else 0].decode())
