@@ -4,6 +4,7 @@
 #   deploy/release.sh version       prints the version
 #   deploy/release.sh check TAG     fails unless TAG, the chart and the changelog name that version
 #   deploy/release.sh chart         packs the chart into dist/, with $REPOSITORY as the place of its image
+#   deploy/release.sh sdist         packs the sources into dist/, and builds and runs Grapevine from that archive
 #   deploy/release.sh test-image    runs a cluster in the image that `make image` has built
 #   deploy/release.sh push          pushes dist/image-*.tar and the chart to $REPOSITORY
 set -eu
@@ -29,8 +30,24 @@ chart() {
     trap 'rm -r "$scratch"' EXIT
     cp -RL deploy/helm/grapevine "$scratch"
     sed -i "/^image:/,/^[a-z]/s|^  registry: \"\"|  registry: \"${REPOSITORY:-}\"|" "$scratch/grapevine/values.yaml"
-    helm lint --strict "$scratch/grapevine"
-    helm package --destination dist "$scratch/grapevine"
+    # Helm pushes a chart under its name. Docker Hub has no deeper paths, and the image has the name grapevine.
+    sed -i "s/^name: grapevine$/name: grapevine-chart/" "$scratch/grapevine/Chart.yaml"
+    mv "$scratch/grapevine" "$scratch/grapevine-chart"
+    helm lint --strict "$scratch/grapevine-chart"
+    helm package --destination dist "$scratch/grapevine-chart"
+}
+
+sdist() {
+    scratch=$(mktemp -d)
+    trap 'rm -r "$scratch"' EXIT
+    python3 -m venv "$scratch/venv"
+    "$scratch/venv/bin/pip" install --quiet build
+    "$scratch/venv/bin/python" -m build --sdist --outdir dist
+    "$scratch/venv/bin/pip" install --quiet "dist/grapevine_cache-$version.tar.gz"
+    cd "$scratch"
+    venv/bin/grapevine --version | grep -F "$version"
+    venv/bin/grapevine up --detach --dir cluster
+    venv/bin/grapevine down --dir cluster
 }
 
 test_image() {
@@ -55,14 +72,15 @@ push() {
         docker push "$image-$arch"
     done
     docker buildx imagetools create --tag "$image" "$image-amd64" "$image-arm64"
-    helm push "dist/grapevine-$version.tgz" "oci://$REPOSITORY/charts"
+    helm push "dist/grapevine-chart-$version.tgz" "oci://$REPOSITORY"
 }
 
 case ${1:-} in
 version) echo "$version" ;;
 check) check "${2:?name the tag}" ;;
 chart) chart ;;
+sdist) sdist ;;
 test-image) test_image ;;
 push) push ;;
-*) fail "release.sh: choose version, check, chart, test-image or push" ;;
+*) fail "release.sh: choose version, check, chart, sdist, test-image or push" ;;
 esac

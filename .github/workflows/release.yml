@@ -1,4 +1,4 @@
-# Builds the wheels, the image and the chart from a tag such as v0.8.0, tests each, and then publishes them all.
+# Builds the wheels, the source archive, the image and the chart from a tag such as v0.8.0, tests each, and then publishes them all.
 # CONTRIBUTING.md lists the settings that the repository needs. A run by hand publishes nothing.
 name: release
 
@@ -42,6 +42,19 @@ jobs:
           path: dist/*.whl
           if-no-files-found: error
 
+  sdist:
+    needs: version
+    runs-on: ubuntu-24.04
+    timeout-minutes: 40
+    steps:
+      - uses: actions/checkout@v4
+      - run: sh deploy/release.sh sdist
+      - uses: actions/upload-artifact@v4
+        with:
+          name: sdist
+          path: dist/*.tar.gz
+          if-no-files-found: error
+
   image:
     needs: version
     strategy:
@@ -82,7 +95,7 @@ jobs:
           docker load --input image-amd64.tar
           docker tag "grapevine:$version" "${REPOSITORY:+$REPOSITORY/}grapevine:$version"
           kind load docker-image --name release "${REPOSITORY:+$REPOSITORY/}grapevine:$version"
-          helm install cache "dist/grapevine-$version.tgz" --wait --timeout 10m --values tests/kubernetes/release_values.yaml
+          helm install cache "dist/grapevine-chart-$version.tgz" --wait --timeout 10m --values tests/kubernetes/release_values.yaml
           helm test cache
       - uses: actions/upload-artifact@v4
         with:
@@ -92,7 +105,7 @@ jobs:
 
   publish:
     if: github.event_name == 'push'
-    needs: [wheel, image, chart]
+    needs: [wheel, sdist, image, chart]
     runs-on: ubuntu-24.04
     environment: release
     permissions:
@@ -103,9 +116,9 @@ jobs:
       - uses: azure/setup-helm@v4
       - uses: actions/download-artifact@v4
         with:
-          pattern: wheel-*
+          pattern: "{wheel-*,sdist}"
           merge-multiple: true
-          path: wheels
+          path: packages
       - uses: actions/download-artifact@v4
         with:
           pattern: "{image-*,chart}"
@@ -119,5 +132,5 @@ jobs:
       # Last, because a published wheel cannot be replaced.
       - uses: pypa/gh-action-pypi-publish@release/v1
         with:
-          packages-dir: wheels
+          packages-dir: packages
           skip-existing: true

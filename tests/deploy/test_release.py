@@ -67,9 +67,23 @@ def test_the_packed_chart_names_the_published_image(checkout: Path) -> None:
     done = release(checkout, "chart")
     assert done.returncode == 0, done.stdout + done.stderr
     chart, values = (
-        checkout / f"dist/grapevine-{GRAPEVINE_VERSION}.tgz",
+        checkout / f"dist/grapevine-chart-{GRAPEVINE_VERSION}.tgz",
         "tests/kubernetes/release_values.yaml",
     )
     text = subprocess.check_output(["helm", "template", "cache", chart, "--values", ROOT / values], text=True)
     images = {line.split()[-1].strip('"') for line in text.splitlines() if line.strip().startswith("image:")}
     assert images == {f"{REPOSITORY}/grapevine:{GRAPEVINE_VERSION}"}
+
+
+def test_the_chart_and_the_image_get_paths_of_their_own_directly_below_the_repository(checkout, monkeypatch):
+    """Docker Hub has no deeper paths. These stand-ins only print what they were told."""
+    for tool in ("docker", "helm"):
+        (checkout / tool).write_text('#!/bin/sh\n[ "$1" != push ] || echo "$@"\n')
+        (checkout / tool).chmod(0o755)
+    monkeypatch.setenv("PATH", f"{checkout}:{os.defpath}")
+    for name in ("REGISTRY_USER", "REGISTRY_PASSWORD"):
+        monkeypatch.setenv(name, "any")
+    assert release(checkout, "push").stdout.splitlines() == [
+        *(f"push {REPOSITORY}/grapevine:{GRAPEVINE_VERSION}-{arch}" for arch in ("amd64", "arm64")),
+        f"push dist/grapevine-chart-{GRAPEVINE_VERSION}.tgz oci://{REPOSITORY}",
+    ]
