@@ -6,6 +6,7 @@ import filecmp
 import os
 import shutil
 import sqlite3
+import time
 from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import replace
@@ -14,8 +15,10 @@ from pathlib import Path
 from typing import Final
 
 from deploy.local.encryption_key import encryption_key
+from deploy.local.plan import MEMCACHED
 from gossip.sealing import KEYS_MAX
 from manage.following import UNKNOWN
+from manage.group_reconciler import source_type
 from manage.group_secrets import FOLDER, SHARED_FILE
 from manage.groups import members_of, plan_of
 from manage.settings import ManagerSettings
@@ -72,6 +75,8 @@ def restore(source: Path, settings: ManagerSettings) -> list[str]:
             f"{state_file(settings.directory)} exists: move it away, or choose another --dir"
         )
     state = _load(source)
+    state.server = ""  # a restore may be a move to another Kubernetes cluster
+    state.options.pop("context", None)
     lines: list[str] = []
     _copy(state, source, settings.directory, lines)
     lines += _plan_groups(state, settings)
@@ -169,16 +174,20 @@ def _plan_groups(state: ManagerState, settings: ManagerSettings) -> Iterator[str
             if (each.group.id, each.group.created_s) == (group.id, group.created_s)
         ]
         newest = max(own, key=lambda each: each.taken_s, default=None)
-        _create_anew(group, newest, settings)
-        yield f"{group.id}: starts " + (
+        moved = _create_anew(group, newest, settings)
+        text = f"{group.id}: starts " + (
             f"from snapshot {newest.name}" if newest else "empty, without a snapshot"
         )
+        text += f"; {', '.join(moved)} get other addresses" if moved else ""
+        state.note(time.time(), group.id, source_type(group), f"Restore of the manager: {text}")
+        yield text
 
 
-def _create_anew(group: Group, snapshot: Snapshot | None, settings: ManagerSettings) -> None:
-    """Forgets what described its lost processes. Its endpoints and the names of its nodes stay."""
-    names = [each.id for each in members_of(group, plan_of(group, settings))]
+def _create_anew(group: Group, snapshot: Snapshot | None, settings: ManagerSettings) -> list[str]:
+    """Forgets what described its lost processes. Returns the nodes that cannot keep their addresses."""
+    before = members_of(group, plan_of(group, settings))
     group.formed, group.told, group.failure, group.status = False, None, "", "creating"
+    gaps = sorted(set(range(group.port + 1, max(group.ports, default=0))) - set(group.ports))
     group.ports, group.first_shards, group.numbers, group.names, group.target = [], 0, {}, {}, None
     group.restarts, group.promotions, group.outdated, group.leaving = [], [], [], []
     group.joining, group.departing = [], []
@@ -186,7 +195,17 @@ def _create_anew(group: Group, snapshot: Snapshot | None, settings: ManagerSetti
     if group.offers_tls:
         group.offers_tls, group.tls_target = False, "preferred"
     group.restore = [] if snapshot is None else [str(settings.snapshot_directory(snapshot.folder))]
+    # New nodes get consecutive addresses. So the removed ones start too, and are removed again.
+    if gaps and group.engine == MEMCACHED:
+        group.target, group.leaving = (group.shards, 0), [port - group.port for port in gaps]
+        group.shards += len(gaps)
+    elif gaps and not group.cluster_mode:
+        group.replicas += len(gaps)
+        group.departing = [plan_of(group, settings).address_of(port).host for port in gaps]
     members = members_of(group, plan_of(group, settings))
-    group.names = {
-        each.address.host: name for each, name in zip(members, names, strict=True) if each.id != name
-    }
+    if group.cluster_mode:  # its clients find the nodes through the router
+        pairs = list(zip(members, before, strict=True))
+    else:
+        pairs = [(new, old) for new in members for old in before if new.address == old.address]
+    group.names = {new.address.host: old.id for new, old in pairs if new.id != old.id}
+    return [old.id for new, old in pairs if new.address != old.address]

@@ -58,9 +58,7 @@ class Catalogue:
     def check_node_type(self, node_type: str) -> None:
         if node_type not in self.node_types:
             family = node_type.rpartition(".")[0]
-            near = [each for each in self.node_types if each.startswith(f"{family}.")] or list(
-                self.node_types
-            )
+            near = [each for each in self.node_types if each.startswith(f"{family}.")] or self.node_types
             raise bad_value(f"CacheNodeType is {node_type!r}: choose from {', '.join(near)}")
 
     def find_version(self, engine: str, version: str, family: str = "") -> EngineVersion:

@@ -9,8 +9,10 @@ import os
 import re
 import signal
 import socket
+import sqlite3
 import sys
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from ipaddress import IPv4Network, ip_address
 from pathlib import Path
@@ -19,7 +21,7 @@ from typing import Final
 import trio
 
 from client.call import Refused
-from deploy.local.record import DirectoryLock, RecordError
+from deploy.local.record import DirectoryLock, RecordError, read_record
 from manage.backup import SAMPLES_FILE, back_up, restore
 from manage.console import ManagedConsole
 from manage.group_secrets import read_shared_secret
@@ -29,7 +31,7 @@ from manage.message_signatures import CERTIFICATE_PATH
 from manage.metrics_store import MetricsStore
 from manage.platform import Platform
 from manage.settings import NETWORK, PLACE_ADDRESSES, USER_ID_FIELDS, ManagerSettings
-from manage.state import ManagerState, ManagerStateError, load
+from manage.state import ManagerState, ManagerStateError, encode, load, save
 from manage.step_executor import StepExecutor
 from manage.wire.dispatcher import Dispatcher
 from manage.wire.model import AwsService
@@ -73,7 +75,7 @@ def build_parser() -> argparse.ArgumentParser:
     )  # fmt: skip
     parser.add_argument(
         "--encryption-key-file", type=Path, metavar="FILE",
-        help="key file for groups with AtRestEncryptionEnabled (default: in --dir; see"
+        help="key file for groups with AtRestEncryptionEnabled (default: as before, or in --dir; see"
         " docs/operate/security.md)",
     )  # fmt: skip
     parser.add_argument(
@@ -88,8 +90,8 @@ def build_parser() -> argparse.ArgumentParser:
         help="default port of cache nodes (%(default)s)",
     )  # fmt: skip
     parser.add_argument(
-        "--network", type=_network, default=NETWORK, metavar="N",
-        help="address range for cache nodes, within 127.0.0.0/8 (%(default)s)",
+        "--network", type=_network, metavar="N",
+        help=f"address range for cache nodes, within 127.0.0.0/8 (default: as before, or {NETWORK})",
     )  # fmt: skip
     parser.add_argument(
         "--strict-capacity", action="store_true",
@@ -119,7 +121,9 @@ def build_parser() -> argparse.ArgumentParser:
         help="run clusters in Kubernetes, using this pod's account or the kubeconfig"
         " (docs/operate/elasticache-api.md)",
     )  # fmt: skip
-    pods.add_argument("--context", metavar="C", help="kubeconfig context (default: the current one)")
+    pods.add_argument(
+        "--context", metavar="C", help="kubeconfig context (default: as before, or the current one)"
+    )
     pods.add_argument(
         "--namespace",
         metavar="N",
@@ -135,10 +139,7 @@ def build_parser() -> argparse.ArgumentParser:
         help="user and group id of all pods, or `assigned` on OpenShift (default: this pod's, or 10001)",
     )  # fmt: skip
     pods.add_argument(
-        "--storage-class",
-        default="",
-        metavar="S",
-        help="storage class for volumes (default: the cluster's default)",
+        "--storage-class", default="", metavar="S", help="storage class for volumes (default: the cluster's)"
     )
     pods.add_argument(
         "--cluster-domain", default="cluster.local", metavar="D",
@@ -236,24 +237,30 @@ def _credential(file: Path, profile: configparser.SectionProxy, name: str) -> st
 
 def read_keys(file: Path | None) -> Path | None:
     """Validates the key file and returns it. Raises StartupError if it is unusable."""
-    if file is None:
-        return None
     try:
-        load_keyring("--encryption-key-file", str(file))
+        if file is not None:
+            load_keyring("--encryption-key-file", str(file))
     except ValueError as error:
         raise StartupError(str(error)) from None
-    return file.absolute()
+    return file and file.absolute()
 
 
 async def find_platform(
-    options: argparse.Namespace, settings: ManagerSettings
+    options: argparse.Namespace, state: ManagerState, settings: ManagerSettings
 ) -> tuple[ManagerSettings, Platform]:
-    """Opens the platform that the options select.
-
-    Raises:
-        StartupError: it cannot be used.
-    """
+    """Opens the platform that the options select. Raises StartupError unless the clusters are there."""
+    if state.groups and options.kubernetes != bool(state.namespace):
+        there = f"in Kubernetes namespace {state.namespace}" if state.namespace else "local processes"
+        raise StartupError(f"the clusters of --dir {settings.directory} are {there}: choose another --dir")
     if not options.kubernetes:
+        state.namespace = ""
+        for group in state.groups.values():
+            with suppress(RecordError):  # its own start reports that
+                record = read_record(settings.group_directory(group.id))
+                if record and (
+                    group.place >= settings.places or record.host != settings.first_address(group.place)
+                ):
+                    raise StartupError(f"{group.id} runs at {record.host}: give the --network that it had")
         return settings, LocalPlatform(settings)
     try:
         from manage.kubernetes.pods import open_kubernetes
@@ -263,28 +270,17 @@ async def find_platform(
             " with a wheel pip install 'grapevine_cache-….whl[manage,kubernetes]'"
         ) from None
     try:
-        return await open_kubernetes(
-            settings, options.context, options.namespace, options.image, options.storage_class,
-            options.cluster_domain, beside_pods=options.pod_network, pull_secrets=options.pull_secrets,
-            user_ids=options.user_ids,
-        )  # fmt: skip
+        return await open_kubernetes(options, state, settings)
     except Refused as error:
         raise StartupError(f"--kubernetes: {error}") from None
 
 
-def keep_to_platform(state: ManagerState, settings: ManagerSettings) -> None:
-    """Raises StartupError if the directory's clusters run on another platform."""
-    namespace = settings.kubernetes.namespace if settings.kubernetes is not None else ""
-    if state.groups and state.namespace != namespace:
-        there = f"in Kubernetes namespace {state.namespace}" if state.namespace else "local processes"
-        raise StartupError(f"the clusters of --dir {settings.directory} are {there}: choose another --dir")
-    state.namespace = namespace
-
-
 async def run(options: argparse.Namespace, state: ManagerState, settings: ManagerSettings) -> None:
     """Until a signal."""
-    settings, platform = await find_platform(options, settings)
-    keep_to_platform(state, settings)
+    settings, platform = await find_platform(options, state, settings)
+    state.options |= {"network": str(settings.network), "encryption-key-file": str(settings.key_file or "")}
+    with suppress(OSError):  # on a full disk, the next change saves them
+        save(settings.directory, encode(state))
     listeners = await trio.open_tcp_listeners(
         options.port, host=None if options.host == "*" else options.host
     )
@@ -294,17 +290,15 @@ async def run(options: argparse.Namespace, state: ManagerState, settings: Manage
     settings = replace(settings, url=(options.url or f"http://{host}:{port}").rstrip("/"))
     regions = {*options.other_regions, *(group.region for group in state.groups.values())} - {""}
     settings = replace(settings, other_regions=tuple(sorted(regions)))
-    samples = MetricsStore(settings.directory / SAMPLES_FILE)
+    try:
+        samples = MetricsStore(file := settings.directory / SAMPLES_FILE)
+    except sqlite3.Error as error:
+        raise StartupError(f"{file}: {error}. Move it away to start without past metrics and costs") from None
     executor = StepExecutor(settings, platform)
     manager = Manager(state, settings, executor, samples)
     console = ManagedConsole(manager, executor, settings.access_keys)
-    dispatcher = Dispatcher(
-        [AwsService(name) for name in SERVICES],
-        manager.perform,
-        settings.access_keys,
-        settings.region,
-        settings.other_regions,
-    )
+    services, offered = [AwsService(name) for name in SERVICES], (settings.region, settings.other_regions)
+    dispatcher = Dispatcher(services, manager.perform, settings.access_keys, *offered)
 
     async def api(request: RawRequest) -> Response:
         if request.target != CERTIFICATE_PATH:
@@ -337,11 +331,8 @@ async def run(options: argparse.Namespace, state: ManagerState, settings: Manage
     if options.stop_clusters:
         await manager.stop_clusters()
     elif count := len(manager.reconciler.state.groups):
-        log.info(
-            "stopped; %d clusters keep running. To manage them again, restart with --dir %s",
-            count,
-            settings.directory,
-        )
+        text = "stopped; %d clusters keep running. To manage them again, restart with --dir %s"
+        log.info(text, count, settings.directory)
 
 
 def main(argv: Sequence[str]) -> int:
@@ -367,15 +358,19 @@ def main(argv: Sequence[str]) -> int:
             raise StartupError(
                 f"another grapevine manage is using --dir {directory}: stop it, or choose another"
             )
-        secret = read_shared_secret(directory, in_use=not options.restore and bool(load(directory).groups))
+        state = load(options.restore or directory)
+        secret = read_shared_secret(directory, in_use=not options.restore and bool(state.groups))
+        network = options.network or IPv4Network(state.options.get("network", NETWORK))
+        known_keys = state.options.get("encryption-key-file")
+        keys = read_keys(options.encryption_key_file or (Path(known_keys) if known_keys else None))
         settings = ManagerSettings(
-            directory, secret, options.region, options.network, options.cache_port,
-            options.strict_capacity, read_keys(options.encryption_key_file), secrets_of, s3=options.s3,
+            directory, secret, options.region, network, options.cache_port, options.strict_capacity, keys,
+            secrets_of, s3=options.s3,
         )  # fmt: skip
         if options.restore:
             print(*restore(options.restore, settings), f"start grapevine manage --dir {directory}", sep="\n")
         else:
-            trio.run(run, options, load(directory), settings)
+            trio.run(run, options, state, settings)
     except (StartupError, ManagerStateError, RecordError) as error:
         sys.stderr.write(f"grapevine manage: {error}\n")
         return 1

@@ -117,12 +117,9 @@ def node_metrics(
     asked = found["CacheHits"] + found["CacheMisses"]
     if asked:
         found["CacheHitRate"] = found["CacheHits"] / asked
-    healthy = _grown(now, before, "used_cpu_sys") + _grown(now, before, "used_cpu_user")
-    engine = _grown(now, before, "used_cpu_sys_main_thread") + _grown(
-        now, before, "used_cpu_user_main_thread"
-    )
-    found["CPUUtilization"] = min(100.0, 100 * healthy / elapsed_s)
-    found["EngineCPUUtilization"] = min(100.0, 100 * engine / elapsed_s)
+    for name, part in (("CPUUtilization", ""), ("EngineCPUUtilization", "_main_thread")):
+        used_s = _grown(now, before, f"used_cpu_sys{part}") + _grown(now, before, f"used_cpu_user{part}")
+        found[name] = min(100.0, 100 * used_s / elapsed_s)
     return found | _commands(now, before)
 
 

@@ -140,11 +140,5 @@ async def _seal_bus(plan: ClusterPlan) -> None:
 def _copy_certificates(plan: ClusterPlan) -> None:
     source, target = tls_directory(offered(plan.directory)), tls_directory(plan.directory)
     target.mkdir(exist_ok=True)
-    for name in (
-        "gossip.keys",
-        "node.key",
-        "node.crt",
-        "ca.key",
-        "ca.crt",
-    ):  # with the last, everything is there
+    for name in ("gossip.keys", "node.key", "node.crt", "ca.key", "ca.crt"):  # the last one marks the end
         shutil.copy2(source / name, target / name)

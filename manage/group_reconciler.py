@@ -11,6 +11,7 @@ so after a crash the manager repeats it or finds it complete.
 from __future__ import annotations
 
 import logging
+import math
 from dataclasses import replace
 from typing import Final
 
@@ -55,10 +56,11 @@ from node.version import GRAPEVINE_VERSION
 
 log = logging.getLogger("grapevine.manage")
 
-GROUP: Final = "replication-group"
 CLUSTER: Final = "cache-cluster"
-SERVERLESS: Final = "serverless-cache"
 SUBJECT: Final = "ElastiCache Notification Message"  # of what goes to a group's topic
+TROUBLE_S: Final = 10.0  # a group that is unhealthy for so long gets an event
+REASONS_MAX: Final = 10  # events about failed steps, until the group is available again
+_DOING: Final = {Scale: "Scaling", ApplyConfig: "The change of parameters or users"}
 
 
 class GroupReconciler:
@@ -80,10 +82,8 @@ class GroupReconciler:
         self.renewed: set[tuple[str, str]] = set()  # address and version of each upgrade restart
         self.failed: dict[str, Step] = {}  # by group: its last step, if that has failed
         self._primaries: dict[tuple[str, int], str] = {}  # the last that a node group had
-        self._apply_failed: set[str] = set()  # groups whose last change of users has failed
-        # By group: the parameters of a failed ApplyConfig, which its file and some processes may have.
-        # Only the last attempt counts, so that a parameter that a node always refuses can be reset.
-        self._tried: dict[str, dict[str, str]] = {}
+        self._reasons: dict[str, set[str]] = {}  # by group: the failures that events have named
+        self._trouble_s: dict[str, float] = {}  # by unhealthy group: when that is worth an event
 
     # --- what to do ----------------------------------------------------------------------------------
 
@@ -103,30 +103,28 @@ class GroupReconciler:
             known = group.told if observed.running and group.told is not None else wanted
             is_first = not observed.there and not observed.running
             return Start(plan, known, restore, group.tls, is_first)  # ApplyConfig brings the rest later
-        # A revocation needs only a majority, so it waits neither for health nor for a step that keeps
-        # failing. After a failure the other steps get a turn, because the majority may depend on them.
-        if group.formed and group.told is not None and observed.nodes:
-            users = _user_changes(group, wanted)
-            if users and group.id not in self._apply_failed:
-                with_tokens = [name for name in group.told.token_users if name in wanted.token_users]
-                config = replace(group.told, users=wanted.users, token_users=with_tokens)
-                return ApplyConfig(plan, config, {}, users, only_users=True)
-            self._apply_failed.discard(group.id)
+        # Parameters and users wait neither for health nor for a step that keeps failing: they may be the
+        # cure, or a revocation. After a failure the other steps get a turn, because they may be the cure.
+        config = _apply_config(group.told, plan, wanted) if group.formed and observed.running else None
+        if config is not None and not isinstance(self.failed.get(group.id), ApplyConfig):
+            return config
+        return self._other_step(group, plan, observed, group.told or wanted) or config
+
+    def _other_step(
+        self, group: Group, plan: ClusterPlan, observed: ObservedGroup, config: AppliedConfig
+    ) -> Step | None:
         if any(
             node.role == "primary" and node.slots
             for host, node in observed.nodes.items()
             if host in group.departing
         ):
             successors = [host for host, node in observed.nodes.items() if host not in group.departing]
-            return (
-                Promote(Address(successors[0], group.port)) if successors else None
-            )  # a failover came in between
+            # A failover came in between.
+            return Promote(Address(successors[0], group.port)) if successors else None
         if group.target is not None:  # a group is not healthy while it scales
-            if group.told != wanted and self.cannot_scale_in(group):  # more memory may let it go on
-                return _apply_config(group, plan, wanted, self._tried.get(group.id))
-            return Scale(plan, *group.target, group.told or wanted, tuple(group.leaving))
+            return Scale(plan, *group.target, config, tuple(group.leaving))
         if group.tls_target is not None and group.formed:
-            return Encrypt(plan, group.told or wanted, group.tls_target)
+            return Encrypt(plan, config, group.tls_target)
         # A former primary that returns must stop taking writes before it is healthy.
         if group.formed and observed.nodes and (step := next_follow_step(self.state, group, self.settings)):
             return step
@@ -141,87 +139,85 @@ class GroupReconciler:
         for host in group.promotions:
             if host in observed.nodes and observed.nodes[host].role == "replica":
                 return Promote(Address(host, group.port))
-        if not self._has_config(group, wanted):
-            return _apply_config(group, plan, wanted, self._tried.get(group.id))
         snapshot = self.unsaved(group)
         return Save(plan, snapshot.name, snapshot.folder, group.encrypts) if snapshot is not None else None
-
-    def _has_config(self, group: Group, wanted: AppliedConfig) -> bool:
-        is_clean = self._tried.get(group.id) in (None, wanted.parameters) and not group.unsure_users
-        return is_clean and group.told == wanted
 
     def _ending(self, group: Group, plan: ClusterPlan, observed: ObservedGroup) -> Step | None:
         snapshot = self.unsaved(group)
         if snapshot is not None:
             if observed.healthy:
                 return Save(plan, snapshot.name, snapshot.folder, group.encrypts)
-            return (
-                None
-                if observed.launched
-                else Start(plan, group.told or wanted_of(self.state, group), tls=group.tls)
-            )
+            config = group.told or wanted_of(self.state, group)
+            return None if observed.launched else Start(plan, config, tls=group.tls)
         if observed.running or observed.launched:
             return Stop(plan, discards=True)
         return Erase(plan)
 
-    def cannot_scale_in(self, group: Group) -> bool:
-        """Whether the group's last step has failed to remove node groups."""
-        step = self.failed.get(group.id)
-        return isinstance(step, Scale) and step.shards < group.shards and not group.deleting
+    def may_never_settle(self, group: Group) -> bool:
+        """Whether the group is unhealthy, or its last step has failed. A request may be the only way out."""
+        observed = self.observed.get(group.id)
+        is_troubled = group.id in self.failed or (observed is not None and bool(observed.troubles))
+        return is_troubled and group.status in ("creating", "modifying")
 
     def unsaved(self, group: Group) -> Snapshot | None:
         """A snapshot of this group that is to be taken."""
-        return next(
-            (
-                each
-                for each in self.state.snapshots.values()
-                if each.status == "creating" and each.group.id == group.id and not each.copy_of
-            ),
-            None,
-        )
+        pending = (each for each in self.state.snapshots.values() if each.status == "creating")
+        return next((each for each in pending if each.group.id == group.id and not each.copy_of), None)
 
     # --- what came of it -----------------------------------------------------------------------------
 
+    def begin(self, group: Group, *, step: ApplyConfig, now_s: float) -> None:
+        """Records a configuration before it is sent, so that a crash cannot hide a half-applied one."""
+        self._warn_if_open(group, step.config, now_s)
+        changed = changes((group.told or step.config).parameters, step.config.parameters)
+        if any(not BY_ANY_NAME[name].runtime for name in changed):
+            group.outdated = [each.address.host for each in members_of(group, step.plan)]
+        group.told = replace(step.config, unsure=step.items)
+        self.settle(group)
+
     def done(self, group: Group, *, step: Step, outcome: StepOutcome, now_s: float) -> None:
         """Records the outcome of a step."""
-        is_retry = self.failed.pop(group.id, None) is not None
+        self.failed.pop(group.id, None)
         if outcome.error and not outcome.final:
             self.failed[group.id] = step
+            reasons = self._reasons.setdefault(group.id, set())
+            if outcome.error not in reasons and len(reasons) < REASONS_MAX:
+                reasons.add(outcome.error)
+                doing = _DOING.get(type(step), f"The step {type(step).__name__}")
+                self.note(group, now_s, f"{doing} is not complete, and is tried again: {outcome.error}")
         match step:
             case Start() if outcome.error and not group.formed and outcome.final:
                 group.failure = outcome.error
-                text = f"{self._kind(group)} {group.id} could not be created: {outcome.error}"
+                text = f"{_kind(group)} {group.id} could not be created: {outcome.error}"
                 self.note(group, now_s, text, "CacheClusterProvisioningFailed")
+            case Start() if outcome.error and outcome.final:
+                self.done(group, step=step, outcome=replace(outcome, final=False), now_s=now_s)
             case Start() if not outcome.error:
-                if not group.formed:
-                    self._warn_if_open(group, step.config, now_s)
-                # What a cluster has decided about its users overrides the configuration file.
-                users = group.told.users if group.formed and group.told is not None else step.config.users
-                group.told = replace(step.config, users=users)
-                group.launcher_version = GRAPEVINE_VERSION
-            case ApplyConfig() if not outcome.error:
-                self._warn_if_open(group, step.config, now_s)
-                self._note_outdated(group, step.config)
-                if step.parameters:
-                    text = f"Updated parameters {', '.join(step.parameters)}"
-                    self.note(group, now_s, text, "CacheClusterParametersChanged")
-                group.told, group.unsure_users = step.config, []
-                if not step.only_users:
-                    self._tried.pop(group.id, None)
-            case ApplyConfig():
-                group.unsure_users = sorted({*group.unsure_users, *step.users})
-                if step.only_users:
-                    self._apply_failed.add(group.id)
+                if group.formed and group.told is not None:  # a cluster's users override the file's
+                    group.told = replace(step.config, users=group.told.users, unsure=group.told.unsure)
                 else:
-                    self._tried[group.id] = step.config.parameters
+                    self._warn_if_open(group, step.config, now_s)
+                    group.told = step.config
+                for text in outcome.notes:
+                    self.note(group, now_s, f"Restore: {text}")
+                group.launcher_version = GRAPEVINE_VERSION
+            case ApplyConfig():
+                self.begin(group, step=step, now_s=now_s)  # a full disk may have refused it before
+                applied = outcome.applied if outcome.error else step.items
+                if group.target is not None:  # the step has missed the nodes that are joining
+                    applied = [each for each in applied if not each.startswith("parameter")]
+                group.told = replace(step.config, unsure=[each for each in step.items if each not in applied])
+                if group.told.unsure:
+                    self.failed[group.id] = step
+                if names := [name for name in step.parameters if f"parameter {name}" in applied]:
+                    text = f"Updated parameters {', '.join(names)}"
+                    self.note(group, now_s, text, "CacheClusterParametersChanged")
             case Encrypt() if not outcome.error:
                 group.tls, group.offers_tls = step.mode == "required", step.mode == "preferred"
                 group.tls_target = None
                 self.note(group, now_s, f"TransitEncryptionMode is {step.mode or 'none'} now")
             case Scale() if outcome.scaled is not None:
                 self._scaled(group, outcome.scaled, now_s)
-            case Scale() if not is_retry:
-                self.note(group, now_s, f"Scaling is not complete, and is tried again: {outcome.error}")
             case Save():
                 self._saved(group, self.state.snapshots[step.name], outcome, now_s)
             case Erase() if not outcome.error:
@@ -246,13 +242,6 @@ class GroupReconciler:
         log.warning("%s", text)
         self.note(group, now_s, text)
 
-    def _note_outdated(self, group: Group, config: AppliedConfig) -> None:
-        """Marks nodes that need a restart for changed startup parameters."""
-        before = group.told or config
-        if any(not BY_ANY_NAME[name].runtime for name in changes(before.parameters, config.parameters)):
-            members = members_of(group, plan_of(group, self.settings))
-            group.outdated = [each.address.host for each in members]
-
     def _scaled(self, group: Group, scaled: Scaled, now_s: float) -> None:
         members = members_of(group, plan_of(group, self.settings))
         event = "ReplicationGroupScalingComplete"
@@ -266,7 +255,8 @@ class GroupReconciler:
             event = f"ReplicationGroup{change}ReplicaCountFinished"
         group.shards, group.replicas = scaled.shards, scaled.replicas
         group.ports, group.first_shards = list(scaled.ports), scaled.first_shards
-        group.target, group.leaving = None, []
+        if group.target == (scaled.shards, scaled.replicas):  # a request may have changed it meanwhile
+            group.target, group.leaving = None, []
         self.observed.pop(group.id, None)  # roles have changed: observe again
         self._forget_primaries(group)
         if not group.alone:
@@ -317,18 +307,18 @@ class GroupReconciler:
             self.note(group, now_s, text, "SnapshotFailed")
             if group.deleting and not snapshot.copy_of:
                 group.deleting = False
-                text = f"{self._kind(group)} {group.id} is not deleted, because its final snapshot failed"
+                text = f"{_kind(group)} {group.id} is not deleted, because its final snapshot failed"
                 self.note(group, now_s, text)
 
     def _forget(self, group: Group, now_s: float) -> None:
-        text = f"{self._kind(group)} {group.id} deleted"
+        text = f"{_kind(group)} {group.id} deleted"
         self.note(group, now_s, text, "DeleteCacheClusterComplete")
         del self.state.groups[group.id]
-        self._tried.pop(group.id, None)
+        for known in (self.observed, self.failed, self._reasons, self._trouble_s):
+            known.pop(group.id, None)
         for key in [key for key in self.state.scalable_targets if key.endswith(f"/{group.id}")]:
             del self.state.scalable_targets[key]
         self._forget_primaries(group)
-        self.observed.pop(group.id, None)
         for member in members_of(group, plan_of(group, self.settings)):
             self.state.tags.pop(f"cluster:{member.id}", None)
         for kind in ("replicationgroup", "serverlesscache"):
@@ -342,14 +332,22 @@ class GroupReconciler:
         for text in on_link_observed(group, self.observed.get(group.id), observed):
             self.note(group, now_s, text)
         self.observed[group.id] = observed
+        if not observed.troubles:
+            self._trouble_s.pop(group.id, None)
+        elif now_s >= self._trouble_s.setdefault(group.id, now_s + TROUBLE_S):
+            self._trouble_s[group.id] = math.inf
+            self.note(group, now_s, f"{group.id} is not healthy: {'; '.join(observed.troubles)}")
         if observed.healthy and not group.formed and not group.deleting:
             group.formed = True
+            if group.restore and any(node.overflows for node in observed.nodes.values()):
+                text = f"Warning: the snapshot does not fit into the memory of {group.id}, which evicts keys"
+                self.note(group, now_s, f"{text}: restore it to a larger node type")
             for cluster_id in clusters_of(group, plan_of(group, self.settings)):
                 self.note(
                     group, now_s, "Cache cluster created", "CacheClusterProvisioningComplete", cluster_id
                 )
             if not group.alone:
-                text = f"{self._kind(group)} {group.id} created"
+                text = f"{_kind(group)} {group.id} created"
                 self.note(group, now_s, text, "CreateReplicationGroupComplete")
         if observed.healthy and group.ports and not group.alone:
             members = members_of(group, plan_of(group, self.settings))
@@ -404,6 +402,7 @@ class GroupReconciler:
         group.status = self._status(group)
         if group.status == "available":
             self.failed.pop(group.id, None)
+            self._reasons.pop(group.id, None)
 
     def _status(self, group: Group) -> Status:
         if group.deleting:
@@ -425,7 +424,7 @@ class GroupReconciler:
             and group.tls_target is None
             and not group.restarts
             and not group.promotions
-            and self._has_config(group, wanted_of(self.state, group))
+            and group.told == wanted_of(self.state, group)
         )
         return "available" if settled else "modifying"
 
@@ -434,35 +433,37 @@ class GroupReconciler:
 
         `event`: its AWS name for the group's topic; '': do not publish.
         """
-        kind = CLUSTER if group.alone or cluster_id else SERVERLESS if group.serverless else GROUP
-        self.state.note(now_s, cluster_id or group.id, kind, message)
+        self.state.note(now_s, cluster_id or group.id, CLUSTER if cluster_id else source_type(group), message)
         if event and group.topic:
             publish(self.state, now_s, group.topic, SUBJECT, {f"ElastiCache:{event}": cluster_id or group.id})
 
-    @staticmethod
-    def _kind(group: Group) -> str:
-        if group.serverless:
-            return "Serverless cache"
-        return "Cache cluster" if group.alone else "Replication group"
+
+def source_type(group: Group) -> str:
+    """The SourceType of a group's events."""
+    return CLUSTER if group.alone else "serverless-cache" if group.serverless else "replication-group"
 
 
-def _apply_config(
-    group: Group, plan: ClusterPlan, wanted: AppliedConfig, tried: dict[str, str] | None
-) -> ApplyConfig:
-    told = (group.told or AppliedConfig()).parameters
+def _kind(group: Group) -> str:
+    return source_type(group).replace("-", " ").capitalize()
+
+
+def _apply_config(told: AppliedConfig | None, plan: ClusterPlan, wanted: AppliedConfig) -> ApplyConfig | None:
+    """What differs from the record, and what the record is unsure of; None if there is nothing."""
+    if told == wanted:
+        return None
+    told = told or AppliedConfig()
+    names, users = changes(told.parameters, wanted.parameters), changes(told.users, wanted.users)
+    for kind, _, name in (item.partition(" ") for item in told.unsure):
+        if kind == "user":
+            users[name] = wanted.users.get(name)
+        elif kind == "parameter":
+            names[name] = wanted.parameters.get(name)
     parameters = {
         name: _default(name) if value is None else value
-        for before in (told, tried or told)
-        for name, value in changes(before, wanted.parameters).items()
+        for name, value in sorted(names.items())
         if BY_ANY_NAME[name].runtime
     }
-    return ApplyConfig(plan, wanted, parameters, _user_changes(group, wanted))
-
-
-def _user_changes(group: Group, wanted: AppliedConfig) -> dict[str, str | None]:
-    """The users to set, and with None those to delete."""
-    told = group.told.users if group.told is not None else {}
-    return changes(told, wanted.users) | {name: wanted.users.get(name) for name in group.unsure_users}
+    return ApplyConfig(plan, wanted, parameters, users)
 
 
 def _default(name: str) -> str:

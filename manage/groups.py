@@ -11,11 +11,12 @@ from functools import partial
 from typing import Final
 
 from client.login import Login
+from client.ports import BUS_OFFSET
 from client.topology import Address, EndpointPorts
 from deploy.local.plan import MEMCACHED, ClusterPlan
 from deploy.stopping import saves_data
 from manage.aws_parameters import OVERHEAD, for_nodes
-from manage.catalogue import CATALOGUE
+from manage.catalogue import CATALOGUE, GIB
 from manage.kubernetes.plan import PodPlan, name_of
 from manage.observed_group import ObservedGroup
 from manage.parameters import AWS_DEFAULTS, CLUSTER, RESERVED, checked
@@ -77,7 +78,9 @@ def plan_of(group: Group, settings: ManagerSettings) -> ClusterPlan:
     if group.alone:
         router_port = 0
     elif not group.cluster_mode:
-        sentinel = SENTINEL_PORT if abs(group.port - SENTINEL_PORT) > 1 else group.port + 2
+        # The router's own port is the one below, and has its bus.
+        is_taken = abs(group.port - SENTINEL_PORT) <= 1 or group.port - 1 + BUS_OFFSET == SENTINEL_PORT
+        sentinel = group.port + 2 if is_taken else SENTINEL_PORT
         endpoints = EndpointPorts(group.port, group.port + READER_OFFSET, sentinel)
         router_port = group.port - 1
     return make(
@@ -225,6 +228,10 @@ def wanted_of(state: ManagerState, group: Group) -> AppliedConfig:
     overrides.pop(CLUSTER, None)
     memory_bytes = CATALOGUE.memory_bytes(group.node_type) * (100 - int(overrides.get(RESERVED, "0"))) // 100
     memory_bytes = max(1, memory_bytes - (int(overrides.get(OVERHEAD, "0")) << 20))  # 0 would be no limit
+    if limit_bytes := group.usage_limits.get("DataStorage", {}).get("Maximum", 0) * GIB:
+        # Each of the node groups that it may grow to has an equal share of the limit.
+        shards = max(-(-limit_bytes // memory_bytes), group.target[0] if group.target else group.shards)
+        memory_bytes = limit_bytes // shards
     values = dict(AWS_DEFAULTS) if group.aws_defaults and group.engine != MEMCACHED else {}
     values |= for_nodes(overrides) | DURABILITY.get(group.durability, {})
     if disk_bytes := CATALOGUE.disk_bytes(group.node_type):
@@ -233,14 +240,15 @@ def wanted_of(state: ManagerState, group: Group) -> AppliedConfig:
         values["accept-unneeded-auth"] = "yes"
     if group.serverless:  # its router passes requests on
         values |= {"router-mode": "proxy", "router-reader-port": str(group.port + READER_OFFSET)}
-    users = _members_of_user_groups(state, group)
+    users = users_of(state, group)
     with_tokens = sorted({each.name for each in users if each.iam})
     return AppliedConfig(
         {"maxmemory": str(memory_bytes), **values}, _rules(group, users), with_tokens, group.encrypts
     )
 
 
-def _members_of_user_groups(state: ManagerState, group: Group) -> list[User]:
+def users_of(state: ManagerState, group: Group) -> list[User]:
+    """The members of its user groups."""
     ids = [user for name in group.user_groups for user in state.user_groups[name].users]
     return [state.users.get(each, DEFAULT_USER) for each in ids]
 

@@ -34,7 +34,7 @@ from manage.platform import Observe, PlatformStatus, Process
 from manage.settings import ManagerSettings
 from manage.state import AppliedConfig, Restart
 from manage.step_executor import LogReporter
-from manage.steps import Encrypt, Scale, Scaled, Start, StepOutcome
+from manage.steps import Encrypt, Scale, Scaled, Start, StepOutcome, started
 from manage.tokens import renew_token_keys
 from node.config.config_file import replace_file
 from node.persistence.file_keys import PARAMETER as KEYS_PARAMETER
@@ -129,7 +129,7 @@ class LocalPlatform:
         async with self._starting:
             run = await _outlive(words)
         if run.returncode == 0:
-            return StepOutcome()
+            return started((run.stdout + run.stderr).decode("utf-8", "replace").splitlines())
         text = run.stderr.decode("utf-8", "replace").strip().removeprefix("grapevine: ")
         # An `up` from a previous manager may still be running.
         busy = holder(plan.directory, LAUNCHER_LOCK) is not None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -206,11 +207,12 @@ class ManagedCluster:
         pairs = [{"ParameterName": name, "ParameterValue": value}]
         steps: list[tuple[str, Values]] = []
         if used not in state.parameter_groups:
-            used = f"{self._id}-parameters"
+            # A deleted cluster of this name may have left its parameters behind.
+            names = (f"{self._id}-parameters{f'-{number}' * (number > 1)}" for number in itertools.count(1))
+            used = next(each for each in names if each not in state.parameter_groups)
             family = CATALOGUE.find_version(group.engine, group.engine_version).family
-            if used not in state.parameter_groups:
-                made = {"CacheParameterGroupFamily": family, "Description": f"Of {self._id}"}
-                steps.append(("CreateCacheParameterGroup", {"CacheParameterGroupName": used, **made}))
+            made = {"CacheParameterGroupFamily": family, "Description": f"Of {self._id}"}
+            steps.append(("CreateCacheParameterGroup", {"CacheParameterGroupName": used, **made}))
             if group.cluster_mode:
                 pairs.append({"ParameterName": CLUSTER, "ParameterValue": "yes"})
         steps.append(

@@ -34,7 +34,7 @@ from manage.settings import ACCOUNT, ManagerSettings
 from manage.snapshots import copy_files, keep_automatic, removable_folders, remove_files
 from manage.state import Group, ManagerState, decode, encode, save
 from manage.step_executor import StepExecutor
-from manage.steps import Stop
+from manage.steps import ApplyConfig, Stop
 from manage.topics import TopicDelivery
 from manage.wire.faults import Fault
 from manage.wire.model import Values
@@ -133,12 +133,8 @@ class Manager:
             except BaseException as error:
                 self.reconciler.state = decode(self._on_disk)
                 if isinstance(error, OSError):
-                    raise Fault(
-                        "InsufficientStorage",
-                        f"{self._settings.directory} cannot be written ({error.strerror}), so nothing has"
-                        f" changed",
-                        507,
-                    ) from None
+                    why = f"{self._settings.directory} cannot be written ({error.strerror})"
+                    raise Fault("InsufficientStorage", f"{why}, so nothing has changed", 507) from None
                 raise
             self._on_disk = text
             self._changed.set()
@@ -182,6 +178,8 @@ class Manager:
                 while self._is_unchanged(group_id, status):
                     await self._changed.wait()
             return
+        if isinstance(step, ApplyConfig):
+            await self._take_down(group_id, partial(self.reconciler.begin, step=step))
         outcome = await self._executor.perform(step)
         if outcome.error:
             log.warning("%s: %s", group_id, outcome.error)

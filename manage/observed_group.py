@@ -16,6 +16,7 @@ class ObservedNode:
         version: its Grapevine version.
         secure: it accepts only TLS.
         zone: its actual zone; '': the planned one.
+        overflows: it has evicted keys, or has more data than it may keep.
     """
 
     pid: int
@@ -25,6 +26,7 @@ class ObservedNode:
     version: str = ""
     secure: bool = False
     zone: str = ""
+    overflows: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,60 +23,18 @@ CLUSTER: Final = "cluster-enabled"
 RESERVED: Final = "reserved-memory-percent"
 AWS_DEFAULTS: Final = {"maxmemory-policy": "volatile-lru"}
 # The manager sets these for each process, or equally for all groups.
-_OWN: Final = frozenset(
-    {
-        *("port", "bind", "dir", "zone", "logfile", "daemonize", "pidfile", "supervised", "maxmemory"),
-        *(
-            "dbfilename",
-            "appenddirname",
-            "appendfilename",
-            "aclfile",
-            "requirepass",
-            "masteruser",
-            "masterauth",
-        ),
-        *(
-            "replicaof",
-            "accept-unneeded-auth",
-            "rename-command",
-            "replication-group",
-            "protected-mode",
-            "http-port",
-            "gossip-key-file",
-            "iam-key-file",
-            "encryption-key-file",
-            "lease-ms",
-            "locale-collate",
-        ),
-        *("cluster-port", "cluster-config-file", "cluster-allow-replica-migration", "always-show-logo"),
-    }
-)
+_OWN: Final = frozenset({
+    "port", "bind", "dir", "zone", "logfile", "daemonize", "pidfile", "supervised", "maxmemory", "dbfilename",
+    "appenddirname", "appendfilename", "aclfile", "requirepass", "masteruser", "masterauth", "replicaof",
+    "accept-unneeded-auth", "rename-command", "replication-group", "protected-mode", "http-port",
+    "gossip-key-file", "iam-key-file", "encryption-key-file", "lease-ms", "locale-collate", "cluster-port",
+    "cluster-config-file", "cluster-allow-replica-migration", "always-show-logo",
+})  # fmt: skip
 _OWN_KINDS: Final = (
-    *(
-        "sentinel-",
-        "router-",
-        "tls-",
-        "probe-",
-        "cluster-announce-",
-        "cluster-preferred-",
-        "snapshot-",
-        "enable-",
-        "tiering-",
-        "debug-halts",
-        "debug-tiering",
-    ),
-    *(
-        "syslog-",
-        "set-proc-",
-        "proc-",
-        "oom-",
-        "unixsocket",
-        "bind-",
-        "socket-",
-        "replica-announce",
-        "memcached-",
-    ),
-)
+    "sentinel-", "router-", "tls-", "probe-", "cluster-announce-", "cluster-preferred-", "snapshot-",
+    "enable-", "tiering-", "debug-halts", "debug-tiering", "syslog-", "set-proc-", "proc-", "oom-",
+    "unixsocket", "bind-", "socket-", "replica-announce", "memcached-", "spread-databases",
+)  # fmt: skip
 
 _ENABLED: Final = Parameter(
     CLUSTER, YesNo(), False, runtime=False,

@@ -79,27 +79,22 @@ class Scaler:
                 count = min(present, max(count, _shards_for_data(reconciler, group, now_s)))
             if count != present and _may_scale(state, target, now_s, out=count > present):
                 del self._autoscalers[key]
-                self._begin(reconciler, target, group, count, decision.reason, now_s)
+                _begin(reconciler, target, group, count, decision.reason, now_s)
 
-    @staticmethod
-    def _begin(
-        reconciler: GroupReconciler,
-        target: ScalableTarget,
-        group: Group,
-        count: int,
-        reason: str,
-        now_s: float,
-    ) -> None:
-        is_shards = target.dimension == NODE_GROUPS
-        group.target = (count, group.replicas) if is_shards else (group.shards, count)
-        what = "node groups" if is_shards else "replicas"
-        made = ScalingActivity(
-            str(uuid.uuid4()), target.resource, target.dimension, f"Setting {what} to {count}.", reason, now_s
-        )
-        reconciler.state.scaling_activities.append(made)
-        del reconciler.state.scaling_activities[:-ACTIVITIES_MAX]
-        reconciler.note(group, now_s, f"Scaling to {count} {what}: {reason}")
-        reconciler.settle(group)
+
+def _begin(
+    reconciler: GroupReconciler, target: ScalableTarget, group: Group, count: int, reason: str, now_s: float
+) -> None:
+    is_shards = target.dimension == NODE_GROUPS
+    group.target = (count, group.replicas) if is_shards else (group.shards, count)
+    what = "node groups" if is_shards else "replicas"
+    made = ScalingActivity(
+        str(uuid.uuid4()), target.resource, target.dimension, f"Setting {what} to {count}.", reason, now_s
+    )
+    reconciler.state.scaling_activities.append(made)
+    del reconciler.state.scaling_activities[:-ACTIVITIES_MAX]
+    reconciler.note(group, now_s, f"Scaling to {count} {what}: {reason}")
+    reconciler.settle(group)
 
 
 def policy_of(target: ScalableTarget) -> ScalingPolicy | None:

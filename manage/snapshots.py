@@ -59,12 +59,9 @@ def keep_automatic(reconciler: GroupReconciler, now_s: float) -> None:
             if name not in reconciler.state.snapshots:
                 reconciler.state.snapshots[name] = new_snapshot(name, group, now_s, "automated")
                 reconciler.settle(group)
-    for name in [
-        name
-        for name, each in reconciler.state.snapshots.items()
-        if _is_expired(each, reconciler.state, now_s)
-    ]:
-        reconciler.state.forget_snapshot(name)
+    state = reconciler.state
+    for name in [name for name, each in state.snapshots.items() if _is_expired(each, state, now_s)]:
+        state.forget_snapshot(name)
 
 
 def _is_expired(snapshot: Snapshot, state: ManagerState, now_s: float) -> bool:

@@ -14,7 +14,7 @@ import msgspec
 
 from node.config.config_file import replace_file
 
-FORMAT: Final = 1
+FORMAT: Final = 2
 EVENTS_MAX: Final = 5_000
 EVENTS_S: Final = 14 * 86_400
 
@@ -29,12 +29,16 @@ class ManagerStateError(Exception):
 
 @dataclass(slots=True)
 class AppliedConfig:
-    """The configuration of a group's processes: parameters, ACL rules by user, and IAM users."""
+    """The configuration of a group's processes: parameters, ACL rules by user, and IAM users.
+
+    `unsure`: the items (`ApplyConfig.items`) that were sent, and that some process may lack.
+    """
 
     parameters: dict[str, str] = field(default_factory=dict)
     users: dict[str, str] = field(default_factory=dict)
     token_users: list[str] = field(default_factory=list)
     encrypts: bool = False  # what they write to disk
+    unsure: list[str] = field(default_factory=list)
 
 
 @dataclass(slots=True)
@@ -83,8 +87,7 @@ class Group:
         restore: its initial data: the directory of a snapshot, or the paths or URLs of snapshot files.
         tls: TLS is required of clients and nodes. offers_tls: clients may use TLS.
         tls_target: the TLS mode that it is changing to.
-        told: the configuration last applied to its processes.
-        unsure_users: names of users that a failed step may have changed, so that `told` may be wrong.
+        told: the one record of what its processes were given. It is stored before they get it.
         encrypts: its files and snapshots are encrypted.
         tokens: SHA-256 of the passwords that the user `default` has.
         formed: it has been healthy at least once.
@@ -169,7 +172,7 @@ class Group:
     follows: str = ""
     synced: bool = False
     rebalancing: bool = False
-    unsure_users: list[str] = field(default_factory=list)
+    unsure_users: list[str] = field(default_factory=list)  # of 0.7; `decode` moves them into `told`
 
     @property
     def shown_parameter_group(self) -> str:
@@ -352,11 +355,15 @@ class ManagerState:
 
     Attributes:
         namespace: the Kubernetes namespace of the clusters; '': they are local processes.
+        server: the URL of that Kubernetes cluster; '' if it is not known.
+        options: those of the last start that say where clusters and keys are. They are the next defaults.
         discarded: the folders of deleted snapshots, until their files are removed. No other folder is.
     """
 
     format: int = FORMAT
     namespace: str = ""
+    server: str = ""
+    options: dict[str, str] = field(default_factory=dict)
     groups: dict[str, Group] = field(default_factory=dict)
     parameter_groups: dict[str, ParameterGroup] = field(default_factory=dict)
     subnet_groups: dict[str, SubnetGroup] = field(default_factory=dict)
@@ -375,6 +382,11 @@ class ManagerState:
     datastores: dict[str, GlobalDatastore] = field(default_factory=dict)
     discarded: list[str] = field(default_factory=list)
 
+    def snapshot_named(self, name: str) -> Snapshot | None:
+        """Names match in any letter case. Before 0.8, two could differ in nothing else."""
+        alike = (each for each in self.snapshots.values() if each.name.lower() == name.lower())
+        return self.snapshots.get(name) or next(alike, None)
+
     def forget_snapshot(self, name: str) -> None:
         """Deletes a snapshot. Its files go when no copy and no new group needs them."""
         self.discarded.append(self.snapshots.pop(name).folder)
@@ -389,14 +401,13 @@ class ManagerState:
 
 
 def encode(state: ManagerState) -> bytes:
+    """Format 2 only while a change is half applied: 0.7 would take it for complete, so it must refuse."""
+    state.format = FORMAT if any(each.told and each.told.unsure for each in state.groups.values()) else 1
     return msgspec.json.encode(state)
 
 
 def decode(text: bytes) -> ManagerState:
-    """
-    Raises:
-        ValueError: it is damaged, or of a newer format.
-    """
+    """Raises ValueError if it is damaged, or of a newer format."""
     number = msgspec.json.decode(text, type=_Head).format
     if number > FORMAT:
         raise ValueError(f"it has format {number}, from a newer Grapevine")
@@ -407,6 +418,8 @@ def decode(text: bytes) -> ManagerState:
         )
     for group in state.groups.values():
         group.subnet_group = group.subnet_group.lower()
+        while group.told is not None and group.unsure_users:
+            group.told.unsure.append(f"user {group.unsure_users.pop()}")
     return state
 
 
@@ -419,11 +432,7 @@ def state_file(directory: Path) -> Path:
 
 
 def load(directory: Path) -> ManagerState:
-    """Loads the directory's state, or returns an empty one.
-
-    Raises:
-        ManagerStateError: it is there and cannot be used.
-    """
+    """Loads the directory's state, or returns an empty one. Raises ManagerStateError if it is unusable."""
     path = state_file(directory)
     try:
         return decode(path.read_bytes())
@@ -438,9 +447,5 @@ def load(directory: Path) -> ManagerState:
 
 
 def save(directory: Path, text: bytes) -> None:
-    """Replaces the file; a reader, and a crash, find the old one or the new one.
-
-    Raises:
-        OSError: it could not be written, and is as it was.
-    """
+    """Replaces the file. A reader, and a crash, find the old one or the new one. Raises OSError."""
     replace_file(state_file(directory), text)

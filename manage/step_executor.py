@@ -7,8 +7,11 @@ from __future__ import annotations
 
 import logging
 import ssl
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
+from typing import Final
+
+import trio
 
 from client.call import Refused, call_ok, promote
 from client.cluster_view import Row, build_rows
@@ -32,6 +35,7 @@ from manage.groups import TOKEN_PARAMETER, login_of
 from manage.observed_group import ObservedGroup, ObservedNode
 from manage.platform import Platform
 from manage.settings import ManagerSettings
+from manage.state import AppliedConfig
 from manage.steps import (
     ApplyConfig,
     Encrypt,
@@ -50,6 +54,8 @@ from manage.steps import (
 from node.backups.manifest import BYTES_MAX, MANIFEST, Manifest, parse_manifest
 
 log = logging.getLogger("grapevine.manage")
+
+APPLY_S: Final = 10.0  # for one process to take its parameters
 
 
 class StepExecutor:
@@ -73,13 +79,14 @@ class StepExecutor:
         plainly = await self._ask_plainly(plan, [at for at, view in views.items() if isinstance(view, str)])
         views = {**views, **plainly}
         rows = build_rows(views)
-        versions = {str(at): view.version for at, view in views.items() if isinstance(view, NodeView)}
+        seen = {str(at): view for at, view in views.items() if isinstance(view, NodeView)}
         plain = {str(at) for at in plainly}
         secure = present_tls() is not None
         nodes = {
             known[row.address].host: ObservedNode(
                 known[row.address].number or row.pid, row.role, row.shard - 1, row.slots,
-                versions[row.address], secure and row.address not in plain, known[row.address].zone,
+                seen[row.address].version, secure and row.address not in plain, known[row.address].zone,
+                seen[row.address].number("evicted_keys") > 0 or seen[row.address].fullness > 1,
             )
             for row in rows
             if row.role != "unknown"
@@ -121,7 +128,7 @@ class StepExecutor:
                 case Start():
                     return await platform.start(step, partial(self.observe, step.plan))
                 case ApplyConfig():
-                    await self._apply_config(step)
+                    return await self._apply_config(step)
                 case End():
                     await platform.end(step.restart)
                 case Relaunch():
@@ -141,30 +148,52 @@ class StepExecutor:
                     remove_secret(self._settings.directory, step.plan.directory.name)
                 case _:
                     return await perform_follow_step(step, self._settings, LogReporter())
-        except Failed as error:
-            return StepOutcome(str(error), final=isinstance(step, Save))
-        except OSError as error:
-            return StepOutcome(f"{error.filename or self._settings.directory}: {error.strerror}")
+        except (Failed, OSError) as error:
+            return StepOutcome(self._why(error), final=isinstance(step, Save) and isinstance(error, Failed))
         return StepOutcome()
 
-    async def _apply_config(self, step: ApplyConfig) -> None:
-        plan, platform = step.plan, self.platform
-        await platform.configure(plan, step.config)
+    def _why(self, error: Failed | OSError) -> str:
+        if isinstance(error, Failed):
+            return str(error)
+        return f"{error.filename or self._settings.directory}: {error.strerror}"
+
+    async def _apply_config(self, step: ApplyConfig) -> StepOutcome:
+        """One failed item blocks no other. Users come first, because the platform may take long."""
+        plan, platform, failures = step.plan, self.platform, dict[str, str]()
+
+        async def attempt(item: str, act: Callable[..., Awaitable[object]], *arguments: object) -> None:
+            try:
+                await act(*arguments)
+            except (Failed, OSError) as error:
+                failures[item] = self._why(error)
+
         found = await platform.find(plan)
-        everybody = [each.address for each in found.processes]
-        if not everybody:
-            raise Refused("; ".join(("cannot find the processes to configure", *found.troubles)))
-        if step.parameters:  # clients use the router, too
-            # Not as settings of the cluster, which would override the files that we write later.
-            for address in everybody:
-                await set_at_process(address, step.parameters.items())
         if step.users:
             # The members of a cluster decide on users together. Memcached nodes do not know each other.
+            everybody = [each.address for each in found.processes]
             for address in everybody if plan.engine == MEMCACHED else [await self._any_node(plan)]:
-                await _set_users(address, step.users)
-        if step.config.token_users and not step.only_users:
-            for address in everybody:
-                await set_at_process(address, [(TOKEN_PARAMETER, platform.token_file(plan))])
+                for name, rules in step.users.items():
+                    words = ("DELUSER", name) if rules is None else ("SETUSER", name, "reset", *rules.split())
+                    await attempt(f"user {name}", call_ok, address, "ACL", *words)
+        await attempt("file", platform.configure, plan, step.config)
+        parameters, found = dict(step.parameters), await platform.find(plan)
+        if "file" in failures and parameters.pop("maxmemory", "") != "":  # a pod may lack the memory for it
+            failures["parameter maxmemory"] = failures["file"]
+        if step.config.token_users:
+            parameters[TOKEN_PARAMETER] = platform.token_file(plan)
+        async with trio.open_nursery() as nursery:
+            for process in found.processes if parameters else ():  # clients use the router, too
+                nursery.start_soon(_set_parameters, process.address, parameters, step.config, failures)
+        if found.troubles or not found.processes:  # one that is starting may have read the old file
+            why = "; ".join(("cannot find all processes", *found.troubles))
+            failures = {f"parameter {name}": why for name in parameters} | failures
+        if why := failures.get(f"parameter {TOKEN_PARAMETER}", ""):
+            failures.setdefault("file", why)
+        reasons = {why: item for item, why in reversed(failures.items())}
+        error = "; ".join(f"{item}: {why}" for why, item in reversed(reasons.items()))
+        return StepOutcome(
+            error, applied=tuple(each for each in step.items if error and each not in failures)
+        )
 
     async def _any_node(self, plan: ClusterPlan) -> Address:
         return await first_answering([self.platform.reach(plan.address_of(port)) for port in plan.node_ports])
@@ -180,12 +209,28 @@ class StepExecutor:
         return StepOutcome(saved=_saved(manifest))
 
 
-async def _set_users(address: Address, users: Mapping[str, str | None]) -> None:
-    for name, rules in users.items():
-        if rules is None:
-            await call_ok(address, "ACL", "DELUSER", name)
-        else:
-            await call_ok(address, "ACL", "SETUSER", name, "reset", *rules.split())
+async def _set_parameters(
+    address: Address, parameters: Mapping[str, str], config: AppliedConfig, failures: dict[str, str]
+) -> None:
+    """All at once, because some need each other, or else one by one. Adds to `failures`, by item.
+
+    They are not settings of the cluster, which would override the files that we write later.
+    """
+    left = dict.fromkeys(parameters, f"{address} does not answer")
+    with trio.move_on_after(APPLY_S):
+        try:
+            await set_at_process(address, parameters.items())
+            return
+        except Refused:
+            for name, value in parameters.items():
+                try:
+                    await set_at_process(address, [(name, value)])
+                    del left[name]
+                except Refused as error:
+                    left[name] = str(error)
+                    if name not in config.parameters and "Unknown option" in str(error):
+                        del left[name]  # an older process never had what is being reset
+    failures.update({f"parameter {name}": why for name, why in left.items()})
 
 
 def _saved(manifest: Manifest) -> Saved:
@@ -216,11 +261,13 @@ class LogReporter:
 
     def __init__(self) -> None:
         self.failure = ""
+        self.notes: list[str] = []
 
     def progress(self, text: str, part: float | None = None) -> None:
         """Progress is not logged."""
 
     def note(self, text: str) -> None:
+        self.notes.append(text)
         log.info("%s", text)
 
     def ready(self, rows: Sequence[Row], hints: Sequence[str], *, plain: bool = False) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import TypeAlias
 
@@ -27,16 +27,18 @@ class Start:
 
 @dataclass(frozen=True, slots=True)
 class ApplyConfig:
-    """Apply parameters and users to running processes. A user with rules of None is deleted.
-
-    `only_users`: some processes may be down, so do nothing that needs all of them.
-    """
+    """Write the configuration, and apply its changes to running processes. Rules of None delete a user."""
 
     plan: ClusterPlan
     config: AppliedConfig
     parameters: Mapping[str, str]
     users: Mapping[str, str | None]
-    only_users: bool = False
+
+    @property
+    def items(self) -> list[str]:
+        """The parts of this step. Each succeeds or fails on its own."""
+        parameters = (f"parameter {name}" for name in self.parameters)
+        return ["file", *parameters, *(f"user {name}" for name in self.users)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -181,10 +183,20 @@ class Scaled:
 
 @dataclass(frozen=True, slots=True)
 class StepOutcome:
-    """The result of a step. `error`: why it failed. `final`: a retry cannot help. `notes`: events."""
+    """The result of a step. `error`: why it failed. `final`: a retry cannot help. `notes`: events.
+
+    `applied`: the items of a failed ApplyConfig that have succeeded.
+    """
 
     error: str = ""
     final: bool = False
     saved: Saved | None = None
     scaled: Scaled | None = None
     notes: tuple[str, ...] = ()
+    applied: tuple[str, ...] = ()
+
+
+def started(notes: Iterable[str]) -> StepOutcome:
+    """The outcome of a Start. Of a restore's notes, it keeps those on what the group has not got."""
+    missing = (each for each in notes if "left out" in each or "are empty" in each)
+    return StepOutcome(notes=tuple(each.removeprefix("grapevine: ") for each in missing))

@@ -1,4 +1,4 @@
-"""Delivers SNS messages to a file in DIR/topics, and to HTTP endpoints that subscribed.
+"""Delivers SNS messages to a file in DIR/topics, and to HTTP and HTTPS endpoints that subscribed.
 
     publish ──> ManagerState.messages, on disk ──> TopicDelivery ──> file, endpoints ──> deleted
 
@@ -7,7 +7,6 @@ A message that was being delivered when the manager ended is delivered again.
 
 from __future__ import annotations
 
-import http.client
 import ipaddress
 import json
 import logging
@@ -19,6 +18,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlencode, urlsplit
+
+import urllib3
 
 from manage.message_signatures import CERTIFICATE_PATH, Signer
 from manage.state import ManagerState, Topic, TopicMessage, TopicSubscription
@@ -59,27 +60,25 @@ class BadEndpoint(ValueError):
     """An endpoint is not allowed. The message gives the reason."""
 
 
-def check_endpoint(url: str) -> tuple[str, int, str]:
-    """Host, port and path of an address that messages may go to.
-
-    Raises:
-        BadEndpoint: it is none.
-    """
+def check_endpoint(url: str) -> tuple[str, str, int, str]:
+    """Scheme, host, port and path of an address that messages may go to. Raises BadEndpoint."""
     try:
         parts = urlsplit(url)
-        port = parts.port or 80
+        port = parts.port or (443 if parts.scheme == "https" else 80)
     except ValueError:
         raise BadEndpoint(f"{url!r} is not a URL") from None
-    if parts.scheme != "http" or not parts.hostname:
-        raise BadEndpoint(f"{url!r}: write it as http://host:port/path")
-    return parts.hostname, port, (parts.path or "/") + f"?{parts.query}" * bool(parts.query)
+    if parts.scheme not in ("http", "https") or not parts.hostname:
+        raise BadEndpoint(f"{url!r}: write it as http://host:port/path, or with https")
+    return parts.scheme, parts.hostname, port, (parts.path or "/") + f"?{parts.query}" * bool(parts.query)
 
 
-def may_reach(address: str) -> bool:
-    """Whether an address is loopback or private. Link-local is refused: cloud metadata lives there."""
+def may_reach(address: str, scheme: str = "http") -> bool:
+    """Loopback and private addresses, and public ones with TLS. Never link-local: cloud metadata is there."""
     found = ipaddress.ip_address(address)
-    return found.is_loopback or any(
-        found in network for network in _PRIVATE if network.version == found.version
+    return (
+        found.is_loopback
+        or any(found in each for each in _PRIVATE)
+        or (scheme == "https" and found.is_global)
     )
 
 
@@ -160,7 +159,7 @@ class TopicDelivery:
         self._tries[message.id, url] = tried + 1
         try:
             status = _send(subscription, self._signed(message, topic, subscription))
-        except (OSError, UnicodeError, http.client.HTTPException, BadEndpoint) as error:
+        except (OSError, UnicodeError, urllib3.exceptions.HTTPError, BadEndpoint) as error:
             log.warning("topic %s: delivery to %s failed: %s", message.topic, url, error)
             return tried + 1 >= TRIES
         if status >= 300:
@@ -171,27 +170,26 @@ class TopicDelivery:
 
 
 def _send(subscription: TopicSubscription, notice: Mapping[str, Any]) -> int:
-    """The status of the answer. Redirections are not followed, and the address that was checked is the one
-    used."""
-    host, port, path = check_endpoint(subscription.endpoint)
+    """The status of the answer. It connects to the address that was checked, and follows no redirection."""
+    scheme, host, port, path = check_endpoint(subscription.endpoint)
     address = str(socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0][4][0])
-    if not may_reach(address):
+    if not may_reach(address, scheme):
         raise BadEndpoint(f"{address} is neither this machine nor in a private network")
-    connection = http.client.HTTPConnection(address, port, timeout=PATIENCE_S)
-    try:
-        headers = {
-            "Host": f"{host}:{port}",
-            "Content-Type": "text/plain; charset=UTF-8",
-            "x-amz-sns-message-type": notice["Type"],
-            "x-amz-sns-message-id": notice["MessageId"],
-            "x-amz-sns-topic-arn": notice["TopicArn"],
-        }
-        body = json.dumps(notice)
-        if notice["Type"] == "Notification":
-            headers["x-amz-sns-subscription-arn"] = f"{notice['TopicArn']}:{subscription.id}"
-            if subscription.attributes.get("RawMessageDelivery") == "true":
-                headers["x-amz-sns-rawdelivery"], body = "true", notice["Message"]
-        connection.request("POST", path, body.encode(), headers)
-        return connection.getresponse().status
-    finally:
-        connection.close()
+    headers = {
+        "Host": urlsplit(subscription.endpoint).netloc.rpartition("@")[2],
+        "Content-Type": "text/plain; charset=UTF-8",
+        "x-amz-sns-message-type": notice["Type"],
+        "x-amz-sns-message-id": notice["MessageId"],
+        "x-amz-sns-topic-arn": notice["TopicArn"],
+    }
+    body = json.dumps(notice)
+    if notice["Type"] == "Notification":
+        headers["x-amz-sns-subscription-arn"] = f"{notice['TopicArn']}:{subscription.id}"
+        if subscription.attributes.get("RawMessageDelivery") == "true":
+            headers["x-amz-sns-rawdelivery"], body = "true", notice["Message"]
+    with urllib3.PoolManager(server_hostname=host, timeout=PATIENCE_S, retries=False) as pools:
+        pool = pools.connection_from_host(address, port, scheme)
+        with pool.urlopen(
+            "POST", path, body.encode(), headers, redirect=False, preload_content=False
+        ) as answer:
+            return answer.status

@@ -44,18 +44,17 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Tests that need AWS's clients installed run only when -m names their marker.
+    """Tests that need AWS's clients or minutes of a Kubernetes run only when -m names their marker.
 
     With several workers, the files run in a fixed shuffled order. Tests that wait then overlap with tests
     that compute, and not all clusters start at once.
     """
     if hasattr(config, "workerinput"):
         items.sort(key=lambda each: zlib.crc32(each.nodeid.partition("::")[0].encode()))
-    if "aws_clients" not in config.getoption("markexpr"):
-        config.hook.pytest_deselected(
-            items=[each for each in items if each.get_closest_marker("aws_clients")]
-        )
-        items[:] = [each for each in items if not each.get_closest_marker("aws_clients")]
+    for marker in ("aws_clients", "kubernetes"):
+        if marker not in config.getoption("markexpr"):
+            config.hook.pytest_deselected(items=[each for each in items if each.get_closest_marker(marker)])
+            items[:] = [each for each in items if not each.get_closest_marker(marker)]
 
 
 @pytest.hookimpl(tryfirst=True)

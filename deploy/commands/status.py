@@ -76,6 +76,12 @@ def status(address: Address, screen: Screen, *, as_json: bool) -> int:
     if isinstance(view, str):
         screen.failed(explain_no_answer(address, view))
         return 1
+    if not view.cluster and "grapevine_election_state" in view.info:  # it would pass for a stand-alone node
+        screen.failed(
+            f"{address} belongs to a replication group, and this login lacks the permission for GRAPEVINE"
+            " CLUSTER. For a group of grapevine manage, use the user grapevine or describe-replication-groups"
+        )
+        return 1
     rows = build_rows(seen)
     answered = {where: each for where, each in seen.items() if isinstance(each, NodeView)}
     crashes = [f"{where} {crash}" for where, each in answered.items() if (crash := recent_crash(each))]

@@ -1,23 +1,20 @@
-"""A Kubernetes API client for one namespace."""
+"""What the manager does with the objects of its namespace, through deploy/kubernetes/client.py."""
 
 from __future__ import annotations
 
-import json
-import os
 import ssl
-import warnings
-from collections.abc import AsyncIterator, Iterator, Mapping
-from contextlib import asynccontextmanager, contextmanager
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
 from typing import Any, Final
+from urllib.parse import urlencode
 
 import httpx
 import httpx_ws
-import kr8s.asyncio
 import trio
 
 from client.call import Refused
-from deploy.kubernetes.retry import ATTEMPT_S, NO_RESPONSE, ApiError, with_retries
-from deploy.kubernetes.service_account import ACCOUNT
+from deploy.kubernetes.client import KubernetesClient
+from deploy.kubernetes.retry import ATTEMPT_S, DENIED, NO_RESPONSE, ApiError, with_retries
 from manage.kubernetes.kustomization import Object
 
 MANAGER: Final = "grapevine-manage"
@@ -31,35 +28,9 @@ PLACES: Final[Mapping[str, tuple[str, str]]] = {
     "Service": ("v1", "services"),
     "StatefulSet": ("apps/v1", "statefulsets"),
 }
-
-
-NETWORK_FAILURES: Final = (kr8s.APITimeoutError, httpx.HTTPError, ssl.SSLError, json.JSONDecodeError)
-# From the kubeconfig or its login program. kr8s uses both again after a 401 or 403.
-LOGIN_FAILURES: Final = (OSError, ValueError, KeyError, RuntimeError)
-
-
-@contextmanager
-def _api_errors(request: str, *more: type[Exception]) -> Iterator[None]:
-    """Turns the errors of the client libraries, and `more`, into ApiError."""
-    unanswered: tuple[type[Exception], ...] = (*NETWORK_FAILURES, *more)
-    try:
-        yield
-    except (kr8s.ServerError, httpx_ws.WebSocketUpgradeError) as error:
-        response = error.response or httpx.Response(500)
-        status = response.status_code
-        why = error if isinstance(error, kr8s.ServerError) and status < 500 else response.reason_phrase
-        text = f"Kubernetes answers {request} with {status}: {why}"
-        status = status if response.is_error else NO_RESPONSE  # a handshake that did not upgrade
-        raise ApiError(status, text, response.headers.get("Retry-After", "")) from None
-    except unanswered as error:
-        text = f"Kubernetes does not answer: {str(error) or type(error).__name__}"
-        raise ApiError(NO_RESPONSE, text) from None
-
-
-def _provide_home() -> None:
-    """kr8s fails for an assigned user id without a home directory, because it looks for ~/.kube/config."""
-    if os.path.expanduser("~") == "~":
-        os.environ["HOME"] = "/"
+NETWORK_FAILURES: Final = (httpx.HTTPError, ssl.SSLError)
+POLL_S: Final = 0.3
+GONE_S: Final = 120.0  # for the finalizers of a deleted object
 
 
 class KubernetesApi:
@@ -67,83 +38,58 @@ class KubernetesApi:
 
     No request carries a resourceVersion or a continue token. So after a 409 or 410, the same request starts
     over from the server's current state.
-
-    Args:
-        context: a kubeconfig context; None: the current one, or this pod's service account.
-        namespace: None: that of the context or the account.
-
-    Attributes:
-        in_pod: the manager runs in a pod and uses its service account.
     """
 
-    def __init__(self, context: str | None = None, namespace: str | None = None) -> None:
-        self._context = context
-        self.namespace = namespace or ""
-        self.in_pod = False
-        self._api: Any = None
+    def __init__(self, client: KubernetesClient, namespace: str) -> None:
+        self._client = client
+        self._namespace = namespace
 
-    async def open(self) -> None:
-        """Finds Kubernetes, and learns the namespace.
-
-        Raises:
-            Refused: it does not answer, or nothing here says where it is.
-        """
-
-        async def attempt() -> None:
-            with warnings.catch_warnings(), _api_errors("GET version"):
-                warnings.simplefilter("ignore")  # about versions; our requests work with all of them
-                self._api = await kr8s.asyncio.api(context=self._context, namespace=self.namespace or None)
-
-        _provide_home()
-        try:
-            await with_retries(attempt)
-        except LOGIN_FAILURES as error:
-            raise Refused(f"Kubernetes: {str(error) or type(error).__name__}") from None
-        self._api.timeout = ATTEMPT_S
-        own = ACCOUNT / "namespace"
-        self.in_pod = not self._api.auth.active_context and own.exists()
-        if not self.namespace:
-            self.namespace = own.read_text().strip() if self.in_pod else self._api.auth.namespace
-
-    async def _ask(self, method: str, kind: str, name: str = "", **options: Any) -> Object:
-        return await with_retries(lambda: self._send(method, kind, name, **options))
-
-    async def _send(
-        self, method: str, kind: str, name: str = "", *, type_: str = "application/json", body: Any = None,
-        **params: str,
-    ) -> Object:  # fmt: skip
+    def _path(self, kind: str, name: str = "", **query: str) -> str:
         version, plural = PLACES[kind]
-        url = f"{plural}/{name}" if name else plural
-        with _api_errors(f"{method} {url}", *LOGIN_FAILURES):
-            async with self._api.call_api(
-                method, version=version, namespace=self.namespace, url=url, params=params,
-                content=None if body is None else json.dumps(body), headers={"Content-Type": type_},
-            ) as response:  # fmt: skip
-                found: Object = response.json()
-                return found
+        path = f"/{'apis' if '/' in version else 'api'}/{version}/namespaces/{self._namespace}/{plural}"
+        return path + f"/{name}" * bool(name) + f"?{urlencode(query)}" * bool(query)
+
+    async def _patch(self, path: str, form: str, body: Any) -> None:
+        await with_retries(lambda: self._client.send("PATCH", path, body, f"application/{form}"))
 
     @asynccontextmanager
     async def forward(self, pod: str, port: int) -> AsyncIterator[httpx_ws.AsyncWebSocketSession]:
         """A connection to a port of a pod, as messages (tunnels.py). Only the handshake is retried."""
-        url, ended = f"pods/{pod}/portforward", trio.Event()
+        url, ended = (
+            self._client.server + self._path("Pod", f"{pod}/portforward", ports=str(port)),
+            trio.Event(),
+        )
 
         # In a task, because the connection has a nursery, which must outlive the timeout of the attempt.
         async def hold(task_status: trio.TaskStatus[httpx_ws.AsyncWebSocketSession]) -> None:
-            async with self._api.open_websocket(
-                version="v1", namespace=self.namespace, url=url, params={"ports": str(port)}
-            ) as socket:
+            socket: httpx_ws.AsyncWebSocketSession
+            login = await self._client.credentials()
+            named = {"sni_hostname": login.tls.server_name} if login.tls.server_name else {}
+            async with (
+                httpx.AsyncClient(
+                    verify=login.tls, headers=login.headers, proxy=login.proxy or None, trust_env=False,
+                    timeout=ATTEMPT_S,
+                ) as http,
+                httpx_ws.aconnect_ws(url, http, extensions=named) as socket,
+            ):  # fmt: skip
                 task_status.started(socket)
                 await ended.wait()
 
         async def attempt() -> httpx_ws.AsyncWebSocketSession:
             try:
-                with _api_errors(f"GET {url}", *LOGIN_FAILURES):
-                    socket: httpx_ws.AsyncWebSocketSession = await nursery.start(hold)
-                    return socket
-            except ApiError as error:
-                if error.status == 401:  # kr8s renews its token only in ordinary requests
-                    await self.get("Pod", pod)
-                raise
+                socket: httpx_ws.AsyncWebSocketSession = await nursery.start(hold)
+                return socket
+            except httpx_ws.WebSocketUpgradeError as error:
+                status, retry_after = (
+                    error.response.status_code,
+                    error.response.headers.get("Retry-After", ""),
+                )
+                if status in DENIED:
+                    await self._client.credentials(renew=True)
+                text = f"Kubernetes refuses ({status}) a connection to {pod}"
+                raise ApiError(status if status >= 400 else NO_RESPONSE, text, retry_after) from None
+            except NETWORK_FAILURES as error:
+                raise ApiError(NO_RESPONSE, f"Kubernetes does not answer: {error!r}") from None
 
         async with trio.open_nursery() as nursery:
             yield await with_retries(attempt)
@@ -152,64 +98,62 @@ class KubernetesApi:
     async def list(self, kind: str, labels: Mapping[str, str]) -> list[Object]:
         """All of a kind with these labels."""
         selector = ",".join(f"{name}={value}" for name, value in labels.items())
-        found: list[Object] = (await self._ask("GET", kind, labelSelector=selector))["items"]
+        found: list[Object] = (await self._client.get(self._path(kind, labelSelector=selector)))["items"]
         return found
 
     async def get(self, kind: str, name: str) -> Object:
-        return await self._ask("GET", kind, name)
+        return await self._client.get(self._path(kind, name))
 
     async def apply(self, item: Object) -> None:
         """Creates or updates an object (server-side apply)."""
-        await self._ask(
-            "PATCH", item["kind"], item["metadata"]["name"], type_="application/apply-patch+yaml", body=item,
-            fieldManager=MANAGER, force="true",
-        )  # fmt: skip
+        path = self._path(item["kind"], item["metadata"]["name"], fieldManager=MANAGER, force="true")
+        await self._patch(path, "apply-patch+yaml", item)
 
     async def resize(self, pod: str, container: str, resources: Object) -> None:
         """Other resources for a pod that runs (Kubernetes 1.33)."""
         body = {"spec": {"containers": [{"name": container, "resources": resources}]}}
-        await self._ask(
-            "PATCH", "Pod", f"{pod}/resize", type_="application/strategic-merge-patch+json", body=body
-        )
+        await self._patch(self._path("Pod", f"{pod}/resize"), "strategic-merge-patch+json", body)
 
     async def annotate(self, kind: str, name: str, notes: Mapping[str, str | None]) -> None:
         """Adds annotations; None takes one away."""
-        body = {"metadata": {"annotations": notes}}
-        await self._ask("PATCH", kind, name, type_="application/merge-patch+json", body=body)
+        await self._patch(self._path(kind, name), "merge-patch+json", {"metadata": {"annotations": notes}})
 
     async def enlarge(self, claim: Object, size: str) -> None:
         """Makes a volume larger; its storage class has to allow it."""
         body = {"spec": {"resources": {"requests": {"storage": size}}}}
-        name = claim["metadata"]["name"]
-        await self._ask(
-            "PATCH", "PersistentVolumeClaim", name, type_="application/merge-patch+json", body=body
+        await self._patch(
+            self._path("PersistentVolumeClaim", claim["metadata"]["name"]), "merge-patch+json", body
         )
 
     async def delete(
         self, kind: str, item: Object, grace_s: int | None = None, *, keeps_pods: bool = False
     ) -> None:
-        """Deletes this object if it still exists, but never a newer one of the same name."""
+        """Deletes this object if it still exists, but never a newer one of the same name.
+
+        It waits for the finalizers of a StatefulSet or a volume: until then nothing can take its name.
+        """
+        name, uid = item["metadata"]["name"], item["metadata"]["uid"]
         body: Object = {
-            "preconditions": {"uid": item["metadata"]["uid"]},
+            "preconditions": {"uid": uid},
             "propagationPolicy": "Orphan" if keeps_pods else "Background",
         }
         if grace_s is not None:
             body["gracePeriodSeconds"] = grace_s
-        name, uid = item["metadata"]["name"], item["metadata"]["uid"]
+
+        async def exists() -> bool:  # the Role permits list on every kind, but not get
+            found = await self._client.get(self._path(kind, fieldSelector=f"metadata.name={name}"))
+            return any(each["metadata"]["uid"] == uid for each in found["items"])
 
         async def attempt() -> None:
             try:
-                await self._send("DELETE", kind, name, body=body)
+                await self._client.send("DELETE", self._path(kind, name), body)
             except ApiError as error:
-                if error.status != 409:
-                    raise
-                # The Role permits list on every kind, but not get.
-                found = await self._send("GET", kind, fieldSelector=f"metadata.name={name}")
-                if any(each["metadata"]["uid"] == uid for each in found["items"]):
+                if error.status != 404 and (error.status != 409 or await exists()):
                     raise
 
-        try:
-            await with_retries(attempt)
-        except ApiError as error:
-            if error.status != 404:
-                raise
+        await with_retries(attempt)
+        with trio.move_on_after(GONE_S):
+            while kind in ("StatefulSet", "PersistentVolumeClaim") and await exists():  # noqa: ASYNC110  no event
+                await trio.sleep(POLL_S)
+            return
+        raise Refused(f"Kubernetes has not finished deleting the {kind} {name}")

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import base64
+import math
 import re
 from collections.abc import Mapping
+from fractions import Fraction
 from importlib.resources import as_file, files
 from typing import Final
 
@@ -173,16 +175,16 @@ def _shape(nodes: Object, plan: PodPlan, config: AppliedConfig, *, reserves: boo
         volume["storage"] = str(DISK_BYTES + on_disk)
 
 
-_UNITS: Final[Mapping[str, int]] = {
-    **{unit: 1000**power for power, unit in enumerate(("", "k", "M", "G", "T", "P", "E"))},
-    **{f"{unit}i": 1024**power for power, unit in enumerate("KMGTPE", 1)},
+_UNITS: Final[Mapping[str, Fraction]] = {
+    **{unit.strip(): Fraction(1000) ** power for power, unit in enumerate("num kMGTPE", -3)},
+    **{f"{unit}i": Fraction(1024) ** power for power, unit in enumerate("KMGTPE", 1)},
 }
 
 
 def bytes_of(quantity: str) -> int:
-    """`1Gi`, as Kubernetes writes amounts of memory and storage."""
-    number = quantity.rstrip("kKMGTPEi")
-    return int(number) * _UNITS[quantity[len(number) :]]
+    """An amount of memory or storage, such as `1Gi`, `1.5G`, `12e6` or `1288490188800m`, rounded up."""
+    number = quantity.rstrip("numkKMGTPEi")
+    return math.ceil(Fraction(number) * _UNITS[quantity[len(number) :]])
 
 
 def volumes_of(nodes: Object) -> list[Object]:

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import zlib
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Final
+from typing import Any, Final
 
 from manage.kubernetes.kustomization import Object
 
 ZONE: Final = "topology.kubernetes.io/zone"
+_OURS: Final = ("node", "router", "manage")  # a service mesh adds other containers, anywhere in the list
 _COMING: Final = frozenset({"ContainerCreating", "PodInitializing"})
 
 
@@ -19,26 +20,23 @@ def address_of(pod: Object) -> str:
     return str(pod.get("status", {}).get("podIP", ""))
 
 
+def container_of(spec: Mapping[str, Any], field: str = "containers") -> Object:
+    """Grapevine's entry in a list of containers of a pod's spec or status; empty if there is none."""
+    return next((each for each in spec.get(field, ()) if each["name"] in _OURS), {})
+
+
 def number_of(pod: Object) -> int:
-    """A number that changes with each container start."""
-    started = [each.get("containerID", "") for each in pod.get("status", {}).get("containerStatuses", ())]
-    return zlib.crc32(" ".join([pod["metadata"]["uid"], *started]).encode())
-
-
-def resources_of(pod: Object) -> Object:
-    """Of the container of a pod, or of a template for pods."""
-    found: Object = pod["spec"]["containers"][0]["resources"]
-    return found
+    """A number that changes with each start of Grapevine's container."""
+    started = container_of(pod.get("status", {}), "containerStatuses").get("containerID", "")
+    return zlib.crc32(f"{pod['metadata']['uid']} {started}".encode())
 
 
 def memory_limit_of(pod: Object) -> str:
-    """The limit that is in force. After a resize the spec is ahead of it, possibly for ever."""
-    name = pod["spec"]["containers"][0]["name"]
-    for container in pod.get("status", {}).get("containerStatuses", ()):
-        limits = container.get("resources", {}).get("limits", {})
-        if container["name"] == name and "memory" in limits:
-            return str(limits["memory"])
-    return str(resources_of(pod)["limits"]["memory"])
+    """The limit that is in force, or ''. After a resize the spec is ahead of it, possibly for ever."""
+    places = container_of(pod.get("status", {}), "containerStatuses"), container_of(pod["spec"])
+    return next(
+        filter(None, (each.get("resources", {}).get("limits", {}).get("memory") for each in places)), ""
+    )
 
 
 def resize_obstacle(pod: Object) -> str:

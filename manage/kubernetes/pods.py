@@ -6,11 +6,12 @@ other and assign their own roles (deploy/kubernetes/pod.py). The manager sets th
 
 from __future__ import annotations
 
+import argparse
 import logging
 import math
 import shutil
 import socket
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Final, cast
@@ -26,21 +27,23 @@ from deploy.backups.backup_files import files_with, find_source
 from deploy.commands.restore import fill
 from deploy.commands.scale_memcached import HEARD_S
 from deploy.commands.scale_remote import reach as reach_shape
+from deploy.kubernetes.kubeconfig import Kubeconfig, kubeconfig_files
 from deploy.kubernetes.retry import ApiError
+from deploy.kubernetes.service_account import NoAccount, ServiceAccount
 from deploy.local.plan import MEMCACHED, ClusterPlan, memcached_nodes
 from gossip.shape import Shape
-from manage.kubernetes.api import KubernetesApi
+from manage.kubernetes.api import POLL_S, KubernetesApi
 from manage.kubernetes.kustomization import Object
 from manage.kubernetes.manifests import COMPONENT, RESTORES, VERSION, labels_of
 from manage.kubernetes.plan import PodPlan
-from manage.kubernetes.pod_state import ZONE, address_of, is_ready, missing, number_of
+from manage.kubernetes.pod_state import ZONE, address_of, container_of, is_ready, missing, number_of
 from manage.kubernetes.tunnels import Tunnels
-from manage.kubernetes.upkeep import FORM_S, POLL_S, Upkeep
+from manage.kubernetes.upkeep import FORM_S, Upkeep
 from manage.platform import Observe, PlatformStatus, Process
 from manage.settings import USER_ID_FIELDS, Kubernetes, ManagerSettings
-from manage.state import AppliedConfig, Restart
+from manage.state import AppliedConfig, ManagerState, Restart
 from manage.step_executor import LogReporter
-from manage.steps import Encrypt, Scale, Scaled, Start, StepOutcome
+from manage.steps import Encrypt, Scale, Scaled, Start, StepOutcome, started
 from manage.tokens import renew_token_keys
 from node.config.s3_url import parse_location
 from node.version import GRAPEVINE_VERSION
@@ -60,57 +63,67 @@ KINDS: Final = (  # the volumes last, when nobody uses them
 
 
 async def open_kubernetes(
-    settings: ManagerSettings,
-    context: str | None,
-    namespace: str | None,
-    image: str | None,
-    storage_class: str,
-    cluster_domain: str,
-    *,
-    beside_pods: bool,
-    pull_secrets: Sequence[str] = (),
-    user_ids: Mapping[str, int] | None = None,
+    options: argparse.Namespace, state: ManagerState, settings: ManagerSettings
 ) -> tuple[ManagerSettings, Pods]:
-    """Connects to Kubernetes and completes the settings. `grapevine manage --help` has the arguments.
+    """Connects to Kubernetes, notes in `state` which one it is, and completes the settings.
 
     A manager in a pod passes on its own image, pull secrets and user ids, unless the options name others.
 
     Raises:
-        Refused: Kubernetes is unreachable or refuses.
+        Refused: Kubernetes is unreachable or refuses, or it is not the one that has the groups.
     """
-    api = KubernetesApi(context, namespace)
-    await api.open()
-    own = await _own_spec(api, needed=not image)
+    context, files = options.context or state.options.get("context", ""), kubeconfig_files()
+    try:
+        client = Kubeconfig(files, context) if files else ServiceAccount()
+    except (OSError, ValueError) as error:
+        raise Refused(str(error)) from None
+    except NoAccount as error:
+        raise Refused(f"there is no kubeconfig, and {error}") from None
+    await client.get("/version")
+    namespace = options.namespace or (state.namespace if state.groups else client.namespace)
+    api = KubernetesApi(client, namespace)
+    if state.groups and namespace != state.namespace:
+        raise Refused(f"the clusters of --dir {settings.directory} are in the namespace {state.namespace}")
+    # A cluster can get another URL. A state of 0.7, or a restored one, has none.
+    is_doubtful = state.server != client.server and (state.server or (files and not options.context))
+    if (
+        state.groups
+        and is_doubtful
+        and not any([await api.list("Secret", labels_of(each)) for each in state.groups])
+    ):
+        raise Refused(
+            f"{client.server} has none of the clusters of --dir {settings.directory}: name their --context."
+            " To create them there, empty, use --backup and --restore first"
+        )
+    state.server, state.namespace = client.server, namespace
+    state.options["context"] = client.context if isinstance(client, Kubeconfig) else ""
+    own = {} if files else await _own_spec(api, needed=not options.image)
     cluster = Kubernetes(
-        api.namespace,
-        image or (own["containers"][0]["image"] if own else f"grapevine:{GRAPEVINE_VERSION}"),
-        storage_class,
-        cluster_domain,
-        tuple(pull_secrets or (each["name"] for each in own.get("imagePullSecrets", ()))),
-        _user_ids_of(own) if user_ids is None else user_ids,
+        namespace,
+        options.image or container_of(own).get("image") or f"grapevine:{GRAPEVINE_VERSION}",
+        options.storage_class,
+        options.cluster_domain,
+        tuple(options.pull_secrets or (each["name"] for each in own.get("imagePullSecrets", ()))),
+        _user_ids_of(own) if options.user_ids is None else options.user_ids,
     )
     settings = replace(settings, kubernetes=cluster)
-    return settings, Pods(settings, cluster, api, beside_pods=beside_pods or api.in_pod)
+    return settings, Pods(settings, cluster, api, beside_pods=options.pod_network or not files)
 
 
 async def _own_spec(api: KubernetesApi, *, needed: bool) -> Object:
-    """The spec of the manager's pod; empty outside a pod."""
-    if not api.in_pod:
-        return {}
+    """The spec of the manager's pod."""
     try:
         spec: Object = (await api.get("Pod", socket.gethostname()))["spec"]
     except ApiError as error:
         if needed or error.status != 404:  # a pod can have another host name, or another namespace
             raise
         return {}
-    return spec
+    return spec if container_of(spec) else spec | {"containers": [spec["containers"][0] | {"name": "manage"}]}
 
 
 def _user_ids_of(spec: Object) -> dict[str, int] | None:
     """The ids that admission has accepted for a pod. OpenShift puts the user into the container's context."""
-    if not spec:
-        return None
-    context = spec.get("securityContext", {}) | spec["containers"][0].get("securityContext", {})
+    context = spec.get("securityContext", {}) | container_of(spec).get("securityContext", {})
     ids = {name: context[name] for name in USER_ID_FIELDS if name in context}
     return ids if ids.get("runAsUser") and "fsGroup" in ids else None  # never root, and volumes need a group
 
@@ -242,16 +255,17 @@ class Pods:
             await self._upkeep.apply(plan, step.config, tls=step.tls, restores=bool(step.restore))
         except ApiError as error:
             return StepOutcome(str(error), final=error.final)
+        reporter = LogReporter()
         if step.restore:
             for _ in range(RESTORE_TRIES):
-                if not (failure := await self._restore(step, observe)):
+                if not (failure := await self._restore(step, observe, reporter)):
                     break
             else:
                 return StepOutcome(failure, final=True)
             await self._upkeep.apply(plan, step.config)
-        return StepOutcome()
+        return started(reporter.notes)
 
-    async def _restore(self, step: Start, observe: Observe) -> str:
+    async def _restore(self, step: Start, observe: Observe, reporter: LogReporter) -> str:
         """Restores a snapshot, or returns why not. It can start over: the group is not available yet."""
         keys = str(self._settings.encryption_keys()) if step.config.encrypts else ""
         places = [parse_location(each) for each in step.restore]
@@ -269,7 +283,7 @@ class Pods:
             source = await trio.to_thread.run_sync(
                 find_source, places, files_with(keys), abandon_on_cancel=True
             )
-            await fill(addresses[0], source, LogReporter())
+            await fill(addresses[0], source, reporter)
         except Failed as error:
             return str(error)
         return ""

@@ -16,19 +16,11 @@ from deploy.local.encryption_key import make_encryption_key
 from deploy.local.tls_files import ca_file, tls_directory
 from manage.certificate_authority import share_ca
 from manage.groups import access_lines
-from manage.kubernetes.api import KubernetesApi
+from manage.kubernetes.api import POLL_S, KubernetesApi
 from manage.kubernetes.kustomization import Object
-from manage.kubernetes.manifests import (
-    COMPONENT,
-    KEYS,
-    USERS,
-    bytes_of,
-    labels_of,
-    objects_of,
-    volumes_of,
-)
+from manage.kubernetes.manifests import COMPONENT, KEYS, USERS, bytes_of, labels_of, objects_of, volumes_of
 from manage.kubernetes.plan import PodPlan
-from manage.kubernetes.pod_state import is_ready, memory_limit_of, resize_obstacle, resources_of
+from manage.kubernetes.pod_state import container_of, is_ready, memory_limit_of, resize_obstacle
 from manage.settings import Kubernetes, ManagerSettings
 from manage.state import AppliedConfig
 from manage.tokens import renew_token_keys
@@ -36,7 +28,6 @@ from node.config.config_file import replace_file
 
 log = logging.getLogger("grapevine.manage")
 
-POLL_S: Final = 0.3
 FORM_S: Final = 300.0  # for pods to be scheduled, images to be pulled, volumes to be attached
 RESIZE_S: Final = 30.0
 RESIZE_POLL_S: Final = 1.0
@@ -80,7 +71,7 @@ class Upkeep:
         )
         if plan.name in there and not shrinks:
             nodes["spec"]["replicas"] = max(plan.node_count, there[plan.name]["spec"]["replicas"])
-        resources = resources_of(nodes["spec"]["template"])
+        resources = container_of(nodes["spec"]["template"]["spec"])["resources"]
         small = await self._smaller_pods(plan, resources)
         # The ConfigMap has maxmemory: a container that restarts must not get it before the higher limit.
         later = [each for each in wanted if small and each["kind"] == "ConfigMap"]
@@ -142,12 +133,15 @@ class Upkeep:
             new["spec"].pop("storageClassName", None)
             if "storageClassName" in old["spec"]:
                 new["spec"]["storageClassName"] = old["spec"]["storageClassName"]
+        is_going = "deletionTimestamp" in known["metadata"]  # a crash has interrupted its replacement
         for new, old in zip(volumes_of(wanted), volumes_of(known), strict=True):
             grows = bytes_of(new["storage"]) > bytes_of(old["storage"])
             if grows and await self._enlarge_volumes(known, new["storage"]):
-                await self._api.delete("StatefulSet", known, keeps_pods=True)
+                is_going = True
             else:
                 new["storage"] = old["storage"]
+        if is_going:
+            await self._api.delete("StatefulSet", known, keeps_pods=True)
 
     async def _enlarge_volumes(self, nodes: Object, size: str) -> bool:
         """False: they stay as they are, which may be enough."""
@@ -166,7 +160,7 @@ class Upkeep:
     async def _smaller_pods(self, plan: PodPlan, resources: Object) -> list[Object]:
         pods = await self._api.list("Pod", {**labels_of(plan.directory.name), COMPONENT: "node"})
         wanted_bytes = bytes_of(resources["limits"]["memory"]) - PAGE_BYTES_MAX
-        return [each for each in pods if bytes_of(memory_limit_of(each)) < wanted_bytes]
+        return [each for each in pods if (limit := memory_limit_of(each)) and bytes_of(limit) < wanted_bytes]
 
     async def _fit(self, plan: PodPlan, small: list[Object], resources: Object) -> None:
         """Raises the memory limit of pods, and waits until it is in force. A lower one needs a restart."""
@@ -185,7 +179,7 @@ class Upkeep:
     async def _enlarge(self, plan: PodPlan, pod: Object, resources: Object) -> None:
         name = pod["metadata"]["name"]
         try:
-            await self._api.resize(name, pod["spec"]["containers"][0]["name"], resources)
+            await self._api.resize(name, container_of(pod["spec"])["name"], resources)
         except ApiError as error:
             if not plan.replicas or error.status != 404:
                 raise

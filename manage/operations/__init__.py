@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Final
 
+from deploy.local.plan import PlanError
 from manage.group_reconciler import GroupReconciler
 from manage.groups import cluster_ids
 from manage.operations import (
@@ -31,8 +32,9 @@ from manage.operations import (
     users,
 )
 from manage.operations.fields import Arguments, check_all_read, check_offered
+from manage.operations.node_checks import problem_of
 from manage.operations.request import Handler, Request
-from manage.wire.faults import Fault, bad_value
+from manage.wire.faults import Fault, bad_combination, bad_value
 from manage.wire.model import Values
 
 _MODULES: Final = {
@@ -75,17 +77,31 @@ def perform(
         or (operation == "CreateCacheCluster" and not values.get("ReplicationGroupId"))
     ):
         raise bad_value(f"{region} has only replication groups: use the region {reconciler.settings.region}")
-    names_nodes = service == "elasticache" and operation.startswith(("Create", "Increase", "Modify"))
-    groups, shared = set(request.state.groups), _shared_ids(request) if names_nodes else set()
+    if service != "elasticache" or not operation.startswith(("Create", "Increase", "Modify", "Reset")):
+        result = handler(request)
+    else:
+        try:
+            result = _change_groups(handler, request)
+        except PlanError as error:  # a Port near the end of the range
+            raise bad_value(str(error)) from None
+    check_all_read(operation, arguments)
+    return result
+
+
+def _change_groups(handler: Handler, request: Request) -> Values | None:
+    """Runs an operation, and refuses it if it gives a group a problem. An older problem can be mended."""
+    state, settings = request.state, request.reconciler.settings
+    problems = {name: problem_of(state, group) for name, group in state.groups.items()}
+    shared = _shared_ids(request)
     result = handler(request)
-    for cluster_id in sorted(_shared_ids(request) - shared) if names_nodes else ():
+    for cluster_id in sorted(_shared_ids(request) - shared):
         raise Fault("CacheClusterAlreadyExistsFault", f"Cache cluster {cluster_id} already exists.")
-    for directory in map(reconciler.settings.group_directory, request.state.groups.keys() - groups):
+    for directory in map(settings.group_directory, state.groups.keys() - problems):
         if directory.exists():  # the new group would take these files over, and its deletion would erase them
             raise bad_value(f"{directory} exists, and the manager's state does not list it: move it away")
-    if operation.startswith("Modify"):
-        updates.check_parameters_known(request)
-    check_all_read(operation, arguments)
+    for name, group in state.groups.items():
+        if not problems.get(name) and (problem := problem_of(state, group)):
+            raise bad_combination(f"{name}: {problem}")
     return result
 
 

@@ -44,11 +44,7 @@ def _is_ours(request: Request) -> bool:
 
 
 def _target(request: Request) -> ScalableTarget:
-    """The one that a request names.
-
-    Raises:
-        Fault: there is none.
-    """
+    """The one that a request names. Raises a Fault if there is none."""
     key = target_key(request.text("ResourceId"), request.text("ScalableDimension"))
     if not _is_ours(request) or key not in request.state.scalable_targets:
         raise Fault(

@@ -9,8 +9,8 @@ from deploy.local.plan import MEMCACHED
 from manage.groups import CacheNode, clusters_of, joining_members, members_of, plan_of
 from manage.operations.creation import MEMCACHED_NODES_MAX, cache_cluster
 from manage.operations.replicas import add_replica, remove_replica
-from manage.operations.replication_groups import change, change_token, end, find_group, want_snapshot
-from manage.operations.request import Handlers, Request, check_available, new_id, read_tags
+from manage.operations.replication_groups import change, change_access, end, find_group, want_snapshot
+from manage.operations.request import Handlers, Request, check_available, check_changeable, new_id, read_tags
 from manage.operations.responses import cache_cluster as response
 from manage.state import Group, Restart
 from manage.wire.faults import Fault, bad_combination, bad_value
@@ -90,8 +90,11 @@ def modify(request: Request) -> Values:
             "InvalidCacheClusterStateFault",
             f"{members[0].id} belongs to the replication group {group.id}: modify the group instead",
         )
-    check_available(group, "InvalidCacheClusterStateFault", or_failed=True)
-    change_token(request, group)
+    if group.target is not None or "NumCacheNodes" in request.arguments or group.failure:
+        check_available(group, "InvalidCacheClusterStateFault", or_failed=True)
+    else:
+        check_changeable(request, group, "InvalidCacheClusterStateFault")
+    change_access(request, group)
     _resize(request, group, members)
     change(request, group)
     request.reconciler.settle(group)

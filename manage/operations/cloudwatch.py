@@ -186,12 +186,8 @@ def _tagged(request: Request) -> str:
 
 
 def describe_alarms(request: Request) -> Values:
-    names, prefix, state = (
-        request.list("AlarmNames"),
-        request.text("AlarmNamePrefix"),
-        request.text("StateValue"),
-    )
-    action = request.text("ActionPrefix")
+    names, prefix = request.list("AlarmNames"), request.text("AlarmNamePrefix")
+    state, action = request.text("StateValue"), request.text("ActionPrefix")
     found = [
         alarm
         for alarm in request.state.alarms.values()
@@ -205,24 +201,8 @@ def describe_alarms(request: Request) -> Values:
 
 
 def describe_for_metric(request: Request) -> Values:
-    wanted = {
-        key: request.arguments[key]
-        for key in (
-            "MetricName",
-            "Namespace",
-            "Dimensions",
-            "Period",
-            "Statistic",
-            "ExtendedStatistic",
-            "Unit",
-        )
-        if key in request.arguments
-    }
-    found = [
-        alarm
-        for alarm in request.state.alarms.values()
-        if all(alarm.wanted.get(key) == value for key, value in wanted.items())
-    ]
+    wanted = {key: request.arguments[key] for key in _KEPT if key in request.arguments}
+    found = [each for each in request.state.alarms.values() if wanted.items() <= each.wanted.items()]
     return {"MetricAlarms": [_describe(request, each) for each in found]}
 
 
@@ -267,13 +247,7 @@ def change_state(request: Request, alarm: MetricAlarm, state: Any, reason: str) 
         "Trigger": {name: value for name, value in alarm.wanted.items() if not name.endswith("Actions")},
     }
     for arn in alarm.wanted.get(key, ()):
-        publish(
-            request.state,
-            request.now_s,
-            arn,
-            f"{state}: {alarm.name!r} in {request.reconciler.settings.region}",
-            message,
-        )
+        publish(request.state, request.now_s, arn, f"{state}: {alarm.name!r} in {message['Region']}", message)
         _note(request, alarm.name, "Action", f"Successfully executed action {arn}")
 
 

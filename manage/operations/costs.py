@@ -129,12 +129,10 @@ def _lines(request: Request, prices: Prices, start: date, end: date) -> Iterator
 
 
 def _dimensions(kind: str, what: str, request: Request, owner: str = "") -> dict[str, str]:
-    usage = {"node": f"NodeUsage:{what}", "backup": "BackupUsage", "traffic": "DataTransfer-Regional-Bytes"}[
-        kind
-    ]
+    usage = {"node": f"NodeUsage:{what}", "backup": "BackupUsage", "traffic": "DataTransfer-Regional-Bytes"}
     return {
         "SERVICE": SERVICE,
-        "USAGE_TYPE": usage,
+        "USAGE_TYPE": usage[kind],
         "INSTANCE_TYPE": what or "NoInstanceType",
         "REGION": request.reconciler.settings.region,
         "RESOURCE_ID": owner,

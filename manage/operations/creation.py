@@ -40,11 +40,7 @@ _TOKEN: Final = re.compile(r"[!-~]{16,128}")
 
 
 def replication_group(request: Request, group_id: str) -> Group:
-    """The group that CreateReplicationGroup asks for.
-
-    Raises:
-        Fault: the request is invalid.
-    """
+    """The group that CreateReplicationGroup asks for. Raises a Fault if the request is invalid."""
     source = _source(request)
     version = _version(request, source)
     if version.engine == MEMCACHED:
@@ -356,7 +352,9 @@ def _zones(request: Request) -> list[str]:
 
 
 def find_snapshot(request: Request, name: str) -> Snapshot:
-    return find_in(request.state.snapshots, name, "SnapshotNotFoundFault", "Snapshot")
+    if (snapshot := request.state.snapshot_named(name)) is None:
+        raise Fault("SnapshotNotFoundFault", f"Snapshot {name} not found.")
+    return snapshot
 
 
 def _source(request: Request) -> Snapshot | None:
@@ -389,11 +387,7 @@ def _restore(request: Request, source: Snapshot | None) -> list[str]:
 
 
 def settle_place(request: Request, group: Group) -> None:
-    """Finds a block of addresses for a new group.
-
-    Raises:
-        Fault: there is none, or no memory.
-    """
+    """Finds a block of addresses for a new group. Raises a Fault if there is none, or no memory."""
     reconciler = request.reconciler
     needed = group.shards * (1 + group.replicas)
     if reconciler.machine.free_memory_bytes() < (needed + 2) * PROCESS_BYTES:
@@ -410,9 +404,7 @@ def settle_place(request: Request, group: Group) -> None:
         group.place = place
         plan = plan_of(group, reconciler.settings)
         if all(reconciler.machine.can_listen(*member.address) for member in members_of(group, plan)):
-            if (
-                reconciler.settings.kubernetes is not None
-            ):  # pods assign their own roles, so names follow the observed state
+            if reconciler.settings.kubernetes is not None:  # pods choose their roles, and names follow them
                 group.ports = list(plan.node_ports)
             return
     raise Fault(

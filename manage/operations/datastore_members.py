@@ -7,7 +7,7 @@ from typing import Final
 from manage.catalogue import CATALOGUE
 from manage.following import UNKNOWN, members_of_datastore
 from manage.operations.creation import find_parameter_group, replication_group
-from manage.operations.request import Request, check_available
+from manage.operations.request import Request, check_available, find_in
 from manage.state import GlobalDatastore, Group
 from manage.wire.faults import Fault, bad_combination, bad_value
 
@@ -16,10 +16,8 @@ WRONG_STATE: Final = "InvalidGlobalReplicationGroupStateFault"
 
 def find_datastore(request: Request) -> GlobalDatastore:
     """The one that the request names. Raises a Fault if there is none."""
-    name = request.name("GlobalReplicationGroupId")
-    if name not in request.state.datastores:
-        raise Fault("GlobalReplicationGroupNotFoundFault", f"Global replication group {name} not found.")
-    return request.state.datastores[name]
+    name, fault = request.name("GlobalReplicationGroupId"), "GlobalReplicationGroupNotFoundFault"
+    return find_in(request.state.datastores, name, fault, "Global replication group")
 
 
 def check_can_follow(request: Request) -> None:

@@ -73,10 +73,16 @@ def modify(request: Request) -> Values:
     group = _own(request)
     if not request.list("ParameterNameValues"):
         raise bad_value("ParameterNameValues is empty: specify at least one parameter")
-    wanted = group.values
+    wanted, given = group.values, dict[str, str]()
     for each in request.list("ParameterNameValues"):
         name, value = each.get("ParameterName", ""), each.get("ParameterValue", "")
         known, normal = checked(name, value, group.family)
+        if known == "namespace" and given.get(known):  # each entry defines another one
+            value = f"{given[known]} ; {value}"
+            checked(name, value, group.family)
+        elif checked(name, given.get(known, value), group.family)[1] != normal:
+            raise bad_combination(f"ParameterNameValues has {name} twice: give it one value")
+        given[known] = value
         # Kept as it was written: Terraform compares the text.
         wanted = _without(wanted, group.family, [known]) | {name: normal if known == CLUSTER else value}
     _keep_mode(request, group, wanted)

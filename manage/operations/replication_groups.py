@@ -7,14 +7,15 @@ from typing import Final
 from deploy.local.plan import MEMCACHED, REPLICAS_MAX, SHARDS_MAX
 from manage.catalogue import CATALOGUE
 from manage.groups import (
+    DEFAULT_USER,
     cluster_ids,
-    is_open,
     members_of,
     node_group_id,
     outlives_restart,
     password_hash,
     plan_of,
     primary_of,
+    users_of,
 )
 from manage.operations.creation import (
     check_cluster_mode,
@@ -29,8 +30,7 @@ from manage.operations.creation import (
 )
 from manage.operations.datastore_members import check_not_member, secondary_group
 from manage.operations.replicas import check_replica_count, remove_replica
-from manage.operations.request import Handlers, Request, check_available, new_id
-from manage.operations.responses import UNOBSERVED
+from manage.operations.request import Handlers, Request, check_available, check_changeable, new_id
 from manage.operations.responses import replication_group as response
 from manage.parameters import CLUSTER
 from manage.settings import SCALED_NODES_MAX
@@ -44,11 +44,7 @@ TOKENS_MAX: Final = 2  # the new one and the one before
 
 
 def find_group(request: Request, name: str = "ReplicationGroupId") -> Group:
-    """The replication group that a request names.
-
-    Raises:
-        Fault: there is none.
-    """
+    """The replication group that a request names. Raises a Fault if there is none."""
     group_id = request.text(name).lower()
     group = request.state.groups.get(group_id)
     if group is None or not group.is_replication_group:
@@ -60,6 +56,15 @@ def available_group(request: Request, name: str = "ReplicationGroupId") -> Group
     """Like `find_group`, but the group must be available."""
     group = find_group(request, name)
     check_available(group, "InvalidReplicationGroupStateFault", f"Replication group {group.id}")
+    return group
+
+
+def _changeable_group(request: Request) -> Group:
+    """Like `available_group`, but it may be stuck, unless another kind of change is under way."""
+    group = find_group(request)
+    if group.joining or group.departing or group.migration or group.tls_target is not None:
+        return available_group(request)
+    check_changeable(request, group, "InvalidReplicationGroupStateFault", f"Replication group {group.id}")
     return group
 
 
@@ -91,10 +96,8 @@ def describe(request: Request) -> Values:
 
 
 def modify(request: Request) -> Values:
-    group = find_group(request)
-    only_type = request.arguments.keys() - {"ReplicationGroupId", "ApplyImmediately"} == {"CacheNodeType"}
-    if not (only_type and request.reconciler.cannot_scale_in(group)):
-        available_group(request)
+    needs_all_nodes = any(each.startswith(("Transit", "Primary")) for each in request.arguments)
+    group = available_group(request) if needs_all_nodes else _changeable_group(request)
     shared = group.node_type, group.engine, group.engine_version
     change(request, group)
     if shared != (group.node_type, group.engine, group.engine_version):
@@ -106,8 +109,7 @@ def modify(request: Request) -> Values:
     check_cluster_mode(request, group.cluster_mode, "to change it, create another group from a snapshot")
     group.durability = request.text("Durability", group.durability)
     check_replica_count(group, group.replicas)
-    _change_users(request, group)
-    change_token(request, group)
+    change_access(request, group)
     _change_encryption(request, group)
     if request.text("PrimaryClusterId"):
         _promote(request, group, request.name("PrimaryClusterId"))
@@ -184,37 +186,39 @@ def change_engine(request: Request, group: Group, wanted: str) -> None:
     group.engine_version = wanted or version.version
 
 
-def _change_users(request: Request, group: Group) -> None:
+def change_access(request: Request, group: Group) -> None:
+    """User groups and tokens. ROTATE keeps the previous token valid, and SET does not. DELETE needs none."""
+    token, strategy = request.text("AuthToken"), request.text("AuthTokenUpdateStrategy")
+    was_open = group.token_optional or not group.tokens
+    if group.user_groups:
+        was_open = DEFAULT_USER in users_of(request.state, group)
     added = [user_group(request, name) for name in request.list("UserGroupIdsToAdd")]
     removed = set(map(str.lower, request.list("UserGroupIdsToRemove")))
     if request.flag("RemoveUserGroups"):
         removed |= set(group.user_groups)
-    if added and group.tokens and request.text("AuthTokenUpdateStrategy") != "DELETE":
+    if added and group.tokens and strategy != "DELETE":
         raise bad_combination("the group has an AuthToken: remove it with AuthTokenUpdateStrategy DELETE")
-    group.user_groups = [each for each in dict.fromkeys([*group.user_groups, *added]) if each not in removed]
-
-
-def change_token(request: Request, group: Group) -> None:
-    """ROTATE accepts the new and the previous token, SET only the new one. DELETE requires none."""
-    token, strategy = request.text("AuthToken"), request.text("AuthTokenUpdateStrategy", "ROTATE")
+    group.user_groups = list(
+        dict.fromkeys([*(each for each in group.user_groups if each not in removed), *added])
+    )
     if strategy == "DELETE":
         if token:
             raise bad_combination("AuthTokenUpdateStrategy DELETE takes no AuthToken: use SET or ROTATE")
         group.tokens, group.tokens_s, group.token_optional = [], 0.0, False
-        return
-    if not token:
-        return
-    check_token(token, group)
-    if group.user_groups:
-        raise bad_combination(
-            "a group with UserGroupIds cannot have an AuthToken: its users have their own passwords"
-        )
-    new = password_hash(token)
-    before = [each for each in group.tokens if each != new]
-    # Having no password is the state before the first token, and lasts as long as an old token would.
-    group.token_optional = strategy != "SET" and not before and group.told is not None and is_open(group.told)
-    group.tokens = [new] if strategy == "SET" else [*before, new][-TOKENS_MAX:]
-    group.tokens_s = request.now_s
+    elif token:
+        check_token(token, group)
+        if group.user_groups:
+            raise bad_combination(
+                "a group with UserGroupIds cannot have an AuthToken: its users have their own passwords"
+            )
+        before = [each for each in group.tokens if each != password_hash(token) and strategy != "SET"]
+        # Having no password is the state before the first token, and lasts as long as an old token would.
+        group.token_optional = was_open and strategy != "SET" and not before
+        group.tokens, group.tokens_s = [*before, password_hash(token)][-TOKENS_MAX:], request.now_s
+    elif strategy == "SET" and group.tokens:  # it ends a rotation
+        group.tokens, group.tokens_s, group.token_optional = group.tokens[-1:], request.now_s, False
+    elif strategy == "SET":  # ROTATE is the default, which clients may send with any request
+        raise bad_combination("AuthTokenUpdateStrategy SET needs an AuthToken")
 
 
 def _promote(request: Request, group: Group, member_id: str) -> None:
@@ -235,9 +239,7 @@ def delete(request: Request) -> Values:
 
 def end(request: Request, group: Group, snapshot: str, fault: str, subject: str = "") -> None:
     """Deletes a group, after its last snapshot if one is named. See `check_available` for the rest."""
-    troubles = request.reconciler.observed.get(group.id, UNOBSERVED).troubles
-    may_never_settle = troubles or group.id in request.reconciler.failed
-    if snapshot or not may_never_settle or group.status not in ("creating", "modifying"):
+    if snapshot or not request.reconciler.may_never_settle(group):
         check_available(group, fault, subject, or_failed=True)
     if snapshot:
         want_snapshot(request, group, snapshot)
@@ -245,19 +247,24 @@ def end(request: Request, group: Group, snapshot: str, fault: str, subject: str 
     request.reconciler.settle(group)
 
 
-def claim_snapshot_name(request: Request, name: str) -> None:
-    """Raises a Fault if the name is taken. A failed snapshot gives way, so a request can be repeated."""
-    if name not in request.state.snapshots:
-        return
-    if request.state.snapshots[name].status != "failed":
-        raise Fault("SnapshotAlreadyExistsFault", f"Snapshot {name} already exists.")
-    request.state.forget_snapshot(name)
+def claim_snapshot_name(request: Request, name: str, field: str, group: Group) -> str:
+    """The name to store. Raises a Fault if it is taken. A failed snapshot gives way to a repeated request."""
+    if (known := request.state.snapshot_named(name)) is not None:
+        if known.status != "failed":
+            raise snapshot_fault(group, "SnapshotAlreadyExistsFault", f"Snapshot {name} already exists.")
+        request.state.forget_snapshot(known.name)
+    lowercase = new_id(name, field, 255)
+    return lowercase if group.serverless else name
+
+
+def snapshot_fault(group: Group, name: str, message: str) -> Fault:
+    """The snapshots of serverless caches have errors of their own."""
+    return Fault(name.replace("Snapshot", "ServerlessCacheSnapshot") if group.serverless else name, message)
 
 
 def want_snapshot(request: Request, group: Group, name: str) -> Snapshot:
     """A new snapshot, which is taken as soon as the group is healthy."""
-    claim_snapshot_name(request, name)
-    new_id(name, "SnapshotName", 255)
+    name = claim_snapshot_name(request, name, "SnapshotName", group)
     if group.engine == MEMCACHED:
         raise Fault("SnapshotFeatureNotSupportedFault", "memcached has no snapshots")
     if not group.formed:
@@ -316,7 +323,7 @@ def scale(request: Request, group: Group, shards: int, replicas: int) -> Values:
     """Begins to give a group another shape."""
     if not request.flag("ApplyImmediately"):
         raise bad_value("ApplyImmediately must be true: scaling begins at once")
-    if (shards, replicas) == (group.shards, group.replicas):
+    if (shards, replicas) == (group.target or (group.shards, group.replicas)):
         text = f"{group.id} has {shards} node groups with {replicas} replicas already"
         raise Fault("NoOperationFault", text)
     if not 0 <= replicas <= REPLICAS_MAX or not 1 <= shards <= SHARDS_MAX:
@@ -332,7 +339,7 @@ def scale(request: Request, group: Group, shards: int, replicas: int) -> Values:
 
 def change_replicas(request: Request, *, more: bool) -> Values:
     """IncreaseReplicaCount and DecreaseReplicaCount."""
-    group = available_group(request)
+    group = _changeable_group(request)
     if request.list("ReplicasToRemove"):
         if not request.flag("ApplyImmediately"):
             raise bad_value("ApplyImmediately must be true: scaling begins at once")
@@ -352,14 +359,15 @@ def change_replicas(request: Request, *, more: bool) -> Values:
             "specify one NewReplicaCount: all node groups must have the same number of replicas"
         )
     (count,) = counts
-    if count != group.replicas and (count > group.replicas) != more:
-        raise bad_value(f"NewReplicaCount is {count}, and there are {group.replicas} replicas")
-    return scale(request, group, group.shards, count)
+    shards, replicas = group.target or (group.shards, group.replicas)
+    if count != replicas and (count > replicas) != more:
+        raise bad_value(f"NewReplicaCount is {count}, and there are {replicas} replicas")
+    return scale(request, group, shards, count)
 
 
 def change_shards(request: Request) -> Values:
     """ModifyReplicationGroupShardConfiguration."""
-    group = available_group(request)
+    group = _changeable_group(request)
     check_not_member(group, "change the node groups of the datastore")
     if not group.cluster_mode:
         raise bad_combination(f"cluster mode of {group.id} is disabled, so it has one node group")
@@ -371,7 +379,7 @@ def change_shards(request: Request) -> Values:
         removed = set(names) - set(request.list("NodeGroupsToRetain"))
     if removed and removed != going:
         raise bad_value(f"only the last node groups can be removed: {', '.join(sorted(going)) or 'none'}")
-    return scale(request, group, count, group.replicas)
+    return scale(request, group, count, group.target[1] if group.target else group.replicas)
 
 
 HANDLERS: Final[Handlers] = {

@@ -85,6 +85,12 @@ def check_available(group: Group, fault: str, subject: str = "", *, or_failed: b
         raise Fault(fault, f"{subject or group.id} is {group.status}: wait until it is available{why}")
 
 
+def check_changeable(request: Request, group: Group, fault: str, subject: str = "") -> None:
+    """Like `check_available`, but a group that is stuck takes requests: they may be the cure."""
+    if not (group.formed and request.reconciler.may_never_settle(group)):
+        check_available(group, fault, subject)
+
+
 def find_in(table: Mapping[str, T], name: str, fault: str, noun: str) -> T:
     """The resource of this name. Raises that Fault if there is none."""
     if name not in table:
@@ -93,11 +99,7 @@ def find_in(table: Mapping[str, T], name: str, fault: str, noun: str) -> T:
 
 
 def new_id(text: str, parameter: str, longest: int) -> str:
-    """A name as AWS keeps it: in lowercase.
-
-    Raises:
-        Fault: it cannot be one.
-    """
+    """A name as AWS keeps it: in lowercase. Raises a Fault if it cannot be one."""
     name = text.lower()
     if not _ID.fullmatch(name) or len(name) > longest:
         raise bad_value(
@@ -108,10 +110,7 @@ def new_id(text: str, parameter: str, longest: int) -> str:
 
 
 def read_tags(tags: Sequence[Any]) -> dict[str, str]:
-    """
-    Raises:
-        Fault: one has no key, or a key comes twice.
-    """
+    """Raises a Fault if one has no key, or a key comes twice."""
     if isinstance(tags, dict):  # as Application Auto Scaling writes them
         return dict(tags)
     found: dict[str, str] = {}

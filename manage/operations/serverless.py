@@ -6,14 +6,15 @@ between which it scales.
 
 from __future__ import annotations
 
+import math
 from dataclasses import replace
 from typing import Any, Final
 
-from manage.catalogue import CATALOGUE
-from manage.groups import READER_OFFSET, plan_of
+from manage.catalogue import CATALOGUE, GIB
+from manage.groups import READER_OFFSET, plan_of, wanted_of
 from manage.operations.creation import checked_window, replication_group, set_options, user_group
 from manage.operations.replication_groups import change_engine, end, want_snapshot
-from manage.operations.request import Handlers, Request, check_available, moment, new_id
+from manage.operations.request import Handlers, Request, check_available, check_changeable, moment, new_id
 from manage.operations.responses import encryption, endpoint
 from manage.operations.snapshots import copy_snapshot, remove_snapshot, want_export
 from manage.scaling import NODE_GROUPS, SERVERLESS, target_key
@@ -63,12 +64,6 @@ def _find(request: Request) -> Group:
     group = request.state.groups.get(name)
     if group is None or not group.serverless:
         raise Fault("ServerlessCacheNotFoundFault", f"Serverless cache {name} not found.")
-    return group
-
-
-def _available(request: Request) -> Group:
-    group = _find(request)
-    check_available(group, "InvalidServerlessCacheStateFault")
     return group
 
 
@@ -137,10 +132,9 @@ def _limit(request: Request, group: Group) -> None:
             " Minimum <= Maximum"
         )
     group.usage_limits = limits
-    least, most = (
-        max(1, min(NODE_GROUPS_MAX, -int(-gb // CATALOGUE.node_types[NODE_TYPE])))
-        for gb in (least_gb, most_gb)
-    )
+    share_gb = int(wanted_of(request.state, group).parameters["maxmemory"]) / GIB
+    most = min(NODE_GROUPS_MAX, math.ceil(most_gb / CATALOGUE.node_types[NODE_TYPE]))
+    least = max(1, min(most, math.ceil(least_gb / share_gb)))
     resource = f"{SERVERLESS}{group.id}"
     target = ScalableTarget(resource, NODE_GROUPS, least, most, request.now_s)
     target.policies = {
@@ -153,15 +147,13 @@ def _limit(request: Request, group: Group) -> None:
 def describe(request: Request) -> Values:
     if request.text("ServerlessCacheName"):
         return {"ServerlessCaches": [_describe(request, _find(request))]}
-    return {
-        "ServerlessCaches": [
-            _describe(request, each) for each in request.state.groups.values() if each.serverless
-        ]
-    }
+    found = [each for each in request.state.groups.values() if each.serverless]
+    return {"ServerlessCaches": [_describe(request, each) for each in found]}
 
 
 def modify(request: Request) -> Values:
-    group = _available(request)
+    group = _find(request)
+    check_changeable(request, group, "InvalidServerlessCacheStateFault")
     change_engine(request, group, _version_of(request, request.name("Engine", group.engine)))
     group.description = request.text("Description", group.description)
     set_options(request, group)
@@ -204,14 +196,15 @@ def _describe_snapshot(request: Request, snapshot: Snapshot) -> Values:
 
 
 def _snapshot(request: Request, parameter: str = "ServerlessCacheSnapshotName") -> Snapshot:
-    snapshot = request.state.snapshots.get(request.text(parameter))
+    snapshot = request.state.snapshot_named(request.text(parameter))
     if snapshot is None or not snapshot.group.serverless:
         raise Fault("ServerlessCacheSnapshotNotFoundFault", f"Snapshot {request.text(parameter)} not found.")
     return snapshot
 
 
 def create_snapshot(request: Request) -> Values:
-    group = _available(request)
+    group = _find(request)
+    check_available(group, "InvalidServerlessCacheStateFault")
     snapshot = want_snapshot(request, group, request.text("ServerlessCacheSnapshotName"))
     request.tag("serverlesssnapshot", snapshot.name)
     request.reconciler.settle(group)

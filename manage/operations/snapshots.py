@@ -10,11 +10,17 @@ from manage.catalogue import CATALOGUE, GIB
 from manage.groups import members_of, node_group_id, plan_of
 from manage.operations.cache_clusters import find_cluster
 from manage.operations.creation import find_snapshot
-from manage.operations.replication_groups import claim_snapshot_name, find_group, snapshot_key, want_snapshot
-from manage.operations.request import Handlers, Request, check_available, moment, new_id
+from manage.operations.replication_groups import (
+    claim_snapshot_name,
+    find_group,
+    snapshot_fault,
+    snapshot_key,
+    want_snapshot,
+)
+from manage.operations.request import Handlers, Request, check_available, moment
 from manage.snapshots import new_folder
 from manage.state import Group, Snapshot
-from manage.wire.faults import Fault, bad_combination, bad_value
+from manage.wire.faults import bad_combination, bad_value
 from manage.wire.model import Values
 
 MIB: Final = 1 << 20
@@ -103,10 +109,7 @@ def want_export(request: Request, source: Snapshot, bucket: str, name: str) -> N
         raise bad_value(
             f"to export to the bucket {bucket}, start the manager with --s3 (docs/operate/elasticache-api.md)"
         )
-    if source.shown_status != "available":
-        raise Fault(
-            "InvalidSnapshotStateFault", f"Snapshot {source.name} is {source.shown_status}, not available"
-        )
+    _check_status(source, source.shown_status)
     if not name:
         raise bad_value("TargetSnapshotName is empty")
     url = str(export_url(bucket, name))
@@ -115,12 +118,16 @@ def want_export(request: Request, source: Snapshot, bucket: str, name: str) -> N
     source.export = url
 
 
+def _check_status(snapshot: Snapshot, status: str) -> None:
+    if status != "available":
+        text = f"Snapshot {snapshot.name} is {status}, not available"
+        raise snapshot_fault(snapshot.group, "InvalidSnapshotStateFault", text)
+
+
 def copy_snapshot(request: Request, source: Snapshot, name: str) -> Snapshot:
     """Requests a copy of a snapshot."""
-    if source.status != "available":
-        raise Fault("InvalidSnapshotStateFault", f"Snapshot {source.name} is {source.status}, not available")
-    claim_snapshot_name(request, name)
-    new_id(name, "TargetSnapshotName", 255)
+    _check_status(source, source.status)
+    name = claim_snapshot_name(request, name, "TargetSnapshotName", source.group)
     folder = new_folder(name, request.now_s)
     made = replace(
         source, name=name, folder=folder, source="manual", status="creating", copy_of=source.folder, export=""
@@ -137,12 +144,8 @@ def describe(request: Request) -> Values:
         found = [each for each in request.state.snapshots.values() if not each.group.serverless]
     if group_id := request.text("ReplicationGroupId"):
         found = [each for each in found if each.group.id == group_id.lower() and not each.group.alone]
-    if cluster_id := request.text("CacheClusterId"):
-        found = [
-            each
-            for each in found
-            if cluster_id.lower() == (each.group.id if each.group.alone else each.member)
-        ]
+    if cluster_id := request.name("CacheClusterId"):
+        found = [each for each in found if cluster_id == (each.group.id if each.group.alone else each.member)]
     if source := request.text("SnapshotSource"):
         wanted = {"system": "automated", "user": "manual"}.get(source)
         if wanted is None:
@@ -159,12 +162,8 @@ def delete(request: Request) -> Values:
 
 def remove_snapshot(request: Request, snapshot: Snapshot) -> None:
     """Forgets it; its files go soon after."""
-    if snapshot.status == "creating" or snapshot.export:
-        doing = "exported" if snapshot.export else "created"
-        raise Fault(
-            "InvalidSnapshotStateFault",
-            f"Snapshot {snapshot.name} is being {doing}: wait until it is available",
-        )
+    if snapshot.status != "failed":
+        _check_status(snapshot, snapshot.shown_status)
     request.state.forget_snapshot(snapshot.name)
 
 

@@ -91,10 +91,11 @@ def attributes(request: Request) -> Values:
 
 def subscribe(request: Request) -> Values:
     topic = _topic(request)
-    if request.text("Protocol") != "http":
-        raise _invalid("Protocol: choose http; besides, each topic has a file in DIR/topics")
+    if request.text("Protocol") not in ("http", "https"):
+        raise _invalid("Protocol: choose http or https; besides, each topic has a file in DIR/topics")
     try:
-        check_endpoint(request.text("Endpoint"))
+        if check_endpoint(request.text("Endpoint"))[0] != request.text("Protocol"):
+            raise _invalid(f"Endpoint must begin with {request.text('Protocol')}://")
     except BadEndpoint as error:
         raise _invalid(f"Endpoint: {error}") from None
     known = next((each for each in topic.subscriptions if each.endpoint == request.text("Endpoint")), None)
@@ -171,11 +172,8 @@ def _describe(request: Request, topic: Topic) -> list[Values]:
 
 
 def list_subscriptions(request: Request) -> Values:
-    return {
-        "Subscriptions": [
-            each for topic in request.state.topics.values() for each in _describe(request, topic)
-        ]
-    }
+    topics = request.state.topics.values()
+    return {"Subscriptions": [each for topic in topics for each in _describe(request, topic)]}
 
 
 def send(request: Request) -> Values:

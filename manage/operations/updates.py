@@ -8,48 +8,21 @@ from __future__ import annotations
 
 from typing import Final
 
-from manage.groups import wanted_of
 from manage.maintenance import outdated_processes
 from manage.operations.request import Handlers, Request
 from manage.operations.responses import UNOBSERVED
 from manage.state import Group
 from manage.wire.faults import Fault, bad_combination
 from manage.wire.model import Values
-from node.config.module_parameters import MODULE_PARAMETERS
-from node.config.redis_conf import NEWER_IGNORED, NEWER_MOOT, NEWER_NOT_THERE
-from node.version import GRAPEVINE_VERSION, is_at_least
+from node.version import GRAPEVINE_VERSION
 
 UPDATE: Final = f"grapevine-{GRAPEVINE_VERSION}"
-NEW_PARAMETERS: Final = {  # that versions before 0.6 may lack
-    *("accept-unneeded-auth", "close-on-replica-write", "rename-commands", "missing-copy-timeout-ms"),
-    *("cluster-databases", "hide-user-data-from-log"),
-    *("max-new-connections-per-cycle", "max-new-tls-connections-per-cycle"),
-    *("commandlog-large-reply-max-len", "commandlog-large-request-max-len"),
-    *("commandlog-reply-larger-than", "commandlog-request-larger-than"),
-    *("import-mode", "log-format", "rdb-dialect", "stream-idmp-duration", "stream-idmp-maxsize"),
-    *(parameter.name for parameter in MODULE_PARAMETERS),
-    *(each.name for group in (*NEWER_MOOT, *NEWER_IGNORED, *NEWER_NOT_THERE) for each in group.parameters),
-}
 _ABOUT: Final = {
     "ServiceUpdateName": UPDATE,
     "ServiceUpdateSeverity": "medium",
     "ServiceUpdateStatus": "available",
     "ServiceUpdateType": "security-update",
 }
-
-
-def check_parameters_known(request: Request) -> None:
-    """Raises a Fault if a group is to get a parameter that its processes are too old to start with."""
-    for group in request.state.groups.values():
-        observed = request.reconciler.observed.get(group.id, UNOBSERVED)
-        versions = [each.version for each in (*observed.nodes.values(), *observed.routers.values())]
-        if group.told is None or all(each and is_at_least(each, (0, 6)) for each in versions):
-            continue
-        added = wanted_of(request.state, group).parameters.keys() - group.told.parameters.keys()
-        if unknown := NEW_PARAMETERS & added:
-            raise bad_combination(
-                f"the nodes of {group.id} need {UPDATE} for {min(unknown)}: see BatchApplyUpdateAction"
-            )
 
 
 def describe_updates(request: Request) -> Values:
@@ -97,18 +70,11 @@ def _switch(request: Request, *, updating: bool) -> Values:
     for group_id in ids:
         group = request.state.groups.get(group_id.lower())
         if group is None:
-            refused.append(
-                {
-                    "ReplicationGroupId": group_id,
-                    "ServiceUpdateName": UPDATE,
-                    "ErrorType": "ReplicationGroupNotFoundFault",
-                    "ErrorMessage": f"{group_id} not found.",
-                }
-            )
+            error = {"ErrorType": "ReplicationGroupNotFoundFault", "ErrorMessage": f"{group_id} not found."}
+            refused.append({"ReplicationGroupId": group_id, "ServiceUpdateName": UPDATE} | error)
             continue
-        group.updating = updating and bool(
-            outdated_processes(request.reconciler.observed.get(group.id, UNOBSERVED))
-        )
+        observed = request.reconciler.observed.get(group.id, UNOBSERVED)
+        group.updating = updating and bool(outdated_processes(observed))
         status = _status(request, group)[0] if updating else "stopped"
         done.append(_names(group) | {"ServiceUpdateName": UPDATE, "UpdateActionStatus": status})
     return {"ProcessedUpdateActions": done, "UnprocessedUpdateActions": refused}

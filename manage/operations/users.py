@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from gossip.proposal import ChangeRefused
 from manage.groups import DEFAULT, DEFAULT_USER, PROCESS_USER, password_hash
 from manage.operations.request import Handlers, Request, find_in, new_id
 from manage.reserved_commands import without_reserved
 from manage.state import User, UserGroup
 from manage.wire.faults import Fault, bad_combination, bad_value
 from manage.wire.model import Values
+from node.acl.cluster_users import check_name
 from node.acl.rules import Account, CommandCatalogue, RuleError, joined_selectors
 from node.commands import all_commands
 
@@ -21,10 +23,7 @@ _catalogue: Final = CommandCatalogue(list(all_commands()), lambda _name: 0)
 
 
 def find_user(request: Request, user_id: str) -> User:
-    """
-    Raises:
-        Fault: there is none.
-    """
+    """Raises a Fault if there is none."""
     users = {DEFAULT: DEFAULT_USER} | request.state.users
     return find_in(users, user_id.lower(), "UserNotFoundFault", "User")
 
@@ -115,8 +114,12 @@ def create_user(request: Request) -> Values:
     if user_id in request.state.users or user_id == DEFAULT:
         raise Fault("UserAlreadyExistsFault", f"User {user_id} already exists.")
     name = request.text("UserName")
-    if not name or any(char.isspace() or char == "\0" for char in name) or name == PROCESS_USER:
+    if name == PROCESS_USER or name.split() != [name]:
         raise bad_value(f"UserName is {name!r}: choose another one, without spaces")
+    try:
+        check_name(name)
+    except ChangeRefused as reason:
+        raise bad_value(f"UserName: {reason}") from None
     rules = _check_rules(request.text("AccessString"))
     user = User(user_id, name, _engine(request), rules)
     if not _authenticate(request, user):

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 import secrets
+import time
 import uuid
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from datetime import UTC, datetime
@@ -20,7 +21,8 @@ from manage.wire.documents import write_fault as write_document_fault
 from manage.wire.faults import Fault
 from manage.wire.model import AwsService, Values
 from manage.wire.query import read_form, write_fault, write_result
-from manage.wire.signature import check_signature, claimed_region
+from manage.wire.signature import check_signature, claimed
+from node.monitoring.audit_log import REFUSED, AuditLog, command_text
 from node.network.http_server import RawRequest, Response
 
 log = logging.getLogger("grapevine.manage")
@@ -29,6 +31,8 @@ FIELDS_MAX: Final = 10_000
 # Links in SNS messages. Subscribers have no access key: the random token or id in the link is their proof.
 LINKS: Final = ("ConfirmSubscription", "Unsubscribe")
 SNS_VERSION: Final = "2010-03-31"
+# Fields that stay out of the audit log. A webhook has its secret in its URL.
+SECRETS: Final = ("AuthToken", "Passwords", "AuthenticationMode", "Token", "Endpoint", "Message")
 
 Perform: TypeAlias = Callable[[str, str, Values, str], Awaitable[Values | None]]
 """Carries out an operation: service, operation, arguments, region. May raise a Fault."""
@@ -58,6 +62,7 @@ class Dispatcher:
         self._secrets = secrets_of
         self._region = region
         self._other_regions = other_regions
+        self._audit = AuditLog(lambda: time.time_ns() // 1000)
 
     async def answer(self, request: RawRequest) -> Response:
         """Answers a request. Errors have the format that AWS clients expect."""
@@ -104,7 +109,7 @@ class Dispatcher:
             if not is_link:
                 self._check_signature(request, service)
             arguments = read_form(service.operation(operation).input_shape, form)
-            result = await self._carry_out(service, operation, arguments, self._region_of(request))
+            result = await self._carry_out(service, operation, arguments, request)
             return _xml(200, write_result(service, operation, result, request_id))
         except Fault as fault:
             return _xml(*write_fault(service, fault, request_id))
@@ -119,7 +124,7 @@ class Dispatcher:
             self._check_signature(request, service)
             model = service.operation(operation)
             arguments = read_document(kind, model.input_shape, request.body)
-            result = await self._carry_out(service, operation, arguments, self._region_of(request))
+            result = await self._carry_out(service, operation, arguments, request)
             body = write_document(kind, model.output_shape, result)
             return Response(200, CONTENT_TYPES[kind], body, headers)
         except Fault as fault:
@@ -127,8 +132,8 @@ class Dispatcher:
             return Response(status, CONTENT_TYPES[kind], body, headers | more)
 
     def _region_of(self, request: RawRequest) -> str:
-        claimed = claimed_region(request.headers)
-        return claimed if claimed in self._other_regions else self._region
+        _, region = claimed(request.headers)
+        return region if region in self._other_regions else self._region
 
     def _check_signature(self, request: RawRequest, service: AwsService) -> None:
         if self._secrets is not None:
@@ -144,19 +149,28 @@ class Dispatcher:
             )
 
     async def _carry_out(
-        self, service: AwsService, operation: str, arguments: Values, region: str
+        self, service: AwsService, operation: str, arguments: Values, request: RawRequest
     ) -> Values | None:
-        service.check(operation, arguments)
+        result = REFUSED
         try:
-            result = await self._perform(service.name, operation, arguments, region)
+            service.check(operation, arguments)
+            answer = await self._perform(service.name, operation, arguments, self._region_of(request))
+            result = "ok"
         except Fault:
             raise
         except Exception as error:  # a bug of ours must not end the manager, and the client is told
             log.exception("internal error in %s %s", service.name, operation)
-            raise Fault(
-                "InternalFailure", f"internal error in {operation} ({error}): see the manager's log", 500
-            ) from error
-        return result if result is None else service.page(operation, arguments, result)
+            text = f"internal error in {operation} ({error}): see the manager's log"
+            raise Fault("InternalFailure", text, 500) from error
+        finally:
+            if not operation.startswith(("Describe", "List", "Get")):
+                # A link has no signature. The values of a refused request may be misplaced secrets.
+                key = claimed(request.headers)[0] if request.method != "GET" else ""
+                shown = arguments if result == "ok" else {}
+                fields = (f"{name}:{'(redacted)' if name in SECRETS else shown[name]}" for name in shown)
+                user, *words = (each.encode(errors="replace") for each in (key or "-", operation, *fields))
+                self._audit.add(operation, user, request.client, 0, command_text(words), result)
+        return answer if answer is None else service.page(operation, arguments, answer)
 
 
 def _xml(status: int, text: str) -> Response:

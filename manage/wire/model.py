@@ -20,7 +20,7 @@ Shape: TypeAlias = Any  # botocore has no types
 Values: TypeAlias = dict[str, Any]
 
 PAGE: Final = 100
-PAGE_LEAST: Final = 20  # where the model names no limits
+PAGE_LEAST: Final = 20  # of MaxRecords, where the model names no limits
 # What XML 1.0 cannot carry, and AWS refuses.
 _UNPRINTABLE: Final = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
 _session: Final = botocore.session.get_session()
@@ -76,9 +76,10 @@ class AwsService:
             return result
         limit_key = how.get("limit_key", "")
         limit = arguments.get(limit_key, PAGE)
-        shape = self.operation(operation).input_shape
-        if limit_key and "min" not in shape.members[limit_key].metadata and not PAGE_LEAST <= limit <= PAGE:
-            raise bad_value(f"{limit_key} is {limit}: choose {PAGE_LEAST} to {PAGE}")
+        least, most = (PAGE_LEAST, PAGE) if limit_key == "MaxRecords" else (1, (1 << 31) - 1)
+        members = self.operation(operation).input_shape.members
+        if limit_key and "min" not in members[limit_key].metadata and not least <= limit <= most:
+            raise bad_value(f"{limit_key} is {limit}: choose {least} to {most}")
         start = _read_marker(arguments.get(how["input_token"]))
         *path, key = how["result_key"].split(".")
         holder = result

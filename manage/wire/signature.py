@@ -25,10 +25,10 @@ _AUTHORIZATION: Final = re.compile(
 )
 
 
-def claimed_region(headers: Mapping[str, str]) -> str:
-    """The region that a request's signature names, unverified; '' without a signature."""
+def claimed(headers: Mapping[str, str]) -> tuple[str, str]:
+    """The access key and the region that a request's signature names, unverified; '' without a signature."""
     found = _AUTHORIZATION.match(headers.get("authorization", ""))
-    return found[3] if found else ""
+    return (found[1], found[3]) if found else ("", "")
 
 
 def check_signature(
@@ -88,8 +88,8 @@ def check_signature(
     signed = names.split(";")
     if "host" not in signed:
         raise Fault("IncompleteSignature", "the header Host must be signed", 403)
-    claimed = headers.get("x-amz-content-sha256")
-    if claimed is not None and claimed != hashlib.sha256(body).hexdigest():
+    digest = headers.get("x-amz-content-sha256")
+    if digest is not None and digest != hashlib.sha256(body).hexdigest():
         raise Fault("SignatureDoesNotMatch", "X-Amz-Content-SHA256 does not match the body", 403)
     signer = SigV4Auth(Credentials(key, secret), service, region)
     request = AWSRequest(

@@ -217,7 +217,7 @@ class ClusterUsers:
             NoMajority: see Service.propose.
         """
         self._check_versions()
-        _check_name(name)
+        check_name(name)
         if _DATABASE_RULE.search(" ".join(rules)):
             await self._check_database_rules()
         # Even a refused proposal takes a register, so refuse a wrong rule before. Removals need the user.
@@ -247,7 +247,7 @@ class ClusterUsers:
             await self._ask_members("")
         for name in names:
             if name in self._users.accounts:
-                _check_name(name)
+                check_name(name)
         count = 0
         for name in filter(_fits_register, dict.fromkeys(names)):
             is_here = name in self._users.accounts
@@ -397,7 +397,8 @@ def _fits_register(name: str) -> bool:
     return not has_blanks(name) and len(name) <= _NAME_CHARACTERS_MAX and _is_text(name)
 
 
-def _check_name(name: str) -> None:
+def check_name(name: str) -> None:
+    """Raises ChangeRefused unless a cluster can have a user of this name."""
     if has_blanks(name):
         raise ChangeRefused(NO_SPACES)
     if not _fits_register(name):

@@ -94,7 +94,7 @@ class ControlPlane:
     ) -> None:
         self.directory, self.address, self.enter = directory, address, enter
         directory.mkdir(parents=True, exist_ok=True)
-        authority = Authority(directory, "ca")
+        self.authority = authority = Authority(directory, "ca")
         self.ca = authority.file
         self.certificate, self.key = authority.vouch("api", address=API_SERVICE)
         self.accounts, self.accounts_key = authority.vouch("accounts")
@@ -144,6 +144,7 @@ class ControlPlane:
             # No Service may lead to loopback.
             *(["--endpoint-reconciler-type=none"] if loopback else []),
             f"--tls-cert-file={self.certificate}", f"--tls-private-key-file={self.key}",
+            f"--client-ca-file={self.ca}",
             f"--token-auth-file={self.directory}/tokens", "--authorization-mode=Node,RBAC",
             "--service-account-issuer=https://kubernetes.default.svc",
             f"--service-account-signing-key-file={self.accounts_key}",

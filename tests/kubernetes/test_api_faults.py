@@ -13,14 +13,14 @@ import pytest
 
 from client.call import Refused
 from deploy.kubernetes import events, retry
+from deploy.kubernetes.kubeconfig import Kubeconfig
 from deploy.kubernetes.node_zone import LABEL, zone_of_node
 from deploy.kubernetes.retry import ApiError
 from deploy.kubernetes.service_account import ServiceAccount
 from deploy.kubernetes.stateful_set import StatefulSet
-from manage.kubernetes import upkeep
 from manage.kubernetes.api import KubernetesApi
 from manage.kubernetes.plan import PodPlan, name_of
-from manage.kubernetes.pod_state import resources_of
+from manage.kubernetes.pod_state import container_of
 from manage.kubernetes.pods import Pods
 from manage.settings import Kubernetes, ManagerSettings
 from manage.state import AppliedConfig
@@ -36,7 +36,7 @@ CLAIM = "PersistentVolumeClaim"
 
 
 class World:
-    """An API server with the certificates of an old cluster, and both clients."""
+    """An API server with the certificates of an old cluster, and the client with both logins."""
 
     def __init__(self, directory):
         self.directory, self.store = directory, Store("1.35")
@@ -46,7 +46,7 @@ class World:
         self.server = Server(self.store, tls=tls)
         (directory / "namespace").write_text(SPACE)
         self.rotate_token()
-        self.api = KubernetesApi(directory.name, SPACE)
+        self.api = KubernetesApi(Kubeconfig([directory / "kubeconfig"]), SPACE)
         self.add("Pod", "pod", spec={"containers": [{"name": "node"}]})
         self.add(CLAIM, "claim", spec={})
         self.doomed = self.add("Secret", "doomed")
@@ -79,15 +79,11 @@ async def world(tmp_path, monkeypatch):
     world = World(tmp_path)
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
     monkeypatch.setenv("KUBERNETES_SERVICE_PORT", str(world.server.server_port))
-    monkeypatch.setenv("KUBECONFIG", str(tmp_path / "kubeconfig"))
     monkeypatch.setenv("no_proxy", "127.0.0.1")
     monkeypatch.setattr(retry, "BACKOFF_S", 0.001)
     monkeypatch.setattr(retry, "RETRY_AFTER_MAX_S", 0.03)
     world.account = ServiceAccount(tmp_path)
-    await world.api.open()
     yield world
-    if session := world.api._api._session:  # kr8s has none after a login that a timeout has cancelled
-        await session.aclose()
     world.server.shutdown()
     world.server.server_close()
 
@@ -105,11 +101,6 @@ async def account_create(world):
     assert len(world.store.all("Event")) == 1
 
 
-async def api_open(world):
-    await world.api.open()
-    assert world.server.requests[-1].startswith("GET /version")
-
-
 async def api_list(world):
     assert await world.api.list("Pod", {}) == [world.stored("Pod", "pod")]
 
@@ -125,7 +116,7 @@ async def api_apply(world):
 
 async def api_resize(world):
     await world.api.resize("pod", "node", {"limits": {"memory": "2Gi"}})
-    assert resources_of(world.stored("Pod", "pod")) == {"limits": {"memory": "2Gi"}}
+    assert container_of(world.stored("Pod", "pod")["spec"])["resources"] == {"limits": {"memory": "2Gi"}}
 
 
 async def api_annotate(world):
@@ -148,12 +139,11 @@ async def api_forward(world):
         assert await socket.receive_bytes() == b"\0" + (7000).to_bytes(2, "little")
 
 
-# A new method of either client fails here until it has a call above.
+# A new method of the manager's fails here until it has a call above.
 CALLS = [
-    globals()[f"{prefix}_{name}"]
-    for prefix, client in (("account", ServiceAccount), ("api", KubernetesApi))
-    for name in vars(client)
-    if not name.startswith("_")
+    account_get,
+    account_create,
+    *(globals()[f"api_{name}"] for name in vars(KubernetesApi) if name[0] != "_"),
 ]
 # These statuses report that the work is done; lose_response produces them for real.
 DONE = {(account_create, "409"), (api_delete, "404")}
@@ -245,7 +235,7 @@ async def test_events_arrive_once_and_in_order(world, monkeypatch):
 
 # --- the manager
 
-SMALL, LARGE = (AppliedConfig({"maxmemory": str(size << 30)}) for size in (1, 2))
+SMALL = AppliedConfig({"maxmemory": str(1 << 30)})
 NAME = name_of("app")
 
 
@@ -258,11 +248,7 @@ async def group(world):
     plan = PodPlan(1, 0, 6379, 0, world.directory / "groups/app", host="h", name=NAME, domain="d")
     await pods.configure(plan, SMALL)
     template = json.loads(json.dumps(world.stored("StatefulSet", NAME)["spec"]["template"]))
-    state = {
-        "podIP": "127.0.0.1",
-        "conditions": [{"type": "Ready", "status": "True"}],
-        "containerStatuses": [{"name": "node", "resources": resources_of(template)}],
-    }
+    state = {"podIP": "127.0.0.1", "conditions": [{"type": "Ready", "status": "True"}]}
     world.add("Pod", f"{NAME}-0", template["metadata"]["labels"], spec=template["spec"], status=state)
     return pods, plan
 
@@ -299,18 +285,18 @@ async def test_token_keys_reach_the_pods_after_a_failed_update(world, group):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("reason", ["Deferred", "Infeasible"])
-async def test_maxmemory_rises_only_after_the_memory_limit(world, group, monkeypatch, reason):
+async def test_a_silent_api_does_not_mean_that_a_group_is_gone(world, group, monkeypatch):
     pods, plan = group
-    pending = {"type": "PodResizePending", "status": "True", "reason": reason, "message": "no room"}
-    world.stored("Pod", f"{NAME}-0")["status"]["conditions"].append(pending)
-    with monkeypatch.context() as patch:
-        patch.setattr(upkeep, "RESIZE_S", 0)
-        for _ in range(2):  # the second time, the spec already has the new limit
-            with pytest.raises(Refused, match=f"{reason}: no room"):
-                await pods.configure(plan, LARGE)
-    assert world.stored("ConfigMap", NAME)["data"]["MAXMEMORY"] == SMALL.parameters["maxmemory"]
-    pod = world.stored("Pod", f"{NAME}-0")
-    pod["status"]["containerStatuses"][0]["resources"] = resources_of(pod)
-    await pods.configure(plan, LARGE)
-    assert world.stored("ConfigMap", NAME)["data"]["MAXMEMORY"] == LARGE.parameters["maxmemory"]
+    monkeypatch.setattr(retry, "LIMIT_S", 0.05)
+    world.server.faults = itertools.repeat(status(500))
+    found = await pods.find(plan)
+    assert (found.there, found.launched, found.running, bool(found.troubles)) == (True,) * 4
+
+
+async def test_free_memory_is_what_the_limit_leaves(group):
+    for info, free in (
+        ({"maxmemory": "9", "used_memory": "2"}, 7),
+        ({"limit_maxbytes": "9", "bytes": "3"}, 6),
+        ({"bytes": "3"}, 0),
+    ):
+        assert group[0].memory_metrics(info) == {"FreeableMemory": free, "SwapUsage": 0}

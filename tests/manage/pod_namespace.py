@@ -1,95 +1,125 @@
-"""A scripted Kubernetes namespace for the manager's pods."""
+"""A namespace of a real API server and controller manager. The test plays the kubelet, and no pod runs."""
 
 from __future__ import annotations
 
+import json
+import secrets
+from contextlib import suppress
 from dataclasses import replace
 
 import trio
+import yaml
 
+from deploy.helm.export import MANIFESTS
+from deploy.kubernetes.kubeconfig import Kubeconfig
 from deploy.kubernetes.retry import ApiError
-from manage.kubernetes.manifests import COMPONENT, VERSION, labels_of
+from manage.cli import build_parser, find_platform
+from manage.kubernetes.api import PLACES
 from manage.kubernetes.plan import PodPlan, name_of
-from manage.state import AppliedConfig
-from manage.steps import Scale
-from node.version import GRAPEVINE_VERSION
+from manage.settings import ManagerSettings
+from manage.state import AppliedConfig, ManagerState
 
+CONTROLLERS = (
+    "statefulset-controller,garbage-collector-controller,persistentvolumeclaim-protection-controller"
+)
 CLAIM = "PersistentVolumeClaim"
 NAME = name_of("my-app")
+SMALL, LARGE = (AppliedConfig({"maxmemory": str(size << 30)}) for size in (1, 2))
+MERGE = "application/merge-patch+json"
+RBAC = "/apis/rbac.authorization.k8s.io/v1"
 
 
 class Namespace:
-    """Stands in for the API and for the members. `events`: what the manager did, in order."""
+    """The manager has only the rights that its manifests give it."""
 
-    def __init__(self, directory):
-        self.objects, self.events, self.stuck = {}, [], False
-        self.plan, other = (
-            PodPlan(3, 0, 6379, 0, directory / "groups" / group, host="h", name=name_of(group), domain="d")
-            for group in ("my-app", "other")
+    def __init__(self, plane, directory):
+        self.plane, self.directory, self.name = plane, directory, f"n{secrets.token_hex(4)}"
+        self.admin, self.state = Kubeconfig([plane.admin]), ManagerState()
+        self.kubeconfig = directory / "kubeconfig"
+        self.plan = self.plan_of("my-app")
+
+    def plan_of(self, group, shards=3):
+        return PodPlan(
+            shards, 0, 6379, 0, self.directory / "groups" / group, host="h", name=name_of(group), domain="d"
         )
-        for plan in (self.plan, other):
-            plan.directory.mkdir(parents=True)
-            self._start_pods(plan)
-            for kind in (
-                "Pod",
-                CLAIM,
-                "Secret",
-                "Service",
-                "ConfigMap",
-                "NetworkPolicy",
-                "PodDisruptionBudget",
-            ):
-                self._add(plan, kind, f"{plan.name}-router-0", "router")
 
-    def _add(self, plan, kind, name, component="node"):
-        labels = {**labels_of(plan.directory.name), COMPONENT: component}
-        self.objects[kind, name] = {
-            "metadata": {
-                "name": name,
-                "uid": name,
-                "labels": labels,
-                "annotations": {VERSION: GRAPEVINE_VERSION},
-            },
-            "spec": {"replicas": plan.node_count},
-            "status": {"podIP": f"ip{name[-1]}", "conditions": [{"type": "Ready", "status": "True"}]},
+    async def create(self):
+        await self.admin.create("/api/v1/namespaces", {"metadata": {"name": self.name}})
+        accounts = f"/api/v1/namespaces/{self.name}/serviceaccounts"
+        await self.admin.create(accounts, {"metadata": {"name": "default"}})
+        for item in yaml.safe_load_all((MANIFESTS / "manage/access.yaml").read_text()):
+            place = f"{RBAC}/namespaces/{self.name}/{item['kind'].lower()}s"
+            await self.admin.create(accounts if item["kind"] == "ServiceAccount" else place, item)
+        answer = await self.admin.send("POST", f"{accounts}/grapevine-manage/token", {"spec": {}})
+        self.token = answer["status"]["token"]
+        self.write_kubeconfig()
+
+    def write_kubeconfig(self, current="caches", server="", namespace="", user=None):
+        """The context `other` has a server that does not exist."""
+        cluster = json.loads(self.plane.admin.read_text())["clusters"][0]["cluster"]
+        servers = {"caches": server or cluster["server"], "other": "https://127.0.0.1:1"}
+        spaces = {"caches": namespace or self.name, "other": "payments"}
+        config = {
+            "current-context": current,
+            "clusters": [
+                {"name": name, "cluster": cluster | {"server": url}} for name, url in servers.items()
+            ],
+            "users": [{"name": "manager", "user": user or {"token": self.token}}],
+            "contexts": [
+                {"name": name, "context": {"cluster": name, "user": "manager", "namespace": space}}
+                for name, space in spaces.items()
+            ],
         }
+        self.kubeconfig.write_text(json.dumps(config))
 
-    def _start_pods(self, plan):
-        self._add(plan, "StatefulSet", plan.name)
-        for number in range(12):
-            self.objects.pop(("Pod", f"{plan.name}-{number}"), None)
-        for number in range(plan.node_count):
-            self._add(plan, "Pod", f"{plan.name}-{number}")
-            self._add(plan, CLAIM, f"data-{plan.name}-{number}")
+    async def start_manager(self, *words):
+        options = build_parser().parse_args(["--kubernetes", *words])
+        self.settings, self.pods = await find_platform(
+            options, self.state, ManagerSettings(self.directory, "s")
+        )
 
-    async def apply(self, plan, config, **options):
-        self.events.append(f"{plan.node_count} pods")
-        removes = plan.node_count < self.objects["StatefulSet", plan.name]["spec"]["replicas"]
-        if not self.stuck and (options.get("shrinks") or not removes):
-            self._start_pods(plan)
+    def path(self, kind, name=""):
+        version, plural = PLACES[kind]
+        return (
+            f"/{'apis' if '/' in version else 'api'}/{version}/namespaces/{self.name}/{plural}/{name}".rstrip(
+                "/"
+            )
+        )
 
-    async def list(self, kind, labels):
-        await trio.sleep(0.1)
-        return [
-            item
-            for key, item in self.objects.items()
-            if key[0] == kind and labels.items() <= item["metadata"]["labels"].items()
-        ]
+    async def all(self, kind):
+        """By name."""
+        return {each["metadata"]["name"]: each for each in (await self.admin.get(self.path(kind)))["items"]}
 
-    async def get(self, kind, name):
-        if (kind, name) not in self.objects:
-            raise ApiError(404, "not found")
-        return self.objects[kind, name]
+    async def patch(self, kind, name, body):
+        await self.admin.send("PATCH", self.path(kind, name), body, MERGE)
 
-    async def delete(self, kind, item, grace_s=None):
-        del self.objects[kind, item["metadata"]["name"]]
-        self.events.append(f"{'kill' if grace_s == 0 else 'delete'} {item['metadata']['name']}")
+    async def until(self, kind, condition):
+        with trio.fail_after(120):
+            while not condition(found := await self.all(kind)):  # noqa: ASYNC110  no event
+                await trio.sleep(0.1)
+        return found
 
-    async def annotate(self, kind, name, notes):
-        self.objects[kind, name]["metadata"]["annotations"] |= notes
+    async def report(self, name, *, ready=True, **more):
+        conditions = [{"type": "Ready", "status": str(ready)}]
+        address = f"192.0.2.{name.rpartition('-')[2]}"  # nobody connects to it
+        status = {"podIP": address, "podIPs": [{"ip": address}], "conditions": conditions, **more}
+        await self.patch("Pod", f"{name}/status", {"status": status})
 
-    async def record(self, address, what, *_):
-        self.events.append(f"{address.host}: {what}")
+    async def kubelet(self):
+        """Reports each new pod as ready."""
+        while True:
+            for name, pod in (await self.all("Pod")).items():
+                if "podIP" not in pod["status"]:
+                    with suppress(ApiError):  # it may be gone
+                        await self.report(name)
+            await trio.sleep(0.2)
 
-    async def scale(self, shards, **changes):
-        await self.pods.find(self.plan)
-        return await self.pods.scale(Scale(replace(self.plan, **changes), shards, 0, AppliedConfig()))
+    async def add_group(self, plan=None, config=SMALL, **changes):
+        plan = replace(plan or self.plan, **changes)
+        await self.pods.configure(plan, config)
+        names = [f"{plan.name}-{number}" for number in range(plan.node_count)]
+        await self.until("Pod", lambda found: found.keys() >= set(names))
+        for name in names:
+            await self.report(name)
+        await self.pods.find(plan)
+        return plan

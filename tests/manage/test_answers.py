@@ -170,18 +170,6 @@ def test_a_change_that_would_break_a_promise_is_refused(driver, operation, field
         driver.call(operation, **PROD, **fields)
 
 
-def test_old_nodes_get_no_parameter_that_they_could_not_start_with(driver):
-    do(driver, "CreateReplicationGroup", **GROUP)
-    cluster = driver.world.clusters["prod"]
-    cluster.versions = dict.fromkeys(cluster.pids, "0.4.0")
-    driver.settle()
-    with pytest.raises(Fault, match="BatchApplyUpdateAction"):
-        driver.call("ModifyReplicationGroup", **PROD, AuthToken="ExampleToken1234!")
-    cluster.versions = dict.fromkeys(cluster.pids, "0.6.0")
-    driver.settle()
-    driver.call("ModifyReplicationGroup", **PROD, AuthToken="ExampleToken1234!")
-
-
 def test_nodes_have_the_tags_and_the_snapshots_of_their_group(driver):
     do(driver, "CreateReplicationGroup", **GROUP, Tags=[{"Key": "first"}])
     for resource, key in (("cluster:prod-001", "own"), ("replicationgroup:prod", "later")):

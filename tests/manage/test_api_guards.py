@@ -6,6 +6,7 @@ import hashlib
 from contextlib import AsyncExitStack
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 
 import pytest
 import trio
@@ -13,11 +14,14 @@ from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
+from manage.settings import ManagerSettings
 from manage.wire.faults import Fault
 from manage.wire.pages import API_LIMITS, with_pages
 from manage.wire.signature import SKEW_S, check_signature
 from node.monitoring.http import HttpResponse
 from node.network.http_server import RawRequest, Response, serve
+from tests.manage.served import served
+from tests.manage.world import Driver, World
 
 BODY = b"Action=DescribeUsers"
 YEAR_S = 365 * 86_400
@@ -164,3 +168,24 @@ async def test_idle_connections_make_room_and_running_requests_do_not(connect):
 async def test_a_connection_times_out(connect, target):
     with trio.fail_after(8):
         assert len([data async for data in await connect(target)]) <= 1
+
+
+def test_the_audit_log_names_the_access_key_of_each_change_and_no_secret(caplog):
+    caplog.set_level("INFO", "grapevine.audit")
+    user = {
+        "UserId": "app",
+        "UserName": "app",
+        "Engine": "redis",
+        "AccessString": "on",
+        "Passwords": ["p" * 16],
+    }
+    with served(Driver(World(), ManagerSettings(Path("/nowhere"), "secret"))) as client:
+        api = client("elasticache")
+        api.create_user(**user)
+        api.describe_users()
+        with pytest.raises(api.exceptions.UserAlreadyExistsFault):
+            api.create_user(**user)
+    done, refused = (each.getMessage() for each in caplog.records if each.name == "grapevine.audit")
+    assert done.startswith("user=any client=127.0.0.1")
+    assert ("result=ok command: CreateUser UserId:app" in done, "pppp" in done) == (True, False)
+    assert refused.endswith("result=refused command: CreateUser")

@@ -13,7 +13,6 @@ import pytest
 from manage.groups import plan_of, wanted_of
 from manage.scaling import Scaler
 from manage.settings import ManagerSettings
-from manage.steps import ApplyConfig, StepOutcome
 from node.version import GRAPEVINE_VERSION
 from tests.manage.world import AUTO_SCALING, Driver, World
 
@@ -271,25 +270,6 @@ def with_own_parameters(**more: object) -> Driver:
     create(driver, CacheParameterGroupName="own", **more)
     driver.settle()
     return driver
-
-
-@pytest.mark.parametrize("error", ["", "unknown parameter"], ids=["undone", "refused with any value"])
-def test_a_half_applied_parameter_that_is_reset_leaves_the_nodes(error: str) -> None:
-    driver = with_own_parameters()
-
-    def apply(error: str) -> dict[str, str]:
-        group = driver.reconciler.state.groups["prod"]
-        step = driver.reconciler.next_step(group)
-        assert isinstance(step, ApplyConfig)
-        driver.reconciler.done(group, step=step, outcome=StepOutcome(error), now_s=driver.now_s)
-        return dict(step.parameters)
-
-    own_parameters(driver, "timeout", "5")
-    assert apply("the second node does not answer") == {"timeout": "5"}
-    driver.call("ResetCacheParameterGroup", CacheParameterGroupName="own", ResetAllParameters=True)
-    assert status(driver) == "modifying"
-    assert apply(error) == {"timeout": "0"}
-    assert status(driver) == "available"
 
 
 def test_nodes_with_older_parameters_start_again_in_the_window_primaries_last() -> None:

@@ -173,7 +173,7 @@ def test_a_revocation_does_not_wait_for_a_change_that_keeps_failing(operation, a
     prod.ask(MODIFY, UserGroupIdsToAdd=["team"])
     prod.settle()
     works = prod.world.perform
-    prod.world.perform = lambda step: works(step) if getattr(step, "only_users", False) else StepOutcome("no")
+    prod.world.perform = lambda step: works(step) if getattr(step, "users", None) else StepOutcome("no")
     prod.ask(operation, **arguments)
     prod.step()
     prod.call("ModifyUser", UserId="app", Passwords=["a password of its own"])

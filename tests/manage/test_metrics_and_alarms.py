@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import http.server
 import json
+import socket
 import sqlite3
+import ssl
 import threading
 from collections.abc import Iterator
 from pathlib import Path
@@ -26,6 +28,7 @@ from manage.settings import ManagerSettings
 from manage.state import ManagerState, Topic, TopicMessage, TopicSubscription
 from manage.topics import TRIES, BadEndpoint, TopicDelivery, check_endpoint, may_reach, publish
 from tests.manage.world import CLOUDWATCH, Driver, World
+from tests.support.certificates import Authority
 
 ARN = "arn:aws:sns:local:000000000000:"
 BEFORE = {
@@ -193,9 +196,39 @@ async def test_metrics_that_cannot_be_stored_do_not_end_the_manager(
 def test_messages_stay_in_private_networks() -> None:
     assert all(map(may_reach, ("127.0.0.1", "10.1.2.3", "192.168.1.1", "::1")))
     assert not any(map(may_reach, ("169.254.1.1", "0.0.0.0", "203.0.113.5", "fe80::1")))
-    for url in ("https://127.0.0.1/", "http://", "file:///etc/passwd", "http://a:b/"):
+    assert not any(may_reach(each, "https") for each in ("169.254.1.1", "0.0.0.0", "fe80::1", "fd00::1"))
+    for url in ("ftp://127.0.0.1/", "http://", "file:///etc/passwd", "http://a:b/"):
         with pytest.raises(BadEndpoint):
             check_endpoint(url)
+
+
+@pytest.mark.parametrize(
+    ("host", "authority", "is_delivered"),
+    [("localhost", "ca", True), ("localhost", "other", False), ("127.0.0.1", "ca", False)],
+)
+def test_an_https_endpoint_needs_a_trusted_certificate_for_its_name(
+    tmp_path, monkeypatch, host, authority, is_delivered
+):
+    authorities, received = {name: Authority(tmp_path, name) for name in ("ca", "other")}, []
+    monkeypatch.setenv("SSL_CERT_FILE", authorities[authority].file)
+    resolve = socket.getaddrinfo  # localhost may be ::1 too
+    monkeypatch.setattr(socket, "getaddrinfo", lambda _, *words, **more: resolve("127.0.0.1", *words, **more))
+
+    class Handler(http.server.BaseHTTPRequestHandler):
+        def do_POST(self):
+            received.append(json.loads(self.rfile.read(int(self.headers["Content-Length"])))["Message"])
+            self.send_response(200)
+            self.end_headers()
+
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(*authorities["ca"].vouch("hook", address="192.0.2.1"))
+    with http.server.HTTPServer(("127.0.0.1", 0), Handler) as server:
+        server.socket = tls.wrap_socket(server.socket, server_side=True)
+        (thread := threading.Thread(target=server.handle_request)).start()
+        topic = Topic("t", [TopicSubscription("1", "https", f"https://{host}:{server.server_port}/")])
+        done = TopicDelivery(tmp_path, ARN, "").deliver(TopicMessage("id", "t", "", "alarm", 0.0), topic)
+        thread.join()
+    assert (done, received) == (is_delivered, ["alarm"] * is_delivered)
 
 
 def test_a_topic_with_the_longest_name_has_a_file(tmp_path: Path) -> None:

@@ -144,8 +144,12 @@ def test_features_that_pods_lack_are_refused_with_an_alternative(driver: Driver)
 
 
 @pytest.mark.parametrize(
-    ("quantity", "expected"), [("128Mi", 128 << 20), ("134217728k", 134217728000), ("5", 5), ("1Gi", 1 << 30)]
-)
+    ("quantity", "expected"),
+    [
+        ("128Mi", 128 << 20), ("1342k", 1342000), ("5", 5), ("1.5Gi", 3 << 29), ("12e6", 12 * 10**6),
+        ("1E3", 1000), ("1E", 10**18), ("1288490188800m", 1288490189), ("+.5u", 1), ("2000000000n", 2),
+    ],
+)  # fmt: skip
 def test_quantities_are_read_as_kubernetes_writes_them(quantity: str, expected: int) -> None:
     assert bytes_of(quantity) == expected
 
@@ -173,5 +177,8 @@ def test_unready_pods_are_reported_with_the_reason() -> None:
 
 
 def test_a_container_that_started_again_is_another_process() -> None:
-    before, after = (pod("n-0", containerStatuses=[{"containerID": each}]) for each in "ab")
+    before, after = (
+        pod("n-0", containerStatuses=[{"name": "mesh"}, {"name": "node", "containerID": each}])
+        for each in "ab"
+    )
     assert number_of(before) != number_of(after)

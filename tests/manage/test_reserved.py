@@ -87,9 +87,9 @@ def test_a_revocation_does_not_wait_for_a_healthy_group(revoked):
     reconciler, group, observed = revoked
     reconciler.observed["prod"] = replace(observed, troubles=("a replica does not answer",))
     step = reconciler.next_step(group)
-    assert (step.users, step.only_users) == ({"app": None}, True)
+    assert step.users == {"app": None}
     reconciler.done(group, step=step, outcome=steps.StepOutcome("no majority"), now_s=0)
-    assert [reconciler.next_step(group) for _ in range(2)] == [None, step]
+    assert reconciler.next_step(group) == step
 
 
 def test_a_revocation_survives_a_restart_of_all_processes(revoked):

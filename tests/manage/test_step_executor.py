@@ -11,6 +11,7 @@ import trio
 
 from client import node_view
 from client.call import Refused
+from client.ports import free_port
 from client.tls import present_tls
 from client.topology import Address
 from deploy.local.plan import MEMCACHED, ClusterPlan
@@ -81,7 +82,28 @@ async def test_parameters_reach_every_process_and_the_file(nursery, tmp_path, pl
 
 async def test_parameters_do_not_count_as_applied_if_no_process_was_found(plan):
     outcome = await executor_at(plan).perform(steps.ApplyConfig(plan, AppliedConfig(), {"timeout": "7"}, {}))
-    assert outcome == steps.StepOutcome("cannot find the processes to configure")
+    assert outcome == steps.StepOutcome("parameter timeout: cannot find all processes", applied=("file",))
+
+
+async def test_one_failed_item_or_process_blocks_no_other(nursery, tmp_path, plan):
+    node, address = await start_node(nursery, tmp_path)
+    parameters, users = {"hz": "often", "timeout": "7"}, {"bad": "+nosuch", "good": "on nopass"}
+    step = steps.ApplyConfig(
+        plan, AppliedConfig(parameters), parameters | {"reset-in-a-newer-version": ""}, users
+    )
+    outcome = await executor_at(plan, address).perform(step)
+    assert outcome.applied == ("file", "parameter timeout", "parameter reset-in-a-newer-version", "user good")
+    assert ("parameter hz: " in outcome.error, "user bad: " in outcome.error) == (True, True)
+    executor = executor_at(plan, address, Address("127.0.0.1", free_port()))
+    executor.platform.configure.side_effect = Refused("the pod is too small")
+    outcome = await executor.perform(
+        steps.ApplyConfig(plan, AppliedConfig(), {"timeout": "8", "maxmemory": "1gb"}, {"good": None})
+    )
+    assert (outcome.applied, node.config.integer("timeout"), node.config.integer("maxmemory")) == (
+        ("user good",),
+        8,
+        0,
+    )
 
 
 async def test_a_snapshot_is_taken_once(nursery, tmp_path, plan):

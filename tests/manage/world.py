@@ -279,6 +279,9 @@ class Driver:
             if step is None:
                 continue
             busy = True
+            if isinstance(step, ApplyConfig):
+                self.reconciler.begin(group, step=step, now_s=self.now_s)
+                self._keep()
             if self._half and self.boundaries + 1 == self._dies_at:
                 self.world.perform(step, half=True)
                 self._boundary()
