@@ -1,7 +1,7 @@
 # Every target prepares .venv first (deploy/prepare.sh: quick when nothing changed).
 # Options for a target's command go into ARGS: make test ARGS="-k router -x"
 .DEFAULT_GOAL := help
-.PHONY: help up manage test long quick peers lowest pythons machines frameworks awsclients console sanitize mutants kubernetes partitions lifecycle operator interruptions site image build wheel bench lint clean
+.PHONY: help up manage test long quick peers lowest pythons machines frameworks awsclients sequences console sanitize mutants kubernetes partitions lifecycle operator interruptions site image build wheel bench lint clean
 ARGS ?=
 BIN := .venv/bin
 export PATH := $(PATH):$(CURDIR)/.venv/peers/bin
@@ -39,7 +39,7 @@ quick: ## build and run only the fast tests
 	$(PREPARE) test
 	@$(BIN)/python -m pytest -q -n 2 -m "not (slow or oracle or $(LONG))" $(ARGS)
 
-peers: ## install Redis 7.4, Redis 8, Valkey 9 and Helm for the tests that use them (needs micromamba)
+peers: ## install Redis 7.4, Redis 8, Valkey 9, Helm and Kubernetes for the tests that use them (needs micromamba)
 	@sh tests/install_peers.sh
 
 lowest: ## run a node and a cluster with the lowest declared version of each dependency
@@ -63,6 +63,10 @@ awsclients: ## run Terraform, the aws CLI and the Java and Go SDKs against grape
 	$(PREPARE) test
 	@$(BIN)/python -m pytest -m aws_clients $(or $(ARGS),tests/manage/clients)
 
+sequences: ## run random sequences of ElastiCache API calls, against the decision core and real groups
+	$(PREPARE) test
+	@$(BIN)/python -m pytest -o faulthandler_timeout=3600 tests/manage/sequences/long_runs.py $(ARGS)
+
 console: ## test the console in Debian's Chromium (chromium, chromium-driver), and take its pictures for docs/
 	@sh deploy/prepare.sh test browser
 	@$(BIN)/python -m pytest -m "browser or not browser" $(or $(ARGS),tests/console)
@@ -79,7 +83,7 @@ mutants: ## plant small bugs in guards and decision cores, and list those that n
 # made here, as root, from the programs that tests/kubernetes/local_cluster.py names.
 kubernetes: ## test the manifests on a real Kubernetes (yours, or a local one), with faults under load
 	$(PREPARE) test
-	@$(BIN)/python -m pytest -m "kubernetes or not kubernetes" -o faulthandler_timeout=3600 $(or $(ARGS),tests/kubernetes)
+	@$(BIN)/python -m pytest -m "kubernetes or not kubernetes" -o faulthandler_timeout=3600 $(or $(ARGS),tests/kubernetes tests/manage/test_pod_platform.py)
 
 # GRAPEVINE_RUNS=5 repeats each cut. It needs root, iproute2 and iptables.
 partitions: ## cut the network between real processes in namespaces, and time the outages

@@ -1,0 +1,13 @@
+"""The manager does what it has accepted: see sequences/machine.py.
+
+`make sequences` runs more of them, also against real groups (sequences/long_runs.py).
+"""
+
+import pytest
+
+from tests.manage.sequences.machine import ApiSequences, run
+
+
+@pytest.mark.slow
+def test_the_decision_core():
+    run(ApiSequences, examples=12, steps=12)
