@@ -291,8 +291,9 @@ def test_an_endpoint_passes_on_the_nodes_limit(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.failure_detection  # the limit follows from the default lease
 def test_a_member_refuses_an_element_that_would_outlast_its_lease():
-    with NodeServer("--cluster", "--set=lease-ms=1000") as member, member.connect() as wire:
+    with NodeServer("--cluster") as member, member.connect() as wire:
         assert b"above 256000000 bytes" in wire.call(b"RPUSH", b"k", bytes(256_000_001))
 
 
