@@ -70,7 +70,7 @@ def restore(source: Path, settings: ManagerSettings) -> list[str]:
     Raises:
         ManagerStateError, OSError: `source` is not a backup, or the directory already has a state.
     """
-    if state_file(settings.directory).exists():
+    if replace(load(settings.directory), options={}, server="", namespace="") != ManagerState():
         raise ManagerStateError(
             f"{state_file(settings.directory)} exists: move it away, or choose another --dir"
         )
@@ -166,7 +166,8 @@ def _plan_groups(state: ManagerState, settings: ManagerSettings) -> Iterator[str
         if state.namespace or settings.group_directory(group.id).exists():
             # Its final snapshot may have failed since, or a newer group may have its name.
             called_off, group.deleting = "; its deletion is called off" if group.deleting else "", False
-            yield f"{group.id}: keeps its nodes and data{called_off}"
+            unless = ", if its pods exist" if state.namespace else ""
+            yield f"{group.id}: keeps its nodes and data{unless}{called_off}"
             continue
         own = [
             each

@@ -184,11 +184,7 @@ def _network(text: str) -> IPv4Network:
 
 
 def read_credentials(file: Path | None) -> Mapping[str, str] | None:
-    """Secrets by access key; None: signatures are not checked.
-
-    Raises:
-        StartupError: it cannot be read, or has none.
-    """
+    """Secrets by access key; None: signatures are not checked. Raises StartupError for a bad file."""
     if file is None:
         return None
     parser = configparser.RawConfigParser()
@@ -361,7 +357,9 @@ def main(argv: Sequence[str]) -> int:
         state = load(options.restore or directory)
         secret = read_shared_secret(directory, in_use=not options.restore and bool(state.groups))
         network = options.network or IPv4Network(state.options.get("network", NETWORK))
-        known_keys = state.options.get("encryption-key-file")
+        owners = (*state.groups.values(), *(each.group for each in state.snapshots.values()))
+        needs_keys = not options.restore and any(each.encrypts for each in owners)
+        known_keys = state.options.get("encryption-key-file") if needs_keys else None
         keys = read_keys(options.encryption_key_file or (Path(known_keys) if known_keys else None))
         settings = ManagerSettings(
             directory, secret, options.region, network, options.cache_port, options.strict_capacity, keys,

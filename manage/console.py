@@ -28,7 +28,7 @@ from deploy.local.plan import MEMCACHED
 from deploy.local.report import Reporter
 from manage.catalogue import CATALOGUE
 from manage.groups import members_of, plan_of
-from manage.managed_cluster import InProcessApi, ManagedCluster
+from manage.managed_cluster import InProcessApi, ManagedCluster, console_user
 from manage.manager import Manager
 from manage.operations.costs import costs_by_group
 from manage.operations.request import Request
@@ -209,6 +209,7 @@ class ManagedConsole:
 
     async def _act(self, session: LoginSession, arguments: Json) -> Json:
         name = arguments.get("name")
+        console_user.set(session.login.user)
         if name not in ("create", "delete"):
             return await self._of_cluster("act", session, arguments)
         try:

@@ -52,11 +52,7 @@ def offered_settings(directory: Path, port: int) -> dict[str, str]:
 
 
 async def send_to_all(plan: ClusterPlan, *words: str) -> None:
-    """One command to each process.
-
-    Raises:
-        Refused: a process is unreachable or refuses.
-    """
+    """One command to each process. Raises Refused if one is unreachable or refuses."""
     for process in plan.processes():
         await call_ok(plan.address_of(process.port), *words)
 

@@ -200,6 +200,8 @@ class GroupReconciler:
                     group.told = step.config
                 for text in outcome.notes:
                     self.note(group, now_s, f"Restore: {text}")
+                if group.formed and step.is_first:
+                    self.note(group, now_s, f"Warning: the nodes of {group.id} were gone, and start anew")
                 group.launcher_version = GRAPEVINE_VERSION
             case ApplyConfig():
                 self.begin(group, step=step, now_s=now_s)  # a full disk may have refused it before

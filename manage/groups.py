@@ -229,9 +229,8 @@ def wanted_of(state: ManagerState, group: Group) -> AppliedConfig:
     memory_bytes = CATALOGUE.memory_bytes(group.node_type) * (100 - int(overrides.get(RESERVED, "0"))) // 100
     memory_bytes = max(1, memory_bytes - (int(overrides.get(OVERHEAD, "0")) << 20))  # 0 would be no limit
     if limit_bytes := group.usage_limits.get("DataStorage", {}).get("Maximum", 0) * GIB:
-        # Each of the node groups that it may grow to has an equal share of the limit.
-        shards = max(-(-limit_bytes // memory_bytes), group.target[0] if group.target else group.shards)
-        memory_bytes = limit_bytes // shards
+        # The node groups share the limit. While they scale, each keeps room for the keys that it has or gets.
+        memory_bytes = min(memory_bytes, limit_bytes // min(group.shards, group.wanted_shape[0]))
     values = dict(AWS_DEFAULTS) if group.aws_defaults and group.engine != MEMCACHED else {}
     values |= for_nodes(overrides) | DURABILITY.get(group.durability, {})
     if disk_bytes := CATALOGUE.disk_bytes(group.node_type):

@@ -6,6 +6,7 @@ import itertools
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from contextvars import ContextVar
 from dataclasses import replace
 from typing import Final
 
@@ -14,10 +15,11 @@ import trio
 from client.node_view import Views
 from console import actions
 from console.actions import ActionFailed, ConfirmedAction
-from console.authentication import Json
+from console.authentication import Json, browser_address
 from console.members import observe_members
 from console.scaling import wanted_shape
 from deploy.local.report import Reporter
+from manage.audit import audited
 from manage.catalogue import CATALOGUE
 from manage.groups import members_of, plan_of
 from manage.manager import Manager
@@ -32,6 +34,7 @@ from node.commands.table import CommandSpec
 
 SERVICE: Final = "elasticache"
 POLL_S: Final = 0.5  # while waiting for an operation
+console_user: Final = ContextVar("console_user", default="")  # the access key; a job inherits it
 
 
 @contextmanager
@@ -56,20 +59,13 @@ class InProcessApi:
             self._manager.dry_run(SERVICE, operation, arguments)
 
     async def call(self, operation: str, arguments: Values) -> None:
-        """
-        Raises:
-            ActionFailed: it was refused, and nothing has changed.
-        """
-        with _refusals():
+        """Raises ActionFailed if it was refused. Then nothing has changed."""
+        with _refusals(), audited(operation, arguments, console_user.get(), browser_address.get()):
             self._service.check(operation, arguments)
             await self._manager.perform(SERVICE, operation, arguments)
 
     async def settled(self, group_id: str, reporter: Reporter) -> None:
-        """Waits until a cluster has reached its desired state.
-
-        Raises:
-            ActionFailed: it never will.
-        """
+        """Waits until a cluster has reached its desired state. Raises ActionFailed if it never will."""
         while True:
             group = self._manager.reconciler.state.groups.get(group_id)
             if group is None:

@@ -50,11 +50,7 @@ class BadStats(ValueError):
 
 
 async def ask_stats(address: Address) -> dict[str, str]:
-    """`stats` of a node.
-
-    Raises:
-        BadStats, OSError, trio.BrokenResourceError: it does not answer.
-    """
+    """`stats` of a node. Raises BadStats, OSError or trio.BrokenResourceError if it does not answer."""
     async with await open_stream(address.host, address.port) as stream:
         await stream.send_all(b"stats\r\n")
         received = bytearray()

@@ -21,11 +21,7 @@ CREATE TABLE IF NOT EXISTS used(
 
 
 class MetricsStore:
-    """One connection, used by one task at a time.
-
-    Raises:
-        sqlite3.Error: the file cannot be used.
-    """
+    """One connection, used by one task at a time. Raises sqlite3.Error if the file cannot be used."""
 
     def __init__(self, file: Path | None) -> None:
         """`file`: None: in memory."""

@@ -108,11 +108,7 @@ def find(name: str, family: str) -> Parameter:
 
 
 def checked(name: str, value: str, family: str) -> tuple[str, str]:
-    """Name and value as a node shows them.
-
-    Raises:
-        Fault: it cannot have this value.
-    """
+    """Name and value as a node shows them. Raises a Fault if it cannot have this value."""
     parameter = find(name, family)
     try:
         if parameter.name == "rename-commands":

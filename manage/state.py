@@ -175,6 +175,11 @@ class Group:
     unsure_users: list[str] = field(default_factory=list)  # of 0.7; `decode` moves them into `told`
 
     @property
+    def wanted_shape(self) -> tuple[int, int]:
+        """Its node groups and their replicas once it has scaled."""
+        return self.target or (self.shards, self.replicas)
+
+    @property
     def shown_parameter_group(self) -> str:
         """AWS gives each member of a global datastore its own, and Terraform deletes that with the member."""
         return f"global-datastore-{self.id}" if self.datastore else self.parameter_group

@@ -17,7 +17,7 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Final
-from urllib.parse import urlencode, urlsplit
+from urllib.parse import unquote, urlencode, urlsplit
 
 import urllib3
 
@@ -175,8 +175,9 @@ def _send(subscription: TopicSubscription, notice: Mapping[str, Any]) -> int:
     address = str(socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0][4][0])
     if not may_reach(address, scheme):
         raise BadEndpoint(f"{address} is neither this machine nor in a private network")
-    headers = {
-        "Host": urlsplit(subscription.endpoint).netloc.rpartition("@")[2],
+    login, _, named = urlsplit(subscription.endpoint).netloc.rpartition("@")
+    headers = urllib3.make_headers(basic_auth=unquote(login) or None, basic_auth_encoding="utf-8") | {
+        "Host": named,
         "Content-Type": "text/plain; charset=UTF-8",
         "x-amz-sns-message-type": notice["Type"],
         "x-amz-sns-message-id": notice["MessageId"],

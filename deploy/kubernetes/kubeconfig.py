@@ -124,6 +124,8 @@ def _log_in(cluster: _Entry, user: _Entry) -> Credentials:
 
 
 def _proxy_of(cluster: _Entry) -> str:
+    if cluster.fields["server"].startswith("http://"):  # `kubectl proxy`, which is reached directly
+        return ""
     proxy: str = cluster.fields.get("proxy-url") or ""
     if not proxy and not urllib.request.proxy_bypass(urlsplit(cluster.fields["server"]).netloc):
         proxy = urllib.request.getproxies().get("https", "")

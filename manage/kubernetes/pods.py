@@ -80,22 +80,20 @@ async def open_kubernetes(
     except NoAccount as error:
         raise Refused(f"there is no kubeconfig, and {error}") from None
     await client.get("/version")
-    namespace = options.namespace or (state.namespace if state.groups else client.namespace)
+    named = options.namespace or state.options.get("namespace", "")
+    namespace = named or (state.namespace if state.groups else client.namespace)
     api = KubernetesApi(client, namespace)
     if state.groups and namespace != state.namespace:
         raise Refused(f"the clusters of --dir {settings.directory} are in the namespace {state.namespace}")
     # A cluster can get another URL. A state of 0.7, or a restored one, has none.
     is_doubtful = state.server != client.server and (state.server or (files and not options.context))
-    if (
-        state.groups
-        and is_doubtful
-        and not any([await api.list("Secret", labels_of(each)) for each in state.groups])
-    ):
+    sought = state.groups if is_doubtful else ()
+    if sought and not any([await api.list("Secret", labels_of(each)) for each in sought]):
         raise Refused(
             f"{client.server} has none of the clusters of --dir {settings.directory}: name their --context."
-            " To create them there, empty, use --backup and --restore first"
+            " To create them there, empty, name this --context at the first start after a --restore"
         )
-    state.server, state.namespace = client.server, namespace
+    state.server, state.namespace, state.options["namespace"] = client.server, namespace, named
     state.options["context"] = client.context if isinstance(client, Kubeconfig) else ""
     own = {} if files else await _own_spec(api, needed=not options.image)
     cluster = Kubernetes(
@@ -292,7 +290,10 @@ class Pods:
         """Starts new pods before slots move, and removes surplus pods afterwards."""
         plan = cast(PodPlan, step.plan)
         wanted = replace(plan, shards=step.shards, replicas=step.replicas, ports=())
-        grows = wanted.node_count > plan.node_count
+        # An unfinished scaling may have added pods that the plan lacks, and moved slots to them.
+        sets = await self._api.list("StatefulSet", labels_of(plan.directory.name))
+        counts = [each["spec"]["replicas"] for each in sets if each["metadata"]["name"] == plan.name]
+        grows = wanted.node_count >= max(counts, default=plan.node_count)
         if grows:
             await self._resize(wanted, step.config)
         if plan.engine == MEMCACHED:

@@ -41,11 +41,7 @@ class Tunnels:
             await trio.sleep_forever()
 
     async def connect(self, host: str, port: int) -> trio.SocketStream:
-        """Our end of a connection. It closes when the pod does not take it.
-
-        Raises:
-            OSError: no pod has this address.
-        """
+        """Our end of a connection, closed if the pod refuses. Raises OSError if no pod has this address."""
         pod = self._pod_at(host)
         if not pod or self._nursery is None:
             raise ConnectionError(f"no pod of this manager is at {host}")

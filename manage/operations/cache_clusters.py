@@ -90,9 +90,7 @@ def modify(request: Request) -> Values:
             "InvalidCacheClusterStateFault",
             f"{members[0].id} belongs to the replication group {group.id}: modify the group instead",
         )
-    if group.target is not None or "NumCacheNodes" in request.arguments or group.failure:
-        check_available(group, "InvalidCacheClusterStateFault", or_failed=True)
-    else:
+    if not group.failure:
         check_changeable(request, group, "InvalidCacheClusterStateFault")
     change_access(request, group)
     _resize(request, group, members)
@@ -103,8 +101,8 @@ def modify(request: Request) -> Values:
 
 def _resize(request: Request, group: Group, members: list[CacheNode]) -> None:
     """Another number of memcached nodes. Each takes its part of the cache with it when it goes."""
-    count, leaving = request.number("NumCacheNodes", group.shards), request.list("CacheNodeIdsToRemove")
-    if count == group.shards and not leaving:
+    wanted, leaving = group.wanted_shape[0], request.list("CacheNodeIdsToRemove")
+    if (count := request.number("NumCacheNodes", wanted)) == wanted and not leaving:
         return
     if group.engine != MEMCACHED:
         raise bad_value(f"NumCacheNodes: a cache cluster of {group.engine} has one node")

@@ -12,12 +12,20 @@ from node.config.config_text import parameter_line
 from node.server import Node
 
 
-def problem_of(state: ManagerState, group: Group) -> str:
-    """Why the group's nodes could not have their parameters or users; '' if they can."""
+def problems_of(state: ManagerState, group: Group) -> tuple[str, str]:
+    """Why the group's nodes could not have their users, and their parameters; '' if they can."""
+    return _of_users(state, group), _of_parameters(state, group)
+
+
+def _of_users(state: ManagerState, group: Group) -> str:
     by_name: dict[str, str] = {}
-    for user in users_of(state, group):
-        if by_name.setdefault(user.name, user.id) != user.id:
-            return f"its users {by_name[user.name]} and {user.id} have the same UserName"
+    twice = (each for each in users_of(state, group) if by_name.setdefault(each.name, each.id) != each.id)
+    return next(
+        (f"its users {by_name[each.name]} and {each.id} have the same UserName" for each in twice), ""
+    )
+
+
+def _of_parameters(state: ManagerState, group: Group) -> str:
     if group.parameter_group not in state.parameter_groups:
         return ""
     kind = "cluster-enabled yes" if group.cluster_mode else "replication-group yes"

@@ -104,11 +104,12 @@ def modify(request: Request) -> Values:
         check_not_member(group, "change its node type and engine with ModifyGlobalReplicationGroup")
     if "ReplicationGroupDescription" in request.arguments:
         group.description = request.text("ReplicationGroupDescription")
-    if request.flag("AutomaticFailoverEnabled") and not group.replicas and not group.cluster_mode:
+    replicas = min(group.replicas, group.wanted_shape[1])
+    if request.flag("AutomaticFailoverEnabled") and not replicas and not group.cluster_mode:
         raise bad_combination("AutomaticFailoverEnabled needs a replica: see IncreaseReplicaCount")
     check_cluster_mode(request, group.cluster_mode, "to change it, create another group from a snapshot")
     group.durability = request.text("Durability", group.durability)
-    check_replica_count(group, group.replicas)
+    check_replica_count(group, replicas)
     change_access(request, group)
     _change_encryption(request, group)
     if request.text("PrimaryClusterId"):
@@ -323,7 +324,7 @@ def scale(request: Request, group: Group, shards: int, replicas: int) -> Values:
     """Begins to give a group another shape."""
     if not request.flag("ApplyImmediately"):
         raise bad_value("ApplyImmediately must be true: scaling begins at once")
-    if (shards, replicas) == (group.target or (group.shards, group.replicas)):
+    if (shards, replicas) == group.wanted_shape:
         text = f"{group.id} has {shards} node groups with {replicas} replicas already"
         raise Fault("NoOperationFault", text)
     if not 0 <= replicas <= REPLICAS_MAX or not 1 <= shards <= SHARDS_MAX:
@@ -359,7 +360,7 @@ def change_replicas(request: Request, *, more: bool) -> Values:
             "specify one NewReplicaCount: all node groups must have the same number of replicas"
         )
     (count,) = counts
-    shards, replicas = group.target or (group.shards, group.replicas)
+    shards, replicas = group.wanted_shape
     if count != replicas and (count > replicas) != more:
         raise bad_value(f"NewReplicaCount is {count}, and there are {replicas} replicas")
     return scale(request, group, shards, count)
@@ -379,7 +380,7 @@ def change_shards(request: Request) -> Values:
         removed = set(names) - set(request.list("NodeGroupsToRetain"))
     if removed and removed != going:
         raise bad_value(f"only the last node groups can be removed: {', '.join(sorted(going)) or 'none'}")
-    return scale(request, group, count, group.target[1] if group.target else group.replicas)
+    return scale(request, group, count, group.wanted_shape[1])
 
 
 HANDLERS: Final[Handlers] = {

@@ -10,8 +10,8 @@ import math
 from dataclasses import replace
 from typing import Any, Final
 
-from manage.catalogue import CATALOGUE, GIB
-from manage.groups import READER_OFFSET, plan_of, wanted_of
+from manage.catalogue import CATALOGUE
+from manage.groups import READER_OFFSET, plan_of
 from manage.operations.creation import checked_window, replication_group, set_options, user_group
 from manage.operations.replication_groups import change_engine, end, want_snapshot
 from manage.operations.request import Handlers, Request, check_available, check_changeable, moment, new_id
@@ -132,9 +132,8 @@ def _limit(request: Request, group: Group) -> None:
             " Minimum <= Maximum"
         )
     group.usage_limits = limits
-    share_gb = int(wanted_of(request.state, group).parameters["maxmemory"]) / GIB
-    most = min(NODE_GROUPS_MAX, math.ceil(most_gb / CATALOGUE.node_types[NODE_TYPE]))
-    least = max(1, min(most, math.ceil(least_gb / share_gb)))
+    node_gb = CATALOGUE.node_types[NODE_TYPE]
+    least, most = (max(1, min(NODE_GROUPS_MAX, math.ceil(gb / node_gb))) for gb in (least_gb, most_gb))
     resource = f"{SERVERLESS}{group.id}"
     target = ScalableTarget(resource, NODE_GROUPS, least, most, request.now_s)
     target.policies = {

@@ -30,11 +30,7 @@ _KINDS: Final = {
 
 
 def _resource(request: Request) -> str:
-    """The end of the ARN, under which tags are kept: `user:app`.
-
-    Raises:
-        Fault: it names nothing that is there.
-    """
+    """The end of the ARN, under which tags are kept: `user:app`. Raises a Fault if it names nothing."""
     arn = request.text("ResourceName")
     parts = arn.split(":", 6)
     if len(parts) != 7 or parts[0] != "arn" or parts[2] != "elasticache":

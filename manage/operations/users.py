@@ -44,11 +44,7 @@ def _describe(request: Request, user: User) -> Values:
 
 
 def _check_rules(rules: str) -> str:
-    """The rules as a node takes them; passwords have parameters of their own.
-
-    Raises:
-        Fault: a node would refuse them.
-    """
+    """The rules as a node takes them, without passwords. Raises a Fault if a node would refuse them."""
     words = rules.split()
     for word in words:
         if word[0] in "><#!" or word.lower() in ("nopass", "resetpass", "reset"):

@@ -9,20 +9,19 @@ from __future__ import annotations
 
 import logging
 import secrets
-import time
 import uuid
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Final, TypeAlias
 from urllib.parse import parse_qsl
 
+from manage.audit import audited
 from manage.wire.documents import CONTENT_TYPES, Kind, read_document, write_document
 from manage.wire.documents import write_fault as write_document_fault
 from manage.wire.faults import Fault
 from manage.wire.model import AwsService, Values
 from manage.wire.query import read_form, write_fault, write_result
 from manage.wire.signature import check_signature, claimed
-from node.monitoring.audit_log import REFUSED, AuditLog, command_text
 from node.network.http_server import RawRequest, Response
 
 log = logging.getLogger("grapevine.manage")
@@ -31,8 +30,6 @@ FIELDS_MAX: Final = 10_000
 # Links in SNS messages. Subscribers have no access key: the random token or id in the link is their proof.
 LINKS: Final = ("ConfirmSubscription", "Unsubscribe")
 SNS_VERSION: Final = "2010-03-31"
-# Fields that stay out of the audit log. A webhook has its secret in its URL.
-SECRETS: Final = ("AuthToken", "Passwords", "AuthenticationMode", "Token", "Endpoint", "Message")
 
 Perform: TypeAlias = Callable[[str, str, Values, str], Awaitable[Values | None]]
 """Carries out an operation: service, operation, arguments, region. May raise a Fault."""
@@ -62,7 +59,6 @@ class Dispatcher:
         self._secrets = secrets_of
         self._region = region
         self._other_regions = other_regions
-        self._audit = AuditLog(lambda: time.time_ns() // 1000)
 
     async def answer(self, request: RawRequest) -> Response:
         """Answers a request. Errors have the format that AWS clients expect."""
@@ -151,25 +147,17 @@ class Dispatcher:
     async def _carry_out(
         self, service: AwsService, operation: str, arguments: Values, request: RawRequest
     ) -> Values | None:
-        result = REFUSED
+        access_key = claimed(request.headers)[0] if request.method != "GET" else ""  # a link has no signature
         try:
-            service.check(operation, arguments)
-            answer = await self._perform(service.name, operation, arguments, self._region_of(request))
-            result = "ok"
+            with audited(operation, arguments, access_key, request.client):
+                service.check(operation, arguments)
+                answer = await self._perform(service.name, operation, arguments, self._region_of(request))
         except Fault:
             raise
         except Exception as error:  # a bug of ours must not end the manager, and the client is told
             log.exception("internal error in %s %s", service.name, operation)
             text = f"internal error in {operation} ({error}): see the manager's log"
             raise Fault("InternalFailure", text, 500) from error
-        finally:
-            if not operation.startswith(("Describe", "List", "Get")):
-                # A link has no signature. The values of a refused request may be misplaced secrets.
-                key = claimed(request.headers)[0] if request.method != "GET" else ""
-                shown = arguments if result == "ok" else {}
-                fields = (f"{name}:{'(redacted)' if name in SECRETS else shown[name]}" for name in shown)
-                user, *words = (each.encode(errors="replace") for each in (key or "-", operation, *fields))
-                self._audit.add(operation, user, request.client, 0, command_text(words), result)
         return answer if answer is None else service.page(operation, arguments, answer)
 
 

@@ -18,11 +18,7 @@ CONTENT_TYPES: Final = {"json": "application/x-amz-json-1.0", "cbor": "applicati
 
 
 def read_document(kind: Kind, shape: Shape, body: bytes) -> Values:
-    """Decodes an operation's arguments from a body.
-
-    Raises:
-        Fault: it is no document.
-    """
+    """Decodes an operation's arguments from a body. Raises a Fault if it is no document."""
     if shape is None or not body:
         return {}
     try:

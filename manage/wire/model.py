@@ -50,11 +50,7 @@ class AwsService:
         self._errors = {shape.name: shape.metadata.get("error", {}) for shape in self.model.error_shapes}
 
     def operation(self, name: str) -> Any:
-        """Its model.
-
-        Raises:
-            Fault: there is no such operation.
-        """
+        """Its model. Raises a Fault if there is no such operation."""
         if name not in self.operations:
             raise Fault("InvalidAction", f"{self.name} has no operation {name or '(none was named)'}")
         return self.model.operation_model(name)

@@ -107,6 +107,7 @@ def test_an_operator_can_create_view_change_and_delete_a_cluster(manager: LocalM
     assert page.state()["clusters"] == []
     page.do(**NEW)
     assert wait_job(page) == "prod is available."
+    assert f"user={KEY} client=127.0.0.1 db=0 result=ok command: CreateReplicationGroup" in manager.log()
     (listed,) = page.state()["clusters"]
     (group,) = manager.client().describe_replication_groups()["ReplicationGroups"]
     endpoint = group["NodeGroups"][0]["PrimaryEndpoint"]

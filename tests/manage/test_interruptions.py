@@ -129,6 +129,15 @@ def test_a_new_group_does_not_take_over_a_directory_that_the_state_does_not_list
         Driver(World(), settings).call("CreateReplicationGroup", **CREATE)
 
 
+def test_a_group_that_is_losing_its_last_replica_gets_no_durability_sync():
+    prod = Prod(PAIR)
+    prod.world.perform = lambda _: StepOutcome("no")
+    prod.ask("DecreaseReplicaCount", NewReplicaCount=0, ApplyImmediately=True)
+    prod.step()
+    with pytest.raises(Fault, match="needs a replica"):
+        prod.ask(MODIFY, Durability="sync")
+
+
 def test_a_restore_of_the_manager_keeps_every_newer_file(tmp_path):
     own, old_key, new_key = tmp_path / "own", "1" * 64, "2" * 64
     own.mkdir()

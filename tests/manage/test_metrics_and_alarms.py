@@ -216,6 +216,7 @@ def test_an_https_endpoint_needs_a_trusted_certificate_for_its_name(
 
     class Handler(http.server.BaseHTTPRequestHandler):
         def do_POST(self):
+            assert self.headers["Authorization"] == "Basic YTpA"  # a:@
             received.append(json.loads(self.rfile.read(int(self.headers["Content-Length"])))["Message"])
             self.send_response(200)
             self.end_headers()
@@ -225,7 +226,7 @@ def test_an_https_endpoint_needs_a_trusted_certificate_for_its_name(
     with http.server.HTTPServer(("127.0.0.1", 0), Handler) as server:
         server.socket = tls.wrap_socket(server.socket, server_side=True)
         (thread := threading.Thread(target=server.handle_request)).start()
-        topic = Topic("t", [TopicSubscription("1", "https", f"https://{host}:{server.server_port}/")])
+        topic = Topic("t", [TopicSubscription("1", "https", f"https://a:%40@{host}:{server.server_port}/")])
         done = TopicDelivery(tmp_path, ARN, "").deliver(TopicMessage("id", "t", "", "alarm", 0.0), topic)
         thread.join()
     assert (done, received) == (is_delivered, ["alarm"] * is_delivered)

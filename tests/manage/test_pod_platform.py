@@ -121,6 +121,15 @@ async def test_nothing_goes_while_slots_cannot_move_or_a_pod_is_missing(space, m
     assert (await space.all(CLAIM)).keys() >= names("state-", 3)
 
 
+async def test_a_second_target_removes_no_pod_before_its_slots_have_moved(space, monkeypatch):
+    plan = await space.add_group(shards=3)  # as an unfinished scaling from 1 to 3 leaves them
+    monkeypatch.setattr(module, "SHAPE_S", 0.1)
+    monkeypatch.setattr(module, "reach_shape", hang)
+    with pytest.raises(Refused, match="still moving"):
+        await space.pods.scale(Scale(replace(plan, shards=1), 2, 0, SMALL))
+    assert (await space.all("StatefulSet"))[NAME]["spec"]["replicas"] == 3
+
+
 async def hang(*_):
     await trio.sleep_forever()
 
@@ -299,6 +308,10 @@ async def test_the_manager_stays_with_its_cluster_whatever_becomes_of_the_kubeco
     space.state.options.clear()
     await space.start_manager("--context", "caches")
     assert space.settings.kubernetes.namespace == space.name
+    for words in (["--namespace", "team"], []):
+        await space.start_manager(*words)
+        assert space.settings.kubernetes.namespace == "team"
+    await space.start_manager("--namespace", space.name)
     space.state.groups["my-app"] = Mock()
     plan = await space.add_group(shards=1)
     space.write_kubeconfig(current="other", namespace="payments")

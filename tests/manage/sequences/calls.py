@@ -101,7 +101,7 @@ class Calls:
         self.names += ["ModifyReplicationGroup"] * 3 + ["ModifyCacheParameterGroup"] * 2
         risky = [name for name in RISKY if name in parameters]
         self.parameters = [*rng.sample(parameters, 2), *rng.sample(risky, 3)]
-        self._likes = rng.choice(("User|Token", "Parameter", "Snapshot|Num", "."))
+        self._likes = rng.choice(("User|Token", "Parameter", "Snapshot|Num", "Durab|Limits", "."))
 
     def draw(self, rng, operation):
         return self._value(rng, operation, ELASTICACHE.operation(operation).input_shape)

@@ -22,6 +22,7 @@ from hypothesis.stateful import (
 
 from manage.catalogue import CATALOGUE, GIB
 from manage.operations.fields import WITHOUT_EFFECT, reason_for
+from manage.operations.serverless import NODE_TYPE
 from manage.parameters import AWS_DEFAULTS, OFFERED
 from manage.wire.faults import Fault
 from node.config.redis_conf import BY_ANY_NAME
@@ -139,7 +140,10 @@ class ApiSequences(RuleBasedStateMachine):
 
     def check_parameters(self, group):
         if limit_gb := (group.get("CacheUsageLimits") or {}).get("DataStorage", {}).get("Maximum"):
-            assert int(self.target.parameter(group, "maxmemory")) <= limit_gb * GIB, "it exceeds its limit"
+            shards = self.target.shards(group)
+            room_bytes = min(limit_gb * GIB, shards * CATALOGUE.memory_bytes(NODE_TYPE))
+            assert 0 <= room_bytes - shards * int(self.target.parameter(group, "maxmemory")) < shards
+        assert group.get("Durability") != "sync" or len(group["Nodes"]) > len(group["NodeGroups"])
         if "CacheParameterGroup" not in group or group["Engine"] == "memcached":
             return
         values = self.target.values(group["CacheParameterGroup"]["CacheParameterGroupName"])
@@ -345,6 +349,10 @@ class ApiSequences(RuleBasedStateMachine):
         for group in stuck:
             if "Migration started" in self.events(group["Id"]):
                 self.attempt("CompleteMigration", ReplicationGroupId=group["Id"], Force=True)
+            if group["Engine"] == "memcached" and self.target.driver.world.is_crowded:
+                self.do(
+                    "ModifyCacheCluster", CacheClusterId=group["Id"], NumCacheNodes=self.target.shards(group)
+                )
         used = {
             each["Id"]: each.get("CacheParameterGroup", {}).get("CacheParameterGroupName") for each in stuck
         }
@@ -404,7 +412,6 @@ class RealSequences(ApiSequences):
         group = self.groups()["one"]
         if group["Status"] == "available" and len(group["Endpoints"]) > 1:
             self.target.kill(rng, group)
-            self.target.rest(lambda: self.groups()["one"]["Status"] != "available")
             self.target.rest(lambda: self.groups()["one"]["Status"] == "available")
             self.check()
 

@@ -58,11 +58,12 @@ class Nodes(World):
     Attributes:
         files: the parameters that a process would start with, by group.
         refused: a parameter that they always refuse, as an older version would.
+        is_crowded: no scaling succeeds.
     """
 
     def __init__(self):
         super().__init__()
-        self.files, self.refused = {}, ""
+        self.files, self.refused, self.is_crowded = {}, "", False
 
     def error(self, plan, parameters):
         kind = (
@@ -91,7 +92,9 @@ class Nodes(World):
                 return StepOutcome("address in use", final=True)
             if error := self.error(step.plan, step.config.parameters):
                 return StepOutcome(error, final=True)
-        if isinstance(step, Scale) and "some are missing" in self.observe(step.plan).troubles:
+        if isinstance(step, Scale) and (
+            self.is_crowded or "some are missing" in self.observe(step.plan).troubles
+        ):
             return StepOutcome("a node does not answer")
         return super().perform(step, half=half)
 
@@ -117,7 +120,7 @@ class Nodes(World):
 
     def heal(self):
         """The launchers start the processes that have ended, if their files allow it."""
-        self.refused = ""
+        self.refused, self.is_crowded = "", False
         for name, cluster in self.clusters.items():
             if cluster.launched and not self.error(cluster.plan, self.files[name]):
                 self.spawn(cluster, list(hosts_of(cluster.plan)))
@@ -178,7 +181,9 @@ class Core:
 
     def harm(self, rng, parameters):
         world = self.driver.world
-        if rng.random() < 0.5:
+        if rng.random() < 0.35:
+            world.is_crowded = True
+        elif rng.random() < 0.5:
             world.refused = rng.choice(parameters)
         elif pids := [each.pids for each in world.clusters.values() if len(each.pids) > 1]:
             rng.choice(pids).popitem()
@@ -213,6 +218,9 @@ class Core:
         node = engine_with(tuple(sorted(config.users.items())), is_lenient)
         login = request([b"AUTH", user.encode(), password.encode()]) if password else b""
         return node.connect().feed(login + request([b"GET", b"k"])) == b"+OK\r\n" * bool(login) + b"$-1\r\n"
+
+    def shards(self, group):
+        return self.driver.world.clusters[group["Id"]].plan.shards
 
     def parameter(self, group, name):
         world, parameter = self.driver.world, BY_ANY_NAME[name]
@@ -269,7 +277,17 @@ class Real:
             return client.execute_command(*words)
 
     def kill(self, rng, group):
-        os.kill(self._as_manager(group, rng.choice(group["Endpoints"]), "INFO")["process_id"], signal.SIGKILL)
+        """Until another process answers in its place. The manager may never notice."""
+        endpoint = rng.choice(group["Endpoints"])
+        pid = self._as_manager(group, endpoint, "INFO")["process_id"]
+        os.kill(pid, signal.SIGKILL)
+
+        def is_replaced():
+            with suppress(redis.RedisError):
+                return self._as_manager(group, endpoint, "INFO")["process_id"] != pid
+            return False
+
+        self.rest(is_replaced)
 
     def reads(self, group, user, password):
         with self.connect(
