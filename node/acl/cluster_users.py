@@ -147,6 +147,7 @@ class ClusterUsers:
                     self._users.remove([name])
         self._known = decided
         self._users.decided = frozenset(decided)
+        self._users.return_to_member_user()
 
     async def run(self) -> None:
         """Applies the cluster's decisions as they arrive, until cancelled."""
@@ -301,6 +302,8 @@ class ClusterUsers:
 
         Args:
             rules: as in the register; '' for a deletion.
+        Raises:
+            RuleError: they are malformed.
         """
         return self._member_user_problem(self._account(MEMBER_USER, rules) if rules else None)
 

@@ -162,15 +162,24 @@ class Users:
     def _user_for_masterauth(self, wanted: Mapping[str, object]) -> dict[str, str]:
         """A lone `masterauth` that the members' own user lacks is the password of `default`, as in Redis.
 
-        Scripts rotate a password so. The member returns to its own user when it gets that user's password.
+        Scripts rotate a password so, unless the cluster stores `default`, which then ignores `requirepass`.
+        The member returns to its own user once that has its password.
         """
         account, user = self.accounts.get(MEMBER_USER), self._config.text("masteruser")
         if "masteruser" in wanted or not wanted.get("masterauth") or account is None:
             return {}
-        fits = not login_problem(Login(MEMBER_USER, str(wanted["masterauth"])), account, ())
+        password = str(wanted["masterauth"])
+        fits = not login_problem(Login(MEMBER_USER, password), account, ())
         if user == MEMBER_USER and not fits:
-            return {"masteruser": ""}
+            is_stuck = DEFAULT in self.decided and login_problem(Login("", password), self.accounts[DEFAULT])
+            return {} if is_stuck else {"masteruser": ""}
         return {"masteruser": MEMBER_USER} if fits and not user and self._left_member_user else {}
+
+    def return_to_member_user(self) -> None:
+        """Call it when the users have changed: `masterauth` may have come before the user's new password."""
+        login = Login(MEMBER_USER, self._config.text("masterauth"))
+        if self._left_member_user and not login_problem(login, self.accounts.get(MEMBER_USER), ()):
+            self._config.set_many([("masteruser", MEMBER_USER)])
 
     def _note_masteruser(self) -> None:
         was_own, user = self._had_member_user, self._config.text("masteruser")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from client.login import MEMBER_USER
+from client.login import MEMBER_USER, Login
 from node.config.config import SetError
 from tests.node.acl.parts import OK, WRONG, say
 from tests.support.oracle import Ours
@@ -62,3 +62,20 @@ def test_a_rewrite_does_not_keep_a_revoked_password_of_the_members(tmp_path):
     node = Ours("masterauth=new", file=file)
     assert say(node.connect(), b"AUTH", MEMBER_USER.encode(), b"new") == OK
     assert say(node.connect(), b"AUTH", MEMBER_USER.encode(), b"own") == WRONG
+
+
+def test_a_masterauth_that_default_can_never_get_is_refused():
+    node = Ours(*OWN)
+    node.users.decided = frozenset({"default"})
+    with pytest.raises(SetError, match="first run ACL SETUSER"):
+        node.config.set_many([("masterauth", "new")])
+    node.config.set_many([("masterauth", "clients")])
+    assert node.users.member_login_problem(replicates=True) == ""
+
+
+def test_a_masterauth_may_come_before_the_new_password_of_the_members_user():
+    node = Ours(*OWN)
+    node.config.set_many([("masterauth", "next")])
+    node.users.put(node.users.accounts[MEMBER_USER].changed([">next"], node.users.catalogue))
+    node.users.return_to_member_user()
+    assert node.users.member_login == Login(MEMBER_USER, "next")
