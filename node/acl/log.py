@@ -50,12 +50,24 @@ class AclLog:
         self._next_id = 0
 
     def denied(
-        self, session: Session, reason: int, context: str, name: bytes, user: bytes | None = None
+        self,
+        session: Session,
+        reason: int,
+        context: str,
+        name: bytes,
+        user: bytes | None = None,
+        *,
+        command: bytes = b"",
     ) -> None:
-        """Records a denial. `user`: the name that the client tried to log in as, if not its current user."""
+        """Records a denial.
+
+        Args:
+            user: the name that the client tried to log in as, if not its current user.
+            command: the name of the command that does not run.
+        """
         session.engine.event_counts[f"acl_access_denied_{REASONS[reason]}"] += 1
-        if REASONS[reason] == "command":
-            self.on_forbidden(session, name)
+        if command:
+            self.on_forbidden(session, command)
         now_ms = self._clock_ms()
         user = session.user.name if user is None else user
         client = self._describe(session)

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from client.login import MEMBER_USER
 from client.resp import as_bytes
+from node.acl.rules import RuleError
 from node.cluster.spread_databases import objection, wanted_text
 from node.commands.arguments import shown
 from node.commands.configuration import change, get, pairs_of, set_error
@@ -18,6 +19,7 @@ from node.config.redis_conf import BY_ANY_NAME
 from node.context import node_of, process_of
 from node.engine.requests.authorization import forbids_like
 from node.engine.requests.reply import CommandError, Reply
+from node.monitoring.audit_log import MADE_ANYWAY
 
 if TYPE_CHECKING:
     from node.cluster.settings import ClusterSettings, Outcome
@@ -74,7 +76,10 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
     if word == b"check-login" and len(rest) == 1:
         _admit(session, "acl|setuser", [])
         users = process_of(session).users.cluster
-        problem = "" if users is None else users.problem_with(shown(rest[0]))
+        try:
+            problem = "" if users is None else users.problem_with(shown(rest[0]))
+        except RuleError as reason:
+            raise CommandError(f"ERR {reason}") from None
         return _refusals(session, {MEMBER_USER: problem} if problem else {})
     if word == b"objection" and len(rest) <= 1:
         return _objection(session, shown(rest[0]) if rest else None)
@@ -146,7 +151,7 @@ def _start(session: Session, decide: Callable[[], Awaitable[Outcome]]) -> Reply:
             raise set_error(error) from None
         if outcome.refusal is not None:
             raise CommandError(
-                f"ERR the cluster has made the change, but {outcome.refusal.reason}. Correct that member, or"
+                f"ERR {MADE_ANYWAY}, but {outcome.refusal.reason}. Correct that member, or"
                 f" change {outcome.refusal.parameter} back"
             )
         return {address.encode(): why.encode() for address, why in sorted(outcome.unconfirmed.items())}

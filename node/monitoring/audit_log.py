@@ -40,6 +40,8 @@ UNCONFIRMED: Final = "unconfirmed"
 REFUSED: Final = "refused"
 # After any other error, such as a timeout, the change may have happened.
 _REFUSALS: Final = (b"ERR", b"NOPERM", b"NOAUTH", b"CLIENT_ERROR")
+MADE_ANYWAY: Final = "the cluster has made the change"
+"""An ERR with this beginning is no refusal."""
 _PLAIN: Final = re.compile(rb"[!#-<>-\[\]-~]+")  # no blank, quote, equals sign or backslash
 _UNPRINTABLE: Final = re.compile(rb"[^ !#-\[\]-~]")
 
@@ -82,6 +84,8 @@ def result_of(error: bytes | None) -> str:
     """The result of a command with this error text, or without an error. Empty for a redirection."""
     if error is None:
         return "ok"
+    if error.startswith(f"ERR {MADE_ANYWAY}".encode()):
+        return UNCONFIRMED
     return "" if error.startswith(b"MOVED") else REFUSED if error.startswith(_REFUSALS) else UNCONFIRMED
 
 

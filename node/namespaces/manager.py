@@ -29,6 +29,7 @@ from node.config.config import StartError
 from node.config.namespace_definitions import Definition, Definitions, from_text, to_text
 from node.config.parameter_kinds import BadValue
 from node.context import leads_stream
+from node.monitoring.audit_log import MADE_ANYWAY
 from node.namespaces.catalog import Catalog
 from node.version import is_at_least
 
@@ -141,7 +142,7 @@ class NamespaceManager:
         assert self._node.settings is not None
         outcome = await self._node.settings.change_namespaces(edit_text)
         if outcome.refusal is not None:
-            raise ChangeRefused(f"the cluster has made the change, but {outcome.refusal.reason}")
+            raise ChangeRefused(f"{MADE_ANYWAY}, but {outcome.refusal.reason}")
 
     # --- stand-alone replicas and following clusters ------------------------------------------------------
 

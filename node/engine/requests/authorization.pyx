@@ -119,5 +119,6 @@ cdef bytes _reason(Call call, Command command, int refusal):
 cdef int _report_denial(Call client, Command command, int refusal, str context, bytes name) except -1:
     cdef Engine engine = client.engine
     if engine.acl_log is not None:
-        engine.acl_log.denied(client, refusal, context, name or command.name.encode("ascii"))
+        own = command.name.encode("ascii")
+        engine.acl_log.denied(client, refusal, context, name or own, command=own)
     return 0

@@ -37,6 +37,7 @@ def logged(ours: Ours, *lines: str) -> list[str]:
             ["acl setuser default -config", "config set masterauth secret"],
             ["ACL SETUSER default -config", "CONFIG SET !"],
         ),
+        (["acl setuser default db=1", "flushall"], ['ACL SETUSER default "db=1"', "FLUSHALL !"]),
         (["function delete none", "shutdown never"], ["FUNCTION DELETE none !", "SHUTDOWN never !"]),
     ],
 )
