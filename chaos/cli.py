@@ -33,7 +33,8 @@ from chaos.workloads.history import HistoryFull
 from chaos.workloads.writers import Load
 from client.connection import ConnectionLost, NotConnected
 from client.topology import Address, BadView
-from deploy.access import add_credentials, speak
+from deploy.access import add_credentials, speak, url
+from deploy.common_options import PASSWORD_WARNING
 
 Plan = hurt_primary.Plan | stutter.Plan
 FREEZE_MS: Final = 3_000.0
@@ -106,7 +107,7 @@ def build_parser() -> argparse.ArgumentParser:
 def _add_common(scenario: argparse.ArgumentParser) -> None:
     """Adds the options that all scenarios share."""
     where = scenario.add_mutually_exclusive_group(required=True)
-    where.add_argument("--port", type=int, help="client port of any node of the cluster")
+    where.add_argument("-p", "--port", type=int, help="client port of any node of the cluster")
     where.add_argument(
         "--peer",
         choices=["redis"],
@@ -114,6 +115,9 @@ def _add_common(scenario: argparse.ArgumentParser) -> None:
     )
     scenario.add_argument(
         "--host", default="127.0.0.1", help="its address; must be a loopback address (%(default)s)"
+    )
+    where.add_argument(
+        "-u", dest="url", type=url, help="a node and a login, as redis://user:password@host:port"
     )
     add_credentials(scenario)
     scenario.add_argument(
@@ -164,6 +168,10 @@ def main(argv: Sequence[str]) -> int:
         return soak(argv[1:])
     options = build_parser().parse_args(argv)
     progress = Console(stderr=options.json, highlight=False)
+    if options.url:
+        options.host, options.port = options.url.host, options.url.port
+    if options.password is not None:
+        print(PASSWORD_WARNING, file=sys.stderr)
     if options.port is not None and not 0 < options.port < 65_536:
         return _refuse(f"--port {options.port}: between 1 and 65535")
     if not is_loopback(options.host):
@@ -173,7 +181,7 @@ def main(argv: Sequence[str]) -> int:
     seed = random.SystemRandom().getrandbits(32) if options.seed is None else options.seed
     progress.print(f"seed {seed} (repeat this run with --seed {seed})")
     try:
-        speak(options)
+        speak(options, options.url)
         plan = _plan(options, seed)
         peer = None
         if options.peer:

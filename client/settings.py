@@ -86,11 +86,13 @@ def check_words(values: Mapping[str, str | None]) -> list[str]:
     return ["CHECK", *(name if value is None else f"{name}={value}" for name, value in values.items())]
 
 
-async def check_at(address: Address, values: Mapping[str, str | None]) -> None:
-    """Raises Refused if this member would refuse these settings. One before 0.8 cannot tell."""
+async def check_at(address: Address, values: Mapping[str, str | None]) -> bool:
+    """Raises Refused if this member would refuse these settings. False if it cannot tell, as before 0.8."""
     match await _ask(address, "GRAPEVINE", "CONFIG", *check_words(values)):
         case [int(), bytes(name), bytes(why)]:
             raise Refused(f"{name.decode()}: {address} refuses it: {why.decode()}")
+        case reply:
+            return isinstance(reply, list)
 
 
 async def set_in_cluster(members: Views, pairs: Sequence[tuple[str, str]]) -> list[str]:

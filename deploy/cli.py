@@ -688,9 +688,9 @@ class _BadOptions(Exception):
 def _command(options: argparse.Namespace, screen: Screen) -> int:
     if options.command == "up":
         return _up(options, screen)
-    if options.password is not None:
-        if not options.no_auth_warning:
-            print(PASSWORD_WARNING, file=sys.stderr)
+    if options.password is not None and not options.no_auth_warning:
+        print(PASSWORD_WARNING, file=sys.stderr)
+    if options.password is not None or _has_login_for_directory(options):
         _enter(options)
         keep_login()
     if options.command == "down":
@@ -714,6 +714,13 @@ def _command(options: argparse.Namespace, screen: Screen) -> int:
     if options.command == "scale":
         return _scale(options, screen)
     return _at_address(options, screen)
+
+
+def _has_login_for_directory(options: argparse.Namespace) -> bool:
+    """Beside an address, the login of `scale` and `restart` may serve only to find the directory."""
+    if options.command not in ("scale", "restart") or options.url or options.host or options.port:
+        return False
+    return bool(options.user or options.password_file)
 
 
 def _at_address(options: argparse.Namespace, screen: Screen) -> int:
@@ -818,9 +825,7 @@ def _local_directory(options: argparse.Namespace) -> Path:
 def _up(options: argparse.Namespace, screen: Screen) -> int:
     from client.topology import EndpointPorts
     from deploy.commands.up import UpOptions, up
-    from deploy.harms import harms_of_values
     from deploy.local.shared_settings import settings_of
-    from deploy.rolling import canonical
     from node.config.config import Config, ConfigError
     from node.config.redis_defaults import differing_defaults
 
@@ -837,8 +842,6 @@ def _up(options: argparse.Namespace, screen: Screen) -> int:
             " its own; use --port and --dir",
             file=sys.stderr,
         )
-    if not screen.accepts(harms_of_values(canonical([*said, *options.settings]))):
-        return 1
     directory: Path = options.directory.absolute()
     mode = (f"router-mode={options.router_mode}",) if options.router_mode else ()
     requested = UpOptions(

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from ipaddress import ip_address
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -33,6 +34,7 @@ RELEVANT: Final = (
     *("maxmemory", "maxmemory-policy", "min-replicas-to-write", "min-replicas-max-lag", "write-durability"),
     *("write-quorum", "maxclients", "client-allow", "protected-mode", "tls-auth-clients"),
 )
+DATA_FILES: Final = ("*.rdb", "appendonlydir/*")
 _EVICTS: Final = "evicts"
 
 
@@ -42,6 +44,45 @@ def harms_of_values(values: Mapping[str, str]) -> list[str]:
         unit = f". For megabytes, write {limit_bytes}mb" * bool(limit_bytes % 1024 or limit_bytes <= 16_384)
         return [f"maxmemory {limit_bytes} is in bytes, and leaves hardly any room for keys{unit}"]
     return []
+
+
+def harms_of_files(
+    directories: Sequence[Path], before: Mapping[str, str], after: Mapping[str, str]
+) -> list[str]:
+    """What a lower maxmemory may do to the stopped nodes in these directories. Raises OSError.
+
+    The size of the files is only a hint: snapshots are compressed, and a log also has dead keys.
+    """
+    old_bytes, limit_bytes = (int(each.get("maxmemory", 0)) for each in (before, after))
+    if not limit_bytes or 0 < old_bytes <= limit_bytes or after.get("tiering-dir"):
+        return []
+    sizes = {
+        each.name: max(sum(file.stat().st_size for file in each.glob(pattern)) for pattern in DATA_FILES)
+        for each in directories
+    }
+    if not (names := [name for name, size_bytes in sizes.items() if size_bytes > limit_bytes]):
+        return []
+    return [
+        f"{some(names)} may evict keys or refuse writes: {size(max(sizes.values()))} of files exceed"
+        f" maxmemory {size(limit_bytes)}"
+    ]
+
+
+async def present_harms(members: Views) -> list[str]:
+    """A sentence for each harm to the data of a cluster that has just started."""
+    found: dict[str, list[str]] = {}
+    for view in members.values():
+        if not isinstance(view, NodeView) or view.role != "primary":
+            continue
+        with suppress(Failed):
+            if (values := await values_at(view, *RELEVANT)).keys() >= set(RELEVANT):
+                troubles = _data_troubles(view, values, view.replicas_online)
+                if view.number("evicted_keys") > LARGE_SHARE * (view.keys + view.number("evicted_keys")):
+                    troubles.append(_EVICTS)
+                for text in dict.fromkeys(troubles):
+                    found.setdefault(text, []).append(str(view.address))
+    texts = {_EVICTS: "will evict a large share of the keys, which exceed maxmemory"}
+    return [f"{some(sorted(where))} {texts.get(text, text)}" for text, where in sorted(found.items())]
 
 
 async def harms_of(
@@ -96,10 +137,7 @@ def _excess(view: NodeView, values: Mapping[str, str]) -> float:
     return 1 - (limit_bytes + view.number("tiering_capacity_bytes")) / view.data_bytes
 
 
-def _troubles(
-    view: NodeView, values: Mapping[str, str], replicas: int, host: str, member_count: int
-) -> list[str]:
-    """What is wrong at a member with these parameters. `host`: from `_own_host`."""
+def _data_troubles(view: NodeView, values: Mapping[str, str], replicas: int) -> list[str]:
     found = []
     if view.role == "primary" and (view.owned or not view.cluster):
         excess, policy = _excess(view, values), values["maxmemory-policy"]
@@ -117,6 +155,14 @@ def _troubles(
             found.append("will refuse all writes: there are fewer replicas than min-replicas-to-write")
         if values["write-durability"] != "async" and int(values["write-quorum"]) > 1 + replicas:
             found.append("will refuse all writes: there are fewer copies than write-quorum")
+    return found
+
+
+def _troubles(
+    view: NodeView, values: Mapping[str, str], replicas: int, host: str, member_count: int
+) -> list[str]:
+    """What is wrong at a member with these parameters. `host`: from `_own_host`."""
+    found = _data_troubles(view, values, replicas)
     if int(values["maxclients"]) <= view.clients + view.replicas_online + member_count:
         found.append("will have no room for new connections, also for the one that would raise maxclients")
     networks = [read_network(each) for each in values["client-allow"].split()]

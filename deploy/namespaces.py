@@ -14,6 +14,7 @@ from client.units import percent, size
 from deploy.harms import LARGE_SHARE
 from node.config.namespace_definitions import DEFAULT, Definition, parse_definition
 from node.config.size_advice import legal_size
+from node.namespaces.layout import Layout
 
 OPTIONS: Final = ("maxmemory", "evict", "default-ttl", "max-ttl")
 
@@ -75,6 +76,14 @@ async def send(shards: Sequence[NodeView], *words: str) -> None:
     """Sends NAMESPACE with these words to a cluster, or to each stand-alone node. Raises Failed."""
     for view in shards[:1] if shards[0].cluster else shards:
         await call_ok(view.address, "NAMESPACE", *words, timeout_ms=DECIDE_MS)
+
+
+def check_definition(shards: Sequence[NodeView], present: Mapping[str, Definition], new: Definition) -> None:
+    """Raises BadValue where NAMESPACE SET would, except for a database that the nodes lack."""
+    others = [each for each in present.values() if each.name != new.name]
+    layout = Layout({each.database for each in (new, *others)}, (), shards[0].data_bytes_max)
+    layout.check_places([new], others)
+    layout.check_quota(new)
 
 
 def quota_harms(shards: Sequence[NodeView], old: Definition | None, new: Definition | None) -> list[str]:

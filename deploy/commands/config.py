@@ -65,8 +65,8 @@ def config(
         versions = {each.version for each in members.values() if isinstance(each, NodeView)}
         is_newer = any(is_at_least(each, _NEXT_VERSION) for each in versions)
         values = _stored(pairs, names, is_newer=is_newer and not dry_run)
-        if dry_run:
-            trio.run(_check, members, values)
+        if dry_run and (unchecked := trio.run(_check, members, values)):
+            screen.warn(f"{some(unchecked)} cannot check a change beforehand, and may refuse it")
         if not screen.accepts(trio.run(harms_of, members, values)):
             return 1
         if dry_run:
@@ -128,16 +128,19 @@ async def _members(address: Address) -> Views:
     return members
 
 
-async def _check(members: Views, values: Mapping[str, str | None]) -> None:
-    """Asks the members as the cluster would before its vote. Raises Failed."""
+async def _check(members: Views, values: Mapping[str, str | None]) -> list[str]:
+    """Asks the members, as before a vote. Returns those that cannot tell. Raises Failed."""
+    unchecked = [str(at) for at, view in members.items() if isinstance(view, str)]
+    others = {name: value for name, value in values.items() if name != SETTING}
     for address in [at for at, view in members.items() if isinstance(view, NodeView)]:
-        if others := {name: value for name, value in values.items() if name != SETTING}:
-            await check_at(address, others)
+        if others and not await check_at(address, others):
+            unchecked.append(str(address))
         if SETTING in values:
             wanted = [] if (text := values[SETTING]) is None else [text]
             match await call_ok(address, "GRAPEVINE", "CONFIG", "OBJECTION", *wanted):
                 case [int(), bytes(why)] if why:
                     raise Failed(f"{SETTING}: {why.decode().replace('this member', str(address))}")
+    return unchecked
 
 
 async def _show(members: Views, patterns: Sequence[str], screen: Screen, as_json: bool) -> None:

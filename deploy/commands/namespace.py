@@ -13,7 +13,15 @@ from client.discovery import shards_at
 from client.errors import Failed
 from client.namespace_usage import total_usage
 from client.units import size
-from deploy.namespaces import OPTIONS, changed, quota_harms, read_definitions, send, set_words
+from deploy.namespaces import (
+    OPTIONS,
+    changed,
+    check_definition,
+    quota_harms,
+    read_definitions,
+    send,
+    set_words,
+)
 from node.config.namespace_definitions import Definition
 from node.config.parameter_kinds import BadValue
 
@@ -35,6 +43,8 @@ def namespace(address: Address, options: argparse.Namespace, screen: Screen) -> 
         new = _wanted(old, options) if options.action == "set" else None
         if old is None and new is None:
             raise Failed(f"there is no namespace {options.name}: grapevine namespace list shows them")
+        if options.dry_run and new is not None:
+            check_definition(shards, definitions, new)
         if not screen.accepts(quota_harms(shards, old, new)):
             return 1
         if not options.dry_run:

@@ -89,7 +89,7 @@ def restart(
         accepts: gets the harm that the new parameters would do, and says whether to go on.
     """
     try:
-        rolling = RollingRestart(directory, reporter)
+        rolling = RollingRestart(directory, reporter, settings)
         with scaling_alone(directory):
             wanted = _merged(rolling.record.settings, file, settings, reporter)
             shared_config(directory, wanted)  # a wrong value is refused before all waiting
@@ -125,12 +125,16 @@ def _merged(
 class RollingRestart:
     """Restarts the processes of the cluster in a directory.
 
+    Args:
+        named: the `name=value` of --set. They count as changes even if the launcher has them: an interrupted
+            run has left them there.
     Raises:
         Failed, RecordError, ConfigError: the cluster has no launcher that would restart the processes.
     """
 
-    def __init__(self, directory: Path, reporter: Reporter) -> None:
+    def __init__(self, directory: Path, reporter: Reporter, named: Sequence[str] = ()) -> None:
         self._directory = directory
+        self._named = last_settings(named).keys()
         self._reporter = reporter
         record = self.record
         if record.launcher is None or not is_alive(record.launcher):
@@ -155,10 +159,12 @@ class RollingRestart:
         return existing_record(self._directory)
 
     def _changes(self, settings: Sequence[str]) -> list[str]:
-        """The settings that give a parameter another value than the launcher does now."""
+        """The settings that give a parameter another value than the launcher does now, or were named."""
         before = last_settings(self.record.settings)
         return [
-            f"{name}={value}" for name, value in last_settings(settings).items() if before.get(name) != value
+            f"{name}={value}"
+            for name, value in last_settings(settings).items()
+            if before.get(name) != value or name in self._named
         ]
 
     async def harms(self, settings: Sequence[str]) -> list[str]:
@@ -181,7 +187,7 @@ class RollingRestart:
         try:
             views = await wait_healthy(self._names, limit_s=PATIENCE_S)
         except Unhealthy as error:
-            if settings == self.record.settings:
+            if not self._changes(settings):
                 raise
             self._reporter.note(f"the cluster is not healthy, which the change may mend: {error.troubles}")
         await self.refuse_data_loss(() if force else views.values(), views, settings)

@@ -111,7 +111,7 @@ async def scale_until(
         Shape(1 if shards is None else shards, replicas or 0)  # refuses impossible numbers at once
         enter_own(directory, record.settings)
         with scaling_alone(directory):
-            there = shape_of((await _see(record.plan(directory))).values(), shards)
+            there = shape_of((await _see(record.plan(directory))).values(), shards, record.replicas)
             shape = Shape(
                 there.shards if shards is None else shards, there.replicas if replicas is None else replicas
             )
@@ -446,7 +446,7 @@ class _Scaling:
         self._refusal = ""  # an earlier FORGET may have succeeded without an answer
         members = {port: view for port, view in views.items() if not view.removed}
         await hand_over_backups(
-            [members[port] for port in going if port in members and not members[port].owned],
+            [views[port] for port in going if port in views and not views[port].owned],
             [members[port] for port in staying if port in members],
             self._reporter,
         )

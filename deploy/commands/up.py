@@ -12,21 +12,22 @@ import signal
 import sys
 from collections.abc import Collection, Container, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import trio
 
 from client.errors import Failed
+from client.node_view import observe_all
 from client.ports import BUS_OFFSET, LOCAL_HOST, is_free, reserve_ports
 from client.topology import Address, EndpointPorts
 from deploy.access import enter_own
 from deploy.backups.backup_files import BackupSource
 from deploy.backups.log_source import open_source
 from deploy.commands.restore import fill
+from deploy.harms import RELEVANT, harms_of_files, harms_of_values, present_harms
 from deploy.local.adoption import find_running
-from deploy.local.default_user import WantedPassword, password_hint, require_password
+from deploy.local.default_user import Unconfirmed, WantedPassword, password_hint, require_password
 from deploy.local.encryption_key import encryption_key, make_encryption_key
 from deploy.local.endpoint_ports import NOWHERE, choose_endpoints
 from deploy.local.fork_server import ForkServer
@@ -70,7 +71,7 @@ from deploy.local.shared_settings import (
     without_member_login,
 )
 from deploy.local.tls_files import ca_file
-from deploy.rolling import overridden
+from deploy.rolling import canonical, overridden
 from gossip.state import STATE_FILE
 from node.config.config import Config, ConfigError, StartError
 from node.config.s3_url import Location
@@ -246,7 +247,20 @@ def up(options: UpOptions, screen: Screen, *, detach: bool) -> int:
     ready.
     """
     hide_typed_secrets()
+    if not screen.accepts(_foreseen_harms(options)):
+        return 1
     return _detached(options, screen) if detach and not options.dry_run else _launch(options, screen)
+
+
+def _foreseen_harms(options: UpOptions) -> list[str]:
+    """What can be said before the cluster runs. `_confirm` names the rest."""
+    values = canonical(options.settings)
+    harms = harms_of_values(values)
+    with contextlib.suppress(RecordError, PlanError, OSError):  # the start reports it
+        if "maxmemory" in values and (record := read_record(options.directory)) is not None:
+            plan, before = record.plan(options.directory), canonical(record.settings)
+            harms += harms_of_files(list(map(plan.process_directory, plan.nodes())), before, before | values)
+    return harms
 
 
 def _launch(options: UpOptions, reporter: Reporter) -> int:
@@ -284,6 +298,14 @@ def _run(options: UpOptions, reporter: Reporter, stack: contextlib.ExitStack) ->
             assert source is not None
             await fill(plan.address_of(plan.node_ports[0]), source, reporter)
             stack.close()
+
+        async def confirm(members: Sequence[Address]) -> list[str]:
+            nonlocal has_made_password
+            try:
+                return await _confirm(options, wanted_password, reporter, members)
+            except Unconfirmed:
+                has_made_password = False  # its file must stay
+                raise
 
         if known is not None:
             refuse_other_layout(known.settings, options.settings)
@@ -357,7 +379,7 @@ def _run(options: UpOptions, reporter: Reporter, stack: contextlib.ExitStack) ->
                 restart=options.restart,
                 log_bytes_max=LOG_BYTES_MAX if options.log_bytes_max is None else options.log_bytes_max,
                 fill=None if source is None else bring,
-                confirm=partial(_confirm, options, wanted_password, reporter),
+                confirm=confirm,
                 fork_server=fork_server,
                 fork_later=options.fork,
             ).run
@@ -404,6 +426,9 @@ async def _confirm(
         await require_password(members, password)
     with contextlib.suppress(Failed):  # the launcher's user may lack the permission
         for text in await overridden(members[0], options.settings):
+            reporter.note(f"warning: {text}")
+    if not canonical(options.settings).keys().isdisjoint(RELEVANT):
+        for text in await present_harms(await observe_all(members)):
             reporter.note(f"warning: {text}")
     return await password_hint(members[0], options.directory)
 

@@ -13,8 +13,11 @@ from typing import Final
 
 import trio
 
-from client.call import call_ok
+from client.call import call, call_ok
+from client.connection import NoAnswer
 from client.errors import Failed
+from client.login import Login, acting_as
+from client.resp import ErrorReply
 from client.topology import Address
 from deploy.local.password import password_file, read_password
 
@@ -36,24 +39,43 @@ class WantedPassword:
     replaces: bool = False
 
 
+class Unconfirmed(Failed):
+    """The cluster may have taken the password."""
+
+
 async def require_password(members: Sequence[Address], wanted: WantedPassword) -> None:
-    """Gives `default` the password if that user needs none, or if it is new. Raises Failed."""
+    """Gives `default` the password if that user needs none, or if it is new.
+
+    Raises:
+        Failed: the user lacks it, and is unchanged. With an Unconfirmed, that is unknown.
+    """
     digest = _digest(wanted.text)
     try:
         present = await _passwords(members[0])
-    except Failed:  # a restricted masteruser; the configuration then decides
+    except Failed:  # our user may not ask, and the cluster is not open: the configuration decides
         return
     if present is not None and (digest in present or not wanted.is_new):
         return
     rules = [*["resetpass"] * wanted.replaces, f"#{digest.decode()}"]
     try:
-        await call_ok(members[0], "ACL", "SETUSER", "default", *rules, timeout_ms=VOTE_MS)
+        reply = await call(members[0], "ACL", "SETUSER", "default", *rules, timeout_ms=VOTE_MS)
+        if isinstance(reply, ErrorReply):
+            advice = ". Send ACL SETUSER default '>PASSWORD' as a user who may" * reply.text.startswith(
+                "NOPERM"
+            )
+            kind = Failed if reply.text.startswith(("NOPERM", "ERR")) else Unconfirmed
+            raise kind(f"the user default has not got its password: {reply.text}{advice}")
+    except NoAnswer as error:
+        raise Unconfirmed(f"cannot give the user default its password: {error}") from None
+    try:
         with trio.fail_after(VOTE_MS / 1000):
             for address in members:
                 while digest not in (await _passwords(address) or ()):  # noqa: ASYNC110  another process
                     await trio.sleep(POLL_S)
     except (Failed, trio.TooSlowError) as error:
-        raise Failed(f"cannot give the user default its password: {error or 'no answer'}") from None
+        raise Unconfirmed(
+            f"not all members confirm the password of default: {error or 'no answer'}"
+        ) from None
 
 
 async def password_hint(member: Address, directory: Path) -> list[str]:
@@ -71,11 +93,27 @@ async def password_hint(member: Address, directory: Path) -> list[str]:
 
 
 async def _passwords(address: Address) -> list[bytes] | None:
-    """The digests of the passwords of `default`; None if it needs none."""
-    match await call_ok(address, "ACL", "GETUSER", "default"):
+    """The digests of the passwords of `default`; None if it needs none. Raises Failed."""
+    try:
+        reply = await call_ok(address, "ACL", "GETUSER", "default")
+    except Failed:
+        if await _is_open(address):
+            return None
+        raise
+    match reply:
         case [b"flags", list(flags), b"passwords", list(digests), *_]:
             return None if b"nopass" in flags else [each for each in digests if isinstance(each, bytes)]
     raise Failed(f"{address} does not show the user default")
+
+
+async def _is_open(address: Address) -> bool:
+    """Whether a client without a password gets in. Raises Failed."""
+    try:
+        with acting_as(Login()):
+            reply = await call(address, "PING")
+    except NoAnswer as error:
+        raise Failed(str(error)) from None
+    return not isinstance(reply, ErrorReply) or reply.text.startswith("NOPERM")
 
 
 def _digest(password: str) -> bytes:

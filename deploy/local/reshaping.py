@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
@@ -64,10 +65,14 @@ def dead_nodes(views: Collection[NodeView]) -> list[NodeLine]:
     return list({line.id: line for line in lines if line.id not in doubted}.values())
 
 
-def shape_of(views: Collection[NodeView], shards: int | None) -> Shape:
+def shape_of(views: Collection[NodeView], shards: int | None, planned_replicas: int | None = None) -> Shape:
     """The cluster's wanted shape if one is set, or else its current one.
 
     Nodes without a role count as replicas only if the requested `shards` keep the present number.
+
+    Args:
+        planned_replicas: of each shard, if a launcher can start nodes. Then a shard that has lost a replica
+            does not make those of the others a surplus, and neither do spare nodes raise the number.
     """
     wanted = next((view.shape for view in views if view.shape is not None), None)
     if wanted is not None:
@@ -75,7 +80,12 @@ def shape_of(views: Collection[NodeView], shards: int | None) -> Shape:
     primaries = sum(bool(view.owned) for view in views)
     others = [view for view in views if view.role != "router" and not view.owned]
     count = sum(bool(view.primary_id) or shards in (None, primaries) for view in others)
-    return Shape(primaries, min((count + len(dead_nodes(views))) // max(1, primaries), COPIES_MAX - 1))
+    count += len(dead_nodes(views))
+    replicas = count // max(1, primaries)
+    if planned_replicas is not None:
+        counts = Counter(view.primary_id for view in others if view.primary_id)
+        replicas = min(planned_replicas, max([math.ceil(count / max(1, primaries)), *counts.values()]))
+    return Shape(primaries, min(replicas, COPIES_MAX - 1))
 
 
 def missed_replicas(

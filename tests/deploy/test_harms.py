@@ -10,7 +10,7 @@ from client.call import call
 from client.node_view import observe_all
 from client.resp import ErrorReply
 from deploy import harms
-from deploy.harms import harms_of
+from deploy.harms import harms_of, harms_of_files, present_harms
 from deploy.namespaces import quota_harms
 from deploy.screen import Screen
 from node.config.namespace_definitions import Definition
@@ -89,3 +89,16 @@ async def test_only_a_person_is_asked(monkeypatch, capsys, asks, is_terminal, ty
         screen.accepts(["it hurts"]) == await harms.is_accepted(screen, ["it hurts"], trio.Event()) == goes_on
     )
     assert capsys.readouterr().err.count("warning: it hurts") == 2
+
+
+def test_a_lower_limit_is_held_against_the_files_of_a_stopped_node(tmp_path):
+    (tmp_path / "dump.rdb").write_bytes(bytes(2_000))
+    assert "may evict" in harms_of_files([tmp_path], {}, {"maxmemory": "1000"})[0]
+    assert not harms_of_files([tmp_path], {}, {"maxmemory": "3000"})
+    assert not harms_of_files([tmp_path], {"maxmemory": "1000"}, {"maxmemory": "1000"})
+
+
+async def test_evictions_after_a_start_are_named(address):
+    assert not await present_harms(await observe_all([address]))
+    await call(address, "CONFIG", "SET", "maxmemory", "4000000")
+    assert "will evict" in (await present_harms(await observe_all([address])))[0]

@@ -158,3 +158,10 @@ async def test_no_node_ends_while_nobody_can_tell_its_role(tmp_path):
     write_record(tmp_path, ClusterRecord(1, 1, ports[0], 0, formed=True))
     with pytest.raises(Failed, match="none of the other nodes answers"):
         await _Scaling(tmp_path, Shape(1, 0), None).run(None, [ports[0]])
+
+
+@pytest.mark.parametrize(("count", "planned", "replicas"), [(3, 1, 1), (2, 1, 0), (4, 2, 1), (4, 0, 0)])
+def test_a_shard_that_has_lost_its_replica_costs_the_others_none(count, planned, replicas):
+    views = node_views([Address("127.0.0.1", port) for port in range(7000, 7004)])
+    views.sort(key=lambda view: not view.owned)
+    assert shape_of(views[:count], 3, planned) == Shape(2, replicas)
