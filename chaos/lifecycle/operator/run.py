@@ -177,7 +177,8 @@ class Operator:
         assert isinstance(was, int)
         assert isinstance(keys, int)
         is_harmed = keys < 0.7 * was or (before.facts["writable"] and not now.facts["writable"])
-        if is_harmed and command not in ((), ("down",)) and not has_warned(output):
+        is_expected = not command or (command == ("down",) and before.values("appendonly") != {"yes"})
+        if is_harmed and not is_expected and not has_warned(output):
             raise Failure(f"no warning, but {before.differences(now)[:3]}: {output[-300:]}")
         if f"cat {self._cluster}/password" in output and not await admits(at(min(now.members)), password):
             raise Failure("up names a password that does not work")
@@ -227,7 +228,10 @@ class Operator:
         self, action: Action, interrupt_s: float | None = None, *, is_quiet: bool = False
     ) -> tuple[int, str]:
         """Returns the exit status, or 1 for an error reply, and the output."""
-        words = self._expanded(action.words) if action.kind == "grapevine" else list(action.words)
+        may_refuse = action.words[:1] == ("TRY",)
+        words = list(action.words[may_refuse:])
+        if action.kind == "grapevine":
+            words = self._expanded(words)
         began_s, status, output = time.monotonic(), 0, ""
         try:
             if action.kind == "grapevine":
@@ -237,8 +241,8 @@ class Operator:
             elif action.kind == "keep":
                 await make_kept([at(port) for port in self._now.ports("primary")], words[0])
             else:
-                reply = await call(at(action.port), *words[words[0] == "TRY" :], timeout_ms=30_000)
-                if isinstance(reply, ErrorReply) and words[0] != "TRY":
+                reply = await call(at(action.port), *words, timeout_ms=30_000)
+                if isinstance(reply, ErrorReply):
                     status, output = 1, reply.text
         except (Failed, NoAnswer) as error:
             raise Failure(f"{' '.join(words)}: {error}") from None
@@ -248,7 +252,7 @@ class Operator:
             sys.stdout.flush()
         if "Traceback" in output and interrupt_s is None:
             raise Failure(output[-1500:])
-        return status, output
+        return 0 if may_refuse else status, output
 
     def _password(self) -> str:
         file = self._cluster / "password"

@@ -47,7 +47,7 @@ class Action(NamedTuple):
     """A `grapevine` command, a Redis command at a port, SIGKILL for a port, or an earlier day's backup.
 
     In a command, CLUSTER stands for the options that name it, DIR for its directory, and NEW for a new one
-    that LAST repeats. A Redis command after TRY may be refused.
+    that LAST repeats. A command after TRY may be refused.
     """
 
     kind: Literal["grapevine", "redis", "kill", "keep"]
@@ -113,7 +113,7 @@ PARAMETERS: Final = [
 def _parameter(rng: Random, rows: Sequence[Parameter]) -> tuple[str, str]:
     row = BY_ANY_NAME[rng.choice(list(USUAL_VALUES))] if rng.random() < 0.5 else rng.choice(rows)
     values = _values_of(row)
-    return row.name, rng.choice(values) if values and rng.random() < 0.9 else "-7x" * bool(values)
+    return row.name, rng.choice(values) if values and rng.random() < 0.9 else "7x" * bool(values)
 
 
 def _is_in_force(look: Look, name: str, text: str) -> bool:
@@ -222,25 +222,40 @@ def restart(rng: Random, look: Look) -> Step | None:
 
 
 def down_and_up(rng: Random, look: Look) -> Step:
-    options, touches = [], [] if _is_durable(look) else ["keys"]
-    if asks := rng.random() < 0.4:
-        options, touches = ["--auth"], [*touches, "open", "users", *_names("requirepass", "masterauth")]
-    elif rng.random() < 0.3 and "hz" not in _settings(look):
-        options, touches = ["--set", f"hz={rng.randrange(10, 20)}"], [*touches, "hz"]
+    down, up = _tool("down --dir DIR", *["--force"] * rng.randrange(2)), "up --detach --fork --dir DIR"
+    touches = [] if _is_durable(look) else ["keys"]
+    if rng.random() < 0.4:
+        touches += ["open", "users", *_names("requirepass", "masterauth")]
+        if "-acl" not in str(look.facts["users"]):
+            return Step([down, _tool(up, "--auth")], touches, _is_closed)
+        return Step(  # it may be unable to set the password, and must then refuse
+            [down, _tool(f"TRY {up} --auth"), _tool(f"TRY {up}")],
+            touches,
+            lambda result: "already running" not in result.output or _is_closed(result),
+        )
+    name, value = rng.choice((("hz", rng.randrange(10, 20)), ("maxmemory", "1mb")))
+    if rng.random() < 0.5 or name in _settings(look):
+        return Step([down, _tool(up)], touches)
     return Step(
-        [
-            _tool("down --dir DIR", *["--force"] * rng.randrange(2)),
-            _tool("up --detach --fork --dir DIR", *options),
-        ],
-        touches,
-        lambda result: not asks or result.after.facts["open"] == {False},
+        [down, _tool(up, "--set", f"{name}={value}")],
+        [name, *(MEMORY_FACTS if name == "maxmemory" else touches)],
+        lambda result: _is_in_force(result.after, name, str(value)),
+        [down, _tool(up, "--set", f"{name}={min(map(str, look.values(name)))}")],
     )
+
+
+def _is_closed(result: Result) -> bool:
+    return result.after.facts["open"] == {False}
 
 
 def scale(rng: Random, look: Look) -> Step | None:
     wanted = next((view.shape for view in look.members.values() if view.shape is not None), None)
-    old = shards, replicas = look.shape if wanted is None else (wanted.shards, wanted.replicas)
-    is_exact = look.facts["shape"] == [replicas] * shards and len(look.members) - (
+    counts = look.facts["shape"]
+    assert isinstance(counts, list)
+    old = shards, replicas = (
+        (len(counts), max(counts)) if wanted is None else (wanted.shards, wanted.replicas)
+    )
+    is_exact = counts == [replicas] * shards and len(look.members) - (
         ROUTER_PORT in look.members
     ) == shards * (1 + replicas)
     options = ["--shards", shards := rng.choice([each for each in (1, 2, 3) if each != shards])]
@@ -374,16 +389,12 @@ def fetch_backup(rng: Random, look: Look) -> Step | None:
 
 
 def users(rng: Random, look: Look) -> Step:
-    name, rule, back = rng.choice(
-        (("default", "-keys", "+@all"), ("ann", "on", "off"), ("ann", "+nothing", "off"))
-    )
-    port = rng.choice(list(look.members))
+    """A rule for `default` is never taken back, so that a look shows that the cluster stores this user."""
+    name, rule = rng.choice((("default", "-keys"), ("default", "-acl"), ("ann", "on"), ("ann", "+nothing")))
     return Step(
-        [_redis(port, "ACL SETUSER", name, rule)],
+        [_redis(rng.choice(list(look.members)), "ACL SETUSER", name, rule)],
         ["users"],
         lambda result: len(result.after.facts["users"]) == 1,  # type: ignore[arg-type]
-        [_redis(port, "ACL SETUSER", name, back)]
-        * (name == "default" and "-keys" not in str(look.facts["users"])),
         may_refuse=rule == "+nothing",
     )
 
@@ -410,7 +421,8 @@ def rotate_password(rng: Random, look: Look) -> Step | None:
             ],
             is_passing=True,
         )
-    if "-keys" in str(look.facts["users"]):  # the cluster then stores the user, and refuses requirepass
+    is_stored = re.search("-keys|-acl", str(look.facts["users"])) is not None  # requirepass is then refused
+    if is_stored and look.values("masteruser") != {MEMBER_USER}:
         return None
 
     def rotation(masterauth: str, requirepass: str) -> list[Action]:
@@ -418,7 +430,9 @@ def rotate_password(rng: Random, look: Look) -> Step | None:
         return [_redis(port, "GRAPEVINE CONFIG LOCAL", *pair) for pair in pairs for port in look.members]
 
     touches = ["users", *_names("masteruser", "masterauth", "requirepass")]
-    return Step(rotation("new", "new"), touches, opposite=rotation(own, old), is_passing=True)
+    return Step(
+        rotation("new", "new"), touches, opposite=rotation(own, old), may_refuse=is_stored, is_passing=True
+    )
 
 
 def forget(rng: Random, look: Look) -> Step | None:
