@@ -126,6 +126,8 @@ def _change_encryption(request: Request, group: Group) -> None:
     elif request.flag("TransitEncryptionEnabled") and not present:
         wanted = "required"
     if not request.flag("TransitEncryptionEnabled", default=True):
+        if request.text("TransitEncryptionMode") == "required":
+            raise bad_combination("TransitEncryptionMode required needs TransitEncryptionEnabled")
         wanted = ""
     if wanted == present:
         return

@@ -48,6 +48,7 @@ MAY_BE_IDLE = (
     *("ToRemove", "RemoveUserGroup", "RemoveUserGroups", "ResetAllParameters"),  # it may be absent already
     *("ParameterNameValues", "AuthToken", "AuthTokenUpdateStrategy", "Passwords"),  # the groups' nodes
     *("NoPasswordRequired", "AuthenticationMode", "UserIdsToAdd", "UserGroupIdsToAdd"),  # the logins
+    "GlobalReplicationGroup.CacheParameterGroupName",  # Describe shows an alias; the members' nodes
     "Tags",  # they are listed by ARN (test_operations.py)
     *("NotificationTopicStatus", "FinalSnapshotName", "NodeGroupsToRetain"),  # only with a topic, or a change
     *("CustomerNodeEndpointList", "ClearTargetCacheData", "AutoCutover", "Force"),  # there is no real source
@@ -229,7 +230,7 @@ class ApiSequences(RuleBasedStateMachine):
             name
             for name in fields
             if name not in required
-            and not name.endswith(MAY_BE_IDLE)
+            and not f"{operation}.{name}".endswith(MAY_BE_IDLE)
             and not isinstance(fields[name], list | dict)
             and not reason_for(f"{operation}.{name}", WITHOUT_EFFECT)
         ]  # fmt: skip
@@ -249,12 +250,13 @@ class ApiSequences(RuleBasedStateMachine):
             try:
                 fork.call(operation, **variant)
                 fork.rest(None)
-                ends.add(json.dumps([self.listed(kind, fork) for kind in LISTS], default=str))
+                seen = [fork.driver.world.restored, *(self.listed(kind, fork) for kind in LISTS)]
+                ends.add(json.dumps(seen, default=str))
             except Fault:
                 return
             finally:
                 fork.close()
-        assert len(ends) > 1, f"{operation}.{name} is accepted and changes nothing"
+        assert len(ends) > 1, f"{operation}.{name} is accepted and changes nothing: {fields}"
 
     def check_refusal(self, operation, fields, fault):
         known = [each.name for each in ELASTICACHE.operation(operation).error_shapes]
@@ -306,6 +308,15 @@ class ApiSequences(RuleBasedStateMachine):
             self.do(
                 "CreateServerlessCache", ServerlessCacheName="easy", Engine="valkey", CacheUsageLimits=limits
             )
+        if (
+            self.make_target is Core
+            and any("Shard" in each for each in self.calls.names)
+            and rng.random() < 0.5
+        ):
+            self.do(
+                "CreateReplicationGroup", ReplicationGroupId="two", ReplicationGroupDescription="", **TYPE,
+                NumNodeGroups=2, ReplicasPerNodeGroup=1, CacheParameterGroupName="default.redis7.cluster.on",
+            )  # fmt: skip
         if self.make_target is Core and any("CacheCluster" in each for each in self.calls.names):
             self.do("CreateCacheCluster", CacheClusterId="mem", Engine="memcached", NumCacheNodes=3, **TYPE)
         self.check()

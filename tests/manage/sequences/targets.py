@@ -57,13 +57,14 @@ class Nodes(World):
 
     Attributes:
         files: the parameters that a process would start with, by group.
+        restored: the snapshot files whose keys a client would find, by group.
         refused: a parameter that they always refuse, as an older version would.
         is_crowded: no scaling succeeds.
     """
 
     def __init__(self):
         super().__init__()
-        self.files, self.refused, self.is_crowded = {}, "", False
+        self.files, self.restored, self.refused, self.is_crowded = {}, {}, "", False
 
     def error(self, plan, parameters):
         kind = (
@@ -87,6 +88,7 @@ class Nodes(World):
         if isinstance(step, ApplyConfig):
             return self._apply(step)
         if isinstance(step, Start):
+            self.restored[step.plan.directory.name] = step.restore
             ports = [*step.plan.endpoints.ports()] if step.plan.endpoints else []
             if step.plan.router_port + BUS_OFFSET in ports:
                 return StepOutcome("address in use", final=True)
