@@ -131,6 +131,7 @@ cdef class Tier(BaseTier):
     cdef int outcome  # of the last attempt to spill
     cdef int64_t rest_until_ms
     cdef uint64_t rest_live_bytes
+    cdef int64_t rest_usable_count  # of blocks
     cdef uint64_t swept_changes
     cdef str read_problem
     cdef int64_t read_problem_ms
@@ -524,6 +525,8 @@ cdef class Tier(BaseTier):
     cdef bint _is_full(self) noexcept:
         if self.log.space.live_bytes + BLOCK_BYTES > self.log.capacity_bytes():
             return True
+        if self.log.blocks.usable_count() > self.rest_usable_count:  # the file may grow since the last attempt
+            return False
         return self.outcome == SPILL_IMPOSSIBLE and self.log.wanted_blocks > 0 and self.log.space.live_bytes >= self.rest_live_bytes > 0
 
     cdef bint is_overfull(self) noexcept:
@@ -560,6 +563,7 @@ cdef class Tier(BaseTier):
             if self.compactor.is_running() or self.log.disk.pending[1] > 0:
                 return SPILL_STUCK if max(self.log.disk.silent_ms(False), self.log.disk.silent_ms(True)) > STUCK_MS else SPILL_LATER
         self.rest_until_ms, self.rest_live_bytes = monotonic_ms() + REST_MS, self.log.space.live_bytes
+        self.rest_usable_count = self.log.blocks.usable_count()
         return SPILL_IMPOSSIBLE
 
     # Returns 1 if RAM stays full because the disk is behind.
