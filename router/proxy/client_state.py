@@ -137,7 +137,7 @@ class ClientStates:
                 self._end(self.of(session), quietly=True)
 
     def _end(self, links: NodeConnections, *, quietly: bool = False) -> None:
-        """`quietly`: their client tracks no more, so nobody has a cache to invalidate."""
+        """Closes the connections. With `quietly`, it sends no invalidation: the client has ended tracking."""
         if self._joinable.get(links.identity) is links:
             del self._joinable[links.identity]
         del self._of[links.pool]
