@@ -365,7 +365,6 @@ class ManagerState:
         discarded: the folders of deleted snapshots, until their files are removed. No other folder is.
     """
 
-    format: int = FORMAT
     namespace: str = ""
     server: str = ""
     options: dict[str, str] = field(default_factory=dict)
@@ -407,8 +406,8 @@ class ManagerState:
 
 def encode(state: ManagerState) -> bytes:
     """Format 2 only while a change is half applied: 0.7 would take it for complete, so it must refuse."""
-    state.format = FORMAT if any(each.told and each.told.unsure for each in state.groups.values()) else 1
-    return msgspec.json.encode(state)
+    number = FORMAT if any(each.told and each.told.unsure for each in state.groups.values()) else 1
+    return b'{"format":%d,%b' % (number, msgspec.json.encode(state)[1:])
 
 
 def decode(text: bytes) -> ManagerState:

@@ -29,6 +29,7 @@ EXTRAS = {
     "manage": ("manage",),
     "manage/kubernetes": ("manage", "kubernetes"),
     "node/backups/object_store.py": ("s3",),
+    "deploy/kubernetes/kubeconfig.py": ("kubernetes",),
     "deploy/site.py": ("site",),
     "bench/cluster_size.py": ("examples",),
     "bench/namespace_flood.py": ("examples",),

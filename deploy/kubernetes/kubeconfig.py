@@ -17,6 +17,7 @@ from urllib.parse import urlsplit
 import yaml
 
 from deploy.kubernetes.client import ClusterTls, Credentials, KubernetesClient
+from node.lifecycle.system_calls import memfd_create
 
 LOGIN_S: Final = 60.0  # for a login program
 
@@ -117,7 +118,7 @@ def _log_in(cluster: _Entry, user: _Entry) -> Credentials:
         tls.load_default_certs()
     if certificate and key:
         # OpenSSL reads a key only from a path. This one leads to memory, so no copy can stay behind.
-        with open(os.memfd_create("client-key"), "wb", buffering=0) as file:
+        with open(memfd_create("client-key"), "wb", buffering=0) as file:
             file.write(certificate + b"\n" + key)
             tls.load_cert_chain(f"/proc/self/fd/{file.fileno()}", password="")
     return Credentials(tls, token, _proxy_of(cluster))
