@@ -96,6 +96,8 @@ def redirect(session: "Session", args: list[bytes]) -> Reply:
 def refuse(session: "Session", args: list[bytes]) -> Reply:
     """Answers a command that needs data which a router does not have."""
     name = args[0].decode("latin-1").upper()
+    if name == "SWAPDB":  # the primaries would refuse it too
+        raise CommandError("ERR SWAPDB is not allowed in cluster mode")
     port = 0 if isinstance(session, Client) else process_of(session).config.integer("router-proxy-port")
     raise CommandError(
         f"ERR {name} needs data, and this is a router, which holds none: "

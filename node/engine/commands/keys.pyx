@@ -775,15 +775,17 @@ cdef int _scan(Session s) except -1:
 cdef int _random_own(Session s) except -1:
     cdef Entry *found[GATHER_MAX]
     cdef uint64_t cursor = s.keyspace.random() % (<uint64_t> SLOT_COUNT << 32)
-    cdef uint32_t index
+    cdef uint32_t index, count, first
     cdef int _round
     cdef Span name
     if s.engine.cluster and s.key_prefix is not None:
         cursor = <uint64_t> s.key_prefix.slot << 32 | cursor & 0xFFFFFFFF
     for _round in range(2):
         while True:
-            for index in range(_walk(s, &cursor, found)):
-                if _shown(s, found[index], &name):
+            count = _walk(s, &cursor, found)
+            first = <uint32_t> s.keyspace.random() >> 1  # one step may find all keys of a small database
+            for index in range(count):
+                if _shown(s, found[(first + index) % count], &name):
                     return s.reply_bulk(name)
             if cursor == 0:
                 break

@@ -40,6 +40,13 @@ cdef bint _permits_own_names(Call call, Command command, int database) except -1
     return call.user.denies(command, words, call.argc, acl_database(call, command, database), &where) == PERMITTED
 
 
+def may_run(Call call not None, Command command not None):
+    """Whether the user may run the command in argv. Unlike a denial, the answer is not logged."""
+    cdef int where = 0
+    cdef int refusal = call.user.denies(command, call.argv, call.argc, acl_database(call, command, call.database), &where)
+    return refusal == PERMITTED or (refusal == DENIED_KEY and _permits_own_names(call, command, call.database))
+
+
 cdef bytes denial(Call call, Command command, int database, bint queued, Call client):
     cdef int refusal
     cdef int where = 0

@@ -15,8 +15,6 @@ from libc.string cimport memcpy, strlen
 from node.engine.memory.buf cimport buf_reserve
 from node.engine.memory.scores cimport DOUBLE_TEXT_BYTES, double_to_bytes
 from node.engine.memory.span cimport Span, span_bytes, span_of
-from node.engine.requests.acl cimport PERMITTED
-from node.engine.requests.authorization cimport acl_database
 from node.engine.requests.frame cimport Frame
 from node.engine.requests.registry cimport Command
 from node.engine.requests.session cimport Session
@@ -45,6 +43,7 @@ from node.engine.scripts.lua_tables cimport open_tables
 from node.engine.scripts.lua_text cimport set_function, text_begin, text_put, text_put_byte
 
 from node.engine.redis_version import REDIS_VERSION
+from node.engine.requests.authorization import may_run
 
 log = logging.getLogger("grapevine.scripts")
 _LOG_LEVELS = (logging.DEBUG, logging.DEBUG, logging.INFO, logging.WARNING)  # Redis's debug, verbose, notice, warning
@@ -351,16 +350,21 @@ cdef int _permission(Job *job, int argc) except -1:
     cdef Span *words = <Span *> job.called.data
     cdef void *found = session.engine.registry.find(words[0])
     cdef Command command = None if found == NULL else <Command> <PyObject *> found
-    cdef int where = 0
+    cdef Span *own_words = session.argv
+    cdef int own_count = session.argc
     if command is not None and command.children is not None and argc > 1:
         command = command.children.get(span_bytes(words[1]).lower())
     if command is None:
         return NO_SUCH_COMMAND
     if (command.arity > 0 and argc != command.arity) or argc < -command.arity:
         return WRONG_ARITY
-    if session.key_prefix is not None:
-        words = session.key_prefix.put(command, words, argc)
-    return session.user.denies(command, words, argc, acl_database(session, command, session.database), &where) == PERMITTED
+    session.argv = words if session.key_prefix is None else session.key_prefix.put(command, words, argc)
+    session.argc = argc
+    try:
+        return may_run(session, command)
+    finally:
+        session.argv = own_words
+        session.argc = own_count
 
 
 cdef int _note_function(Job *job, const Span *words, const char **wrong) except -1:
