@@ -23,6 +23,7 @@ retries                Resends requests after a redirect, a refusal or a broken 
 scratch                Runs a command on copies of keys that are on several nodes.
 scripts                Caches Lua scripts and loads them on nodes that lack them.
 search                 Forwards FT commands to one primary, which answers for all shards.
+silent_primaries       The primaries that a subscription or CLIENT TRACKING has waited for in vain.
 split                  Splits MSETEX and JSON.MSET by slot.
 state_changes          Keeps requests behind the subscriptions that have reached the router before them.
 suspect_requests       Identifies the requests that may have crashed or stalled a node.

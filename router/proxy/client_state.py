@@ -30,6 +30,7 @@ from node.engine.proxy.forwarding import Client
 from router.proxy import client_tracking
 from router.proxy.node_connections import Identity, NodeConnections, SlotOwners
 from router.proxy.pubsub import ADDS, COMMANDS, KINDS, Listener, gets_events
+from router.proxy.silent_primaries import SilentPrimaries
 from router.proxy.state_changes import StateChanges
 
 if TYPE_CHECKING:
@@ -41,6 +42,7 @@ if TYPE_CHECKING:
 
 CHANGES: Final = COMMANDS | {"client|tracking"}  # the commands that others must not overtake
 LOGIN_LOST: Final = "its password has changed, and the nodes do not let the router act for it"
+OUTLIVED_NOTE: Final = "outlived"  # in Session.notes: its password has ended
 
 
 class ClientStates:
@@ -68,7 +70,9 @@ class ClientStates:
         self._of: dict[Pool, NodeConnections] = {}
         self._joinable: dict[Identity, NodeConnections] = {}  # the others only keep the clients they have
         self._listeners: dict[Client, Listener] = {}
+        self._monitors: dict[Client, Listener] = {}
         self._routes = SlotOwners()
+        self._silent = SilentPrimaries(start, lambda each: each in self._routes.owners, self._check_listeners)
         self._have_users_changed = False
 
     # --- node connections -----------------------------------------------------------------------------
@@ -100,6 +104,7 @@ class ClientStates:
             pool.uses_hot = identity.may_read_stale
             links = NodeConnections(identity, pool, self._pump, self._start, on_push)
             pool.on_lanes_busy = links.on_lanes_busy
+            links.on_login_refused = partial(self._close_refused, links)
             self._joinable[identity] = self._of[pool] = links
             links.apply_routes(self._routes)
         return links
@@ -125,14 +130,14 @@ class ClientStates:
 
     def reset(self, client: Client, first: Identity) -> None:
         """RESET."""
-        self._stop_listening(client)
+        self._stop_listening(client, self._listeners, self._monitors)
         client.lead = None
         self.move(client, first)
 
     def gone(self, session: Session) -> None:
         """Called by the pump when a connection has ended."""
         if isinstance(session, Client):
-            self._stop_listening(session)
+            self._stop_listening(session, self._listeners, self._monitors)
             if self.of(session).identity.owner:
                 self._end(self.of(session), quietly=True)
 
@@ -155,7 +160,7 @@ class ClientStates:
         users = defaultdict(list)
         for client in self.clients():
             users[client.pool].append(client)
-        for client, listener in self._listeners.items():
+        for client, listener in (*self._listeners.items(), *self._monitors.items()):
             users[listener.links.pool].append(client)
         return users
 
@@ -165,15 +170,17 @@ class ClientStates:
         for links in self.all_links():
             links.apply_routes(routes)
         if owners != routes.owners:
-            for listener in list(self._listeners.values()):
-                listener.check_routes()
+            self._check_listeners()
+
+    def _check_listeners(self) -> None:
+        for listener in (*self._listeners.values(), *self._monitors.values()):
+            listener.check_routes()
 
     async def check_greeting(self, links: NodeConnections, identity: Identity) -> None:
         """Raises LoginRefused if a node refuses a connection with this identity."""
         for address in () if identity in self._joinable else links.owners[:1]:
-            backend = await links.open(address, identity=identity)
-            if backend is not None:
-                self._pump.close(backend, "the connection's options were validated")
+            if address not in self._silent and not await links.accepts(address, identity):
+                self._silent.add(address, links)
 
     # --- logins ---------------------------------------------------------------------------------------
 
@@ -216,10 +223,12 @@ class ClientStates:
                 continue
             del self._joinable[before]
             links.identity = replace(before, name=before.name or DEFAULT.encode(), password=None)
-            links.on_login_refused = partial(self._close_clients, links)
             self._joinable.setdefault(links.identity, links)
             for client in clients:
-                if not client.authenticated and client.pool is links.pool:
+                if client.authenticated:
+                    client.notes = notes = client.notes or {}
+                    notes[OUTLIVED_NOTE] = True
+                elif client.pool is links.pool:
                     self.move(client, before)
 
     def _is_outdated(self, identity: Identity) -> bool:
@@ -229,9 +238,12 @@ class ClientStates:
             return identity.layout is not None and not self._engine.default_user.open
         return not self._engine.context.users.accepts(shown(identity.name), identity.password)
 
-    def _close_clients(self, links: NodeConnections) -> None:
-        for client in self._users_of_pools().get(links.pool, ()):
-            self._pump.close(client, LOGIN_LOST)
+    def _close_refused(self, links: NodeConnections, client_id: int) -> None:
+        """They can log in anew. A client with a certificate could not, so it gets the node's error."""
+        clients = self._users_of_pools().get(links.pool, [])
+        for client in [each for each in clients if each.id == client_id] or clients:
+            if OUTLIVED_NOTE in (client.notes or ()):
+                self._pump.close(client, LOGIN_LOST)
 
     # --- subscriptions and MONITOR --------------------------------------------------------------------
 
@@ -246,47 +258,53 @@ class ClientStates:
 
     def speak(self, client: Client) -> None:
         """The client may have changed its protocol."""
-        listener = self._listeners.get(client)
-        client.subscribed = client.resp == 2 and listener is not None and not listener.monitors
+        self._note_listening(client)
         self.change(client, resp=client.resp)
 
     async def subscribe(self, client: Client, words: list[bytes], unnamed_database: int) -> bytes:
         """A command that subscribes or unsubscribes. Raises CommandError or LoginRefused."""
-        listener = self._listeners.get(client)
-        if listener is None or listener.monitors:
-            listener = self._new_listener(client, unnamed_database)
-        client.subscribed, client.listens = client.resp == 2, True
+        listener = self._listeners.get(client) or self._listen(client, self._listeners, unnamed_database)
         try:
             await listener.send(words)
         finally:
             if not any(listener.counts()):
-                self._stop_listening(client)
+                self._stop_listening(client, self._listeners)
         return b""
 
     async def monitor(self, client: Client) -> bytes:
         """MONITOR. Raises CommandError or LoginRefused."""
         try:
-            reply = await self._new_listener(client).monitor()
-            client.listens = True
-        finally:
-            if not client.listens:
-                self._stop_listening(client)
-        return reply
+            return await self._listen(client, self._monitors).monitor()
+        except BaseException:
+            self._stop_listening(client, self._monitors)
+            raise
 
-    def _new_listener(self, client: Client, unnamed_database: int = 0) -> Listener:
-        self._stop_listening(client)
+    def _listen(self, client: Client, among: dict[Client, Listener], unnamed_database: int = 0) -> Listener:
+        self._stop_listening(client, among)
         # These connections stay when the client turns tracking off.
         links = self.links_for(replace(self.of(client).identity, tracking=(), owner=0))
-        on_empty = partial(self._stop_listening, client)
-        listener = Listener(client, links, self._pump, self._timeout_ms, on_empty, unnamed_database)
-        self._listeners[client] = listener
+        among[client] = listener = Listener(
+            client,
+            links,
+            self._pump,
+            self._silent,
+            timeout_ms=self._timeout_ms,
+            on_empty=partial(self._stop_listening, client, among),
+            on_stuck=partial(self.changes.forget, client),
+            unnamed_database=unnamed_database,
+        )
+        self._note_listening(client)
         return listener
 
-    def _stop_listening(self, client: Client) -> None:
-        client.subscribed = client.listens = False
-        listener = self._listeners.pop(client, None)
-        if listener is not None:
+    def _stop_listening(self, client: Client, *amongs: dict[Client, Listener]) -> None:
+        ended = [among.pop(client) for among in amongs if client in among]
+        self._note_listening(client)
+        for listener in ended:
             listener.end()
+
+    def _note_listening(self, client: Client) -> None:
+        client.subscribed = client.resp == 2 and client in self._listeners
+        client.listens = client in self._listeners or client in self._monitors
 
     def repeated_patterns(self) -> int:
         """By how much the primaries' sum of PUBSUB NUMPAT is too high, for this router's clients."""
@@ -308,7 +326,9 @@ class ClientStates:
         said = client_tracking.tracked(links.identity.tracking, words, self._pump)
         await self.check_greeting(links, replace(links.identity, tracking=said, owner=client.id))
         self.change(client, tracking=client_tracking.still_valid(said), owner=client.id)
-        await self.of(client).begin_tracking()
+        await self.of(client).begin_tracking(self._silent)
+        if links.identity.broadcasts and links is not self.of(client):
+            self.of(client).forget_copies()  # no node has announced the changes in between
 
     def stop_tracking(self, client: Client) -> None:
         """CLIENT TRACKING OFF."""
@@ -332,7 +352,7 @@ class ClientStates:
         identity, listener = self.of(client).identity, self._listeners.get(client)
         return ConnectionState(
             subscriptions=(0, 0, 0) if listener is None else listener.counts(),
-            monitors=listener is not None and listener.monitors,
+            monitors=client in self._monitors,
             watched_count=len(self._dedicated.watched.get(client, ())),
             is_blocked=client in self._dedicated.awaited,
             redirect_id=client_tracking.redirected_to(identity) if identity.tracking else -1,
@@ -347,7 +367,7 @@ class ClientStates:
         yield "connected_clients", sum(not isinstance(each, Backend) for each in sessions)
         yield "blocked_clients", len(awaited) + sum(each.stalled for each in sessions)
         yield "tracking_clients", sum(bool(each.identity.owner) for each in self._of.values())
-        yield "pubsub_clients", sum(not each.monitors for each in self._listeners.values())
+        yield "pubsub_clients", len(self._listeners)
         yield "watching_clients", len(watched)
         for name, keys_by_client in (("total_watched_keys", watched), ("total_blocking_keys", awaited)):
             yield (

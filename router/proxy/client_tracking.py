@@ -62,7 +62,12 @@ def push_receiver(client: Client, identity: Identity, pump: Pump) -> Callable[[b
     at = redirect_at(identity.tracking[-1])
     if at is not None:
         return partial(_pass_on, client, int(identity.tracking[-1][at]), pump)
-    return client.invalidate if client.resp != 2 else None
+    return partial(_invalidate, client) if client.resp != 2 else None
+
+
+def _invalidate(client: Client, message: bytes) -> None:
+    if client.resp != 2:  # it may have sent HELLO since
+        client.invalidate(message)
 
 
 @contextmanager

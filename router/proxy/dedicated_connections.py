@@ -7,7 +7,7 @@ piece over the shared connection, so no other client's command can come between 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
@@ -133,6 +133,7 @@ async def send_and_watch(
     replies: int,
     *,
     half_closes: bool = False,
+    on_answered: Callable[[], None] | None = None,
 ) -> list[bytes]:
     """`send_and_wait` that gives up a silent primary once another node has replaced it."""
     is_owner = not request.startswith((ASKING, RECEIPT + ASKING))  # the target of a move may own no slots yet
@@ -151,7 +152,7 @@ async def send_and_watch(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(watch)
         try:
-            got = await send_and_wait(backend, request, replies)
+            got = await send_and_wait(backend, request, replies, on_answered)
         except trio.Cancelled:  # the client disconnected, so its command must not pop anything
             pump.close(backend, "its client has gone")
             raise
@@ -300,7 +301,7 @@ class DedicatedConnections:
             asking, reads = [ASKING] * (target is not None), _last_entry_reads(words)
             ahead = [RECEIPT] * (takes_from is not None) + asking
             ahead += [each for read in reads.values() for each in (read, *asking)]
-            *receipts, reply = await self._send(client, links, backend, [*ahead, request])
+            *receipts, reply = await self._send(client, links, backend, [*ahead, request], words[0])
             # A second `$` would skip the entries that were added in between.
             found = dict(zip(reads, receipts[1::2] if asking else receipts, strict=False))
             words = [_last_id(found[at]) if at in found else word for at, word in enumerate(words)]
@@ -326,14 +327,23 @@ class DedicatedConnections:
                 return attempts.timed_out(slot)
 
     async def _send(
-        self, client: Client, links: NodeConnections, backend: Backend, commands: list[bytes]
+        self, client: Client, links: NodeConnections, backend: Backend, commands: list[bytes], name: bytes
     ) -> list[bytes]:
         """Sends a blocking command and those ahead of it, so that `Wait.stop` can end it."""
         wait = self._waits[client]
         wait.backends.add(backend)
+        client.hold_pushes(False)
+        # Invalidations pass while it waits, but not the reply of a read.
+        on_answered = partial(client.hold_pushes, True) if name.lower() == b"xread" else None
         try:
             return await send_and_watch(
-                self._pump, links, backend, b"".join(commands), len(commands), half_closes=client.leaves
+                self._pump,
+                links,
+                backend,
+                b"".join(commands),
+                len(commands),
+                half_closes=client.leaves,
+                on_answered=on_answered,
             )
         finally:
             wait.backends.discard(backend)
@@ -467,6 +477,8 @@ class DedicatedConnections:
             if watch.identity == links.identity:  # otherwise it is not fit for the clients of these links
                 del self._watches[client]
                 links.give_back(watch.backend)  # EXEC ends the watch, whatever its reply
+            else:
+                links.is_untracked = True
             return _nothing_done(client) if refusal_among(replies) else final_reply(replies)
         finally:
             self.unwatch(client)

@@ -43,6 +43,7 @@ if TYPE_CHECKING:
     from node.engine.data.database_layout import DatabaseLayout
     from node.engine.requests.session import Session
     from node.engine.sockets.pump import Pump
+    from router.proxy.silent_primaries import SilentPrimaries
 
 log = logging.getLogger("grapevine.router")
 
@@ -221,10 +222,15 @@ class LoginRefused(Exception):
         self.reply = reply
 
 
-async def send_and_wait(backend: Backend, request: bytes, replies: int = 1) -> list[bytes]:
+async def send_and_wait(
+    backend: Backend, request: bytes, replies: int = 1, on_answered: Callable[[], None] | None = None
+) -> list[bytes]:
     """Sends requests in one piece, and returns that many encoded replies.
 
     UNSENT, UNKNOWN or SILENT stand in for replies that will never arrive.
+
+    Args:
+        on_answered: called with the last reply, before anything that the node has sent behind it.
     """
     got: list[bytes] = []
     whole = trio.Event()
@@ -233,6 +239,8 @@ async def send_and_wait(backend: Backend, request: bytes, replies: int = 1) -> l
         got.append(reply)
         if len(got) == replies:
             whole.set()
+            if on_answered is not None:
+                on_answered()
 
     backend.ask(request, on_reply, replies, serving.get())
     await whole.wait()
@@ -248,7 +256,8 @@ class NodeConnections:
         pool: the compiled pool through which its clients send.
         refusal: the error reply with which a node refused the login; empty if it is accepted.
         was_accepted: a node has accepted the login.
-        on_login_refused: called if a node does not let the router act as the user.
+        on_login_refused: called if a node does not let the router act as the user. The argument is the id of
+            the client that needed the connection; 0 if all did.
         is_untracked: their tracking client may cache the reply under way, but no node tracks its keys.
     """
 
@@ -264,7 +273,7 @@ class NodeConnections:
         self.pool = pool
         self.refusal = b""
         self.is_untracked = self.was_accepted = False
-        self.on_login_refused: Callable[[], None] = lambda: None
+        self.on_login_refused: Callable[[int], None] = lambda _: None
         self._pump = pump
         self._start = start
         self._changed = trio.Event()
@@ -311,13 +320,19 @@ class NodeConnections:
         if self.identity.tracking and self._on_push is not None:
             self._on_push(INVALIDATE_ALL)
 
-    async def begin_tracking(self) -> None:
+    async def begin_tracking(self, silent: SilentPrimaries) -> None:
         """Waits until the nodes announce all changes. One that is late invalidates the cache instead."""
+
+        def awaited() -> list[Address]:
+            return [each for each, _ in self._dialing if self.identity.broadcasts and each not in silent]
+
         self._is_beginning = True
         try:
             with trio.move_on_after(DIAL_S):
-                while self.identity.broadcasts and self._dialing:
+                while awaited():
                     await self._changed.wait()
+            for address in awaited():
+                silent.add(address, self)
         finally:
             self._is_beginning = False
 
@@ -478,11 +493,18 @@ class NodeConnections:
                 is_wrong = error.reply.startswith(WRONG_LOGIN)
                 if own.password is None:
                     if is_wrong or NOT_ACTING.search(error.reply):
-                        self.on_login_refused()
+                        self.on_login_refused(0 if shared else serving.get())
                     raise
                 # Once the router has the new password too, it acts for these clients (client_state.py).
                 if not (is_wrong and self.was_accepted and await attempts.again()):
                     raise
+
+    async def accepts(self, address: Address, identity: Identity) -> bool:
+        """Whether the node answers a connection with these options. Raises LoginRefused."""
+        backend = await self.open(address, identity=identity)
+        if backend is not None:
+            self._pump.close(backend, "the connection's options were validated")
+        return backend is not None
 
     async def _open_as(
         self, identity: Identity, address: Address, *, reading: bool, shared: bool, listens: bool

@@ -41,7 +41,7 @@ from router.proxy.client_state import CHANGES, ClientStates
 from router.proxy.command_routing import OF_A_SLOT, needs_all_shards, routings_of
 from router.proxy.crossslot import CROSSSLOT, CrossSlotErrors
 from router.proxy.databases import WITHIN, check_flush, flush_first, flush_whole, selected
-from router.proxy.dedicated_connections import DedicatedConnections
+from router.proxy.dedicated_connections import DedicatedConnections, waits
 from router.proxy.memcached import WholeCluster
 from router.proxy.node_connections import (
     Identity,
@@ -275,6 +275,8 @@ class Proxy:
             self._note_crossslot(client, words[0].decode())
         elif name == "unwatched":  # a report
             self._dedicated.unwatch(client)
+        elif name == "subscribes":  # a report
+            self.states.changes.expect(client)
         elif name == "leaves":  # a report
             self._dedicated.leaves(client)
         elif client.subscribed and name not in WHILE_SUBSCRIBED:
@@ -338,7 +340,7 @@ class Proxy:
         links.is_untracked = client_tracking.drop_lead(client, words)
         with (
             trio.CancelScope() as scope,
-            client_tracking.reply_first(client, waits=name in BLOCKING | COPIES),
+            client_tracking.reply_first(client, waits=name in BLOCKING | COPIES and waits(words)),
         ):
             client.on_resume = lambda _: scope.cancel()  # the client has disconnected
             try:

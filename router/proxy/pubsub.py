@@ -6,6 +6,7 @@ keyspace events         one to each primary, because only a key's owner publishe
 
 If one of these nodes fails, or a primary appears that the client needs, messages may be lost. The proxy then
 closes the client's connection, as a single server would. Clients such as Celery fetch what they missed.
+A silent primary makes no events, so a subscription begins without it, and ends when it answers again.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from client.topology import Address, parse_address
 from node.engine.requests.reply import CommandError
 from router.proxy.attempts import Attempts
 from router.proxy.dedicated_connections import one_slot
-from router.proxy.node_connections import BROKEN, NodeConnections, send_and_wait
+from router.proxy.node_connections import BROKEN, TOO_LONG, NodeConnections, send_and_wait
 from router.proxy.retries import REFUSALS
 
 if TYPE_CHECKING:
@@ -30,6 +31,7 @@ if TYPE_CHECKING:
     from node.engine.proxy.forwarding import Client
     from node.engine.requests.session import Session
     from node.engine.sockets.pump import Pump
+    from router.proxy.silent_primaries import SilentPrimaries
 
 # What a connection is for: the shard channels of a slot, or a primary and the database that stands in for 0.
 Place: TypeAlias = int | tuple[Address, int]
@@ -41,6 +43,7 @@ COMMANDS: Final = frozenset(word.decode() for word in (*ADDS, *TAKES))
 WHILE_SUBSCRIBED: Final = COMMANDS | {"ping", "quit", "reset"}  # in RESP2
 ANY_SLOT: Final = -1  # in place of a slot: ordinary channels and patterns
 EVENTS: Final = -2  # in place of a slot: those that may get keyspace events
+CONFIRM_S: Final = 2.0  # for a primary that is needed only for its events
 HELD_MAX: Final = 10_000  # messages that wait for a confirmation
 
 _BEGINNINGS: Final = (b"__key", b"__subkey")
@@ -70,6 +73,7 @@ class Listener:
     Args:
         timeout_ms: returns the limit for a command.
         on_empty: called when a node has ended the last subscription.
+        on_stuck: called when a command has to wait for a silent primary.
         unnamed_database: the database that the client takes for 0, because it has never selected one.
     """
 
@@ -78,12 +82,16 @@ class Listener:
         client: Client,
         links: NodeConnections,
         pump: Pump,
+        silent: SilentPrimaries,
+        *,
         timeout_ms: Callable[[], int],
         on_empty: Callable[[], None],
+        on_stuck: Callable[[], None],
         unnamed_database: int = 0,
     ) -> None:
-        self.links, self.monitors = links, False
-        self._client, self._pump = client, pump
+        self.links = links
+        self._monitors = self._is_monitor_confirmed = False
+        self._client, self._pump, self._silent, self._on_stuck = client, pump, silent, on_stuck
         self._timeout_ms, self._on_empty, self._unnamed_database = timeout_ms, on_empty, unnamed_database
         self._backends: dict[Place, Backend] = {}
         self._home: Address | None = None  # the node of its ordinary channels and patterns
@@ -109,8 +117,11 @@ class Listener:
     async def _connect(self, place: Place, address: Address | None) -> bool:
         """Returns whether the place has its connection. Raises LoginRefused."""
         if place not in self._backends:
-            backend = None if address is None else await self.links.open(address, listens=True)
+            if address is None or address in self._silent:
+                return False
+            backend = await self.links.open(address, listens=True)
             if backend is None:
+                self._silent.add(address, self.links)
                 return False
             backend.on_push = partial(self._on_message, place)
             backend.on_resume = partial(self._lost, backend.on_resume)
@@ -125,13 +136,16 @@ class Listener:
         return [(address, 0)]
 
     async def _connect_all(self, number: int) -> list[Place]:
-        """The places of all primaries; none if one cannot be reached."""
+        """The places of the primaries that answer; none without the one of the ordinary channels."""
         if number == 0 and not await self._connect_home():
             return []
-        while missing := [each for each in self.links.owners if (each, number) not in self._backends]:
-            if not await self._connect((missing[0], number), missing[0]):
-                return []
-        return [(each, number) for each in self.links.owners]
+        while missing := self._missing(number):
+            await self._connect((missing[0], number), missing[0])
+        return [(each, number) for each in self.links.owners if (each, number) in self._backends]
+
+    def _missing(self, number: int) -> list[Address]:
+        owners = (each for each in self.links.owners if each not in self._silent)
+        return [each for each in owners if (each, number) not in self._backends]
 
     async def _connect_slot(self, slot: int) -> list[Place]:
         return [slot] if await self._connect(slot, self.links.owner(slot)) else []
@@ -146,15 +160,14 @@ class Listener:
     def check_routes(self) -> None:
         """Closes the client if a primary is new to it, or is gone. A failed machine closes no connection."""
         owners = self.links.owners
-        needed = {(address, number) for number in self._numbers() for address in owners}
         is_gone = any(parse_address(each.address) not in owners for each in self._backends.values())
-        if is_gone or not needed <= self._backends.keys():
+        if is_gone or any(map(self._missing, self._numbers())):
             self._miss()
 
     def _numbers(self) -> set[int]:
         """The second halves of the places that it needs at every primary."""
         names = (name for kind in KINDS for name in self._names.get((kind, EVENTS), ()))
-        return {0} if self.monitors else set(map(self._stands_for_zero, names))
+        return {0} if self._monitors else set(map(self._stands_for_zero, names))
 
     def _close_unused(self) -> None:
         numbers = self._numbers()
@@ -183,11 +196,13 @@ class Listener:
         attempts = Attempts(self.links, self._timeout_ms())
         while not (places := await self._connect_all(0)):
             await self._try_again(attempts, 0)
-        self.monitors = True
+        self._monitors = True
         for backend in [self._backends[place] for place in places]:
             [reply] = await send_and_wait(backend, encode_command("MONITOR"))
             if reply.startswith(b"-") and reply not in BROKEN:
                 raise CommandError(reply[1:-2])
+        self._is_monitor_confirmed = True
+        self.check_routes()
         return b"+OK\r\n"
 
     async def send(self, words: list[bytes]) -> None:
@@ -251,11 +266,30 @@ class Listener:
         self._held = [] if word in ADDS else None
         for place in places:
             self._backends[place].say(encode_command(word, *names))
-        await self._confirmed.wait()
+        with trio.move_on_after(CONFIRM_S):
+            await self._confirmed.wait()
+        if not self._confirmed.is_set():
+            await self._give_up_silent()
         self._asked, self._owed = b"", {}
         return self._refusal
 
+    async def _give_up_silent(self) -> None:
+        """Goes on without the events of the primaries that owe a confirmation. Others get the timeout."""
+        self._on_stuck()
+        for place in [each for each, count in self._owed.items() if count]:
+            self._silent.add(parse_address(self._backends[place].address), self.links)
+            if isinstance(place, tuple) and place != (self._home, 0):
+                del self._owed[place]
+                self._pump.close(self._backends.pop(place), TOO_LONG)
+        if any(self._owed.values()):
+            with trio.move_on_after(max(self._timeout_ms() / 1000 - CONFIRM_S, 0)):
+                await self._confirmed.wait()
+            if not self._confirmed.is_set():
+                self._miss()
+
     async def _try_again(self, attempts: Attempts, slot: int, why: bytes = b"") -> None:
+        if not why:
+            self._on_stuck()
         if self._client.leaves:
             self._miss()
         if not await attempts.again(why):
@@ -275,8 +309,8 @@ class Listener:
 
     def _on_message(self, place: Place, message: bytes) -> None:
         """Handles a message, a confirmation or an error from a node."""
-        if self.monitors:
-            if self._client.listens:
+        if self._monitors:
+            if self._is_monitor_confirmed:
                 self._pass_on(message)
             return
         if message.startswith(b"-"):
@@ -333,7 +367,7 @@ class Listener:
     def _pass_on(self, message: bytes) -> None:
         if 0 < self._pump.pubsub_hard_limit_bytes < self._client.output_pending_bytes:
             self._pump.close(self._client, "it does not read its messages")
-        elif self.monitors:
+        elif self._monitors:
             self._client.write(message)
         else:  # it may have sent HELLO since it subscribed
             self._client.write((b"*" if self._client.resp == 2 else b">") + message[1:])

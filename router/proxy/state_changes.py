@@ -53,6 +53,24 @@ class StateChanges:
             trio.current_time(), hears_writes or bool(before and before.hears_writes)
         )
 
+    def expect(self, client: Client) -> None:
+        """The client has sent a subscription behind a request that is not answered yet."""
+        if client not in self.changing and client not in self._held:
+            self.begin(client, hears_writes=False)
+            self._start(self._await_subscription, client, self.changing[client], client.input_bytes)
+
+    async def _await_subscription(self, client: Client, change: Change, arrived_bytes: int) -> None:
+        """The requests ahead of it may block, and a node may refuse it."""
+        with trio.move_on_after(OTHERS_WAIT_S):
+            while (  # noqa: ASYNC110
+                self.changing.get(client) is change
+                and client.taken_bytes < arrived_bytes
+                and not client.closing
+            ):
+                await trio.sleep(POLL_INTERVAL_S)
+        if self.changing.get(client) is change:
+            self.forget(client)
+
     async def end(self, client: Client) -> None:
         """That command is answered. The client counts until its next request is taken: it may be another."""
         change, taken_bytes = self.changing.get(client), client.taken_bytes
@@ -67,14 +85,13 @@ class StateChanges:
             ):
                 await trio.sleep(POLL_INTERVAL_S)
         if self.changing.get(client) is change:
-            self._forget(client)
+            self.forget(client)
 
     def holds(self, client: Client, name: str, may_write: bool) -> bool:
         """Whether the client's next request must wait. If so, the client goes on by itself later."""
         if name in self._commands:
             return False
-        if client in self.changing:
-            self._forget(client)
+        self.forget(client)
         if client in self._held:
             return True
         count, input_bytes = (client.notes or {}).get(RELEASED_NOTE, (-1, -1))
@@ -104,9 +121,10 @@ class StateChanges:
             self._held.remove(client)
         client.go_on()
 
-    def _forget(self, client: Client) -> None:
-        del self.changing[client]
-        self._announce()
+    def forget(self, client: Client) -> None:
+        """Nobody waits for this client any longer."""
+        if self.changing.pop(client, None) is not None:
+            self._announce()
 
     def _announce(self) -> None:
         self._changed.set()

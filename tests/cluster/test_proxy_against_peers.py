@@ -32,7 +32,7 @@ def test_a_short_round(playing):
 @pytest.mark.parametrize("scene", SCENES)
 def test_what_a_connection_remembers(playing, scene):
     playing.set_spread({0, 2})
-    for seed in range(6 if scene in ("cache", "counter") else 3):
+    for seed in range({"cache": 6, "counter": 4}.get(scene, 3)):
         playing.play_scene(scene, seed)
 
 

@@ -88,7 +88,8 @@ def test_each_command_without_keys_has_a_rule(say):
     for spec in rows():
         if ROUTINGS[spec.name] == command_routing.OWN and not has_keys(spec) and spec.word != "help":
             is_known = spec.name.partition("|")[0] in ANSWERED_ALONE
-            assert is_known or b"send it to each primary" in say.wire.call(*sample(spec)), spec.name
+            advice = b"not allowed in cluster mode" if spec.name == "swapdb" else b"send it to each primary"
+            assert is_known or advice in say.wire.call(*sample(spec)), spec.name
 
 
 def test_the_router_refuses_what_a_node_refuses_and_changes_nothing(say, connect):
@@ -334,13 +335,20 @@ def test_a_user_who_may_only_write(cluster, say, connect):
     assert b"json." not in say("ACL LOG 100")
 
 
-def test_reports_go_on_without_a_silent_primary(cluster, say):
-    pid = cluster.pid(cluster.port)
+def test_reports_and_subscriptions_go_on_without_a_silent_primary(cluster, say, connect):
+    pid = cluster.pid(cluster.primaries()[1].port)
+    old, new, later = connect(), connect(), connect()
+    old("SUBSCRIBE __keyevent@0__:del")
     os.kill(pid, signal.SIGSTOP)
     try:
+        for client in (old, new):
+            client.send("PSUBSCRIBE *:news")
         assert b"It does not answer" in say("MEMORY DOCTOR")
+        assert all(b"psubscribe" in client.socket.recv(100) for client in (old, new))
+        assert b"psubscribe" in later("PSUBSCRIBE *")
     finally:
         os.kill(pid, signal.SIGCONT)
+    assert [client.rest() for client in (old, new, later)] == [b""] * 3  # they may have missed its events
     cluster.whole()
 
 
@@ -662,6 +670,40 @@ def test_the_end_of_tracking_invalidates_nothing(say, connect):
     for line in (f"CLIENT TRACKING ON REDIRECT {number}", "MGET a b", "CLIENT TRACKING OFF"):
         assert not say(line).startswith(b"-")
     assert listener.value("PING") == [b"pong", b""]
+
+
+def test_every_key_of_a_whole_database_can_be_drawn(say):
+    assert [say("SELECT 2"), say("MSET x 1 y 1 z 1")] == [OK, OK]
+    assert len(set(say.wire.pipeline([[b"RANDOMKEY"]] * 100))) == 3
+
+
+def test_a_script_learns_the_permissions_that_apply_in_a_whole_database(cluster, connect):
+    client, check = connect(cluster.proxy_port), "EVAL return(redis.acl_check_cmd('get',ARGV[1])) 0"
+    assert [client("AUTH app x"), client("SELECT 2")] == [OK, OK]
+    assert [client("GET b")[:1], client("GET a")[:7]] == [b"$", b"-NOPERM"]
+    assert [client.value(f"{check} {key}") for key in "ba"] == [1, None]
+
+
+def test_no_push_reaches_a_client_that_has_gone_back_to_resp2(say):
+    for line in ("HELLO 3", "CLIENT TRACKING ON", "GET a"):
+        say(line)
+    assert [say("HELLO 2")[:1], say("PING")] == [b"*", b"+PONG\r\n"]
+
+
+def test_only_the_clients_whose_login_cannot_be_restored_are_closed(cluster, say, connect):
+    def change(rules, sign):
+        assert say(f"ACL SETUSER ending {rules}") == OK
+        for each in map(connect, cluster.ports):
+            wait_until(lambda each=each: sign in each("ACL LIST"), "the user")
+
+    change("on >x ~* +@all", b"ending on")
+    clients = stays, speaks, blocks = connect(), connect(), connect()
+    assert all([each("AUTH ending x"), each("EXISTS a b")] == [OK, b":2\r\n"] for each in clients)
+    change("off", b"ending off")
+    speaks.send("HELLO 3")
+    blocks.send("BLPOP l 0")
+    assert not any(b"WRONGPASS" in each.rest() for each in (speaks, blocks))
+    assert stays.value("GET a") == b"1"
 
 
 def test_a_transaction_cannot_become_a_tunnel(cluster, connect):

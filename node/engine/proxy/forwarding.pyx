@@ -64,6 +64,8 @@ from node.engine.requests.transaction cimport Transaction, is_queued
 from node.engine.sockets.poller cimport EPOLLIN
 from node.engine.sockets.pump cimport Pump
 
+import re
+
 from node.engine.proxy.backends import UNSENT
 from node.engine.requests.databases import name_refusal
 from node.engine.requests.reply import NO_REPLY
@@ -73,6 +75,7 @@ cdef enum:
     REPLY_BYTES = 128 * 1024  # the initial estimate of a reply's size, so a new client has few requests in flight
     RECEIVED_BYTES = 64 * 1024  # the most input that is buffered for a waiting client
     KEPT_BYTES = 64 * 1024  # empty buffers up to this size are kept for reuse
+    LOOKAHEAD_BYTES = 1024  # of waiting requests, searched for a subscription
     HELD_PUSHES_MAX = 1024  # beyond that, one message invalidates everything
 
     SLOT_GROUP = 64  # a client's writes are recorded per group of this many slots
@@ -82,6 +85,7 @@ cdef enum:  # results of _slot
     SEVERAL = -2
 
 INVALIDATE_ALL = b">2\r\n$10\r\ninvalidate\r\n_\r\n"
+cdef object SUBSCRIPTION = re.compile(rb"\r\n\$(?:9\r\n|10\r\n[psPS])(?i:subscribe)\r\n")
 cdef bytes DROPPED = b"-ERR the reply exceeds client-output-buffer-limit\r\n"
 cdef bytes NO_PREFIX = b"ERR CLIENT PREFIX does not work through a router: SELECT a whole database instead"
 cdef bytes NO_PASSWORD = (
@@ -192,6 +196,14 @@ cdef int _report_crossslot(Client client, str name) except -1:
     return 0
 
 
+# Tells of a subscription among the requests that wait, so that other clients' messages do not overtake it.
+cdef int _report_subscription(Client client, Span waiting) except -1:
+    waiting.len_bytes = min(waiting.len_bytes, <Py_ssize_t> LOOKAHEAD_BYTES)
+    if client.pool.handle_in_python is not None and SUBSCRIPTION.search(span_bytes(waiting)) is not None:
+        client.pool.handle_in_python(client, "subscribes", [])
+    return 0
+
+
 cdef class Client(Requester):
     def __dealloc__(self):
         free(self.requests)
@@ -238,6 +250,8 @@ cdef class Client(Requester):
             if self.engine.ticks_mark >= self.slice_end_ticks:
                 command_budget = 0
         if waits:
+            if self.blocked or (self.waits and self.wake_at == 0):
+                _report_subscription(self, span_of(data + consumed_bytes[0], len_bytes - consumed_bytes[0]))
             if len_bytes - consumed_bytes[0] > RECEIVED_BYTES:
                 self._set_reading(False)
         elif self.read_paused:

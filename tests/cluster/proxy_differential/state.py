@@ -8,6 +8,7 @@ Each scene checks one promise that a single server keeps, so it needs no peer:
     events      so does the event of a write, or the client is closed
     counter     WATCH loses no update
     login       a connection works on when its password is replaced
+    mixed       no kind of state ends another, in whatever order they come
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from tests.support.waiting import wait_until
 if TYPE_CHECKING:
     from tests.cluster.proxy_differential.setting import Setting
 
-SCENES = ("cache", "refill", "messages", "events", "counter", "login")
+SCENES = ("cache", "refill", "messages", "events", "counter", "login", "mixed")
 MODES = ("", "BCAST", "BCAST PREFIX k", "OPTIN", "OPTOUT", "REDIRECT")
 KEYS = [f"k{number}" for number in range(6)]
 LATE_S = 10  # for a push that the router owes
@@ -171,14 +172,17 @@ class Scenes:
             script = f"EVAL return(redis.call(unpack(ARGV))) 0 {publish}"
             ways = ([publish], ["MULTI", publish, "EXEC"], [script])
             way = chance.choice(ways[: 1 if kind == "S" else 3])
-            _, is_owed = self._after(client, [f"{kind}SUBSCRIBE {name}" for name in names], *way)
+            lines = [f"{kind}SUBSCRIBE {name}" for name in names]
+            if turn == 0 or (self._setting.protocol == 3 and chance.random() < 0.5):
+                lines[:0] = ["PING", chance.choice(("SET k 1", "GET k", f"SELECT {self._setting.database}"))]
+            _, is_owed = self._after(client, lines, *way)
             self._other(*(line.replace("hello", "end") for line in way))
             heard = []
-            while len(heard) < len(names) - 1 or (is_owed and heard[-1][-1] != b"end"):
+            while len(heard) < len(lines) - 1 or (is_owed and heard[-1][-1] != b"end"):
                 heard.append(client.reply(LATE_S))
             if not is_owed:  # this machine is too slow for the promise
                 return
-            told = [each[-2:] for each in heard if each[0].endswith(b"message")]
+            told = [each[-2:] for each in heard if isinstance(each, list) and each[0].endswith(b"message")]
             assert told == [[names[-1].encode(), word] for word in (b"hello", b"end")], (self._setting, way)
             if chance.random() < 0.2:
                 self._setting.rotate()
@@ -191,10 +195,9 @@ class Scenes:
         for _ in range(3):
             client, keys, is_disturbed = self._connect(), self._chance.choices(KEYS, k=4), False
             lines = [f"{self._chance.choice(ways)} {self._seed}.unused"]
-            _, is_owed = self._after(client, lines, f"SET {keys[0]} 1")
-            first = [client.reply(LATE_S)[-1] for _ in range(1 + is_owed)]
-            if not is_owed:
+            if not self._after(client, lines, f"SET {keys[0]} 1")[1]:
                 return
+            first = [client.reply(LATE_S)[-1] for _ in range(2)]
             assert keys[0].encode() in first, (self._setting, lines)
             try:
                 for key in keys[1:]:
@@ -237,3 +240,23 @@ class Scenes:
         stranger = self._connect(self._arena.port)
         stranger.send(f"AUTH rotating {password}")
         assert stranger.frame().startswith(b"-WRONGPASS")
+
+    def _mixed(self) -> None:
+        owed = {
+            "CLIENT TRACKING ON": b"$10\r\ninvalidate",
+            "SUBSCRIBE n": b"$7\r\nmessage",
+            "MONITOR": b'"INCR"',
+            "WATCH k": b"",
+        }
+        for _ in range(3):
+            client, lines = self._connect(), self._chance.sample(list(owed), 3)
+            if "MONITOR" in lines and "CLIENT TRACKING ON" in lines:  # a monitor may not read keys
+                lines.remove("CLIENT TRACKING ON")
+            client.send("HELLO 3", *lines, *(["MULTI", "GET k", "EXEC"] * ("MONITOR" not in lines)), "ECHO x")
+            heard = b""
+            while (frame := client.frame()) != b"$1\r\nx\r\n":
+                heard = b"" if frame == b"+QUEUED\r\n" else heard + frame
+            self._other("INCR k", "PUBLISH n m")
+            while not all(owed[line] in heard for line in lines):
+                heard += client.frame(LATE_S)
+            client.close()
