@@ -237,6 +237,8 @@ cdef class Client(Requester):
                 break
             if command_budget <= 0 or self.out.used_bytes - self.out_sent > OUTPUT_PAUSE_BYTES:
                 self.more = True
+                if self.engine.ticks_mark >= self.slice_end_ticks:
+                    _report_subscription(self, span_of(data + consumed_bytes[0], len_bytes - consumed_bytes[0]))
                 break
             taken_bytes = 0
             outcome = self._next(span_of(data + consumed_bytes[0], len_bytes - consumed_bytes[0]), &taken_bytes)
@@ -250,7 +252,7 @@ cdef class Client(Requester):
             if self.engine.ticks_mark >= self.slice_end_ticks:
                 command_budget = 0
         if waits:
-            if self.blocked or (self.waits and self.wake_at == 0):
+            if self.blocked or self.in_waiting or (self.waits and self.wake_at == 0):
                 _report_subscription(self, span_of(data + consumed_bytes[0], len_bytes - consumed_bytes[0]))
             if len_bytes - consumed_bytes[0] > RECEIVED_BYTES:
                 self._set_reading(False)
