@@ -672,7 +672,7 @@ class NodeConnections:
         self._given_up = {
             address
             for (address, reading), since_ms in self._dialing.items()
-            if not reading and now_ms - max(since_ms, self._paused_ms) > timeout_ms // 2
+            if not reading and now_ms - max(since_ms, self._paused_ms) > timeout_ms
         }
         self._unavailable_reason()
         for lanes in list(self._lanes.values()):

@@ -21,7 +21,8 @@ OTHERS_WAIT_S: Final = 0.5
 POLL_INTERVAL_S: Final = 0.001
 PUBLISHES: Final = frozenset({"publish", "spublish"})
 MAY_PUBLISH: Final = PUBLISHES | {"eval", "evalsha", "fcall", "exec"}
-RELEASED_NOTE: Final = "released"  # in Session.notes: its command count and input bytes when it began to wait
+# In Session.notes: its command count and input bytes when it began to wait, and whether for all changes.
+RELEASED_NOTE: Final = "released"
 
 
 class Change(NamedTuple):
@@ -94,11 +95,11 @@ class StateChanges:
         self.forget(client)
         if client in self._held:
             return True
-        count, input_bytes = (client.notes or {}).get(RELEASED_NOTE, (-1, -1))
-        if count == client.command_count or input_bytes == client.input_bytes:  # it has waited already
-            return False
-        wait_s = PUBLISH_WAIT_S if name in PUBLISHES else OTHERS_WAIT_S
         is_heard, now_s = name in MAY_PUBLISH or name.startswith("pubsub|"), trio.current_time()
+        count, input_bytes, was_heard = (client.notes or {}).get(RELEASED_NOTE, (-1, -1, False))
+        if count == client.command_count or (input_bytes == client.input_bytes and was_heard >= is_heard):
+            return False  # it has waited already
+        wait_s = PUBLISH_WAIT_S if name in PUBLISHES else OTHERS_WAIT_S
         ahead = [
             (other, change.begun_s + wait_s, other.input_bytes)
             for other, change in self.changing.items()
@@ -106,7 +107,7 @@ class StateChanges:
         ]
         if ahead:
             client.notes = notes = client.notes or {}
-            notes[RELEASED_NOTE] = client.command_count, client.input_bytes
+            notes[RELEASED_NOTE] = client.command_count, client.input_bytes, is_heard
             self._held.add(client)
             self._start(self._release, client, ahead)
         return bool(ahead)

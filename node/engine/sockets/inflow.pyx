@@ -201,6 +201,7 @@ cdef class Inflow(Outflow):
                 got = self._receive_argument(session, &asked)
                 if got <= 0:
                     break
+                session.input_bytes += got
                 if session.parser.arriving == NULL and not session.in_ready:
                     session.run_buffered(self.commands_per_turn)
             elif have == 0:
@@ -208,6 +209,7 @@ cdef class Inflow(Outflow):
                 got = receive(session, self._readbuf, &asked)
                 if got <= 0:
                     break
+                session.input_bytes += got  # first: the proxy orders requests by it
                 consumed = session.process(self._readbuf, got, self.commands_per_turn)
                 if consumed < got and session.fd >= 0:
                     session.keep(self._readbuf + consumed, got - consumed)
@@ -224,10 +226,10 @@ cdef class Inflow(Outflow):
                 got = receive(session, session.inbuf.data + session.inbuf.used_bytes, &asked)
                 if got <= 0:
                     break
+                session.input_bytes += got
                 session.inbuf.used_bytes += got
                 if not session.in_ready:
                     session.run_buffered(self.commands_per_turn)
-            session.input_bytes += got
             session.active_ms = self.engine.monotonic_ms
             self.engine.counters.net_input_bytes += got
             self.engine.counters.socket_reads += 1

@@ -18,7 +18,7 @@ from tests.support.views import topology_of
 from tests.support.waiting import until
 
 CLOSED = "the client's connection was closed"
-SETUP = {b"HELLO", b"PING", b"ASKING", b"MULTI", b"EXISTS"}
+SETUP = {b"HELLO", b"CLIENT", b"PING", b"ASKING", b"MULTI", b"EXISTS"}
 
 
 class Cluster:
@@ -185,6 +185,16 @@ async def test_the_requests_for_a_moving_slot_share_one_timeout(cluster):
     assert "CLUSTERDOWN" in str(await cluster.outcome(30))  # 30 timeouts would exceed its patience
 
 
+async def test_a_request_waits_for_a_dead_node_for_the_whole_timeout(cluster):
+    await cluster.send("GET k")
+    await cluster.outcome()
+    begun_s = trio.current_time()
+    cluster.kill("a")
+    await cluster.send("GET k")
+    assert "CLUSTERDOWN" in str(await cluster.outcome())
+    assert trio.current_time() - begun_s > 0.95
+
+
 async def test_a_subscriber_waits_for_a_dead_node_until_the_timeout(cluster):
     cluster.router.config.set_many([("router-timeout-ms", "100")])
     cluster.kill("a")
@@ -254,3 +264,14 @@ async def test_a_client_whose_last_channel_moves_away_is_no_subscriber(cluster):
     cluster.promote("b")
     await cluster.send("GET k")
     assert await cluster.outcome() == 1
+
+
+@pytest.mark.parametrize("line", ["GET k", "MGET k", "XREAD STREAMS k 0", "XREAD BLOCK 0 STREAMS k 0"])
+async def test_an_invalidation_stays_behind_the_reply_that_it_has_followed(cluster, line):
+    cluster.replies["a"] = [b"*1\r\n$3\r\nold\r\n>2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n"]
+    await cluster.send(f"HELLO 3|CLIENT TRACKING ON|{line}")
+    heard = b""
+    with trio.fail_after(10):
+        while b"invalidate\r\n*1\r\n$1\r\nk" not in heard:
+            heard += await cluster.client.stream.receive_some()
+    assert b"old" in heard.partition(b"invalidate\r\n*1")[0]
