@@ -30,6 +30,7 @@ TIER_FOLDER: Final = "tier"  # in a node's directory
 PROCESS_USER: Final = "grapevine"
 SENTINEL_PORT: Final = 26379
 READER_OFFSET: Final = 1  # of the port that leads to replicas
+SERVERLESS_GB: Final = 50  # where no maximum is named
 DEFAULT: Final = "default"
 DEFAULT_USER: Final = User(DEFAULT, DEFAULT, "redis", "on ~* &* +@all", nopass=True)  # built in
 DURABILITY: Final = {
@@ -228,7 +229,8 @@ def wanted_of(state: ManagerState, group: Group) -> AppliedConfig:
     overrides.pop(CLUSTER, None)
     memory_bytes = CATALOGUE.memory_bytes(group.node_type) * (100 - int(overrides.get(RESERVED, "0"))) // 100
     memory_bytes = max(1, memory_bytes - (int(overrides.get(OVERHEAD, "0")) << 20))  # 0 would be no limit
-    if limit_bytes := group.usage_limits.get("DataStorage", {}).get("Maximum", 0) * GIB:
+    if group.serverless:
+        limit_bytes = storage_limits_gb(group)[1] * GIB
         # The node groups share the limit. While they scale, each keeps room for the keys that it has or gets.
         memory_bytes = min(memory_bytes, limit_bytes // min(group.shards, group.wanted_shape[0]))
     values = dict(AWS_DEFAULTS) if group.aws_defaults and group.engine != MEMCACHED else {}
@@ -247,9 +249,21 @@ def wanted_of(state: ManagerState, group: Group) -> AppliedConfig:
 
 
 def users_of(state: ManagerState, group: Group) -> list[User]:
-    """The members of its user groups."""
+    """The members of its user groups. Of several with one name, the last counts."""
     ids = [user for name in group.user_groups for user in state.user_groups[name].users]
-    return [state.users.get(each, DEFAULT_USER) for each in ids]
+    return list({user.name: user for user in (state.users.get(each, DEFAULT_USER) for each in ids)}.values())
+
+
+def hidden_users(state: ManagerState, group: Group) -> set[str]:
+    """The ids of the members that do not count."""
+    ids = {user for name in group.user_groups for user in state.user_groups[name].users}
+    return ids - {each.id for each in users_of(state, group)}
+
+
+def storage_limits_gb(group: Group) -> tuple[int, int]:
+    """The least and the most that a serverless cache has."""
+    data = group.usage_limits.get("DataStorage") or {}
+    return data.get("Minimum", 0), data.get("Maximum", max(data.get("Minimum", 0), SERVERLESS_GB))
 
 
 def _rules(group: Group, users: Sequence[User]) -> dict[str, str]:

@@ -387,9 +387,9 @@ class ManagerState:
     discarded: list[str] = field(default_factory=list)
 
     def snapshot_named(self, name: str) -> Snapshot | None:
-        """Names match in any letter case. Before 0.8, two could differ in nothing else."""
-        alike = (each for each in self.snapshots.values() if each.name.lower() == name.lower())
-        return self.snapshots.get(name) or next(alike, None)
+        """Letter case counts, except for the snapshots of serverless caches, which are kept in lowercase."""
+        lowercase = self.snapshots.get(name.lower())
+        return self.snapshots.get(name, lowercase if lowercase and lowercase.group.serverless else None)
 
     def forget_snapshot(self, name: str) -> None:
         """Deletes a snapshot. Its files go when no copy and no new group needs them."""

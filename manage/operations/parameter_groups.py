@@ -80,8 +80,6 @@ def modify(request: Request) -> Values:
         if known == "namespace" and given.get(known):  # each entry defines another one
             value = f"{given[known]} ; {value}"
             checked(name, value, group.family)
-        elif checked(name, given.get(known, value), group.family)[1] != normal:
-            raise bad_combination(f"ParameterNameValues has {name} twice: give it one value")
         given[known] = value
         # Kept as it was written: Terraform compares the text.
         wanted = _without(wanted, group.family, [known]) | {name: normal if known == CLUSTER else value}

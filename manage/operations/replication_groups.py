@@ -252,12 +252,13 @@ def end(request: Request, group: Group, snapshot: str, fault: str, subject: str 
 
 def claim_snapshot_name(request: Request, name: str, field: str, group: Group) -> str:
     """The name to store. Raises a Fault if it is taken. A failed snapshot gives way to a repeated request."""
-    if (known := request.state.snapshot_named(name)) is not None:
+    lowercase = new_id(name, field, 255)
+    stored = lowercase if group.serverless else name
+    for known in filter(None, map(request.state.snapshots.get, {name, stored})):
         if known.status != "failed":
             raise snapshot_fault(group, "SnapshotAlreadyExistsFault", f"Snapshot {name} already exists.")
         request.state.forget_snapshot(known.name)
-    lowercase = new_id(name, field, 255)
-    return lowercase if group.serverless else name
+    return stored
 
 
 def snapshot_fault(group: Group, name: str, message: str) -> Fault:

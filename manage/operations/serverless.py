@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from manage.catalogue import CATALOGUE
-from manage.groups import READER_OFFSET, plan_of
+from manage.groups import READER_OFFSET, plan_of, storage_limits_gb
 from manage.operations.creation import checked_window, replication_group, set_options, user_group
 from manage.operations.replication_groups import change_engine, end, want_snapshot
 from manage.operations.request import Handlers, Request, check_available, check_changeable, moment, new_id
@@ -24,7 +24,6 @@ from manage.wire.model import Values
 
 LONGEST: Final = 40
 NODE_TYPE: Final = "cache.m6g.large"
-DATA_GB: Final = 50  # where no maximum is named
 NODE_GROUPS_MAX: Final = 32
 TRACKED: Final = {
     "ElastiCacheDatabaseMemoryUsagePercentage": 70.0,
@@ -122,16 +121,13 @@ def create(request: Request) -> Values:
 
 def _limit(request: Request, group: Group) -> None:
     """Derives the scaling bounds from the storage limits."""
-    limits = request.arguments.get("CacheUsageLimits") or group.usage_limits
-    data = limits.get("DataStorage") or {}
-    least_gb = data.get("Minimum", 0)
-    most_gb = data.get("Maximum", max(least_gb, DATA_GB))
+    group.usage_limits = request.arguments.get("CacheUsageLimits") or group.usage_limits
+    least_gb, most_gb = storage_limits_gb(group)
     if not 0 <= least_gb <= most_gb or not most_gb:
         raise bad_value(
             f"CacheUsageLimits: Minimum {least_gb} and Maximum {most_gb}: choose sizes in GB with"
             " Minimum <= Maximum"
         )
-    group.usage_limits = limits
     node_gb = CATALOGUE.node_types[NODE_TYPE]
     least, most = (max(1, min(NODE_GROUPS_MAX, math.ceil(gb / node_gb))) for gb in (least_gb, most_gb))
     resource = f"{SERVERLESS}{group.id}"

@@ -2,6 +2,7 @@
 
 import pytest
 
+from manage.groups import wanted_of
 from manage.scaling import NODE_GROUPS, Scaler
 from tests.manage.groups import DELETE, SHARDED, Prod
 from tests.manage.world import AUTO_SCALING
@@ -72,3 +73,13 @@ def test_a_group_grows_only_to_the_node_quota():
     prod = Tracked()
     prod.target("RegisterScalableTarget", MinCapacity=300, MaxCapacity=300)
     assert prod.shards_after(4, 50) == 127
+
+
+@pytest.mark.parametrize(("sizes", "limit_gb"), [({}, 50), ({"Minimum": 60}, 60), ({"Maximum": 20}, 20)])
+def test_a_serverless_cache_at_its_largest_has_its_limit_and_no_more(sizes, limit_gb):
+    driver, limits = Prod(SHARDED), {"DataStorage": {**sizes, "Unit": "GB"}}
+    driver.call("CreateServerlessCache", ServerlessCacheName="full", Engine="valkey", CacheUsageLimits=limits)
+    state = driver.reconciler.state
+    shards = state.groups["full"].shards = state.scalable_targets[f"{NODE_GROUPS} serverless-cache/full"].most
+    node_bytes = int(wanted_of(state, state.groups["full"]).parameters["maxmemory"])
+    assert 0 <= (limit_gb << 30) - node_bytes * shards < shards

@@ -1,14 +1,22 @@
-"""The state that 0.7.0 wrote in the middle of two failing changes opens whole, and both can be mended."""
+"""What worked with 0.7.0 goes on working.
+
+The state that it wrote in the middle of two failing changes opens whole, and both can be mended.
+"""
 
 import json
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
 from manage.groups import password_hash, plan_of
 from manage.settings import ManagerSettings
-from manage.state import decode, encode
+from manage.state import decode, encode, load, save
 from manage.steps import Start
+from manage.wire.faults import Fault
+from tests.manage.groups import MODIFY, PAIR, Prod
+from tests.manage.local import ROOT, running_manager
 from tests.manage.sequences.targets import Nodes
 from tests.manage.world import Driver
 
@@ -55,3 +63,64 @@ def test_snapshots_whose_names_differ_only_in_case_stay_apart(driver):
     driver.call("DeleteServerlessCacheSnapshot", ServerlessCacheSnapshotName="Monday")
     (left,) = driver.call("DescribeServerlessCacheSnapshots")["ServerlessCacheSnapshots"]
     assert left["ServerlessCacheSnapshotName"] == "monday"
+
+
+def test_the_last_value_of_a_parameter_counts():
+    prod, own = Prod(PAIR), {"CacheParameterGroupName": "twice"}
+    prod.call("CreateCacheParameterGroup", **own, CacheParameterGroupFamily="redis7", Description="")
+    values = [{"ParameterName": "timeout", "ParameterValue": each} for each in ("5", "9")]
+    prod.call("ModifyCacheParameterGroup", **own, ParameterNameValues=values)
+    assert prod.reconciler.state.parameter_groups["twice"].values == {"timeout": "9"}
+
+
+def test_snapshots_of_a_group_may_differ_only_in_case():
+    prod = Prod(PAIR)
+    for name in ("Monday", "monday"):
+        prod.ask("CreateSnapshot", SnapshotName=name)
+        prod.settle()
+    prod.call("DeleteSnapshot", SnapshotName="Monday")
+    with pytest.raises(Fault, match="not found"):  # a repeated request must not take the other
+        prod.call("DeleteSnapshot", SnapshotName="Monday")
+
+
+def test_a_user_group_is_replaced_in_two_requests_and_a_hidden_user_opens_nothing():
+    prod = Prod(PAIR | {"TransitEncryptionEnabled": True})
+    login = {"UserName": "default", "AccessString": "on ~* +@all", "Passwords": ["a" * 16]}
+    prod.call("CreateUser", UserId="ann", Engine="redis", **login)
+    for team, user in (("old", "default"), ("new", "ann")):
+        prod.call("CreateUserGroup", UserGroupId=team, Engine="redis", UserIds=[user])
+        prod.ask(MODIFY, UserGroupIdsToAdd=[team])
+        prod.settle()
+    assert password_hash("a" * 16) in prod.world.clusters["prod"].config.users["default"]
+    assert any("the user default has no effect" in each.message for each in prod.reconciler.state.events)
+    prod.ask(MODIFY, RemoveUserGroups=True, AuthToken="b" * 16)
+    prod.settle()
+    assert "nopass" not in prod.world.clusters["prod"].config.users["default"]
+
+
+@pytest.mark.extended
+def test_a_manager_that_was_only_started_takes_a_restore_and_forgets_an_unused_key_file(tmp_path):
+    keys, backup = tmp_path / "keys", tmp_path / "backup"
+    keys.touch(0o600)
+    keys.write_text("ab" * 32)
+    with running_manager(tmp_path / "managed", "--encryption-key-file", str(keys)) as manager:
+        manager.end()
+        keys.unlink()
+        state = load(manager.directory)
+        # An encrypted snapshot needs the file.
+        state.snapshots = decode(RELEASED).snapshots
+        for each in state.snapshots.values():
+            each.group.encrypts = True
+            (backup / "snapshots" / each.folder).mkdir(parents=True, exist_ok=True)
+        save(backup, encode(state))
+        manager.start()
+        manager.end()
+
+    def run(*words):
+        argv = [sys.executable, "-m", "deploy.cli", "manage", "--dir", str(manager.directory), *words]
+        return subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, timeout=60, check=False)
+
+    assert run("--restore", str(backup)).returncode == 0
+    assert load(manager.directory).snapshots.keys() == {"Monday", "monday"}
+    assert "exists: move it away" in run("--restore", str(backup)).stderr
+    assert f"--encryption-key-file {keys}" in run("--port", "0").stderr

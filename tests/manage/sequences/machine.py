@@ -140,7 +140,8 @@ class ApiSequences(RuleBasedStateMachine):
                 self.check_logins(group)
 
     def check_parameters(self, group):
-        if limit_gb := (group.get("CacheUsageLimits") or {}).get("DataStorage", {}).get("Maximum"):
+        if "ServerlessCacheName" in group:
+            limit_gb = (group.get("CacheUsageLimits") or {}).get("DataStorage", {}).get("Maximum", 50)
             shards = self.target.shards(group)
             room_bytes = min(limit_gb * GIB, shards * CATALOGUE.memory_bytes(NODE_TYPE))
             assert 0 <= room_bytes - shards * int(self.target.parameter(group, "maxmemory")) < shards
@@ -162,7 +163,11 @@ class ApiSequences(RuleBasedStateMachine):
         teams = {each["UserGroupId"]: each["UserIds"] for each in self.listed("UserGroups")}
         users = {each["UserId"]: each for each in self.listed("Users")}
         allowed = set()
-        for user in (users[each] for team in group["UserGroupIds"] for each in teams[team]):
+        members = [users[each] for team in group["UserGroupIds"] for each in teams[team]]
+        counting = list({user["UserName"]: user for user in members}.values())  # the last of each name
+        for hidden in (user["UserId"] for user in members if user not in counting):
+            assert f"the user {hidden} has no effect" in str(self.events(group["Id"]))
+        for user in counting:
             if READS.get(user["AccessString"], user["UserId"] == "default"):
                 passwords = self.users[user["UserId"]]
                 anybody = [*PASSWORDS, *[""] * (user["UserName"] == "default")]
@@ -193,10 +198,10 @@ class ApiSequences(RuleBasedStateMachine):
         if not before and "GlobalReplicationGroupId" in fields and not token:
             tokens = self.tokens[next(iter(self.tokens))]
         if before and token and before["UserGroupIds"]:  # only the built-in user gave strangers everything
-            teams = [
-                each for each in self.listed("UserGroups") if each["UserGroupId"] in before["UserGroupIds"]
-            ]
-            tokens = [""] * any("default" in each["UserIds"] for each in teams)
+            teams = {each["UserGroupId"]: each["UserIds"] for each in self.listed("UserGroups")}
+            names = {each["UserId"]: each["UserName"] for each in self.listed("Users")}
+            by_name = {names[each]: each for team in before["UserGroupIds"] for each in teams[team]}
+            tokens = [""] * (by_name.get("default") == "default")
         if token:
             tokens = [*(each for each in tokens if each != token), token][-2:]
         self.tokens[name] = {"DELETE": [""], "SET": tokens[-1:]}.get(strategy, tokens)
@@ -214,8 +219,10 @@ class ApiSequences(RuleBasedStateMachine):
                 assert group[name] == (fields[name] or group[name]), f"{name} is not as it was given"
         if operation == "ModifyCacheParameterGroup":
             values = self.target.values(fields["CacheParameterGroupName"])
+            last = {each["ParameterName"]: each for each in fields["ParameterNameValues"]}
             for each in fields["ParameterNameValues"]:
-                assert each["ParameterValue"] in values[each["ParameterName"]], f"{each} is lost"
+                if each["ParameterName"] == "namespace" or each is last[each["ParameterName"]]:
+                    assert each["ParameterValue"] in values[each["ParameterName"]], f"{each} is lost"
         for name in {"ServerlessCacheSnapshotName", "TargetServerlessCacheSnapshotName"} & fields.keys():
             if operation.startswith(("Create", "Copy")) and "Snapshot" in operation:
                 shown = [
@@ -304,7 +311,8 @@ class ApiSequences(RuleBasedStateMachine):
             TransitEncryptionEnabled=bool(access) or rng.random() < 0.5, **OWN,
         )  # fmt: skip
         if self.make_target is Core and any("Serverless" in each for each in self.calls.names):
-            limits = {"DataStorage": {"Maximum": rng.choice((1, 7, 50)), "Unit": "GB"}}
+            sizes = rng.choice(({"Maximum": 1}, {"Maximum": 7}, {"Maximum": 50}, {}))
+            limits = {"DataStorage": {**sizes, "Unit": "GB"}}
             self.do(
                 "CreateServerlessCache", ServerlessCacheName="easy", Engine="valkey", CacheUsageLimits=limits
             )
