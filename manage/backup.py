@@ -29,8 +29,9 @@ from node.persistence.disk import Files
 
 SAMPLES_FILE: Final = "samples.db"
 _KEPT: Final = (SHARED_FILE, FOLDER, "encryption.key", "prices.json", "tls", "topics", "buckets")
-_OWN: Final = (*_KEPT, SAMPLES_FILE, "snapshots", "state.json")
+_OWN: Final = (*_KEPT, SAMPLES_FILE, "groups", "snapshots", "state.json")
 SET_ASIDE: Final = ".before-restore"
+RESTORED: Final = "restored"  # in the options, until a start has asked Kubernetes which groups exist
 
 
 def back_up(directory: Path, target: Path) -> ManagerState:
@@ -75,8 +76,9 @@ def restore(source: Path, settings: ManagerSettings) -> list[str]:
             f"{state_file(settings.directory)} exists: move it away, or choose another --dir"
         )
     state = _load(source)
-    state.server = ""  # a restore may be a move to another Kubernetes cluster
-    state.options.pop("context", None)
+    state.options.pop("context", None)  # this machine may have another kubeconfig
+    if state.namespace:
+        state.options[RESTORED] = "yes"
     lines: list[str] = []
     _copy(state, source, settings.directory, lines)
     lines += _plan_groups(state, settings)
@@ -106,7 +108,7 @@ def _copy(state: ManagerState, source: Path, target: Path, notes: list[str]) -> 
     for snapshot in state.snapshots.values():
         folder = Path("snapshots", snapshot.folder)
         _copy_tree(source / folder, target / folder, notes)
-    for name in _KEPT:
+    for name in (*_KEPT, "groups") if state.namespace else _KEPT:  # for pods, it has only their keys
         if (source / name).exists():
             _copy_tree(source / name, target / name, notes)
     try:
@@ -166,22 +168,27 @@ def _plan_groups(state: ManagerState, settings: ManagerSettings) -> Iterator[str
         if state.namespace or settings.group_directory(group.id).exists():
             # Its final snapshot may have failed since, or a newer group may have its name.
             called_off, group.deleting = "; its deletion is called off" if group.deleting else "", False
-            unless = ", if its pods exist" if state.namespace else ""
+            unless = (
+                " if Kubernetes has them, else starts from its newest snapshot" if state.namespace else ""
+            )
             yield f"{group.id}: keeps its nodes and data{unless}{called_off}"
-            continue
-        own = [
-            each
-            for each in state.snapshots.values()
-            if (each.group.id, each.group.created_s) == (group.id, group.created_s)
-        ]
-        newest = max(own, key=lambda each: each.taken_s, default=None)
-        moved = _create_anew(group, newest, settings)
-        text = f"{group.id}: starts " + (
-            f"from snapshot {newest.name}" if newest else "empty, without a snapshot"
-        )
-        text += f"; {', '.join(moved)} get other addresses" if moved else ""
-        state.note(time.time(), group.id, source_type(group), f"Restore of the manager: {text}")
-        yield text
+        else:
+            yield start_anew(state, group, settings)
+
+
+def start_anew(state: ManagerState, group: Group, settings: ManagerSettings) -> str:
+    """Has a group without nodes created from its newest snapshot. Returns the text of its event."""
+    identity = group.id, group.created_s
+    own = [each for each in state.snapshots.values() if (each.group.id, each.group.created_s) == identity]
+    done = (each for each in own if each.status == "available")
+    newest = max(done, key=lambda each: each.taken_s, default=None)
+    moved = _create_anew(group, newest, settings)
+    text = f"{group.id}: starts " + (
+        f"from snapshot {newest.name}" if newest else "empty, without a snapshot"
+    )
+    text += f"; {', '.join(moved)} get other addresses" if moved else ""
+    state.note(time.time(), group.id, source_type(group), f"Restore of the manager: {text}")
+    return text
 
 
 def _create_anew(group: Group, snapshot: Snapshot | None, settings: ManagerSettings) -> list[str]:

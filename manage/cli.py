@@ -125,9 +125,11 @@ def build_parser() -> argparse.ArgumentParser:
         "--context", metavar="C", help="kubeconfig context (default: as before, or the current one)"
     )
     pods.add_argument(
-        "--namespace",
-        metavar="N",
-        help="namespace for all pods (default: that of the context or of this pod)",
+        "--move-to", metavar="URL", default="",
+        help="accept the Kubernetes cluster with this API server, and create the groups there from snapshots",
+    )  # fmt: skip
+    pods.add_argument(
+        "--namespace", metavar="N", help="namespace for all pods (default: the context's, or this pod's)"
     )
     pods.add_argument("--image", metavar="I", help="image for all pods (default: that of this pod)")
     pods.add_argument(

@@ -1,53 +1,48 @@
 """The client of the Kubernetes API, for pods and for `grapevine manage`.
 
-Every pod loads this module, so it uses no client library. service_account.py and kubeconfig.py supply the
-credentials.
+service_account.py and kubeconfig.py supply the credentials and the connection. Every pod loads this module
+and the former, so they use no library.
 """
 
 from __future__ import annotations
 
-import base64
-import http.client
 import json
 import ssl
 from abc import ABC, abstractmethod
-from contextlib import closing, suppress
+from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Any
-from urllib.parse import unquote, urlsplit
+from typing import Any, NamedTuple
 
 import trio
 
-from deploy.kubernetes.retry import ATTEMPT_S, DENIED, NO_RESPONSE, ApiError, with_retries
+from deploy.kubernetes.retry import DENIED, NO_RESPONSE, ApiError, with_retries
 
 
-class ClusterTls(ssl.SSLContext):
-    """Verifies the chain and the host name.
-
-    From Python 3.13, create_default_context also demands key identifiers, which older clusters lack.
-
-    Attributes:
-        server_name: the name that the server's certificate must have; '': the host of its URL.
-    """
-
-    server_name = ""
-
-    def __new__(cls) -> ClusterTls:
-        return super().__new__(cls, ssl.PROTOCOL_TLS_CLIENT)
-
-    def wrap_socket(self, *arguments: Any, **options: Any) -> ssl.SSLSocket:
-        if self.server_name:
-            options["server_hostname"] = self.server_name
-        return super().wrap_socket(*arguments, **options)
+class Response(NamedTuple):
+    status: int
+    reason: str
+    retry_after: str
+    content: bytes
 
 
 @dataclass(frozen=True, slots=True)
 class Credentials:
-    """What a request needs besides the server's URL. `proxy`: the URL of an HTTP proxy, or ''."""
+    """What a request needs besides the server's URL.
 
-    tls: ClusterTls
+    Attributes:
+        server_name: the name that the server's certificate must have; '': the host of its URL.
+        proxy: its URL; '': none; None: as the environment says.
+    """
+
+    tls: ssl.SSLContext
     token: str = field(default="", repr=False)
-    proxy: str = field(default="", repr=False)
+    server_name: str = ""
+    proxy: str | None = field(default="", repr=False)
+
+    @property
+    def extensions(self) -> dict[str, str]:
+        """For a request of httpx."""
+        return {"sni_hostname": self.server_name} if self.server_name else {}
 
     @property
     def headers(self) -> dict[str, str]:
@@ -68,6 +63,12 @@ class KubernetesClient(ABC):
     @abstractmethod
     def _credentials(self, *, renew: bool) -> Credentials:
         """May block. `renew`: the last ones have failed. Raises OSError or ValueError."""
+
+    @abstractmethod
+    def _exchange(
+        self, credentials: Credentials, method: str, path: str, text: str | None, content_type: str
+    ) -> Response:
+        """Sends one request, and blocks. Raises OSError or ValueError."""
 
     async def credentials(self, *, renew: bool = False) -> Credentials:
         """Raises ApiError if they cannot be read."""
@@ -98,49 +99,21 @@ class KubernetesClient(ABC):
         self, method: str, path: str, body: object = None, content_type: str = "application/json"
     ) -> dict[str, Any]:
         """One attempt. Raises ApiError."""
-        credentials = await self.credentials()
+        credentials, text = await self.credentials(), None if body is None else json.dumps(body)
         try:
-            return await trio.to_thread.run_sync(
-                self._exchange, credentials, method, path, body, content_type, abandon_on_cancel=True
+            response = await trio.to_thread.run_sync(
+                self._exchange, credentials, method, path, text, content_type, abandon_on_cancel=True
             )
-        except ApiError as error:
-            if error.status in DENIED:
-                await self.credentials(renew=True)
-            raise
-        except (OSError, http.client.HTTPException, ValueError) as error:
+            if response.status < 300:
+                found: dict[str, Any] = json.loads(response.content)
+                return found
+        except (OSError, ValueError) as error:
             if isinstance(error, ssl.SSLError):  # a certificate may have been replaced
                 await self.credentials(renew=True)
             raise ApiError(NO_RESPONSE, f"Kubernetes does not answer at {self.server}: {error}") from error
-
-    def _exchange(
-        self, credentials: Credentials, method: str, path: str, body: object, content_type: str
-    ) -> dict[str, Any]:
-        text = None if body is None else json.dumps(body)
-        with closing(self._connect(credentials)) as connection:
-            headers = {**credentials.headers, "Content-Type": content_type}
-            connection.request(method, urlsplit(self.server).path + path, text, headers)
-            with connection.getresponse() as response:
-                content = response.read()
-        if response.status >= 300:
-            why = (
-                f"Kubernetes refuses ({response.status} {response.reason}) {method} {path.partition('?')[0]}"
-            )
-            with suppress(ValueError, KeyError, TypeError):  # a proxy answers with a page
-                why += f": {json.loads(content)['message']}"
-            raise ApiError(response.status, why, response.getheader("Retry-After", ""))
-        found: dict[str, Any] = json.loads(content)
-        return found
-
-    def _connect(self, credentials: Credentials) -> http.client.HTTPConnection:
-        server, proxy = urlsplit(self.server), urlsplit(credentials.proxy)
-        if server.scheme == "http":  # as `kubectl proxy` serves it
-            return http.client.HTTPConnection(server.netloc, timeout=ATTEMPT_S)
-        if not proxy.hostname:
-            return http.client.HTTPSConnection(server.netloc, timeout=ATTEMPT_S, context=credentials.tls)
-        connection = http.client.HTTPSConnection(
-            proxy.hostname, proxy.port or 80, timeout=ATTEMPT_S, context=credentials.tls
-        )
-        login = base64.b64encode(unquote(f"{proxy.username}:{proxy.password or ''}").encode()).decode()
-        headers = {"Proxy-Authorization": f"Basic {login}"} if proxy.username else {}
-        connection.set_tunnel(server.netloc, headers=headers)
-        return connection
+        if response.status in DENIED:
+            await self.credentials(renew=True)
+        why = f"Kubernetes refuses ({response.status} {response.reason}) {method} {path.partition('?')[0]}"
+        with suppress(ValueError, KeyError, TypeError):  # a proxy answers with a page
+            why += f": {json.loads(response.content)['message']}"
+        raise ApiError(response.status, why, response.retry_after)

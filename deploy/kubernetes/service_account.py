@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import http.client
 import os
+import ssl
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
-from deploy.kubernetes.client import ClusterTls, Credentials, KubernetesClient
+from deploy.kubernetes.client import Credentials, KubernetesClient, Response
+from deploy.kubernetes.retry import ATTEMPT_S
 
 ACCOUNT: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 
@@ -36,6 +40,22 @@ class ServiceAccount(KubernetesClient):
 
     def _credentials(self, *, renew: bool) -> Credentials:
         del renew  # they are read each time, because the kubelet replaces them
-        tls = ClusterTls()
+        # This verifies the chain and the host name. From Python 3.13, create_default_context also demands
+        # key identifiers, which the certificates of older clusters lack.
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         tls.load_verify_locations(self._directory / "ca.crt")
         return Credentials(tls, (self._directory / "token").read_text().strip())
+
+    def _exchange(
+        self, credentials: Credentials, method: str, path: str, text: str | None, content_type: str
+    ) -> Response:
+        place = self.server.removeprefix("https://")
+        connection = http.client.HTTPSConnection(place, timeout=ATTEMPT_S, context=credentials.tls)
+        try:
+            with closing(connection):
+                connection.request(method, path, text, {**credentials.headers, "Content-Type": content_type})
+                with connection.getresponse() as response:
+                    retry_after = response.getheader("Retry-After", "")
+                    return Response(response.status, response.reason, retry_after, response.read())
+        except http.client.HTTPException as error:
+            raise OSError(str(error)) from error

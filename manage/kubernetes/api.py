@@ -14,7 +14,8 @@ import trio
 
 from client.call import Refused
 from deploy.kubernetes.client import KubernetesClient
-from deploy.kubernetes.retry import ATTEMPT_S, DENIED, NO_RESPONSE, ApiError, with_retries
+from deploy.kubernetes.kubeconfig import httpx_options
+from deploy.kubernetes.retry import DENIED, NO_RESPONSE, ApiError, with_retries
 from manage.kubernetes.kustomization import Object
 
 MANAGER: Final = "grapevine-manage"
@@ -55,23 +56,17 @@ class KubernetesApi:
     @asynccontextmanager
     async def forward(self, pod: str, port: int) -> AsyncIterator[httpx_ws.AsyncWebSocketSession]:
         """A connection to a port of a pod, as messages (tunnels.py). Only the handshake is retried."""
-        url, ended = (
-            self._client.server + self._path("Pod", f"{pod}/portforward", ports=str(port)),
-            trio.Event(),
-        )
+        url = self._client.server + self._path("Pod", f"{pod}/portforward", ports=str(port))
+        ended = trio.Event()
 
         # In a task, because the connection has a nursery, which must outlive the timeout of the attempt.
         async def hold(task_status: trio.TaskStatus[httpx_ws.AsyncWebSocketSession]) -> None:
             socket: httpx_ws.AsyncWebSocketSession
             login = await self._client.credentials()
-            named = {"sni_hostname": login.tls.server_name} if login.tls.server_name else {}
             async with (
-                httpx.AsyncClient(
-                    verify=login.tls, headers=login.headers, proxy=login.proxy or None, trust_env=False,
-                    timeout=ATTEMPT_S,
-                ) as http,
-                httpx_ws.aconnect_ws(url, http, extensions=named) as socket,
-            ):  # fmt: skip
+                httpx.AsyncClient(**httpx_options(login)) as http,
+                httpx_ws.aconnect_ws(url, http, extensions=login.extensions) as socket,
+            ):
                 task_status.started(socket)
                 await ended.wait()
 
@@ -80,10 +75,8 @@ class KubernetesApi:
                 socket: httpx_ws.AsyncWebSocketSession = await nursery.start(hold)
                 return socket
             except httpx_ws.WebSocketUpgradeError as error:
-                status, retry_after = (
-                    error.response.status_code,
-                    error.response.headers.get("Retry-After", ""),
-                )
+                status = error.response.status_code
+                retry_after = error.response.headers.get("Retry-After", "")
                 if status in DENIED:
                     await self._client.credentials(renew=True)
                 text = f"Kubernetes refuses ({status}) a connection to {pod}"

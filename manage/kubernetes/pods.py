@@ -32,6 +32,7 @@ from deploy.kubernetes.retry import ApiError
 from deploy.kubernetes.service_account import NoAccount, ServiceAccount
 from deploy.local.plan import MEMCACHED, ClusterPlan, memcached_nodes
 from gossip.shape import Shape
+from manage.backup import RESTORED, start_anew
 from manage.kubernetes.api import POLL_S, KubernetesApi
 from manage.kubernetes.kustomization import Object
 from manage.kubernetes.manifests import COMPONENT, RESTORES, VERSION, labels_of
@@ -74,7 +75,7 @@ async def open_kubernetes(
     """
     context, files = options.context or state.options.get("context", ""), kubeconfig_files()
     try:
-        client = Kubeconfig(files, context) if files else ServiceAccount()
+        client = await trio.to_thread.run_sync(Kubeconfig, files, context) if files else ServiceAccount()
     except (OSError, ValueError) as error:
         raise Refused(str(error)) from None
     except NoAccount as error:
@@ -85,13 +86,15 @@ async def open_kubernetes(
     api = KubernetesApi(client, namespace)
     if state.groups and namespace != state.namespace:
         raise Refused(f"the clusters of --dir {settings.directory} are in the namespace {state.namespace}")
-    # A cluster can get another URL. A state of 0.7, or a restored one, has none.
-    is_doubtful = state.server != client.server and (state.server or (files and not options.context))
-    sought = state.groups if is_doubtful else ()
+    # A state of 0.7 has no URL, and a cluster can get another one. Only a kubeconfig can be mistaken.
+    is_restored = RESTORED in state.options
+    is_moved = state.server != client.server == options.move_to.rstrip("/")
+    is_known = state.server == client.server or (not files and (is_restored or not state.server))
+    sought = () if is_known or is_moved else state.groups
     if sought and not any([await api.list("Secret", labels_of(each)) for each in sought]):
         raise Refused(
             f"{client.server} has none of the clusters of --dir {settings.directory}: name their --context."
-            " To create them there, empty, name this --context at the first start after a --restore"
+            f" To create them there from their snapshots, add --move-to {client.server}"
         )
     state.server, state.namespace, state.options["namespace"] = client.server, namespace, named
     state.options["context"] = client.context if isinstance(client, Kubeconfig) else ""
@@ -105,6 +108,13 @@ async def open_kubernetes(
         _user_ids_of(own) if options.user_ids is None else options.user_ids,
     )
     settings = replace(settings, kubernetes=cluster)
+    for group in state.groups.values() if is_restored or is_moved else ():
+        kept = [
+            await api.list(kind, labels_of(group.id)) for kind in ("StatefulSet", "PersistentVolumeClaim")
+        ]
+        if group.formed and not any(kept):
+            log.info("%s", start_anew(state, group, settings))
+    state.options.pop(RESTORED, None)
     return settings, Pods(settings, cluster, api, beside_pods=options.pod_network or not files)
 
 

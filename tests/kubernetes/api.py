@@ -46,7 +46,7 @@ class Server(ThreadingHTTPServer):
     daemon_threads = True
 
     def __init__(self, store: Store, host: str = "127.0.0.1", tls: ssl.SSLContext | None = None) -> None:
-        super().__init__((host, 0), _Handler)
+        super().__init__((host, 0), Handler)
         if tls is not None:
             # The handshake runs in the connection's thread: a client that abandons it must not block accept.
             self.socket = tls.wrap_socket(self.socket, server_side=True, do_handshake_on_connect=False)
@@ -56,7 +56,7 @@ class Server(ThreadingHTTPServer):
         threading.Thread(target=self.serve_forever, args=(0.05,), daemon=True).start()
 
 
-class _Handler(BaseHTTPRequestHandler):
+class Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
     disable_nagle_algorithm = True
     server: Server
@@ -71,7 +71,7 @@ class _Handler(BaseHTTPRequestHandler):
     def _handle(self):
         self.body = json.loads(self.rfile.read(int(self.headers.get("Content-Length") or 0)) or "{}")
         self.server.requests.append(f"{self.command} {self.path}")
-        (next(self.server.faults, None) or _Handler.serve)(self)
+        (next(self.server.faults, None) or type(self).serve)(self)
 
     do_GET = do_POST = do_PATCH = do_PUT = do_DELETE = _handle
 

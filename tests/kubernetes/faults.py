@@ -1,4 +1,4 @@
-"""The ways in which the fake API server (api.py) misbehaves on purpose.
+"""The ways in which the API server of a test (faulty_front.py, api.py) misbehaves on purpose.
 
 A fault is called with the request's handler, in place of `serve`.
 """

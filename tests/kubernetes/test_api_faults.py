@@ -1,15 +1,16 @@
-"""Every call that pods and the manager make to Kubernetes, against every fault, over real HTTPS."""
+"""Every call that pods and the manager make to Kubernetes, against every fault, with a real API server."""
 
 from __future__ import annotations
 
 import itertools
 import json
+import secrets
 import ssl
 import time
 from dataclasses import replace
 
-import kubernetes_validate
 import pytest
+import trio
 
 from client.call import Refused
 from deploy.kubernetes import events, retry
@@ -18,7 +19,7 @@ from deploy.kubernetes.node_zone import LABEL, zone_of_node
 from deploy.kubernetes.retry import ApiError
 from deploy.kubernetes.service_account import ServiceAccount
 from deploy.kubernetes.stateful_set import StatefulSet
-from manage.kubernetes.api import KubernetesApi
+from manage.kubernetes.api import PLACES, KubernetesApi
 from manage.kubernetes.plan import PodPlan, name_of
 from manage.kubernetes.pod_state import container_of
 from manage.kubernetes.pods import Pods
@@ -26,29 +27,44 @@ from manage.settings import Kubernetes, ManagerSettings
 from manage.state import AppliedConfig
 from manage.steps import Start
 from node.config.config import StartError
-from tests.kubernetes.api import Server
+from tests.kubernetes.control_plane import PROGRAMS, control_plane, missing
 from tests.kubernetes.faults import PERMANENT, TRANSIENT, hang, status
-from tests.kubernetes.objects import Store
+from tests.kubernetes.faulty_front import Front
 from tests.support.certificates import Authority
 
-SPACE = "caches"
+pytestmark = [
+    pytest.mark.extended,
+    pytest.mark.skipif(
+        bool(missing(*PROGRAMS)), reason="the programs of Kubernetes are not on PATH (make peers)"
+    ),
+]
 CLAIM = "PersistentVolumeClaim"
+KINDS = {
+    **PLACES, "Event": ("v1", "events"), "ServiceAccount": ("v1", "serviceaccounts"),
+    "Node": ("v1", "nodes"), "Namespace": ("v1", "namespaces"),
+    "StorageClass": ("storage.k8s.io/v1", "storageclasses"),
+}  # fmt: skip
+POD = {"containers": [{"name": "node", "image": "none", "resources": {"limits": {"memory": "1Gi"}}}]}
 
 
 class World:
-    """An API server with the certificates of an old cluster, and the client with both logins."""
+    """A namespace behind a front with the certificates of an old cluster, and the client with both logins."""
 
-    def __init__(self, directory):
-        self.directory, self.store = directory, Store("1.35")
-        self.store.check = lambda item: None  # slow, and these objects are minimal
+    def __init__(self, plane, directory):
+        self.directory, self.space = directory, f"n{secrets.token_hex(4)}"
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         tls.load_cert_chain(*Authority(directory, "ca", strict=False).vouch("api"))
-        self.server = Server(self.store, tls=tls)
-        (directory / "namespace").write_text(SPACE)
+        self.server = Front(plane, tls)
+        (directory / "namespace").write_text(self.space)
         self.rotate_token()
-        self.api = KubernetesApi(Kubeconfig([directory / "kubeconfig"]), SPACE)
-        self.add("Pod", "pod", spec={"containers": [{"name": "node"}]})
-        self.add(CLAIM, "claim", spec={})
+        self.api = KubernetesApi(Kubeconfig([directory / "kubeconfig"]), self.space)
+        self.add("Namespace", self.space)
+        self.add("ServiceAccount", "default")
+        self.add("StorageClass", self.space, provisioner="example.com/none", allowVolumeExpansion=True)
+        self.add("Pod", "pod", spec=POD)
+        volume = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+        self.add(CLAIM, "claim", spec=volume | {"storageClassName": self.space})
+        self.report(CLAIM, "claim", phase="Bound")
         self.doomed = self.add("Secret", "doomed")
 
     def rotate_token(self):
@@ -66,17 +82,40 @@ class World:
         }
         (self.directory / "kubeconfig").write_text(json.dumps(config))
 
+    def path(self, kind):
+        version, plural = KINDS[kind]
+        space = "" if kind in ("Node", "Namespace", "StorageClass") else f"/namespaces/{self.space}"
+        return f"/{'apis' if '/' in version else 'api'}/{version}{space}/{plural}"
+
     def add(self, kind, name, labels=(), **fields):
-        item = {"kind": kind, "metadata": {"name": name, "labels": dict(labels)}, **fields}
-        return self.store.create("" if kind == "Node" else SPACE, item)
+        item = {"metadata": {"name": name, "labels": dict(labels)}, **fields}
+        response = self.server.admin.post(self.path(kind), json=item)
+        assert response.is_success, response.text
+        return response.json()
+
+    def report(self, kind, name, **fields):
+        """What a kubelet or a provisioner would."""
+        merge = {"Content-Type": "application/merge-patch+json"}
+        path = f"{self.path(kind)}/{name}/status"
+        self.server.admin.patch(path, json={"status": fields}, headers=merge).raise_for_status()
+
+    def all(self, kind):
+        return self.server.admin.get(self.path(kind)).json()["items"]
 
     def stored(self, kind, name):
-        return self.store.get(kind, SPACE, name)
+        return next((each for each in self.all(kind) if each["metadata"]["name"] == name), None)
+
+
+@pytest.fixture(scope="module")
+def plane(tmp_path_factory):
+    with control_plane(tmp_path_factory.mktemp("plane"), "ttl-controller") as made:  # it changes none of ours
+        yield made
 
 
 @pytest.fixture
-async def world(tmp_path, monkeypatch):
-    world = World(tmp_path)
+async def world(plane, tmp_path, monkeypatch):
+    world = await trio.to_thread.run_sync(World, plane, tmp_path)
+    monkeypatch.setattr(retry, "LIMIT_S", 60)  # the machine may be busy
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
     monkeypatch.setenv("KUBERNETES_SERVICE_PORT", str(world.server.server_port))
     monkeypatch.setenv("no_proxy", "127.0.0.1")
@@ -84,21 +123,20 @@ async def world(tmp_path, monkeypatch):
     monkeypatch.setattr(retry, "RETRY_AFTER_MAX_S", 0.03)
     world.account = ServiceAccount(tmp_path)
     yield world
-    world.server.shutdown()
-    world.server.server_close()
+    world.server.close()
 
 
 # Each call checks its own result.
 
 
 async def account_get(world):
-    assert await world.account.get(f"/api/v1/namespaces/{SPACE}/pods/pod") == world.stored("Pod", "pod")
+    assert (await world.account.get(world.path("Pod")))["items"] == world.all("Pod")
 
 
 async def account_create(world):
-    item = {"kind": "Event", "metadata": {"name": "once"}}
-    await world.account.create(f"/api/v1/namespaces/{SPACE}/events", item)
-    assert len(world.store.all("Event")) == 1
+    item = {"metadata": {"name": "once"}, "involvedObject": {"namespace": world.space}}
+    await world.account.create(world.path("Event"), item)
+    assert len(world.all("Event")) == 1
 
 
 async def api_list(world):
@@ -106,17 +144,18 @@ async def api_list(world):
 
 
 async def api_get(world):
-    assert await world.api.get("Pod", "pod") == world.stored("Pod", "pod")
+    assert (await world.api.get("Pod", "pod"))["metadata"] == world.stored("Pod", "pod")["metadata"]
 
 
 async def api_apply(world):
-    await world.api.apply({"kind": "ConfigMap", "metadata": {"name": "new"}, "data": {"a": "b"}})
+    item = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "new"}, "data": {"a": "b"}}
+    await world.api.apply(item)
     assert world.stored("ConfigMap", "new")["data"] == {"a": "b"}
 
 
 async def api_resize(world):
     await world.api.resize("pod", "node", {"limits": {"memory": "2Gi"}})
-    assert container_of(world.stored("Pod", "pod")["spec"])["resources"] == {"limits": {"memory": "2Gi"}}
+    assert container_of(world.stored("Pod", "pod")["spec"])["resources"]["limits"] == {"memory": "2Gi"}
 
 
 async def api_annotate(world):
@@ -149,8 +188,14 @@ CALLS = [
 DONE = {(account_create, "409"), (api_delete, "404")}
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("fault", TRANSIENT)
+# One of each kind is in every run of CI.
+ALWAYS = ("401", "409", "429 with Retry-After", "502 from a proxy", "hang", "lose_response", "truncate")
+
+
+@pytest.mark.parametrize(
+    "fault",
+    [each if each in ALWAYS else pytest.param(each, marks=pytest.mark.kubernetes) for each in TRANSIENT],
+)
 async def test_every_call_outlives_a_transient_fault(world, monkeypatch, fault):
     if fault == "hang":
         monkeypatch.setattr(retry, "ATTEMPT_S", 0.2)
@@ -162,7 +207,6 @@ async def test_every_call_outlives_a_transient_fault(world, monkeypatch, fault):
             assert "Retry-After" not in fault or time.monotonic() - began_s >= retry.RETRY_AFTER_MAX_S, call
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("code", PERMANENT)
 async def test_every_call_reports_a_permanent_refusal(world, monkeypatch, code):
     monkeypatch.setattr(retry, "DENIALS_MAX", 1)
@@ -175,7 +219,6 @@ async def test_every_call_reports_a_permanent_refusal(world, monkeypatch, code):
             assert code in retry.DENIED or len(world.server.requests) == 1, call
 
 
-@pytest.mark.slow
 async def test_every_call_picks_up_a_new_token(world):
     for call in CALLS:
         world.rotate_token()
@@ -192,7 +235,6 @@ async def test_a_repeated_delete_spares_the_successor(world):
     assert world.stored("Secret", "doomed")["metadata"]["uid"] != world.doomed["metadata"]["uid"]
 
 
-@pytest.mark.slow
 async def test_a_pod_sends_no_token_to_a_server_of_another_ca(world):
     Authority(world.directory, "ca")
     world.server.requests.clear()
@@ -207,7 +249,9 @@ async def test_a_pod_sends_no_token_to_a_server_of_another_ca(world):
 async def test_a_pod_learns_its_zone_and_the_pod_count_from_a_busy_api(world):
     world.add("Node", "m1", {LABEL: "b"})
     world.add("Node", "m2")
-    world.add("StatefulSet", "ours", spec={"replicas": 4, "template": {"spec": {}}})
+    template = {"metadata": {"labels": {"a": "b"}}, "spec": POD}
+    spec = {"replicas": 4, "selector": {"matchLabels": {"a": "b"}}, "template": template}
+    world.add("StatefulSet", "ours", spec=spec)
     world.server.faults = itertools.cycle([status(429, "1"), None])
     assert [await zone_of_node(name, world.directory) for name in ("m1", "m2")] == ["b", ""]
     assert [await StatefulSet(world.account, name).replicas() for name in ("ours", "other")] == [4, None]
@@ -221,16 +265,14 @@ async def test_a_denied_zone_lookup_is_reported(world):
         await zone_of_node("m1", world.directory / "absent")
 
 
-@pytest.mark.slow
 async def test_events_arrive_once_and_in_order(world, monkeypatch):
     monkeypatch.setattr(events, "FLUSH_S", 60)
     world.server.faults = itertools.cycle([TRANSIENT["lose_response"], None])
     async with events.recording_events(world.account, "pod", "uid") as record:
         for reason in events.REASONS:
             record(reason, "text")
-    found = world.store.all("Event")
+    found = sorted(world.all("Event"), key=lambda each: int(each["metadata"]["resourceVersion"]))
     assert [(each["reason"], each["type"]) for each in found] == list(events.REASONS.items())
-    kubernetes_validate.validate(found[0], world.store.kubernetes, strict=True)
 
 
 # --- the manager
@@ -242,18 +284,18 @@ NAME = name_of("app")
 @pytest.fixture
 async def group(world):
     """The platform and the plan of a group with one ready pod."""
-    cluster = Kubernetes(SPACE, "image")
+    cluster = Kubernetes(world.space, "image")
     world.settings = ManagerSettings(world.directory, "secret", kubernetes=cluster)
     pods = Pods(world.settings, cluster, world.api, beside_pods=True)
     plan = PodPlan(1, 0, 6379, 0, world.directory / "groups/app", host="h", name=NAME, domain="d")
     await pods.configure(plan, SMALL)
-    template = json.loads(json.dumps(world.stored("StatefulSet", NAME)["spec"]["template"]))
-    state = {"podIP": "127.0.0.1", "conditions": [{"type": "Ready", "status": "True"}]}
-    world.add("Pod", f"{NAME}-0", template["metadata"]["labels"], spec=template["spec"], status=state)
+    template = world.stored("StatefulSet", NAME)["spec"]["template"]
+    node = POD["containers"][0] | {"resources": container_of(template["spec"])["resources"]}
+    world.add("Pod", f"{NAME}-0", template["metadata"]["labels"], spec={"containers": [node]})
+    world.report("Pod", f"{NAME}-0", podIP="192.0.2.1", conditions=[{"type": "Ready", "status": "True"}])
     return pods, plan
 
 
-@pytest.mark.slow
 async def test_a_failing_api_does_not_make_a_healthy_group_unhealthy(world, group, monkeypatch):
     pods, plan = group
     healthy = await pods.find(plan)
@@ -264,7 +306,6 @@ async def test_a_failing_api_does_not_make_a_healthy_group_unhealthy(world, grou
         assert await pods.find(plan) == healthy
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("code", "final"), [(401, False), (429, False), (422, True)])
 async def test_only_a_rejected_object_fails_a_creation(world, group, monkeypatch, code, final):
     pods, plan = group
@@ -274,7 +315,6 @@ async def test_only_a_rejected_object_fails_a_creation(world, group, monkeypatch
     assert (bool(outcome.error), outcome.final) == (True, final)
 
 
-@pytest.mark.slow
 async def test_token_keys_reach_the_pods_after_a_failed_update(world, group):
     pods, plan = group
     config, world.server.faults = replace(SMALL, token_users=["app"]), iter([status(400)])
@@ -284,7 +324,6 @@ async def test_token_keys_reach_the_pods_after_a_failed_update(world, group):
     assert world.settings.token_file("app").name in world.stored("Secret", f"{NAME}-gossip")["data"]
 
 
-@pytest.mark.slow
 async def test_a_silent_api_does_not_mean_that_a_group_is_gone(world, group, monkeypatch):
     pods, plan = group
     monkeypatch.setattr(retry, "LIMIT_S", 0.05)

@@ -34,7 +34,7 @@ class Namespace:
 
     def __init__(self, plane, directory):
         self.plane, self.directory, self.name = plane, directory, f"n{secrets.token_hex(4)}"
-        self.admin, self.state = Kubeconfig([plane.admin]), ManagerState()
+        self.state = ManagerState()
         self.kubeconfig = directory / "kubeconfig"
         self.plan = self.plan_of("my-app")
 
@@ -44,6 +44,7 @@ class Namespace:
         )
 
     async def create(self):
+        self.admin = await trio.to_thread.run_sync(Kubeconfig, [self.plane.admin])
         await self.admin.create("/api/v1/namespaces", {"metadata": {"name": self.name}})
         accounts = f"/api/v1/namespaces/{self.name}/serviceaccounts"
         await self.admin.create(accounts, {"metadata": {"name": "default"}})
@@ -54,9 +55,9 @@ class Namespace:
         self.token = answer["status"]["token"]
         self.write_kubeconfig()
 
-    def write_kubeconfig(self, current="caches", server="", namespace="", user=None):
-        """The context `other` has a server that does not exist."""
-        cluster = json.loads(self.plane.admin.read_text())["clusters"][0]["cluster"]
+    def write_kubeconfig(self, current="caches", server="", namespace="", user=None, more=()):
+        """The context `other` has a server that does not exist. `more`: fields of the clusters."""
+        cluster = json.loads(self.plane.admin.read_text())["clusters"][0]["cluster"] | dict(more)
         servers = {"caches": server or cluster["server"], "other": "https://127.0.0.1:1"}
         spaces = {"caches": namespace or self.name, "other": "payments"}
         config = {

@@ -7,9 +7,12 @@ from __future__ import annotations
 
 import base64
 import copy
+import itertools
 import json
 import socket
+import ssl
 import sys
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -24,6 +27,7 @@ from client.topology import Address
 from deploy.kubernetes import retry
 from deploy.kubernetes.service_account import ServiceAccount
 from deploy.local.plan import MEMCACHED
+from manage.backup import RESTORED, back_up, restore
 from manage.cli import StartupError
 from manage.kubernetes import pods as module
 from manage.kubernetes import upkeep
@@ -31,11 +35,12 @@ from manage.kubernetes.manifests import RESTORES, VERSION, bytes_of, volumes_of
 from manage.kubernetes.pod_state import container_of, number_of
 from manage.observed_group import ObservedGroup, ObservedNode
 from manage.platform import PlatformStatus
-from manage.settings import USER_ID_FIELDS
-from manage.state import Restart
+from manage.settings import USER_ID_FIELDS, ManagerSettings
+from manage.state import Restart, encode, load, save
 from manage.steps import Scale, Scaled, Start, StepOutcome
 from node.version import GRAPEVINE_VERSION
 from tests.kubernetes.control_plane import PROGRAMS, control_plane, missing
+from tests.manage.groups import PAIR, Prod
 from tests.manage.pod_namespace import CLAIM, CONTROLLERS, LARGE, NAME, SMALL, Namespace
 
 pytestmark = [
@@ -44,6 +49,7 @@ pytestmark = [
         bool(missing(*PROGRAMS)), reason="the programs of Kubernetes are not on PATH (make peers)"
     ),
 ]
+EXEC = "client.authentication.k8s.io/v1"
 MESH = {"name": "mesh-proxy", "image": "mesh-proxy:1"}
 
 
@@ -335,7 +341,6 @@ async def test_the_manager_stays_with_its_cluster_whatever_becomes_of_the_kubeco
 async def test_each_login_of_a_kubeconfig_works_and_leaves_no_key_on_disk(space, monkeypatch):
     (space.directory / "tmp").mkdir()
     monkeypatch.setattr("tempfile.tempdir", str(space.directory / "tmp"))
-    (space.directory / "token").write_text(space.token)
     certificate, key = [
         await trio.Path(each).read_bytes() for each in space.plane.authority.vouch("grapevine-manage")
     ]
@@ -345,12 +350,14 @@ async def test_each_login_of_a_kubeconfig_works_and_leaves_no_key_on_disk(space,
     await space.admin.create(path, {"metadata": {"name": "user"}, **subject, **role})
 
     def program(**status):
-        return {
-            "exec": {"command": sys.executable, "args": ["-Sc", f"print({json.dumps({'status': status})!r})"]}
-        }
+        words = ["-Sc", f"print({json.dumps({'status': status})!r})"]
+        return {"exec": {"apiVersion": EXEC, "command": sys.executable, "args": words}}
 
+    for name, text in (("user.crt", certificate), ("user.key", key)):
+        (space.directory / name).write_bytes(text)
     for user in (
-        {"tokenFile": "token"},
+        {"auth-provider": {"name": "oidc", "config": {"id-token": space.token}}},
+        {"client-certificate": "user.crt", "client-key": "user.key"},
         {
             "client-certificate-data": base64.b64encode(certificate).decode(),
             "client-key-data": base64.b64encode(key).decode(),
@@ -362,6 +369,102 @@ async def test_each_login_of_a_kubeconfig_works_and_leaves_no_key_on_disk(space,
         await space.start_manager()
         assert await space.pods.find(space.plan) == PlatformStatus(), user
     assert list((space.directory / "tmp").iterdir()) == []
+    for user, why in (
+        (
+            {"exec": {"apiVersion": EXEC, "command": "sh", "args": ["-c", "echo expired >&2; exit 1"]}},
+            "expired",
+        ),
+        ({"exec": {"command": "true"}}, "'apiVersion' is missing"),
+        ({"client-key-data": "a"}, "cannot use the kubeconfig"),
+    ):
+        space.write_kubeconfig(user=user)
+        with pytest.raises(StartupError, match=why):
+            await space.start_manager()
+    for text in ("", "[]", "token: 'secret"):
+        space.kubeconfig.write_text(text)
+        with pytest.raises(StartupError, match="kubeconfig") as caught:
+            await space.start_manager()
+        assert "secret" not in str(caught.value)
+
+
+@pytest.mark.parametrize("scheme", ["http", "https"])
+async def test_requests_and_tunnels_take_the_proxy_of_the_kubeconfig_or_the_environment(
+    space, nursery, monkeypatch, scheme
+):
+    tls, asked = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), []
+    tls.load_cert_chain(space.plane.certificate, space.plane.key)
+
+    async def copy_all(source, target, scope):
+        with suppress(trio.BrokenResourceError):
+            async for data in source:
+                await target.send_all(data)
+        scope.cancel()
+
+    async def proxy(client):
+        client = trio.SSLStream(client, tls, server_side=True) if scheme == "https" else client
+        asked.append((await client.receive_some()).split()[:2])
+        async with await trio.open_tcp_stream("127.0.0.1", space.plane.port) as server:
+            await client.send_all(b"HTTP/1.1 200 OK\r\n\r\n")
+            async with trio.open_nursery() as both:
+                both.start_soon(copy_all, client, server, both.cancel_scope)
+                both.start_soon(copy_all, server, client, both.cancel_scope)
+
+    (listener,) = await nursery.start(partial(trio.serve_tcp, proxy, 0, host="127.0.0.1"))
+    url = f"{scheme}://localhost:{listener.socket.getsockname()[1]}"
+    monkeypatch.setattr(retry, "DENIALS_MAX", 1)
+    monkeypatch.setenv("SSL_CERT_FILE", space.plane.ca)
+    for name in ("no_proxy", "NO_PROXY"):
+        monkeypatch.delenv(name, raising=False)
+    for more, variable in (({"proxy-url": url}, ""), ({}, url)):
+        asked.clear()
+        monkeypatch.setenv("https_proxy", variable)
+        space.write_kubeconfig(server=f"https://localhost:{space.plane.port}", more=more)
+        await space.start_manager()
+        with pytest.RaisesGroup(pytest.RaisesExc(Refused, match="403"), allow_unwrapped=True):  # its Role
+            async with space.pods._api.forward("pod", 6379):
+                pass
+        assert asked == [[b"CONNECT", f"localhost:{space.plane.port}".encode()]] * 2
+
+
+async def test_after_a_restore_or_a_move_only_groups_without_pods_start_from_their_snapshots(space):
+    prod = Prod(PAIR)
+    prod.ask("CreateSnapshot", SnapshotName="monday")
+    prod.settle()
+    before, monday = prod.reconciler.state, prod.reconciler.state.snapshots["monday"]
+    before.groups["my-app"] = replace(before.groups["prod"], id="my-app")
+    before.namespace, before.server = space.name, space.plane.url
+    await space.pods._upkeep.apply(space.plan_of("my-app", 1), SMALL, tls=True)
+    space.settings.snapshot_directory(monday.folder).mkdir(parents=True)
+    save(space.directory, encode(before))
+    keys = (await space.all("Secret"))[f"{NAME}-gossip"]["data"]
+    back_up(space.directory, space.directory / "backup")
+    space.directory /= "new"
+    space.directory.mkdir()
+    restore(space.directory.parent / "backup", ManagerSettings(space.directory, "s"))
+    source = [str(space.directory / "snapshots" / monday.folder)]
+
+    def sources():
+        return {name: not each.formed and each.restore for name, each in space.state.groups.items()}
+
+    space.state = load(space.directory)
+    await space.start_manager()
+    assert sources() == {"prod": source, "my-app": False}
+    assert "starts from snapshot monday" in space.state.events[-1].message
+    await space.pods.configure(space.plan_of("my-app", 1), SMALL)
+    assert (await space.all("Secret"))[f"{NAME}-gossip"]["data"] == keys
+    space.state.groups["prod"].formed = True
+    await space.start_manager()  # a later start restores nothing
+    assert sources() == {"prod": False, "my-app": False}
+
+    # A state of 0.7 or of another cluster, restored or not.
+    for server, options in itertools.product(("", "https://elsewhere"), ({}, {RESTORED: "yes"})):
+        space.state = replace(load(space.directory), server=server, options=dict(options))
+        del space.state.groups["my-app"]
+        for words in ([], ["--context", "caches"], ["--move-to", "https://elsewhere"]):
+            with pytest.raises(StartupError, match=f"add --move-to {space.plane.url}"):
+                await space.start_manager(*words)
+        await space.start_manager("--move-to", space.plane.url)
+        assert (sources(), space.state.server) == ({"prod": source}, space.plane.url)
 
 
 ASSIGNED = {"runAsUser": 1000680000, "fsGroup": 1000680000}
