@@ -10,6 +10,7 @@ import hashlib
 import re
 from collections import Counter
 from fnmatch import fnmatchcase
+from itertools import cycle
 
 from bench.harness.samples import rows
 from node.commands.syntax import Argument
@@ -89,6 +90,7 @@ WORDS = {
     "query": [b"*", b"@a:[0 5]"],
     "pattern match-pattern": [b"*", b"{a}*"],
 }
+LIFETIMES = (b"100000", b"100000000")
 _WORDS = {name: words for names, words in WORDS.items() for name in names.split()}
 
 
@@ -116,6 +118,7 @@ class Sequence:
         self._setting, self._chance = setting, setting.chance
         self._ours, self._our_reads, self._theirs = ours, our_reads, theirs
         self._history: list[object] = []
+        self._factors = cycle(1 + 37 * each % 211 for each in range(211))
         self.counts: Counter[str] = Counter()
 
     def play(self) -> None:
@@ -175,7 +178,9 @@ class Sequence:
                 for each in _WORDS.get(argument.name, usual)
                 if argument.kind == "string" or each not in b"-+"
             ]
-            return chance.choice(known)
+            word = chance.choice(known)
+            # With two equal lifetimes, the outcome of GT and LT would depend on each server's clock.
+            return b"%d" % (int(word) * next(self._factors)) if word in LIFETIMES else word
 
         repeats = chance.choice((1, 2))
         found = list(samples(spec, fill, repeats))
