@@ -10,7 +10,7 @@ import pytest
 
 from tests.cluster.local import LocalCluster, running_cluster
 
-pytestmark = [pytest.mark.slow, pytest.mark.failure_detection]
+pytestmark = [pytest.mark.slow, pytest.mark.failure_detection, pytest.mark.alone]
 
 FORMATION_LIMIT_S = 8.0  # measured: 1
 RESIDENT_LIMIT_BYTES = 60 * 1024 * 1024  # measured: 55 to 57; half of it is code, which all processes share
@@ -18,7 +18,7 @@ RESIDENT_LIMIT_BYTES = 60 * 1024 * 1024  # measured: 55 to 57; half of it is cod
 # of 18. A busy machine brings processes off their common beat, so no single one is held to the mean.
 WAKES_LIMIT = 16
 WAKES_MEAN_LIMIT = 12
-CPU_LIMIT = 0.01  # of one core, on the average; measured: 0.4 to 0.5 % when others take the caches
+CPU_LIMIT = 0.01  # of one core, on the average; measured: 0.4 %, and twice that when others take the caches
 WATCH_S = 6.0
 
 

@@ -10,6 +10,7 @@ from threading import Event
 import pytest
 import redis
 
+from gossip.slots import slot_of
 from tests.cluster.group import running_group
 from tests.cluster.local import running_cluster
 from tests.cluster.long_requests import encode
@@ -47,10 +48,11 @@ def node(cluster, port):
 
 def shard_ports(cluster):
     """The primary and the replica that have the keys `{w}...`."""
-    slot = cluster.node(cluster.port).execute_command("CLUSTER KEYSLOT", "w")
-    cluster.whole(PATIENCE_S)
-    rows = node(cluster, cluster.port).execute_command("CLUSTER", "SLOTS")
-    return next((row[2][1], row[3][1]) for row in rows if row[0] <= slot <= row[1])
+    # Not from CLUSTER SLOTS: just after a failover, other shards may not list the new replica yet.
+    view, slot = cluster.whole(PATIENCE_S), slot_of(b"w")
+    (primary,) = (line for line in view.primaries() if any(low <= slot <= high for low, high in line.slots))
+    (replica,) = view.replicas_of(primary.id)
+    return primary.address.port, replica.address.port
 
 
 @contextmanager

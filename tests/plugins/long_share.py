@@ -2,6 +2,7 @@
 
 One part is drawn by the commit, so that a row of commits runs them all. The other belongs to the folders
 that differ from REV. Both consist of whole files, because the tests of a file may build on one cluster.
+Only a file with a large table of cases gives a part of them.
 """
 
 import hashlib
@@ -14,6 +15,7 @@ import pytest
 
 DRAWN_ONE_IN = 12
 RUN_IN_CLUSTERS = {"gossip", "node", "router", "client", "deploy"}  # tests/cluster mirrors no folder
+FILE_MAX = 16  # tests of one file
 CHANGED_MAX = 24  # tests after which no further file is added, or a wide change would exceed CI's time
 
 
@@ -24,9 +26,15 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def choose(tests: Sequence[str], commit: str, changed: Iterable[str]) -> set[str]:
     """Chooses among `tests`, given as pytest's node ids. `changed`: the paths of changed files."""
     files: dict[PurePosixPath, list[str]] = {}
-    for test in tests:
-        files.setdefault(PurePosixPath(test.partition("::")[0]), []).append(test)
-    drawn = sorted(files, key=lambda file: hashlib.sha256(f"{commit} {file}".encode()).digest())
+
+    def lot(name: object) -> bytes:
+        return hashlib.sha256(f"{commit} {name}".encode()).digest()
+
+    for test in sorted(tests, key=lot):
+        of_file = files.setdefault(PurePosixPath(test.partition("::")[0]), [])
+        if len(of_file) < FILE_MAX:
+            of_file.append(test)
+    drawn = sorted(files, key=lot)
     paths = set(map(PurePosixPath, changed))
     folders = {_test_folder(path, {file.parent for file in files}) for path in paths}
     if any(path.parts[0] in RUN_IN_CLUSTERS for path in paths):

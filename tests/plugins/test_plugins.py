@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.plugins.long_share import CHANGED_MAX, DRAWN_ONE_IN, choose
+from tests.plugins.long_share import CHANGED_MAX, DRAWN_ONE_IN, FILE_MAX, choose
 
 ROOT = Path(__file__).resolve().parents[2]
 FOLDERS = ("tests", "tests/cluster", "tests/node", "tests/node/engine", "tests/router")
@@ -32,6 +32,13 @@ def test_a_row_of_commits_runs_every_long_test() -> None:
     assert {len(share) for share in shares} == {10}
     assert set().union(*shares) == set(TESTS)
     assert choose(TESTS[::-1], "commit 0", []) == shares[0]
+
+
+def test_a_large_table_gives_other_cases_for_each_commit() -> None:
+    tests = [f"tests/test_a.py::test[{case}]" for case in range(3 * FILE_MAX)]
+    shares = [choose(tests, f"commit {number}", []) for number in range(40)]
+    assert {len(share) for share in shares} == {FILE_MAX}
+    assert set().union(*shares) == set(tests)
 
 
 @pytest.mark.parametrize(
