@@ -217,7 +217,8 @@ class Sequence:
             self._judge(spec, words, "in a script", own, self._theirs.call(*script))
 
     def _judge(self, spec: CommandSpec, words: list[bytes], form: str, own: bytes, its: bytes) -> None:
-        if _is_among(spec.name, OWN_REPLIES):
+        has_token = b"LEASE" in words and own[:1] == b"*"  # each server draws its own
+        if has_token or _is_among(spec.name, OWN_REPLIES):
             is_same = own[:1] == its[:1] or (
                 b"-" not in (own[:1], its[:1]) and None in map(decoded, (own, its))
             )
