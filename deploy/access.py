@@ -169,7 +169,7 @@ def enter_own(directory: Path, settings: Sequence[str] = ()) -> None:
 
     config = shared_config(directory, settings)
     try:
-        speak_as_in(directory, config.text("tls-ca-cert-file"))
+        speak_as_in(directory, config)
     except ValueError as error:
         raise ConfigError(str(error)) from None
     if _keeps_login:

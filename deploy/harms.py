@@ -171,7 +171,9 @@ def _troubles(
     if host and values["protected-mode"] == "yes" and not present_login().password:
         found.append("will lock you out: protected-mode admits other machines only with a password")
     if present_tls() is not None and values["tls-auth-clients"] == "yes":
-        found.append("will lock out every client without a certificate, also this command without --cert")
+        found.append(
+            "will lock out every client without a certificate, also commands without --cert or --dir"
+        )
     return found
 
 

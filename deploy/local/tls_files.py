@@ -11,8 +11,12 @@ If these files exist, every process accepts only TLS on its usual port.
 from __future__ import annotations
 
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from client.tls import speak_tls, trusting
+
+if TYPE_CHECKING:
+    from node.config.config import Config
 
 
 def tls_directory(directory: Path) -> Path:
@@ -24,16 +28,31 @@ def ca_file(directory: Path) -> Path:
     return tls_directory(directory) / "ca.crt"
 
 
-def speak_as_in(directory: Path, own_ca: str = "") -> None:
+def speak_as_in(directory: Path, config: Config) -> None:
     """Makes this process use TLS for its connections if the cluster in this directory does.
 
+    It shows the certificate that the members show each other. Otherwise `tls-auth-clients yes` would lock out
+    the launcher, and the command that takes this setting back.
+
     Args:
-        own_ca: the CA file to trust, if the cluster does not use the generated certificates.
+        config: the cluster's parameters, which may name other files than the generated ones.
     Raises:
         ValueError: the file of the CA cannot be used.
     """
-    if ca_file(directory).exists():
-        speak_tls(trusting(own_ca or str(ca_file(directory))))
+    if not ca_file(directory).exists():
+        return
+    files, ca = tls_directory(directory), config.text("tls-ca-cert-file") or str(ca_file(directory))
+    kind = "tls-client" if config.text("tls-client-cert-file") else "tls"
+    try:
+        context = trusting(
+            ca,
+            cert_file=config.text(f"{kind}-cert-file") or str(files / "node.crt"),
+            key_file=config.text(f"{kind}-key-file") or str(files / "node.key"),
+            key_password=config.text(f"{kind}-key-file-pass"),
+        )
+    except ValueError:  # the key is another user's, or is being replaced; most clusters do not ask for it
+        context = trusting(ca)
+    speak_tls(context)
 
 
 def process_settings(directory: Path, port: int) -> tuple[str, ...]:
