@@ -15,6 +15,7 @@ import tempfile
 from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -26,23 +27,24 @@ from chaos.lifecycle.cli import main as lifecycle
 from chaos.peers import PeerMissing, PeerOptions, redis_cluster
 from chaos.report import as_json, print_stutter, print_table, stutter_json
 from chaos.scenarios import hurt_primary, stutter
-from chaos.scenarios.watch import CannotBegin, NotWhole, Timeouts
+from chaos.scenarios.watch import CannotBegin, NotWhole, Timeouts, whole_at_start
 from chaos.sim.cli import main as simulate
 from chaos.soak.cli import main as soak
 from chaos.workloads.history import HistoryFull
 from chaos.workloads.writers import Load
 from client.connection import ConnectionLost, NotConnected
 from client.topology import Address, BadView
-from deploy.access import add_credentials, speak, url
-from deploy.common_options import PASSWORD_WARNING
+from deploy.access import add_credentials, enter, enter_directory, url
+from deploy.common_options import PASSWORD_WARNING, command_parsers
+from node.config.argument_parser import Parser
 
 Plan = hurt_primary.Plan | stutter.Plan
 FREEZE_MS: Final = 3_000.0
 EXPECTED = (NotConnected, ConnectionLost, BadView, Refused, CannotBegin, PeerMissing, NotWhole)
 
 
-def build_parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(prog="grapevine chaos", description=__doc__.splitlines()[0])
+def build_parser() -> Parser:
+    parser = Parser(prog="grapevine chaos", description=__doc__.splitlines()[0])
     scenarios = parser.add_subparsers(dest="scenario", required=True, metavar="SCENARIO")
     scenarios.add_parser(
         "sim", help="simulate clusters in virtual time, reproducibly by seed (see sim --help)"
@@ -101,24 +103,22 @@ def build_parser() -> argparse.ArgumentParser:
         "--pause-ms", type=float, default=1_000.0, help="pause between two freezes (%(default)s)"
     )
     stand_still.add_argument("--busy", type=int, help="number of CPU-bound processes (default: one per core)")
+    for _, scenario in command_parsers(parser):
+        if scenario.has_option("--peer"):
+            _add_as_all_commands(scenario)
     return parser
 
 
 def _add_common(scenario: argparse.ArgumentParser) -> None:
     """Adds the options that all scenarios share."""
-    where = scenario.add_mutually_exclusive_group(required=True)
+    where = scenario.add_mutually_exclusive_group()
     where.add_argument("-p", "--port", type=int, help="client port of any node of the cluster")
     where.add_argument(
         "--peer",
         choices=["redis"],
         help="measure a throw-away cluster of redis-server processes (3 shards, 1 replica each) instead",
     )
-    scenario.add_argument(
-        "--host", default="127.0.0.1", help="its address; must be a loopback address (%(default)s)"
-    )
-    where.add_argument(
-        "-u", dest="url", type=url, help="a node and a login, as redis://user:password@host:port"
-    )
+    scenario.add_argument("--host", help="its address; must be a loopback address (127.0.0.1)")
     add_credentials(scenario)
     scenario.add_argument(
         "--seed", type=int, help="random seed that selects the victims (default: random; it is printed first)"
@@ -148,6 +148,16 @@ def _add_common(scenario: argparse.ArgumentParser) -> None:
     )
 
 
+def _add_as_all_commands(scenario: Parser) -> None:
+    scenario.keep_abbreviations()
+    add = scenario.add_argument
+    add("-u", "--url", type=url, help="a node and a login, as redis://user:password@host:port")
+    add("--dir", type=Path, help="take the address, the login and TLS from this directory of grapevine up")
+    add("--no-auth-warning", action="store_true", help="do not warn about -a")
+    add("--dry-run", action="store_true", help="say what would happen, and change nothing")
+    add("--yes", action="store_true", help="do not ask")
+
+
 def _add_rounds(scenario: argparse.ArgumentParser) -> None:
     scenario.add_argument("--rounds", type=int, default=5, help="rounds, one primary each (%(default)s)")
     scenario.add_argument(
@@ -166,23 +176,18 @@ def main(argv: Sequence[str]) -> int:
         return lifecycle(argv[1:])
     if argv and argv[0] == "soak":
         return soak(argv[1:])
-    options = build_parser().parse_args(argv)
+    parser = build_parser()
+    options = parser.parse_args(argv)
+    if bool(options.peer) == bool(options.dir or options.url or options.port is not None):
+        parser.error("name a cluster with --dir, --port or --url, or else give --peer")
     progress = Console(stderr=options.json, highlight=False)
-    if options.url:
-        options.host, options.port = options.url.host, options.url.port
-    if options.password is not None:
+    if options.password is not None and not options.no_auth_warning:
         print(PASSWORD_WARNING, file=sys.stderr)
     if options.port is not None and not 0 < options.port < 65_536:
         return _refuse(f"--port {options.port}: between 1 and 65535")
-    if not is_loopback(options.host):
-        return _refuse(
-            f"--host {options.host}: faults are injected only into nodes on this machine's loopback addresses"
-        )
     seed = random.SystemRandom().getrandbits(32) if options.seed is None else options.seed
-    progress.print(f"seed {seed} (repeat this run with --seed {seed})")
     try:
-        speak(options, options.url)
-        plan = _plan(options, seed)
+        plan = _plan(options, _entry(options), seed)
         peer = None
         if options.peer:
             timeout_ms = options.peer_node_timeout_ms
@@ -194,6 +199,9 @@ def main(argv: Sequence[str]) -> int:
             )
     except ValueError as error:
         return _refuse(str(error))
+    if options.dry_run:
+        return _describe(options.scenario, plan, is_peer=peer is not None, as_text=options.json)
+    progress.print(f"seed {seed} (repeat this run with --seed {seed})")
     refused: list[str] = []
     result, status = None, 2
     try:
@@ -216,9 +224,34 @@ def main(argv: Sequence[str]) -> int:
     return 3 if result.ended_early or result.unread else 0
 
 
-def _plan(options: argparse.Namespace, seed: int) -> Plan:
+def _entry(options: argparse.Namespace) -> Address:
+    """Sets the login and TLS. Raises ValueError if the options name no cluster on this machine."""
+    entry = enter_directory(options.dir, options) if options.dir else enter(options)
+    if not is_loopback(entry.host):
+        raise ValueError(
+            f"--host {entry.host}: faults are injected only into nodes on this machine's loopback addresses"
+        )
+    return entry
+
+
+def _describe(scenario: str, plan: Plan, *, is_peer: bool, as_text: bool) -> int:
+    """For --dry-run: makes the checks with which a run begins."""
+    say = partial(print, file=sys.stderr)
+    if isinstance(plan, stutter.Plan):
+        check, length = partial(whole_at_start, plan.entry, plan.timeouts, say), f"{plan.seconds:g} s"
+    else:
+        check, length = partial(hurt_primary.check, plan, say), f"--rounds {plan.rounds}"
+    try:
+        nodes = [] if is_peer else [str(each) for each in trio.run(check)[0]]
+    except EXPECTED as error:
+        return _refuse(str(error))
+    line = f"would run {scenario} ({length}) against {', '.join(nodes) or 'a new peer cluster'}"
+    _report(as_text, {"scenario": scenario, "nodes": nodes}, lambda: print(line))
+    return 0
+
+
+def _plan(options: argparse.Namespace, entry: Address, seed: int) -> Plan:
     """Raises: ValueError: an option is out of its bounds."""
-    entry = Address(options.host, options.port or 0)
     load = Load(rate=options.rate, writers=options.writers, value_bytes=options.value_bytes)
     whole_ms = options.whole_limit_s * 1000
     if options.scenario == "stutter":

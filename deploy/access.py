@@ -134,6 +134,28 @@ def enter(options: argparse.Namespace) -> Address:
     return Address(given.host, given.port) if given else Address(options.host or HOST, options.port or PORT)
 
 
+def enter_directory(directory: Path, options: argparse.Namespace) -> Address:
+    """Like `enter`. What the options leave open comes from the directory of a running cluster.
+
+    Raises:
+        ValueError: no cluster runs there, or one of its files cannot be used; the text says which.
+    """
+    from client.login import log_in_as, present_login
+    from deploy.local.member_to_ask import running_member
+    from deploy.local.record import RecordError, existing_record
+    from node.config.config import ConfigError
+
+    directory, login = directory.absolute(), present_login()
+    try:
+        enter_own(directory, existing_record(directory).settings)
+        if options.user:  # its password may be in the environment
+            log_in_as(login)
+        address = enter(options)
+        return address if options.url or options.host or options.port else running_member(directory)
+    except (RecordError, ConfigError, OSError) as error:
+        raise ValueError(str(error)) from None
+
+
 def speak(options: argparse.Namespace, given: Url | None = None) -> None:
     """Sets this process's login and TLS from the options. `enter` also returns the address."""
     from client.login import Login, log_in_as, present_login

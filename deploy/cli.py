@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from deploy.access import add_access, enter, enter_own, keep_login, port
+from deploy.access import add_access, enter, enter_directory, keep_login, port
 from deploy.common_options import PASSWORD_WARNING, MainParser, add_common_options
 from deploy.following.options import add_follow_options, add_skip_types
 from deploy.machines.options import add_setup_options
@@ -787,20 +787,9 @@ def _enter(options: argparse.Namespace) -> Address:
 
 
 def _enter_directory(options: argparse.Namespace) -> Address:
-    """Like `_enter`. What the other options leave open comes from the directory of a running cluster."""
-    from client.login import log_in_as, present_login
-    from deploy.local.member_to_ask import running_member
-    from deploy.local.record import RecordError, existing_record
-    from node.config.config import ConfigError
-
-    directory, login = options.cluster_directory.absolute(), present_login()
     try:
-        enter_own(directory, existing_record(directory).settings)
-        if options.user:  # its password may be in the environment
-            log_in_as(login)
-        address = _enter(options)
-        return address if options.url or options.host or options.port else running_member(directory)
-    except (RecordError, ConfigError, OSError) as error:
+        return enter_directory(options.cluster_directory, options)
+    except ValueError as error:
         raise _BadOptions(str(error)) from None
 
 

@@ -29,11 +29,11 @@ from chaos.scenarios.watch import (
     NotWhole,
     Timeouts,
     Way,
-    members,
     poll,
     read_back,
     wait_whole,
     way_in,
+    whole_at_start,
     writing,
 )
 from chaos.workloads.history import History, Write
@@ -175,6 +175,14 @@ def owner_of(view: ClusterView, slot: int) -> Address | None:
     return None
 
 
+async def check(plan: Plan, say: Callable[[str], None]) -> tuple[list[Address], ClusterView]:
+    """What `run` does before its first write. Returns the members and their view. Raises as `run`."""
+    addresses, view = await whole_at_start(plan.entry, plan.timeouts, say)
+    await _check_durability(plan, addresses)
+    choose_victim(view, random.Random(plan.seed))
+    return addresses, view
+
+
 async def run(plan: Plan, say: Callable[[str], None]) -> Result:
     """Runs the scenario against a running cluster. `say` gets one line for each step.
 
@@ -183,19 +191,11 @@ async def run(plan: Plan, say: Callable[[str], None]) -> Result:
         Refused: the first victim is not provably a process of this machine.
         NotConnected, ConnectionLost, BadView: plan.entry is not a member of a cluster.
     """
-    addresses = await members(plan.entry, timeout_ms=1_000)
-    if not addresses:
-        raise CannotBegin(f"the cluster at {plan.entry} serves no slots yet; create it first")
-    try:
-        view = await wait_whole(addresses, plan.timeouts, say=say)
-    except NotWhole as error:
-        raise CannotBegin(str(error)) from None
-    await _check_durability(plan, addresses)
+    addresses, view = await check(plan, say)
     way = await way_in(plan.entry, addresses, timeout_ms=1_000)
     if way.endpoint is not None:
         say(f"writes go through {way.endpoint}, which leads to the primary")
     groups = slot_groups(view)
-    choose_victim(view, random.Random(plan.seed))  # refuse before the first write
     began = trio.current_time()
 
     def clock_ms() -> float:

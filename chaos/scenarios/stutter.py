@@ -27,11 +27,11 @@ from chaos.scenarios.watch import (
     CannotBegin,
     NotWhole,
     Timeouts,
-    members,
     poll,
     read_back,
     wait_whole,
     way_in,
+    whole_at_start,
     writing,
 )
 from chaos.workloads.history import History
@@ -100,13 +100,7 @@ async def run(plan: Plan, say: Callable[[str], None]) -> Result:
         Refused: a member is not provably a process of this machine.
         NotConnected, ConnectionLost, BadView: plan.entry is not a member of a cluster.
     """
-    addresses = await members(plan.entry, timeout_ms=1_000)
-    if not addresses:
-        raise CannotBegin(f"the cluster at {plan.entry} serves no slots yet; create it first")
-    try:
-        view = await wait_whole(addresses, plan.timeouts, say=say)
-    except NotWhole as error:
-        raise CannotBegin(str(error)) from None
+    addresses, view = await whole_at_start(plan.entry, plan.timeouts, say)
     way = await way_in(plan.entry, addresses, timeout_ms=1_000)
     groups = slot_groups(view)
     targets = [prove(address, view.nodes[address].pid) for address in addresses]

@@ -112,6 +112,19 @@ async def poll(addresses: Sequence[Address]) -> ClusterView:
     return ClusterView.of(await observe_all(addresses, POLL_TIMEOUT_MS))
 
 
+async def whole_at_start(
+    entry: Address, timeouts: Timeouts, say: Callable[[str], None]
+) -> tuple[list[Address], ClusterView]:
+    """The members and their view, once the cluster is healthy. Raises CannotBegin, or as `members`."""
+    addresses = await members(entry, timeout_ms=1_000)
+    if not addresses:
+        raise CannotBegin(f"the cluster at {entry} serves no slots yet; create it first")
+    try:
+        return addresses, await wait_whole(addresses, timeouts, say=say)
+    except NotWhole as error:
+        raise CannotBegin(str(error)) from None
+
+
 async def wait_whole(
     addresses: Sequence[Address],
     timeouts: Timeouts,

@@ -13,6 +13,7 @@ from chaos.workloads.history import HistoryFull
     ("words", "text"),
     [
         (["--port", "7000", "--host", "192.0.2.1"], "only into nodes on this machine's loopback"),
+        (["--dir", "no-such-directory"], "there is no cluster in"),
         (["--port", "0"], "between 1 and 65535"),
         (["--port", "7000", "--rounds", "0"], "rounds=0"),
         (["--port", "7000", "--rate", "9999"], "rate=9999"),
@@ -31,7 +32,7 @@ def test_usage(words: list[str], capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as ended:
         main(words)
     assert ended.value.code == 2
-    assert "usage" in capsys.readouterr().err
+    assert "--help" in capsys.readouterr().err
 
 
 def test_a_freeze_has_bounds(capsys: pytest.CaptureFixture[str]) -> None:

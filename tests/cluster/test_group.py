@@ -95,6 +95,10 @@ def test_tools_find_the_group_behind_its_ports(group: Group) -> None:
     assert refused.returncode == 1
     assert "is a Sentinel port" in refused.stderr
 
+    described = grapevine("chaos", "kill-primary", "--dir", str(group.directory), "--dry-run", "--json")
+    assert described.returncode == 0, described.stderr
+    assert json.loads(described.stdout)["nodes"] == [f"127.0.0.1:{port}" for port in sorted(group.nodes)]
+
     hurt = grapevine("chaos", "hand-over", "--port", str(group.primary), "--rounds", "1", "--json")
     assert hurt.returncode == 0, hurt.stdout + hurt.stderr
     assert f"writes go through 127.0.0.1:{group.primary}" in hurt.stderr
