@@ -16,7 +16,7 @@ from typing import Final
 import trio
 
 CLIENT_HOST: Final = "127.0.0.2"  # the model's clients connect from here, so that rules can spare them
-TOOLS: Final = ("unshare", "ip", "tc", "iptables", "mount")
+TOOLS: Final = ("unshare", "setpriv", "ip", "tc", "iptables", "mount")
 
 
 class Unavailable(Exception):

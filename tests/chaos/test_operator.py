@@ -16,7 +16,7 @@ from deploy.local.spawn import child_environment, grapevine_argv
 from node.config.redis_conf import EFFECTIVE_PARAMETERS
 from tests.support.views import node_views
 
-# The runner adds these to any command, but for TLS and the password's file (tests/deploy/test_access.py).
+# The runner adds these to any command, but for --tls and the password's file (tests/deploy/test_access.py).
 COMMON = "--help --dir --host --port --url --user -a --no-auth-warning --dry-run --yes"
 COMMON += " --tls --cacert --cert --key --password-file"
 LEFT_OUT = {
@@ -52,7 +52,7 @@ def some_look(rng: Random) -> Look:
 def test_the_steps_use_every_command_and_option_unless_there_is_a_reason() -> None:
     rng, parsers = Random(1), dict(command_parsers(build_parser()))
     lines = [("up", *first_options(rng)) for _ in range(30)]
-    for step in filter(None, (draw(rng, some_look(rng)) for draw in DRAWS.values() for _ in range(60))):
+    for step in filter(None, (draw(rng, some_look(rng)) for draw in DRAWS.values() for _ in range(200))):
         lines += [each.words for each in (*step.actions, *step.opposite) if each.kind == "grapevine"]
     used = set()
     for words in lines:
@@ -94,4 +94,11 @@ def test_a_short_sequence() -> None:
 @pytest.mark.slow
 @pytest.mark.long
 def test_a_cluster_whose_setting_refuses_all_writes_starts_and_is_corrected() -> None:
-    assert "write-quorum 3" in operate("--seed", 1, "--events", "config_set:53")
+    assert "write-quorum 3" in operate("--seed", 3, "--events", "config_set:115")
+
+
+@pytest.mark.slow
+@pytest.mark.long
+def test_a_cluster_that_demands_client_certificates_starts_and_is_corrected() -> None:
+    assert "reset tls-auth-clients --dir" in operate("--seed", 10, "--events", "other-ways:0,config_set:1")
+    assert "reset" not in operate("--seed", 10, "--events", "config_set:343")

@@ -7,6 +7,8 @@ from dataclasses import dataclass, field
 from itertools import count
 from typing import Final
 
+import trio
+
 from client.call import call, call_ok
 from client.connection import NoAnswer
 from client.errors import Failed
@@ -15,6 +17,7 @@ from client.namespace_usage import node_usage
 from client.node_view import NodeView, observe_all
 from client.resp import ErrorReply
 from client.settings import as_dict
+from client.tls import close_at_once, open_stream, present_tls
 from client.topology import Address
 from gossip.slots import SLOT_COUNT, slot_of
 from node.backups.kept import take_inventory
@@ -40,10 +43,12 @@ class Look:
     Attributes:
         facts: by name. `7000 timeout` is a member's parameter. A command must say which ones it may change.
         members: by port, the processes that belong to the cluster.
+        certificates: those that the members show; none without TLS. No facts, since `up` renews them.
     """
 
     facts: Mapping[str, object]
     members: Mapping[int, NodeView] = field(default_factory=dict)
+    certificates: frozenset[bytes] = frozenset()
 
     def ports(self, *roles: str) -> list[int]:
         """Of the members with one of these roles; `primary` only with slots."""
@@ -112,7 +117,19 @@ async def look() -> Look:
     }
     for port, view in members.items():
         facts |= {f"{port} {name}": value for name, value in (await _parameters(view)).items()}
-    return Look(facts, members)
+    certificates = [await _certificate(view.address) for view in members.values() if present_tls()]
+    return Look(facts, members, frozenset(certificates))
+
+
+async def _certificate(address: Address) -> bytes:
+    try:
+        stream = await open_stream(address.host, address.port)
+    except OSError as error:
+        raise Failed(f"{address}: {error}") from None
+    assert isinstance(stream, trio.SSLStream)
+    shown: bytes = stream.getpeercert(binary_form=True)
+    close_at_once(stream)
+    return shown
 
 
 async def _texts(address: Address, *words: str) -> dict[str, str]:

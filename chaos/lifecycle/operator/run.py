@@ -25,6 +25,7 @@ from typing import Final
 import trio
 
 from chaos.lifecycle.model import Failure
+from chaos.lifecycle.operator.key_files import TlsFiles, obeying_modes
 from chaos.lifecycle.operator.look import KEY_COUNT, OBSERVER, VALUE, Look, admits, at, look
 from chaos.lifecycle.operator.steps import (
     DOWN_AND_UP,
@@ -68,8 +69,9 @@ class Operator:
     """
 
     def __init__(self, program: Sequence[str], directory: Path, seed: int) -> None:
-        self._program, self._directory, self._seed = program, directory, seed
+        self._program, self._directory, self._seed = obeying_modes(program), directory, seed
         self._cluster = directory / "cluster"
+        self._tls = TlsFiles(self._cluster)
         self._habits: set[str] = set()
         self._rng = Random(seed)
         self._directories = 0
@@ -79,6 +81,7 @@ class Operator:
         log_in_as(OBSERVER)
         words = ("up", "--detach", "--fork", "--dir", "DIR", *first_options(self._rng))
         await self._must([Action("grapevine", words)])
+        self._tls.speak()
         self._now = await self._until(lambda now: now.troubles, "after up")
         await self._fill()
 
@@ -240,6 +243,10 @@ class Operator:
                 os.kill(self._now.members[action.port].pid, signal.SIGKILL)
             elif action.kind == "keep":
                 await make_kept([at(port) for port in self._now.ports("primary")], words[0])
+            elif action.kind == "certificate":
+                await self._tls.replace_certificate(*words)
+            elif action.kind == "gossip-keys":
+                self._tls.write_gossip_keys(words)
             else:
                 reply = await call(at(action.port), *words, timeout_ms=30_000)
                 if isinstance(reply, ErrorReply):
@@ -262,10 +269,11 @@ class Operator:
         self._directories += "NEW" in words
         backup = [str(self._directory / f"backup-{self._directories}")]
         port = str(self._rng.choice(self._now.ports("primary", "replica") or [0]))
-        ways = [["--port", port, "--user", OBSERVER.user]]
+        tls = self._tls.options()
+        ways = [["--port", port, "--user", OBSERVER.user, *tls]]
         if "other-ways" in self._habits:
             login = ["--user", OBSERVER.user, "-a", OBSERVER.password, "--no-auth-warning"]
-            ways += [["--dir", str(self._cluster)], ["--host", "127.0.0.1", "-p", port, *login]]
+            ways += [["--dir", str(self._cluster)], ["--host", "127.0.0.1", "-p", port, *login, *tls]]
         meanings = {
             "CLUSTER": self._rng.choice(ways),
             "DIR": [str(self._cluster)],
@@ -273,6 +281,8 @@ class Operator:
             "LAST": backup,
         }
         plain = [each for word in words if word != "CLUSTER" for each in meanings.get(word, [word])]
+        if tls and any(each.startswith("redis://") for each in plain):
+            plain = [*(each.replace("redis://", "rediss://") for each in plain), *tls]
         return plain + meanings["CLUSTER"] * ("CLUSTER" in words)
 
     async def _run(self, words: Sequence[str], interrupt_s: float | None) -> tuple[int, str]:

@@ -22,7 +22,6 @@ from node.config.redis_conf import BY_ANY_NAME, EFFECTIVE_PARAMETERS
 
 HTTP_PORT: Final = 8000
 PARAMETERS_LEFT_OUT: Final = {
-    "tls-": "the clusters have no certificates",
     "debug-": "they are faults",
     "snapshot-": "`automatic_backups` sets them",
     "cluster-announce-": "one value for all members makes them one",
@@ -40,17 +39,25 @@ USUAL_VALUES: Final = {
     "rename-commands": ("keys blocked", "nothing blocked"),
     "maxclients": ("500",),
 }
+TLS_VALUES: Final = {
+    "tls-auth-clients": ("yes", "optional"),
+    "tls-protocols": ("TLSv1.2", "TLSv1.3", "TLSv9"),
+    "tls-ciphers": ("HIGH", "NONE"),
+    "tls-replication": ("no",),
+    "tls-cluster": ("no",),
+}
 MEMORY_FACTS: Final = ("keys", "writable")
 
 
 class Action(NamedTuple):
-    """A `grapevine` command, a Redis command at a port, SIGKILL for a port, or an earlier day's backup.
+    """A `grapevine` command, a Redis command at a port, SIGKILL for a port, an earlier day's backup, a new
+    certificate (with a mishap, if any), or new lines for the file of gossip keys.
 
     In a command, CLUSTER stands for the options that name it, DIR for its directory, and NEW for a new one
     that LAST repeats. A command after TRY may be refused.
     """
 
-    kind: Literal["grapevine", "redis", "kill", "keep"]
+    kind: Literal["grapevine", "redis", "kill", "keep", "certificate", "gossip-keys"]
     words: tuple[str, ...] = ()
     port: int = 0
 
@@ -110,7 +117,9 @@ PARAMETERS: Final = [
 ]
 
 
-def _parameter(rng: Random, rows: Sequence[Parameter]) -> tuple[str, str]:
+def _parameter(rng: Random, look: Look, rows: Sequence[Parameter]) -> tuple[str, str]:
+    if look.certificates and rng.random() < 0.4:
+        return (name := rng.choice(list(TLS_VALUES))), rng.choice(TLS_VALUES[name])
     row = BY_ANY_NAME[rng.choice(list(USUAL_VALUES))] if rng.random() < 0.5 else rng.choice(rows)
     values = _values_of(row)
     return row.name, rng.choice(values) if values and rng.random() < 0.9 else "7x" * bool(values)
@@ -145,7 +154,8 @@ def _config_back(look: Look, names: Sequence[str]) -> list[Action]:
 
 def config_set(rng: Random, look: Look) -> Step:
     pairs = dict(
-        _parameter(rng, [each for each in PARAMETERS if each.runtime]) for _ in range(rng.choice((1, 1, 2)))
+        _parameter(rng, look, [each for each in PARAMETERS if each.runtime])
+        for _ in range(rng.choice((1, 1, 2)))
     )
     if "write-quorum" in pairs:  # it means nothing alone
         pairs["write-durability"] = "quorum"
@@ -195,7 +205,7 @@ def _is_durable(look: Look) -> bool:
 
 
 def restart(rng: Random, look: Look) -> Step | None:
-    name, value = _parameter(rng, [each for each in PARAMETERS if _values_of(each)])
+    name, value = _parameter(rng, look, [each for each in PARAMETERS if _values_of(each)])
     taken = []
     if rng.random() < 0.4:
         name, value = "http-port", str(rng.choice((HTTP_PORT, HTTP_PORT + 100)))
@@ -435,6 +445,27 @@ def rotate_password(rng: Random, look: Look) -> Step | None:
     )
 
 
+def rotate_certificate(rng: Random, look: Look) -> Step | None:
+    """The files are replaced. For a while the key may be unreadable, or not match the certificate."""
+    if not look.certificates:
+        return None
+    return Step(
+        [Action("certificate", rng.choice(((), ("unreadable",), ("key-first",))))],
+        holds=lambda result: result.after.certificates.isdisjoint(look.certificates),
+    )
+
+
+def rotate_gossip_key(rng: Random, look: Look) -> Step | None:
+    """As the manual says. A member that has kept the old key is lost to those that start later."""
+    if not look.certificates:
+        return None
+    (path,) = map(str, look.values("gossip-key-file"))
+    reloads = [_redis(port, "GRAPEVINE CONFIG LOCAL gossip-key-file", path) for port in look.members]
+    new = rng.randbytes(32).hex()
+    phases = (("OLD", new), (new, "OLD"), (new,))
+    return Step([each for lines in phases for each in (Action("gossip-keys", lines), *reloads)])
+
+
 def forget(rng: Random, look: Look) -> Step | None:
     if not (replicas := look.ports("replica")) or not look.facts["writable"]:
         return None
@@ -473,7 +504,7 @@ DRAWS: Final[Mapping[str, Draw]] = {
     for each in (
         *(config_set, config_at_once, config_get, restart, down_and_up, scale, rebalance, reports, delete),
         *(namespace, backup_and_restore, automatic_backups, fetch_backup, users, rotate_password, forget),
-        *(failover, kill),
+        *(failover, kill, rotate_certificate, rotate_gossip_key),
     )
 }
 
@@ -486,7 +517,7 @@ def first_options(rng: Random) -> list[str]:
     words += ["--auth"] * (rng.random() < 0.4) + ["--set", f"http-port={HTTP_PORT}"] * (rng.random() < 0.5)
     for user in (f"{OBSERVER.user} on >{OBSERVER.password} ~* &* +@all", "viewer on >v +@all -backup"):
         words += ["--set", f"user={user}"]
-    return words
+    return words + ["--tls"] * (rng.random() < 0.4)
 
 
 def has_warned(output: str) -> bool:
