@@ -253,7 +253,8 @@ def end(request: Request, group: Group, snapshot: str, fault: str, subject: str 
 def claim_snapshot_name(request: Request, name: str, field: str, group: Group) -> str:
     """The name to store. Raises a Fault if it is taken. A failed snapshot gives way to a repeated request."""
     lowercase = new_id(name, field, 255)
-    stored = lowercase if group.serverless else name
+    alike = request.state.snapshots.get(lowercase)
+    stored = lowercase if group.serverless and (alike is None or alike.group.serverless) else name
     for known in filter(None, map(request.state.snapshots.get, {name, stored})):
         if known.status != "failed":
             raise snapshot_fault(group, "SnapshotAlreadyExistsFault", f"Snapshot {name} already exists.")

@@ -20,7 +20,7 @@ from manage.operations.replication_groups import (
 from manage.operations.request import Handlers, Request, check_available, moment
 from manage.snapshots import new_folder
 from manage.state import Group, Snapshot
-from manage.wire.faults import bad_combination, bad_value
+from manage.wire.faults import Fault, bad_combination, bad_value
 from manage.wire.model import Values
 
 MIB: Final = 1 << 20
@@ -155,7 +155,9 @@ def describe(request: Request) -> Values:
 
 
 def delete(request: Request) -> Values:
-    snapshot = find_snapshot(request, request.text("SnapshotName"))
+    name = request.text("SnapshotName")
+    if (snapshot := request.state.snapshots.get(name)) is None:  # a repeated request must take no other
+        raise Fault("SnapshotNotFoundFault", f"Snapshot {name} not found.")
     remove_snapshot(request, snapshot)
     return {"Snapshot": _describe(request, snapshot) | {"SnapshotStatus": "deleting"}}
 

@@ -83,6 +83,25 @@ def test_snapshots_of_a_group_may_differ_only_in_case():
         prod.call("DeleteSnapshot", SnapshotName="Monday")
 
 
+def test_a_groups_snapshot_and_a_serverless_one_may_differ_only_in_case():
+    prod = Prod(PAIR)
+    prod.call("CreateServerlessCache", ServerlessCacheName="easy", Engine="redis")
+    prod.settle()
+    for of_group, serverless in (("Monday", "monday"), ("nightly", "Nightly")):
+        prod.ask("CreateSnapshot", SnapshotName=of_group)
+        prod.settle()
+        prod.call(
+            "CreateServerlessCacheSnapshot",
+            ServerlessCacheName="easy",
+            ServerlessCacheSnapshotName=serverless,
+        )
+        prod.settle()
+        prod.call("DeleteSnapshot", SnapshotName=of_group)
+        with pytest.raises(Fault, match="not found"):
+            prod.call("DeleteSnapshot", SnapshotName=of_group)
+        prod.call("DeleteServerlessCacheSnapshot", ServerlessCacheSnapshotName=serverless)
+
+
 def test_a_user_group_is_replaced_in_two_requests_and_a_hidden_user_opens_nothing():
     prod = Prod(PAIR | {"TransitEncryptionEnabled": True})
     login = {"UserName": "default", "AccessString": "on ~* +@all", "Passwords": ["a" * 16]}
