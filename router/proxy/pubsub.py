@@ -11,6 +11,7 @@ A silent primary makes no events, so a subscription begins without it, and ends 
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
@@ -282,7 +283,9 @@ class Listener:
                 del self._owed[place]
                 self._pump.close(self._backends.pop(place), TOO_LONG)
         if any(self._owed.values()):
-            with trio.move_on_after(max(self._timeout_ms() / 1000 - CONFIRM_S, 0)):
+            # With only one node, the wait withholds no messages. `check_routes` ends it after a failover.
+            is_only = len(self._backends) == 1
+            with trio.move_on_after(math.inf if is_only else max(self._timeout_ms() / 1000 - CONFIRM_S, 0)):
                 await self._confirmed.wait()
             if not self._confirmed.is_set():
                 self._miss()

@@ -352,6 +352,16 @@ def test_reports_and_subscriptions_go_on_without_a_silent_primary(cluster, say, 
     cluster.whole()
 
 
+@pytest.mark.long
+def test_a_subscriber_outlasts_a_long_pause_of_its_node(cluster, say, connect):
+    listener, home = connect(), cluster.node(cluster.primaries()[0].port)
+    listener("SUBSCRIBE one")
+    timeout_ms = int(home.config_get("router-timeout-ms")["router-timeout-ms"])
+    home.client_pause(timeout_ms + 1000)
+    assert b"two" in listener("SUBSCRIBE two")
+    assert say.value("PUBLISH one x") == 1
+
+
 def test_client_commands_see_clients_only(cluster, say, connect):
     listener = connect()
     listener("SUBSCRIBE news")

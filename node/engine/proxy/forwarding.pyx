@@ -85,7 +85,7 @@ cdef enum:  # results of _slot
     SEVERAL = -2
 
 INVALIDATE_ALL = b">2\r\n$10\r\ninvalidate\r\n_\r\n"
-cdef object SUBSCRIPTION = re.compile(rb"\r\n\$(?:9\r\n|10\r\n[psPS])(?i:subscribe)\r\n")
+cdef object SUBSCRIPTION = re.compile(rb"\*\d+\r\n\$(?:9\r\n|10\r\n[psPS])(?i:subscribe)\r\n")
 cdef bytes DROPPED = b"-ERR the reply exceeds client-output-buffer-limit\r\n"
 cdef bytes NO_PREFIX = b"ERR CLIENT PREFIX does not work through a router: SELECT a whole database instead"
 cdef bytes NO_PASSWORD = (
