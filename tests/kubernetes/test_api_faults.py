@@ -197,11 +197,15 @@ ALWAYS = ("401", "409", "429 with Retry-After", "502 from a proxy", "hang", "los
     [each if each in ALWAYS else pytest.param(each, marks=pytest.mark.kubernetes) for each in TRANSIENT],
 )
 async def test_every_call_outlives_a_transient_fault(world, monkeypatch, fault):
-    if fault == "hang":
-        monkeypatch.setattr(retry, "ATTEMPT_S", 0.2)
+    def happen(handler):
+        monkeypatch.setattr(retry, "ATTEMPT_S", 30)  # only the attempt that hangs is short
+        TRANSIENT[fault](handler)
+
     for call in CALLS:
         if (call, fault) not in DONE:
-            world.server.faults, began_s = iter([TRANSIENT[fault]]), time.monotonic()
+            if fault == "hang":
+                monkeypatch.setattr(retry, "ATTEMPT_S", 0.2)
+            world.server.faults, began_s = iter([happen]), time.monotonic()
             await call(world)
             assert not list(world.server.faults), call
             assert "Retry-After" not in fault or time.monotonic() - began_s >= retry.RETRY_AFTER_MAX_S, call
