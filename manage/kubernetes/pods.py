@@ -90,7 +90,8 @@ async def open_kubernetes(
     is_restored = RESTORED in state.options
     is_moved = state.server != client.server == options.move_to.rstrip("/")
     is_known = state.server == client.server or (not files and (is_restored or not state.server))
-    sought = () if is_known or is_moved else state.groups
+    expected = [name for name, group in state.groups.items() if group.formed or is_restored]
+    sought = () if is_known or is_moved else expected
     if sought and not any([await api.list("Secret", labels_of(each)) for each in sought]):
         raise Refused(
             f"{client.server} has none of the clusters of --dir {settings.directory}: name their --context."

@@ -336,6 +336,8 @@ async def test_the_manager_stays_with_its_cluster_whatever_becomes_of_the_kubeco
     space.write_kubeconfig()
     with pytest.raises(StartupError, match="has none of the clusters"):
         await space.start_manager()
+    space.state.groups["my-app"].formed = False  # its creation has failed, so no cluster can have it
+    await space.start_manager()
 
 
 async def test_each_login_of_a_kubeconfig_works_and_leaves_no_key_on_disk(space, monkeypatch):
