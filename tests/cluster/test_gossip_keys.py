@@ -60,6 +60,7 @@ def told_of_keys(cluster: LocalCluster, times: int) -> bool:
     return len(logs) == 7 and all(len(re.findall("gossip keys: ", text)) >= times for text in logs)
 
 
+@pytest.mark.alone  # on a busy machine, a probe may be late
 def test_keys_change_under_load_without_a_suspicion(tmp_path: Path) -> None:
     file, old, new = tmp_path / "gossip.keys", secrets.token_hex(32), secrets.token_hex(32)
     file.write_text(f"{old}\n")
