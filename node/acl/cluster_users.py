@@ -38,7 +38,7 @@ from node.acl.rules import Account, CommandCatalogue, RuleError, as_selector, ha
 from node.acl.user_lists import all_users, read_list, register_of, with_user
 from node.acl.users import DEFAULT, NO_DEFAULT, NO_SPACES, RULE_FOR_ABSENT
 from node.cluster.endpoints import member_address
-from node.cluster.inquiry import ask_members
+from node.cluster.inquiry import SILENT, ask_members
 from node.engine.memory.checkpoints import when_open
 from node.engine.requests.reply import OK, Reply
 from node.version import is_at_least
@@ -326,11 +326,18 @@ class ClusterUsers:
         """Raises ChangeRefused if a member that answers has a `problem_with` these rules."""
         if problem := self.problem_with(rules):
             raise _locked_out("this one", problem)
-        with acting_as(self._users.member_login):
-            answers = await ask_members(self._service, ["CHECK-LOGIN", rules], 0, CHECK_MS)
-        for member, answer in answers:
-            if not isinstance(answer, str) and answer:
-                raise _locked_out(f"{member.host}:{member.port}", answer[MEMBER_USER])
+        until_s = trio.current_time() + CHECK_MS / 1000
+        while True:
+            with acting_as(self._users.member_login):
+                answers = await ask_members(self._service, ["CHECK-LOGIN", rules], 0, CHECK_MS)
+            for member, answer in answers:
+                if not isinstance(answer, str) and answer:
+                    raise _locked_out(f"{member.host}:{member.port}", answer[MEMBER_USER])
+            # A member refuses our login until it has heard of the password that we have just changed to.
+            is_missing = any(member.usable and answer == SILENT for member, answer in answers)
+            if not is_missing or trio.current_time() >= until_s:
+                return
+            await trio.sleep(RETRY_S)
 
     def _with_rules(self, account: Account, rules: Sequence[str]) -> Account:
         try:
