@@ -19,7 +19,8 @@ from typing import Final
 from node.engine.data.rdb import SnapshotError
 from node.persistence.paced_snapshot import PacedSnapshot
 
-AHEAD_BYTES: Final = 4 << 20  # the most that is encoded ahead of the reader
+# The most that is encoded ahead of the reader. It is one reply, which must fit the reserve of memory-limit.
+AHEAD_BYTES: Final = 1 << 20
 PIECE_BYTES: Final = 256 << 10  # the minimum size of each piece except the last
 
 

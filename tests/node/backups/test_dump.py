@@ -100,7 +100,8 @@ def test_a_slow_reader_costs_memory_up_to_a_limit() -> None:
         backup.node.call(b"SET", b"%d" % number, b"new")
     assert backup.outgoing.take(backup.now_ms)
     while backup.outgoing.stage is DumpStage.SENDING:
-        backup.outgoing.advance(backup.now_ms)
+        backup.outgoing.take(backup.now_ms)
+        backup.now_ms += backup.outgoing.advance(backup.now_ms) or 0
     assert "the limit is 1048576" in backup.outgoing.trouble
     assert backup.node.call(b"GET", b"7") == b"$3\r\nnew\r\n"
 
