@@ -32,7 +32,8 @@ A voter whose own kernel proves that the primary's process has ended accepts in 
 
 After a change of the voter set, the two majorities need not share a voter, and the old set's grants may still
 be in use. So each voter waits one lease before it accepts a new primary, unless it has granted the old one a
-lease since the change.
+lease since the change. The primary therefore keeps the lease that it has, as it would if the news of the
+change were slow. Only the new set can extend it.
 
 A primary releases its lease for a planned failover, and requests it again in the same epoch if the failover
 fails. These messages may be delayed, duplicated or reordered. So requests are ordered by `Asked`: the
@@ -312,7 +313,7 @@ class LeaseHolder:
             self._shard_id, self._epoch = shard_id, epoch
             self._sent_ms.clear()
             self._until_ms.clear()
-            self._attempts = 0
+            self._attempts = self._valid_until_ms = 0
             self._due_ms = max(now_ms, self._given_back_ms + 1)
         elif voters != self._voters:
             self._due_ms = now_ms
@@ -407,8 +408,7 @@ class LeaseHolder:
         return self._voters.reached_ms(times_ms) or 0
 
     def _revalue(self) -> None:
-        until_ms = self._of_majority(self._until_ms)
-        self._valid_until_ms = max(0, until_ms - self._margin_ms) if until_ms and self._shard_id else 0
+        self._valid_until_ms = max(self._valid_until_ms, self._of_majority(self._until_ms) - self._margin_ms)
 
 
 def _beginning_with(me: str, voters: tuple[str, ...]) -> tuple[str, ...]:

@@ -275,6 +275,20 @@ def test_a_joint_voter_set_needs_both_majorities() -> None:
     assert lease.valid_until_ms > 0
 
 
+@pytest.mark.parametrize("later", [VoterSet(2, ("a",), ("b", "c", "d")), VoterSet(3, ("b", "c", "d"))])
+def test_a_lease_outlasts_a_change_of_the_voters_and_only_the_new_ones_extend_it(later: VoterSet) -> None:
+    lease = holder("a", VoterSet(1, ("a",)))
+    grant(lease, "a", 1_000)
+    until_ms = lease.valid_until_ms
+    lease.serve(lease.shard_id, lease.epoch, later, 1_100)
+    grant(lease, "ab", 1_100)
+    assert lease.valid_until_ms == until_ms > 1_100
+    grant(lease, "c", 1_100)
+    assert lease.valid_until_ms == until_ms + 100
+    lease.serve(lease.shard_id, lease.epoch + 1, later, 1_200)
+    assert lease.valid_until_ms == 0
+
+
 def test_while_all_is_well_just_a_majority_is_asked_and_the_same_one() -> None:
     lease = holder("d")
     assert lease.renewals(1_000) == ("d", "e", "a", "b", "c")  # not every primary begins with the same

@@ -12,7 +12,6 @@ from client.connection import Connection
 from client.follow_status import FollowStatus
 from client.resp import ErrorReply, Reply
 from client.topology import Address, parse_address
-from gossip.voters import first_voters
 from node.engine.data.digest import digest
 from node.server import Node
 from tests.support.in_process import TIMEOUT_MS, call, start_node
@@ -103,14 +102,6 @@ async def start_ours(
     for address in ours.addresses[1:]:
         await run(address, f"GRAPEVINE CLUSTER MEET 127.0.0.1 {ours.address.port}")
     await until(lambda: all(len(node.service.topology.members) == len(started) for node in ours.nodes))
-    # When the voters change, a primary has no lease until the new ones have granted it.
-    voter_count = len(first_voters(list(ours.nodes[0].service.topology.members.values())))
-
-    def has_all_voters(node: Node) -> bool:
-        voter_set = node.service.topology.voter_set
-        return len(voter_set.voters) == voter_count and not voter_set.joining
-
-    await until(lambda: all(map(has_all_voters, ours.nodes)), "the voters are chosen")
     for number, address in enumerate(ours.addresses[:shards]):
         first, end = 16384 * number // shards, 16384 * (number + 1) // shards
         await run(address, f"GRAPEVINE CLUSTER ADDSLOTSRANGE {first} {end - 1}")
