@@ -164,6 +164,8 @@ def test_every_database_outlives_the_primary(group: Group) -> None:
 
 def test_clients_of_sentinel_follow_a_failover(group: Group) -> None:
     group.whole()
+    # The router offers readers, and a failover, only replicas that the voters have recorded as in sync.
+    wait_until(lambda: group.info(group.reader)["role"] == "slave", "the router knows a replica in sync")
     sentinel = Sentinel([("127.0.0.1", group.sentinel)], socket_timeout=30)
     before = sentinel.discover_master(NAME)
     assert before == ("127.0.0.1", group.info(group.primary)["tcp_port"])
