@@ -582,7 +582,7 @@ class Faults:
 
     def _operate(self, fault: Fault, _target: Machine) -> None:
         assert self._cluster.operator is not None
-        OPERATIONS[fault.kind](self._cluster.operator)
+        self._cluster.operator.schedule(OPERATIONS[fault.kind], self._after)
         self._plan(fault)
 
     def _save(self, fault: Fault, target: Machine) -> None:

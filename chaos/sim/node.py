@@ -226,6 +226,13 @@ class _ShowsEarly(SlotImports):
         return reply
 
 
+class _KeepsArrived(SlotImports):
+    """Planted: a flush spares the keys of a slot that is being handed over."""
+
+    def flush(self, database: int) -> None:
+        del database
+
+
 class _EndsEarly(Reconciler):
     """Planted: a shard releases its slots before another shard has them."""
 
@@ -355,9 +362,10 @@ class Node:
         self._add_following(refusals)
         if "drop-early" in process.bugs:
             self.cluster.migrations = SlotMigrations(self.cluster, _DropsEarly)
-        if "show-early" in process.bugs:
-            migrations = self.cluster.migrations
-            migrations.imports = _ShowsEarly(self.cluster, migrations.history.append)
+        for bug, imports in (("show-early", _ShowsEarly), ("keep-arrived", _KeepsArrived)):
+            if bug in process.bugs:
+                migrations = self.cluster.migrations
+                migrations.imports = imports(self.cluster, migrations.history.append)
         if "forget-marks" in process.bugs:
             self.cluster.manual_moves = _Forgetful(self.cluster)
         if "forget-stored-marks" in process.bugs:

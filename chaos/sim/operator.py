@@ -6,6 +6,7 @@ with those of the other clients.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -17,6 +18,8 @@ from chaos.sim.histories import Key
 from chaos.sim.streams import End
 from client.resp import encode_command
 from gossip.topology import SLOTS_REGISTER
+from node.engine.data.hidden_databases import ARRIVED
+from node.slots.databases import used_databases
 from node.slots.slot_register import transfer
 
 if TYPE_CHECKING:
@@ -33,6 +36,9 @@ FLUSH_MS: Final = 1_500
 QUIET_MS: Final = 1_600  # by then every client has its reply, or has given up
 VOTE_MS: Final = 6_000  # by then a proposal is decided, or has failed
 POLL_MS: Final = 100
+AIMED_SHARE: Final = 0.5  # of the operations wait for a slot's handover, which takes only milliseconds
+AIM_MS: Final = 1_000  # for at most this long
+AIM_STEP_MS: Final = (1, 12)
 CLOSED_MS: Final = 1_000  # a slot counts as open until it has had no marks for this long
 
 
@@ -113,9 +119,34 @@ class Operator:
         self._open_until_ms: dict[int, int] = {}  # slots that move key by key
         self._imported: set[tuple[int, str]] = set()  # slot and shard of each such move
         self._taken_from: dict[int, str] = {}
+        self._aim = cluster.rng("aim") if "migrate" in options.kinds else None
         self._poll()
 
     # -- operations
+
+    def schedule(
+        self, operation: Callable[[Operator], None], after: Callable[[int, Callable[[], None]], None]
+    ) -> None:
+        """Runs an operation now, or at a random moment of the next handover of slots.
+
+        Args:
+            after: calls a function after so many ms, unless the faults have ended by then.
+        """
+        aim = self._aim
+        if aim is None or aim.random() >= AIMED_SHARE:
+            operation(self)
+            return
+        ends_ms = self._events.now_ms + AIM_MS
+
+        def look() -> None:
+            leaders = [each for each in self._cluster.processes() if each.leadership is not None]
+            step_ms = aim.randint(*AIM_STEP_MS)
+            if any(used_databases(each.node.engine.keyspace, ARRIVED) for each in leaders):
+                after(step_ms, partial(operation, self))
+            elif self._events.now_ms < ends_ms:
+                after(step_ms, look)
+
+        look()
 
     def flush(self) -> None:
         """Sends FLUSHALL or FLUSHDB to all primaries at one instant."""

@@ -38,6 +38,7 @@ PLANTED: Final[Mapping[str, tuple[str, str]]] = {
     "trust-fsync": ("row-26-flipped-bits", "acknowledged"),
     "drop-early": ("row-18-migration-failover", "linearizable"),
     "show-early": ("row-18-migration-failover", "linearizable"),
+    "keep-arrived": ("flush-in-handover", "deleted"),
     "forget-marks": ("reshard", "linearizable"),
     "forget-stored-marks": ("half-moved", "kept"),
     "trust-link": ("old-snapshot", "acknowledged"),
