@@ -97,9 +97,9 @@ def _check(session: Session, options: set[bytes], prefixes: list[bytes]) -> None
         for others, which in ((known, "an existing"), (prefixes[number + 1 :], "another provided")):
             for other in others:
                 if other.startswith(prefix) or prefix.startswith(other):
+                    one, two = (shown(each.removeprefix(session.prefix)) for each in (prefix, other))
                     raise CommandError(
-                        f"ERR Prefix '{shown(prefix)}' overlaps with {which} prefix '{shown(other)}'."
-                        f" {_NO_OVERLAP}"
+                        f"ERR Prefix '{one}' overlaps with {which} prefix '{two}'. {_NO_OVERLAP}"
                     )
 
 

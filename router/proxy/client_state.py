@@ -121,7 +121,9 @@ class ClientStates:
         if identity != old.identity:
             client.pool = self.links_for(identity, self._push_receiver(client, identity)).pool
             if old.identity.owner:
-                self._end(old, quietly=not identity.tracking)
+                self._end(old)
+                if old.invalidates:  # the new receiver is told: the old target of REDIRECT may have gone
+                    self.of(client).forget_copies()
         _enter_database(client, identity)
 
     def change(self, client: Client, **changes: object) -> None:
@@ -139,14 +141,13 @@ class ClientStates:
         if isinstance(session, Client):
             self._stop_listening(session, self._listeners, self._monitors)
             if self.of(session).identity.owner:
-                self._end(self.of(session), quietly=True)
+                self._end(self.of(session))
 
-    def _end(self, links: NodeConnections, *, quietly: bool = False) -> None:
-        """Closes the connections. With `quietly`, it sends no invalidation: the client has ended tracking."""
+    def _end(self, links: NodeConnections) -> None:
         if self._joinable.get(links.identity) is links:
             del self._joinable[links.identity]
         del self._of[links.pool]
-        links.end(quietly=quietly)
+        links.end()
         if links.pool.hot is not None:
             links.pool.hot.forget()  # it knows a pool by its address, which the next one may get
 
@@ -239,10 +240,12 @@ class ClientStates:
         return not self._engine.context.users.accepts(shown(identity.name), identity.password)
 
     def _close_refused(self, links: NodeConnections, client_id: int) -> None:
-        """They can log in anew. A client with a certificate could not, so it gets the node's error."""
-        clients = self._users_of_pools().get(links.pool, [])
-        for client in [each for each in clients if each.id == client_id] or clients:
-            if OUTLIVED_NOTE in (client.notes or ()):
+        """Closes the client that needed the connection, or with the id 0 all, so that they log in anew.
+
+        A client with a certificate could not, so it gets the node's error.
+        """
+        for client in self._users_of_pools().get(links.pool, []):
+            if client_id in (0, client.id) and OUTLIVED_NOTE in (client.notes or ()):
                 self._pump.close(client, LOGIN_LOST)
 
     # --- subscriptions and MONITOR --------------------------------------------------------------------

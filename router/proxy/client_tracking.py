@@ -30,7 +30,8 @@ if TYPE_CHECKING:
 
 INVALIDATE: Final = b">2\r\n$10\r\ninvalidate\r\n"
 AS_MESSAGE: Final = b"*3\r\n$7\r\nmessage\r\n$20\r\n__redis__:invalidate\r\n"
-REDIRECT: Final = re.compile(rb"(\$8\r\nredirect\r\n:)-?\d+")
+# In the reply to CLIENT TRACKINGINFO: the number of flags, the flags, and the redirect id.
+INFO_FIELDS: Final = re.compile(rb"(?<=flags\r\n[*~])(\d+)(.*?)\$8\r\nredirect\r\n:-?\d+", re.DOTALL)
 
 
 def tracked(
@@ -106,6 +107,10 @@ def lead_of(identity: Identity, mode: bytes) -> bytes:
     return encode_command("CLIENT", "CACHING", mode)
 
 
+def _opts_in(lead: bytes) -> bool:
+    return lead.lower().endswith(b"yes\r\n")
+
+
 def drop_lead(client: Client, words: list[bytes]) -> bool:
     """Uses up CLIENT CACHING for a command that Python sends without it.
 
@@ -113,14 +118,24 @@ def drop_lead(client: Client, words: list[bytes]) -> bool:
     """
     if client.lead is None or client.in_transaction or words[0].lower() == b"client":
         return False
-    opts_in, spec = client.lead.lower().endswith(b"yes\r\n"), find_command(words)
+    opts_in, spec = _opts_in(client.lead), find_command(words)
     client.lead = None
     return opts_in and spec is not None and "readonly" in spec.flags and bool(spec.key_positions(words))
 
 
-def with_client_id(identity: Identity, reply: bytes) -> bytes:
-    """Replaces the redirect id in a node's CLIENT TRACKINGINFO reply with the id that the client gave."""
-    return REDIRECT.sub(rb"\g<1>%d" % redirected_to(identity), reply)
+def completed_info(client: Client, identity: Identity, pump: Pump, reply: bytes) -> bytes:
+    """Adds to a node's reply to CLIENT TRACKINGINFO what only the router knows."""
+    target_id, flags = redirected_to(identity), []
+    if client.lead is not None:
+        flags.append(b"caching-yes" if _opts_in(client.lead) else b"caching-no")
+    if target_id and target_id not in pump.sessions:
+        flags.append(b"broken_redirect")
+    added = b"".join(b"$%d\r\n%b\r\n" % (len(each), each) for each in flags)
+
+    def complete(found: re.Match[bytes]) -> bytes:
+        return b"%d%b%b$8\r\nredirect\r\n:%d" % (int(found[1]) + len(flags), found[2], added, target_id)
+
+    return INFO_FIELDS.sub(complete, reply, count=1)
 
 
 def redirected_to(identity: Identity) -> int:

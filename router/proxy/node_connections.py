@@ -258,6 +258,7 @@ class NodeConnections:
         was_accepted: a node has accepted the login.
         on_login_refused: called if a node does not let the router act as the user. The argument is the id of
             the client that needed the connection; 0 if all did.
+        invalidates: somebody receives the invalidations of their tracking client.
         is_untracked: their tracking client may cache the reply under way, but no node tracks its keys.
     """
 
@@ -272,6 +273,7 @@ class NodeConnections:
         self.identity = identity
         self.pool = pool
         self.refusal = b""
+        self.invalidates = on_push is not None
         self.is_untracked = self.was_accepted = False
         self.on_login_refused: Callable[[int], None] = lambda _: None
         self._pump = pump
@@ -695,9 +697,9 @@ class NodeConnections:
         further = [each for lanes in self._lanes.values() for each in lanes.backends if each.lanes is None]
         return [*self._shared.values(), *further]
 
-    def end(self, *, quietly: bool = False) -> None:
-        """Closes all connections. That invalidates a tracking client's cache, unless `quietly`."""
-        self._on_push = None if quietly else self._on_push
+    def end(self) -> None:
+        """Closes all connections, and sends no invalidation for them."""
+        self._on_push = None
         self._ended = True
         for backend in [*self._in_routes(), *self._retired, *self._others]:
             self._pump.close(backend, "its clients have gone")

@@ -219,7 +219,6 @@ class Proxy:
             elif client.is_idle or client in self._changers:
                 if client.is_watching:
                     client.close_after_reply("its watched keys' database has changed its kind")
-                links.forget_copies()
                 self.states.move(client, identity)
             else:  # its requests are bound to their slots
                 self._pump.close(client, "its database has changed its kind")
@@ -524,7 +523,7 @@ class Proxy:
         if name in COPIES:
             return await self._dedicated.count_copies(client, links, words)
         if name in TRACKING_INFO:
-            return await self._tracking_info(links, name, words)
+            return await self._tracking_info(client, links, name, words)
         if name in COMMANDS:
             is_unnamed = client.proxy_layout is not None and client.proxy_layout.zero_is_own
             return await self.states.subscribe(client, words, self._first_database if is_unnamed else 0)
@@ -615,12 +614,14 @@ class Proxy:
         last = next((last for first, last, _ in links.routes.ranges if first <= slot <= last), slot)
         return fan_out.scanned(reply, last)
 
-    async def _tracking_info(self, links: NodeConnections, name: str, words: list[bytes]) -> bytes:
+    async def _tracking_info(
+        self, client: Client, links: NodeConnections, name: str, words: list[bytes]
+    ) -> bytes:
         """CLIENT TRACKINGINFO and CLIENT GETREDIR of a client that is tracked."""
         if name == "client|getredir":
             return b":%d\r\n" % client_tracking.redirected_to(links.identity)
         reply = await self._retries.ask(links, links.routes.slots[0], encode_command(*words))
-        return client_tracking.with_client_id(links.identity, reply)
+        return client_tracking.completed_info(client, links.identity, self._pump, reply)
 
 
 class ProxyPort:

@@ -323,6 +323,51 @@ async def test_client_caching_leaves_no_cached_key_untracked(nursery, tmp_path, 
                 assert line == b"invalidate", port
 
 
+async def test_a_new_target_of_redirect_takes_over_from_one_that_has_gone(nursery, tmp_path):
+    _, address = await start_node(nursery, tmp_path)
+    async with (
+        proxy_for(address, tmp_path) as (router, proxy),
+        talking(proxy) as client,
+        talking(proxy) as new,
+    ):
+        new_id = await new(b"CLIENT", b"ID")
+        await new(b"SUBSCRIBE", b"__redis__:invalidate")
+        async with talking(proxy) as old:
+            old_id = await old(b"CLIENT", b"ID")
+            await client.stream.send_all(b"HELLO 3\r\nCLIENT TRACKING ON REDIRECT %d\r\n" % old_id)
+            await client.stream.send_all(b"GET k\r\nECHO read\r\n")
+            with trio.fail_after(20):
+                while await client.line() != b"read":
+                    pass
+        await until(lambda: old_id not in router.pump.sessions)
+        await client.stream.send_all(b"CLIENT TRACKINGINFO\r\nECHO told\r\n")
+        with trio.fail_after(20):
+            lines = [await client.line()]
+            while lines[-1] != b"told":
+                lines.append(await client.line())
+        assert {b"~2", b"broken_redirect", b":%d" % old_id} <= set(lines)
+        assert await client(b"CLIENT", b"TRACKING", b"ON", b"REDIRECT", b"%d" % new_id) == b"OK"
+        assert await client(b"PING") == b"PONG"  # and no tracking-redir-broken
+        assert await new(b"PING") == [b"message", b"__redis__:invalidate", None]
+        assert await new.reply() == [b"pong", b""]
+
+
+async def test_a_whole_database_describes_tracking_as_a_node_does(nursery, tmp_path):
+    _, address = await start_node(nursery, tmp_path)
+    async with proxy_for(address, tmp_path) as (_, proxy):
+        for line in (
+            "BCAST PREFIX ab PREFIX a",
+            "BCAST PREFIX flags",
+            "OPTIN|CACHING YES",
+            "OPTOUT|CACHING NO",
+        ):
+            lines = [
+                "SELECT 9",
+                *(f"CLIENT {each}" for each in f"TRACKING ON {line}|TRACKINGINFO".split("|")),
+            ]
+            assert str(await pipeline(proxy, *lines)) == str(await pipeline(address, *lines))
+
+
 async def test_a_subscriber_can_go_back_to_resp2(nursery, tmp_path):
     _, address = await start_node(nursery, tmp_path)
     async with proxy_for(address, tmp_path) as (_, proxy):
