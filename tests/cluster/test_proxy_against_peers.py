@@ -8,12 +8,14 @@ import pytest
 from bench.harness.samples import rows
 from tests.cluster.proxy_differential.faults import CHANGES, FAMILIES, MOVES, arena, group_arena
 from tests.cluster.proxy_differential.state import SCENES
-from tests.cluster.proxy_differential.table import LEFT_OUT, PARTS, ROWS
+from tests.cluster.proxy_differential.table import LEFT_OUT, PARTS, REDIS, ROWS
+from tests.support.peers import needs
 
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.oracle,
     pytest.mark.skipif(not all(map(shutil.which, ("redis-server", "memcached"))), reason="needs the peers"),
+    needs(REDIS),
 ]
 
 
@@ -55,6 +57,7 @@ def test_every_row_of_the_command_table(playing):
     for seed in range(PARTS):
         playing.play_table(seed)
     assert sum(playing.counts[f"ran {spec.name}"] > 0 for spec in ROWS) > 0.7 * len(ROWS)
+    assert playing.counts["rows beside Redis"] > playing.counts["rows beside a node"] > 0
 
 
 @pytest.mark.long

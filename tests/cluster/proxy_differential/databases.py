@@ -52,9 +52,12 @@ class Explorer:
         self._stack.close()
 
     @staticmethod
-    def _ask(link: Link, lines: str) -> bytes:
-        requests = [encode_command(*line.split()) for line in lines.split("|")]
-        return link.ask([Unit(b"".join(requests), ["any"] * len(requests))])[0][-1]
+    def _replies(link: Link, lines: list[str]) -> list[bytes]:
+        requests = [encode_command(*line.split()) for line in lines]
+        return link.ask([Unit(b"".join(requests), ["any"] * len(requests))])[0]
+
+    def _ask(self, link: Link, lines: str) -> bytes:
+        return self._replies(link, lines.split("|"))[-1]
 
     def _value(self, link: Link, lines: str):
         return parse_reply(self._ask(link, lines))[0]
@@ -120,13 +123,12 @@ class Explorer:
         return found
 
     def _contents(self, link: Link) -> dict[int, dict[bytes, bytes]]:
-        return {
-            number: {
-                name: self._value(link, f"GET {name.decode()}")
-                for name in self._value(link, f"SELECT {number}|KEYS *")
-            }
-            for number in DATABASES
-        }
+        found = {}
+        for number in DATABASES:
+            names = self._value(link, f"SELECT {number}|KEYS *")
+            values = self._replies(link, [f"GET {name.decode()}" for name in names])
+            found[number] = dict(zip(names, values, strict=True))
+        return found
 
     def compare_data(self) -> None:
         assert self._contents(self._our_data) == self._contents(self._their_data), self._story()

@@ -58,9 +58,10 @@ sys.exit(server.main(sys.argv[2:]))
 
 
 class Peers(NamedTuple):
-    """The ports of the single servers."""
+    """The ports of the single servers. The command table needs the last two."""
 
     redis: int
+    newest_redis: int
     node: int
 
 
@@ -151,6 +152,8 @@ class Endpoints:
         self.counts: Counter[str] = Counter()
         self._chance = Random()
         self.spread: set[int] = set()
+        with self._wire(peers.newest_redis, ["HELLO 3"]) as wire:
+            self._lacking = table.lacking_options(wire)
 
     def close_clients(self) -> None:
         """Ends the connections that faults have opened."""
@@ -214,14 +217,17 @@ class Endpoints:
             self.counts["requests"] += families.play(FAMILIES[name], setting, ours, theirs, length=length)
 
     def play_table(self, seed: int, faults: tuple[str, ...] = ()) -> None:
-        """A share of the command table's rows, beside a stand-alone node."""
+        """A share of the command table's rows, beside Redis and, for what that lacks, a stand-alone node."""
         with self._drawn(seed, faults) as setting, ExitStack() as stack:
             stack.callback(self._clean_up, self._peers.node)
             ours = reads = stack.enter_context(self._wire(setting.port, setting.login + setting.opening))
             if setting.read_port != setting.port:
                 reads = stack.enter_context(self._wire(setting.read_port, setting.login + setting.opening))
-            theirs = stack.enter_context(self._wire(self._peers.node, setting.opening))
-            sequence = table.Sequence(setting, ours, reads, theirs)
+            newest, node = (
+                stack.enter_context(self._wire(port, setting.opening))
+                for port in (self._peers.newest_redis, self._peers.node)
+            )
+            sequence = table.Sequence(setting, ours, reads, newest, node, self._lacking)
             sequence.play()
         self.counts += sequence.counts
 
@@ -337,19 +343,25 @@ class Arena(Endpoints):
         self.cluster.whole(DEADLINE_S)
 
     def stall_replica(self) -> None:
-        """A replica hangs until the router has given it up."""
-        port = self._replica_of(self._chance.choice(self.cluster.primaries()).port)
+        """A replica hangs until the router and its primary have given it up."""
+        primary_port = self._chance.choice(self.cluster.primaries()).port
+        port, primary = self._replica_of(primary_port), self.cluster.node(primary_port)
         pid, router = self.cluster.pid(port), self.cluster.node(self.port)
+
+        def has_failed(member: redis.Redis) -> bool:
+            return "fail" in member.cluster("NODES")[f"127.0.0.1:{port}"]["flags"].split(",")
+
+        def refuses_writes() -> bool:
+            return bool(primary.info("cluster")["grapevine_writes_refused"])
+
         os.kill(pid, signal.SIGSTOP)
         try:
-            wait_until(
-                lambda: "fail" in router.cluster("NODES")[f"127.0.0.1:{port}"]["flags"].split(","),
-                "its failure",
-                within_s=DEADLINE_S,
-            )
+            wait_until(lambda: has_failed(router) and has_failed(primary), "its failure", within_s=DEADLINE_S)
         finally:
             os.kill(pid, signal.SIGCONT)
         self.cluster.whole(DEADLINE_S)
+        # The quorum needs this replica, and the primary counts it again only after its next acknowledgement.
+        wait_until(lambda: not refuses_writes(), "the quorum", within_s=DEADLINE_S)
 
     def crash(self) -> None:
         port = self._chance.choice(self.cluster.primaries()).port
@@ -403,6 +415,11 @@ def _insist(node: redis.Redis, *words: object) -> None:
     wait_until(is_accepted, str(words), within_s=DEADLINE_S, describe=lambda: errors[-1])
 
 
+def _peers(stack: ExitStack, oldest: RedisServer) -> Peers:
+    others = map(stack.enter_context, (RedisServer(peer=table.REDIS), NodeServer()))
+    return Peers(oldest.port, *(each.port for each in others))
+
+
 @contextmanager
 def arena(directory: Path, *, memcached: bool = True) -> Iterator[Arena]:
     """`memcached`: with memcached clients, which need database 0 spread."""
@@ -432,7 +449,7 @@ def arena(directory: Path, *, memcached: bool = True) -> Iterator[Arena]:
             wait_until(lambda each=each: USER[0] in cluster.node(each).acl_users(), "the user")
         ports = dict.fromkeys(("text", "binary") * memcached, (memcached_port, cache.port))
         ports["resp"], ports["reader"] = (port, peer.port), (reader_port, peer.port)
-        yield Arena(cluster, wires, ports, Peers(peer.port, stack.enter_context(NodeServer()).port))
+        yield Arena(cluster, wires, ports, _peers(stack, peer))
         assert router.poll() is None
         assert "Traceback" not in (directory / "router.log").read_text()
 
@@ -440,11 +457,6 @@ def arena(directory: Path, *, memcached: bool = True) -> Iterator[Arena]:
 @contextmanager
 def group_arena(directory: Path) -> Iterator[GroupEndpoints]:
     settings = (f"--set={each}" for each in SETTINGS)
-    with (
-        running_group(directory, *settings, replicas=1) as group,
-        RedisServer() as peer,
-        NodeServer() as node,
-    ):
-        yield GroupEndpoints(
-            (group.primary, group.reader, group.primary), group.nodes, Peers(peer.port, node.port)
-        )
+    with running_group(directory, *settings, replicas=1) as group, ExitStack() as stack:
+        peers = _peers(stack, stack.enter_context(RedisServer()))
+        yield GroupEndpoints((group.primary, group.reader, group.primary), group.nodes, peers)

@@ -1,7 +1,7 @@
 """Every row of the command table, with arguments from its syntax: alone, in a transaction and in a script.
 
-Redis lacks many rows, so the one server here is a stand-alone node, which other tests compare with Redis,
-Valkey and their modules. A refusal that the manual states is the only other outcome.
+The one server is Redis. It is a stand-alone node only for the commands, options and kinds of keys that Redis
+lacks, and for ABOUT_US. A refusal or a difference that the manual states is the only other outcome.
 """
 
 from __future__ import annotations
@@ -9,15 +9,20 @@ from __future__ import annotations
 import hashlib
 import re
 from collections import Counter
+from collections.abc import Callable
 from fnmatch import fnmatchcase
 from itertools import cycle
+from typing import NamedTuple
 
 from bench.harness.samples import rows
+from node.commands.command import document
 from node.commands.syntax import Argument
 from node.commands.table import CommandSpec
 from tests.cluster.proxy_differential.dialects import DATABASES
 from tests.cluster.proxy_differential.families import REFUSALS
 from tests.cluster.proxy_differential.setting import Setting
+from tests.support.command_table import plain, tokens
+from tests.support.newer_differences import Reason, known_reason
 from tests.support.oracle import LOOSE, Wire, decoded, same
 from tests.support.protocol import split_replies
 from tests.support.sample_requests import samples
@@ -42,6 +47,9 @@ OWN_REPLIES = """
     command command|count command|docs command|info command|list bf.info vrandmember vlinks vinfo ft.info
     json.debug|memory
 """
+# Redis has these too, but they list what each product has.
+ABOUT_US = "*|help lolwut module|list acl|cat"
+REDIS = "redis-8.8"  # it has the most rows
 PARTS = 6  # so many seeds in a row use every row
 
 SCRIPT = b"return redis.call(unpack(ARGV))"
@@ -63,6 +71,7 @@ KINDS = {
     "set": ("s", "SADD @ a b c", "SMEMBERS @"),
     "string": ("", "SET @ 7", "GET @"),
 }
+MODULE_KINDS = ("bloom", "json")  # that Redis has no such modules
 CACHED_COUNT = re.compile(rb"HYLL.{12}", re.DOTALL)  # PFCOUNT at a replica or the router leaves none
 TYPES = {b"bloomfltr": "bloom", b"ReJSON-RL": "json", b"vectorset": "vectors"}
 WORDS = {
@@ -105,45 +114,92 @@ def _lines(text: str, key: bytes = b"") -> list[list[bytes]]:
     return [[key if word == b"@" else word for word in line.encode().split()] for line in text.split("|")]
 
 
+def lacking_options(redis: Wire) -> dict[str, set[bytes]]:
+    """For each row that Redis has: our options that it lacks. The connection must speak RESP3."""
+    found = {}
+    for spec, reply in zip(
+        ROWS, redis.pipeline([[b"COMMAND", b"DOCS", each.name.encode()] for each in ROWS]), strict=True
+    ):
+        for theirs in plain(decoded(reply)).values():
+            found[spec.name] = set(map(str.encode, tokens(plain(document(spec))) - tokens(theirs)))
+    return found
+
+
+class Request(NamedTuple):
+    """`form`: the method that sends it."""
+
+    spec: CommandSpec
+    form: Callable[[CommandSpec, list[bytes]], None]
+    words: list[bytes]
+
+
 class Sequence:
     """One seed's share of the rows.
 
     Args:
-        ours, our_reads, theirs: connections in the same database and protocol.
+        ours, our_reads, redis, node: connections in the same database and protocol.
+        lacking: from `lacking_options`.
     Attributes:
         counts: by outcome, and by `ran NAME` for a row that has run without an error.
     """
 
-    def __init__(self, setting: Setting, ours: Wire, our_reads: Wire, theirs: Wire) -> None:
+    def __init__(
+        self,
+        setting: Setting,
+        ours: Wire,
+        our_reads: Wire,
+        redis: Wire,
+        node: Wire,
+        lacking: dict[str, set[bytes]],
+    ) -> None:
         self._setting, self._chance = setting, setting.chance
-        self._ours, self._our_reads, self._theirs = ours, our_reads, theirs
+        self._ours, self._our_reads, self._redis, self._node = ours, our_reads, redis, node
+        self._theirs, self._lacking = redis, lacking
         self._history: list[object] = []
         self._factors = cycle(1 + 37 * each % 211 for each in range(211))
         self.counts: Counter[str] = Counter()
 
     def play(self) -> None:
         specs = ROWS[self._setting.seed % PARTS :: PARTS]
-        for number, spec in enumerate(self._chance.sample(specs, len(specs))):
-            if number % 25 == 0:
-                self._compare_data()
+        shares: dict[Wire, list[Request]] = {self._redis: [], self._node: []}
+        for spec in self._chance.sample(specs, len(specs)):
+            for form in (self._alone, self._chance.choice((self._in_transaction, self._in_script))):
+                words = self._request(spec)
+                shares[self._oracle_for(spec, words)].append(Request(spec, form, words))
+        for oracle, requests in shares.items():
+            self._theirs = oracle
+            for first in range(0, len(requests), 50):
                 self._fill()
                 self._setting.disturb(0.3)
-            for form in (self._alone, self._chance.choice((self._in_transaction, self._in_script))):
-                form(spec, self._request(spec))
-                self._undo_state(spec)
-        self._compare_data()
+                for spec, form, words in requests[first : first + 50]:
+                    if spec.name == "dbsize":  # each server removes expired keys at its own pace
+                        self._compare_data()
+                        self._fill()
+                    form(spec, words)
+                    self._undo_state(spec)
+                self._compare_data()
+
+    def _oracle_for(self, spec: CommandSpec, words: list[bytes]) -> Wire:
+        is_ours = (
+            spec.name not in self._lacking
+            or _is_among(spec.name, ABOUT_US)
+            or not self._lacking[spec.name].isdisjoint(word.upper() for word in words)
+            or any(word.decode().endswith(MODULE_KINDS) for word in words)
+        )
+        return self._node if is_ours else self._redis
 
     def _both(self, commands: list[list[bytes]]) -> None:
         for side in (self._ours, self._theirs):
             side.pipeline(commands)
 
     def _fill(self) -> None:
-        commands = _lines(
-            "FLUSHALL|FUNCTION FLUSH|FT.DROPINDEX a|FT.DROPINDEX b|FT.CREATE a SCHEMA a NUMERIC"
-        )
+        has_modules = self._theirs is self._node
+        commands = _lines("FLUSHALL|FUNCTION FLUSH|FT.DROPINDEX a|FT.DROPINDEX b")
+        commands += _lines("FT.CREATE a SCHEMA a NUMERIC") * has_modules
         commands += [[b"FUNCTION", b"LOAD", LIBRARY], [b"SCRIPT", b"LOAD", SHORT_SCRIPT]]
         for kind, (_, making, _) in KINDS.items():
-            commands += [each for tag in "ab" for each in _lines(making, f"{{{tag}}}{kind}".encode())]
+            if has_modules or kind not in MODULE_KINDS:
+                commands += [each for tag in "ab" for each in _lines(making, f"{{{tag}}}{kind}".encode())]
         self._both(commands)
 
     def _undo_state(self, spec: CommandSpec) -> None:
@@ -227,9 +283,19 @@ class Sequence:
         else:
             is_same = same(words, own, its)
         self._history.append((form, words))
+        if not is_same and (reason := self._stated_difference(words, own, its)):
+            is_same = True
+            self.counts[f"stated: {reason.text}"] += 1
+            if reason.ends_sequence(words):
+                self._fill()
         assert is_same, (self._setting, form, words, own[:400], its[:400], self._history[-8:])
-        self.counts["requests"] += 1
+        self.counts["rows beside Redis" if self._theirs is self._redis else "rows beside a node"] += 1
         self.counts[f"ran {spec.name}"] += not own.startswith(b"-")
+
+    def _stated_difference(self, words: list[bytes], own: bytes, its: bytes) -> Reason | None:
+        """An error may have another text than Redis's, but it never shows a whole database's prefix."""
+        is_possible = self._theirs is self._redis and b"{db" not in own
+        return known_reason(REDIS, words, own, its) if is_possible else None
 
     def _compare_data(self) -> None:
         ours, theirs = map(self._contents, (self._ours, self._theirs))
