@@ -22,6 +22,7 @@ from tests.support.waiting import wait_until
 PROGRAMS = ("etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubectl")
 SERVICES = "10.96.0.0/16"
 API_SERVICE = "10.96.0.1"  # the first address of them: where pods find the API server
+IPV6_SERVICES, IPV6_API_SERVICE = "fd00:96::/112", "fd00:96::1"  # for one that listens on IPv6
 USERS = {  # and their groups
     "admin": "system:masters",
     "system:kube-controller-manager": "system:masters",  # else each controller needs an account of its own
@@ -96,7 +97,11 @@ class ControlPlane:
         directory.mkdir(parents=True, exist_ok=True)
         self.authority = authority = Authority(directory, "ca")
         self.ca = authority.file
-        self.certificate, self.key = authority.vouch("api", address=API_SERVICE)
+        is_ipv6 = ":" in address
+        self._host, self._services = (f"[{address}]", IPV6_SERVICES) if is_ipv6 else (address, SERVICES)
+        self.certificate, self.key = authority.vouch(
+            "api", address=IPV6_API_SERVICE if is_ipv6 else API_SERVICE
+        )
         self.accounts, self.accounts_key = authority.vouch("accounts")
         self.tokens = {name: secrets.token_hex(16) for name in USERS}
         groups = dict(USERS)
@@ -106,7 +111,7 @@ class ControlPlane:
         lines = [f'{token},{name},{name},"{groups[name]}"' for name, token in self.tokens.items()]
         (directory / "tokens").write_text("\n".join(lines) + "\n")
         self.port, *self._etcd = free_ports(3)
-        self.url = f"https://{address}:{self.port}"
+        self.url = f"https://{self._host}:{self.port}"
         self.admin = self.kubeconfig("admin")
         self.programs = Programs(directory / "logs")
 
@@ -130,7 +135,7 @@ class ControlPlane:
 
     def start(self, controllers: str = "") -> None:
         """Until the API server is ready. `controllers`: run only these, and no scheduler."""
-        client, peer = (f"http://{self.address}:{port}" for port in self._etcd)
+        client, peer = (f"http://{self._host}:{port}" for port in self._etcd)
         self._run(
             "etcd", f"--data-dir={self.directory}/etcd", "--name=one", "--unsafe-no-fsync",
             f"--listen-client-urls={client}", f"--advertise-client-urls={client}",
@@ -149,7 +154,7 @@ class ControlPlane:
             "--service-account-issuer=https://kubernetes.default.svc",
             f"--service-account-signing-key-file={self.accounts_key}",
             f"--service-account-key-file={self.accounts}",
-            f"--service-cluster-ip-range={SERVICES}", "--allow-privileged", "--profiling=false",
+            f"--service-cluster-ip-range={self._services}", "--allow-privileged", "--profiling=false",
             "--kubelet-preferred-address-types=InternalIP",
             "--feature-gates=PodTopologyLabelsAdmission=true",  # as Kubernetes has it from 1.35 on
         )  # fmt: skip

@@ -1,16 +1,16 @@
 """The manager and a node as their manifests start them, without IPv4 and with a user id that has no account.
 
-The test runs this module in network and mount namespaces of its own. It plays the kubelet.
+The test runs this module in namespaces of its own, with a real API server. It plays the kubelet.
 """
 
 import base64
+import json
 import os
 import re
 import socket
-import ssl
 import subprocess
 import sys
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import boto3
@@ -21,14 +21,19 @@ from deploy.helm.export import MANIFESTS
 from deploy.kubernetes.service_account import ACCOUNT
 from deploy.local.spawn import grapevine_argv
 from manage.kubernetes.kustomization import build
-from tests.kubernetes.api import Server
-from tests.kubernetes.objects import Store
+from tests.kubernetes.control_plane import IPV6_API_SERVICE, PROGRAMS, ControlPlane, missing
 from tests.kubernetes.pods import possible
-from tests.support.certificates import Authority
+from tests.manage.pod_namespace import CONTROLLERS
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.slow, pytest.mark.kubernetes]
-USER, POD_IP, NAMESPACE = 1000680000, "fd00::2", "caches"
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.kubernetes,
+    pytest.mark.skipif(
+        bool(missing(*PROGRAMS)), reason="the programs of Kubernetes are not on PATH (make peers)"
+    ),
+]
+USER, POD_IP, NAMESPACE, HOSTNAME = 1000680000, "fd00::2", "caches", "grapevine-manage-0"
 # The capability only lets this user read a checkout in somebody's home directory.
 AS_USER = ["setpriv", f"--reuid={USER}", "--regid=0", "--clear-groups", "--pdeathsig=KILL"]
 AS_USER += ["--inh-caps=+dac_read_search", "--ambient-caps=+dac_read_search"]
@@ -37,23 +42,19 @@ AS_USER += ["--inh-caps=+dac_read_search", "--ambient-caps=+dac_read_search"]
 def test_the_manager_creates_a_cluster_and_takes_a_snapshot():
     if not possible():
         pytest.skip("namespaces need root")
-    setup = (
-        f"ip link set lo up && ip -4 addr flush lo && ip addr add {POD_IP} dev lo && mount -t tmpfs run /run"
-    )
+    steps = ["ip link set lo up", "mount -t tmpfs run /run", f"hostname {HOSTNAME}"]
+    setup = " && ".join([*steps, *(f"ip addr add {each} dev lo" for each in (POD_IP, IPV6_API_SERVICE))])
     words = [
         "unshare",
         "--net",
         "--mount",
+        "--uts",
         "sh",
         "-c",
         f"{setup} && exec {sys.executable} -m tests.kubernetes.test_ipv6_manager",
     ]
     done = subprocess.run(words, cwd=MANIFESTS.parents[1], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
-
-
-class Ipv6Server(Server):
-    address_family = socket.AF_INET6
 
 
 def start(stack, root, container, variables):
@@ -75,14 +76,26 @@ def write(path, content):
 
 
 def main(stack):
-    root, store = Path("/run"), Store("1.34")
-    authority, tls = Authority(root, "ca"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    tls.load_cert_chain(*authority.vouch("api", address="::1"))
-    server = Ipv6Server(store, "::1", tls)
+    root = Path("/run")
+    plane = stack.enter_context(closing(ControlPlane(root / "plane", IPV6_API_SERVICE)))
+    subprocess.run(["ip", "-4", "addr", "flush", "lo"], check=True)  # the plane has chosen its ports with it
+    plane.start(CONTROLLERS)
+
+    def kubectl(*words, text=""):
+        done = plane.kubectl(f"--namespace={NAMESPACE}", *words, text=text)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    def listed(kind):
+        return json.loads(kubectl("get", kind, "--output=json"))["items"]
+
+    kubectl("create", "namespace", NAMESPACE)
+    kubectl("create", "serviceaccount", "default")
+    kubectl("create", f"--filename={MANIFESTS / 'manage/access.yaml'}")
     for name, content in (
-        ("token", "any"),
+        ("token", kubectl("create", "token", "grapevine-manage")),
         ("namespace", NAMESPACE),
-        ("ca.crt", Path(authority.file).read_text()),
+        ("ca.crt", Path(plane.ca).read_text()),
     ):
         write(ACCOUNT / name, content.encode())
     (own,) = (
@@ -94,12 +107,14 @@ def main(stack):
         "securityContext": {"runAsUser": USER, "fsGroup": USER},
         "imagePullSecrets": [{"name": "registry"}],
     }
-    pod = {"apiVersion": "v1", "kind": "Pod"}
-    store.create(NAMESPACE, {**pod, "metadata": {"name": socket.gethostname(), "labels": {}}, "spec": own})
+    claim = {"name": "data", "emptyDir": {}}  # its StatefulSet would add the volume
+    spec = {**own, "volumes": [*own["volumes"], claim]}
+    pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": HOSTNAME}, "spec": spec}
+    kubectl("create", "--filename=-", text=json.dumps(pod))
     write(
         root / "manager/etc/grapevine/credentials", b"[a]\naws_access_key_id = a\naws_secret_access_key = b\n"
     )
-    api = {"KUBERNETES_SERVICE_HOST": "::1", "KUBERNETES_SERVICE_PORT": str(server.server_port)}
+    api = {"KUBERNETES_SERVICE_HOST": IPV6_API_SERVICE, "KUBERNETES_SERVICE_PORT": str(plane.port)}
     manager = start(stack, root / "manager", own["containers"][0], api)
 
     def listens():
@@ -113,15 +128,15 @@ def main(stack):
         aws_secret_access_key="b", config=Config(proxies={}),
     )  # fmt: skip
     client.create_cache_cluster(CacheClusterId="one", CacheNodeType="cache.t4g.micro", Engine="redis")
-    (nodes,) = wait_until(lambda: store.all("StatefulSet"), "the StatefulSet", within_s=180)
+    (nodes,) = wait_until(lambda: listed("statefulsets"), "the StatefulSet", within_s=180)
     template = nodes["spec"]["template"]
     assert template["spec"]["imagePullSecrets"] == own["imagePullSecrets"]
     assert template["spec"]["securityContext"].items() >= own["securityContext"].items()
 
-    settings = dict(store.all("ConfigMap")[0]["data"])
+    settings = dict(listed("configmaps")[0]["data"])
     conf = settings.pop("grapevine.conf").replace(" /etc/", " /run/node/etc/")
     write(root / "node/etc/grapevine/grapevine.conf", conf.encode())
-    for name, data in store.all("Secret")[0]["data"].items():
+    for name, data in listed("secrets")[0]["data"].items():
         write(root / "node/etc/grapevine/keys" / name, base64.b64decode(data))
     name = nodes["metadata"]["name"]
     container = template["spec"]["containers"][0]
@@ -129,8 +144,8 @@ def main(stack):
     container = {**container, "args": [*words, f"--nodes={name}.invalid:6379"]}
     start(stack, root / "node", container, settings | {"POD_IP": POD_IP})
     status = {"podIP": POD_IP, "conditions": [{"type": "Ready", "status": "True"}]}
-    metadata = {**template["metadata"], "name": f"{name}-0"}
-    store.create(NAMESPACE, {**pod, "metadata": metadata, "spec": template["spec"], "status": status})
+    wait_until(lambda: len(listed("pods")) == 2, "the node's pod", within_s=90)
+    kubectl("patch", "pod", f"{name}-0", "--subresource=status", f"--patch={json.dumps({'status': status})}")
 
     def wait_available(describe, kind):
         wait_until(lambda: describe()[f"{kind}s"][0][f"{kind}Status"] == "available", kind, within_s=90)
