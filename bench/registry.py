@@ -62,6 +62,7 @@ BENCHMARKS: Final = {
     "moves": _section("slot migration beside redis-cli --cluster reshard", 80, sections.slot_moves),
     "outages": _section("idle cost and failover times", 560, sections.outages),
     "backup": Benchmark("write latency during a backup", "bench.backup"),
+    "catch_up": Benchmark("a new replica beside clients that write faster than it reads", "bench.catch_up"),
     "cluster_size": Benchmark("start-up time and idle cost, by number of shards", "bench.cluster_size"),
     "compaction": Benchmark("resident memory under drifting value sizes and deletions", "bench.compaction"),
     "connection_storm": Benchmark(

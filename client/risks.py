@@ -62,6 +62,7 @@ def find_risks(members: Views) -> list[Risk]:
         *(Risk(each.what, each.do) for each in crowded_databases(shards)),
         *_hidden_keys(members),
         *_lost_hits(shards),
+        *_throttled_writes(views),
         *(risk for view in views for risk in (*_backups(view), *_certificates(view), *_crossslot(view))),
     ]
 
@@ -227,6 +228,16 @@ def _lost_hits(shards: Sequence[NodeView]) -> Iterator[Risk]:
             "It evicts the wrong keys, or memory-limit keeps it below maxmemory. Check maxmemory-samples and"
             " MEMORY DOCTOR.",
         )
+
+
+def _throttled_writes(views: Sequence[NodeView]) -> Iterator[Risk]:
+    for view in views:
+        if slowest := view.info.get("repl_throttle_waits_for"):
+            yield Risk(
+                f"{view.address} slows down writes until {slowest} has caught up",
+                "This ends by itself. If it comes back, raise client-output-buffer-limit replica, or give the"
+                " reader a faster machine or link.",
+            )
 
 
 def _backups(view: NodeView) -> Iterator[Risk]:

@@ -96,7 +96,8 @@ class Client:
             self._request, kind, value = encode_command(self._read, key.name), "read", None
         elif key.kind == "register":
             self._writes += 1
-            value = (b"%d.%d" % (self._number, self._writes)).ljust(self._value_bytes, b".")
+            value_bytes = max(self._value_bytes, self._cluster.value_bytes_min)
+            value = (b"%d.%d" % (self._number, self._writes)).ljust(value_bytes, b".")
             self._request, kind = encode_command(b"SET", key.name, value), "write"
         elif key.kind == "lapsing":
             self._writes += 1

@@ -149,6 +149,8 @@ class Cluster:
         self.invalidations = Invalidations()
         self.shards = tuple(f"s{number}" for number in range(shards))
         self.failed_over = 0
+        self.value_bytes_min = 0
+        """During an overload, clients pad their values to this size."""
         self.disturbed_ms = 0
         """When a fault last began or ended."""
         self._settings = (

@@ -46,6 +46,7 @@
     restart-changed        a process restarts with its AOF off or deleted, or with an older snapshot, or none
     restart-shard          all processes of a shard die at once, and restart one by one
     slow-feed              all replication links carry so little that catching up takes time
+    overload               clients write more than slow links carry, and replicas have small buffers
     durability             CONFIG SET write-durability on all nodes
     move                   a machine returns with its disk under another address
 
@@ -94,6 +95,13 @@ BEHIND_BYTES: Final = 1_500
 POLL_MS: Final = 10
 SNAPSHOT: Final = Path("/dump.rdb")
 CHANGED: Final = ("appendonly", "write-durability")  # the parameters that faults change on single nodes
+OVERLOAD_VALUE_BYTES: Final = 2_000
+OVERLOAD_FEED_BYTES: Final = (100, 600)
+OVERLOAD_SETTINGS: Final = {
+    "repl-backlog-size": ("16384",),
+    "client-output-buffer-limit": ("replica 32kb 0 0", "replica 64kb 0 0"),
+    "repl-throttling-enabled": ("yes", "yes", "yes", "no"),
+}
 FAREWELL_MS: Final = 2 * GossipConfig().gossip_interval_ms
 
 
@@ -137,6 +145,8 @@ class Faults:
         if any(fault.kind in ("restart-changed", "durability") for fault in self._faults):
             for process in self._cluster.processes():
                 self._cluster.reset_parameters(process, CHANGED)
+        if self._cluster.value_bytes_min:
+            self._end_overload()
         self._resharding.mend()
 
     def _plan(self, fault: Fault) -> None:
@@ -618,6 +628,21 @@ class Faults:
         self._limit_feeds(self._rng.randint(*FEED_BYTES))
         self._until(fault, partial(self._limit_feeds, 0))
 
+    def _overload(self, fault: Fault, _target: Machine) -> None:
+        values = {name: self._rng.choice(choices) for name, choices in OVERLOAD_SETTINGS.items()}
+        self._events.trace(f"clients overload the replicas, with {values}")
+        self._cluster.value_bytes_min = OVERLOAD_VALUE_BYTES
+        self._limit_feeds(self._rng.randint(*OVERLOAD_FEED_BYTES))
+        for process in self._cluster.processes():
+            process.at_once(partial(process.configure, values))
+        self._until(fault, self._end_overload)
+
+    def _end_overload(self) -> None:
+        self._cluster.value_bytes_min = 0
+        self._limit_feeds(0)
+        for process in self._cluster.processes():
+            process.at_once(partial(self._cluster.reset_parameters, process, tuple(OVERLOAD_SETTINGS)))
+
     def _limit_feeds(self, feed_bytes: int) -> None:
         for machine in self._cluster.machines:
             machine.feed_bytes = feed_bytes
@@ -813,6 +838,7 @@ BEGIN: Final[Mapping[str, Callable[[Faults, Fault, Machine], None]]] = {
     "restart-changed": Faults._restart_changed,
     "restart-shard": Faults._restart_shard,
     "slow-feed": Faults._slow_feed,
+    "overload": Faults._overload,
     "durability": Faults._durability,
     **dict.fromkeys(OPERATIONS, Faults._operate),
 }

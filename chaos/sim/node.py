@@ -313,6 +313,9 @@ class Node:
         self.link: Session | None = None
         self.lease_check_ms = 0
         self.on_lease_check: Callable[[], None] | None = None
+        self.stream_check_offset = 0
+        self.on_stream_check: Callable[[], None] | None = None
+        self.throttled = False
         self._ends: dict[int, End] = {}
         self._sent: dict[int, int] = {}  # the stream offset sent to each replica, by session id
         self._fed_ms: dict[int, int] = {}  # when each replica was last fed, while that is slow
@@ -345,6 +348,7 @@ class Node:
             new_id=lambda: "a" * 40 if "same-history" in process.bugs else f"{rng.getrandbits(160):040x}",
         )
         self.replication.feeder.retransmissions = lambda session: self._ends[session.id].retransmissions
+        self.replication.feeder.fed_offset = lambda session: self._sent.get(session.id, session.feed_offset)
         jobs = self.jobs = SimulatedJobs(self._later, process.dial)
         refusals = WriteRefusals(self.engine)
         planted = {"hold-nobody": _Hasty, "serve-unheard": _Unheard}
@@ -710,6 +714,9 @@ class Node:
                 at = self._sent[session.id] = at + len(data)
             oldest = at if oldest is None else min(oldest, at)
         effects.keep_for_feeds(oldest)
+        if 0 < self.stream_check_offset <= effects.offset and self.on_stream_check is not None:
+            self.stream_check_offset = 0
+            self.on_stream_check()
 
     def _feed_bytes(self, session: Session) -> int:
         """How much of the stream this replica may get now."""

@@ -74,7 +74,8 @@ class LedgerClient(Client):
             kind, self._request = "delete", encode_command(b"DEL", key.name)
         else:
             self._writes += 1
-            value = (b"%d.%d" % (self._number, self._writes)).ljust(self._value_bytes, b".")
+            value_bytes = max(self._value_bytes, self._cluster.value_bytes_min)
+            value = (b"%d.%d" % (self._number, self._writes)).ljust(value_bytes, b".")
             kind, self._request = "write", encode_command(b"SET", key.name, value)
         self._operation = Operation(kind, value, 0, PENDING)
         self._first_asked_ms = self._events.now_ms

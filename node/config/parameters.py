@@ -406,6 +406,12 @@ REPLICATION_PARAMETERS = (
         " recognized without it), and streams with idempotency data need `8.6`.",
     ),
     Parameter(
+        "repl-throttling-enabled", _YES_NO, True,
+        doc="Slows down writing clients while a replica, or the target of a slot move, makes progress but has"
+        " filled half of `client-output-buffer-limit replica`. With `no`, it is dropped at the limit and"
+        " starts again. Valkey's default is `no`.",
+    ),
+    Parameter(
         "repl-timeout", Integer(1), 60, unit="s",
         doc="A replication link times out after this long without traffic.",
     ),

@@ -277,6 +277,12 @@ def _add_field(out: Exposition, name: str, value: str) -> None:
     elif name == "grapevine_crossslot_errors":
         text = "Requests that the proxy refused for keys in several slots."
         out.add("grapevine_crossslot_errors_total", value, "counter", text=text)
+    elif name == "repl_throttle_active":
+        text = "Whether writers have waited for a replica or a slot move within the last second."
+        out.add("grapevine_repl_throttle_active", value, text=text)
+    elif name == "repl_throttle_waited_ms":
+        text = "Time for which writers have waited for replicas and slot moves."
+        out.add("grapevine_repl_throttle_seconds_total", int(value) / 1000, "counter", text=text)
     elif name.startswith("mem_account_"):
         text = "Memory of this process, by account."
         out.add("grapevine_memory_account_bytes", value, text=text, account=name.removeprefix("mem_account_"))

@@ -12,6 +12,7 @@ from typing import Final, Protocol
 from weakref import WeakSet
 
 from node.databases import snapshot_facts
+from node.engine.commands.slot_writer import SlotWriter
 from node.engine.data.accounts import waiting_bytes
 from node.engine.data.rdb import CLUSTER_DATABASES, SLOTS_ARRIVING, VERSION_ANY, SnapshotError, SnapshotWriter
 from node.engine.requests.engine import Engine
@@ -129,6 +130,8 @@ class Paced:
     @property
     def waiting_bytes(self) -> int:
         """The bytes of entries that were encoded early because clients changed them."""
+        if isinstance(self._writer, SlotWriter):
+            return self._writer.waiting_bytes
         return waiting_bytes(self._writer) if isinstance(self._writer, SnapshotWriter) else 0
 
     def abandon(self, reason: str) -> None:

@@ -13,7 +13,8 @@ disconnected before it would receive the first use, and gets the reason whenever
 
 The backlog is a ring. While a replica is in a full sync or reads slowly, the ring grows up to the window (256
 MiB), so that no needed byte is overwritten. This module shrinks it again. A replica that falls behind by more
-than the window is dropped, so replicas cannot exhaust a primary's memory.
+than the window is dropped, so replicas cannot exhaust a primary's memory. While it makes progress, writers
+are slowed down before that happens (write_throttle.py).
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ import logging
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
+from operator import attrgetter
 from typing import TYPE_CHECKING, NoReturn, Protocol
 
 from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms, on_beat
@@ -50,6 +52,7 @@ from node.replication.replicator import STREAM_DATABASE
 from node.replication.settings import ReplicationSettings
 from node.replication.source import Replica, ReplicaAction, ReplicaEvent, Source, SyncStage
 from node.replication.tcp_health import tcp_retransmissions
+from node.replication.write_throttle import Lag
 from node.slots.replica_databases import ReplicaDatabases
 
 if TYPE_CHECKING:
@@ -80,6 +83,9 @@ class Sessions(Protocol):
     sessions: dict[int, Session]
     lease_check_ms: int  # the first turn after this time calls `on_lease_check`; 0: never
     on_lease_check: Callable[[], None] | None
+    stream_check_offset: int  # the turn that takes the stream this far calls `on_stream_check`; 0: none
+    on_stream_check: Callable[[], None] | None
+    throttled: bool  # writers wait for a replica, and will go on soon
 
     def close(self, session: Session, reason: str = "") -> None:
         """Closes a connection now and discards its unsent output."""
@@ -139,6 +145,8 @@ class Feeder:
         listener: receives the replicas' events.
         spool: sends snapshots that start with their length. If None, replicas that need that are refused.
         retransmissions: returns the kernel's retransmission count for a connection; see tcp_health.py.
+        fed_offset: returns how far a replica's connection has taken the stream.
+        on_new_reader: called when a replica has resumed the stream.
     """
 
     def __init__(
@@ -157,6 +165,8 @@ class Feeder:
         self.databases = ReplicaDatabases(engine, pump)
         self.spool: Spool | None = None
         self.retransmissions: Callable[[Session], int] = tcp_retransmissions
+        self.fed_offset: Callable[[Session], int] = attrgetter("feed_offset")
+        self.on_new_reader: Callable[[], None] = lambda: None
         self.full_sync_count = 0
         self.partial_sync_count = 0
         self.refused_partial_count = 0
@@ -402,6 +412,27 @@ class Feeder:
             self._drop(session.id, ReplicaEvent.SILENT, "it is silent, and packets to it stay unconfirmed")
         return next_beat_ms(now_ms, IDLE_BEAT_MS)
 
+    def lags(self) -> dict[object, Lag]:
+        """How far each replica is behind, by its session id. A tool that only wants a snapshot is none."""
+        lags: dict[object, Lag] = {}
+        offset, sending = self._engine.effects.offset, self._round
+        for replica in self.source.attached():
+            session = self._pump.sessions.get(replica.session_id)
+            if session is None or replica.rdb_only or replica.stage is SyncStage.WAITING:
+                continue
+            name = f"replica {replica.address}:{replica.port}"
+            if replica.stage is SyncStage.ONLINE:
+                fed_offset = self.fed_offset(session)
+                lags[session.id] = Lag(name, offset - fed_offset, fed_offset)
+                continue
+            buffered_bytes, copied = offset - replica.offset, 1.0
+            if sending is not None and replica in sending.taking:
+                # The old values of changed keys have a buffer of their own, with the same limit.
+                buffered_bytes = max(buffered_bytes, sending.snapshot.waiting_bytes)
+                copied = sending.snapshot.progress
+            lags[session.id] = Lag(name, buffered_bytes, session.input_bytes + session.output_bytes, copied)
+        return lags
+
     def is_drained(self, offset: int, member_id: str, *, on_disk: bool = False) -> bool:
         """Whether the replica `member_id` has acknowledged up to `offset`.
 
@@ -482,6 +513,7 @@ class Feeder:
         if replica.epoch >= 0 and decision.offset < replica.proof_offset:
             self.ask_offsets()  # so that it reports as soon as it has caught up
         self.listener.replica_online()
+        self.on_new_reader()
         self.partial_sync_count += 1
         log.info("replica %s resumes from offset %d", session.address, decision.offset)
         return NO_REPLY

@@ -42,6 +42,7 @@ from node.replication.replicator import Replicator, Wire
 from node.replication.report import info_fields
 from node.replication.settings import ReplicationSettings
 from node.replication.standalone_failover import FailoverEvent, FailoverStep, Phase, StandaloneFailover
+from node.replication.throttling import Throttling
 from node.slots.databases import used_databases
 
 log = logging.getLogger("grapevine.replication")
@@ -59,6 +60,7 @@ class ReplicationManager:
         copy: what our data holds.
         history: the replication id of our stream.
         feeder: serves the replicas attached to us.
+        throttling: slows down writers for replicas and slot moves that lag.
         replicator: replicates from our primary.
         port: our client port, which our primary shows in INFO.
         member_id, shard_id, epoch: our identity in handshakes with Grapevine nodes, set by `identify`; '' and
@@ -136,6 +138,7 @@ class ReplicationManager:
             lambda: self.replicator.stream_database,
         )
         self.feeder.is_replica = lambda: self.is_replica or self.loading
+        self.throttling = Throttling(engine, pump, self.feeder, lambda: self.settings, clock_ms, self._wake)
         self._link = link
         self._window_bytes_max = 0
         self._second_copy_fits, self._second_copy_failed = True, False
@@ -146,6 +149,7 @@ class ReplicationManager:
             "repl-ping-replica-period",
             "client-output-buffer-limit",
             "repl-assumed-version",
+            "repl-throttling-enabled",
             "masteruser",
             "masterauth",
         ):
@@ -571,6 +575,8 @@ class ReplicationManager:
         rest_ms = self.feeder.advance()
         if rest_ms is not None:
             due_ms = min(due_ms, now_ms + rest_ms)
+        if (poll_ms := self.throttling.check(now_ms)) is not None:
+            due_ms = min(due_ms, poll_ms)
         link_due_ms = self.replicator.tick(now_ms)
         self.copy.advance(self.offset)
         if self.copy.is_catching_up:
@@ -786,6 +792,7 @@ class ReplicationManager:
         self._link.settings = self.settings
         self._engine.effects.limit_growth(self.settings.window_bytes)
         self.feeder.check_ring()
+        self.pump.stream_check_offset = 1  # the next turn decides by the new limit
 
 
 def _settings_of(config: Config, window_bytes_max: int = 0) -> ReplicationSettings:
@@ -804,4 +811,5 @@ def _settings_of(config: Config, window_bytes_max: int = 0) -> ReplicationSettin
         assumed_rdb_version={"7.2": 11, "7.4": 12, "8.6": 13}[config.text("repl-assumed-version")],
         backlog_bytes=backlog_bytes,
         window_bytes=max(backlog_bytes, min(limit_bytes, window_bytes_max or limit_bytes)),
+        throttles=config.flag("repl-throttling-enabled"),
     )

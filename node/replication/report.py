@@ -39,6 +39,13 @@ def info_fields(manager: ReplicationManager, now_ms: int) -> Iterator[tuple[str,
     yield "repl_backlog_size", manager.settings.backlog_bytes
     yield "repl_backlog_first_byte_offset", 0 if ring is None else ring.start + 1
     yield "repl_backlog_histlen", 0 if ring is None else ring.end - ring.start
+    throttle = manager.throttling.throttle
+    slowest = throttle.waits_for(now_ms)
+    yield "repl_throttle_active", int(bool(slowest))
+    if slowest:
+        yield "repl_throttle_waits_for", slowest
+    yield "repl_throttle_activation_events", throttle.activation_count
+    yield "repl_throttle_waited_ms", throttle.waited_ms
 
 
 def sync_fields(manager: ReplicationManager) -> Iterator[tuple[str, object]]:
@@ -50,8 +57,9 @@ def sync_fields(manager: ReplicationManager) -> Iterator[tuple[str, object]]:
 
 
 def reset_syncs(manager: ReplicationManager) -> None:
-    """CONFIG RESETSTAT: counts the syncs from zero."""
-    feeder = manager.feeder
+    """CONFIG RESETSTAT: counts the syncs and the throttling from zero."""
+    feeder, throttle = manager.feeder, manager.throttling.throttle
+    throttle.activation_count = throttle.waited_ms = 0
     feeder.full_sync_count = feeder.partial_sync_count = feeder.refused_partial_count = 0
 
 

@@ -13,12 +13,15 @@ shard's primary may give slots away. A successor that finds `giving` set asks th
 before it serves those slots (slot_migrations.py). So it never acknowledges a write to a slot that has already
 left.
 
-Other slots are never held. Several migrations may send snapshots at once, but only one is decided at a time.
+Other slots are never held. But if clients change the slots faster than the target reads, all writers are
+slowed down (node/replication/write_throttle.py). Several migrations may send snapshots at once, but only one
+is decided at a time.
 """
 
 from __future__ import annotations
 
 import logging
+from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
@@ -31,6 +34,7 @@ from node.engine.data.snapshot import SnapshotBusy
 from node.engine.requests.reply import CommandError
 from node.engine.requests.slot_changes import SlotChanges
 from node.halting import recent_halt_ms
+from node.replication.write_throttle import Lag
 from node.shard_state import sent_with_slots
 from node.slots.databases import spread_count
 from node.slots.move_rules import may_export, too_old
@@ -111,8 +115,9 @@ class SlotExport:
         self._changes = SlotChanges(node.engine.registry, self._slots, node.engine.keyspace.shown_count)
         self._offset = 0
         self._breaks = 0
-        self._waiting: list[bytes] = []
+        self._waiting: deque[bytes] = deque()
         self.remaining_bytes = 0
+        self._sent_bytes = 0
         self._sent_state: dict[bytes, frozenset[bytes]] = {}  # the non-key state sent so far, by kind
 
     @property
@@ -236,6 +241,7 @@ class SlotExport:
         answer = await self._send_request(b"DATA", data)
         if not answer.startswith(b"+"):
             raise MigrationAborted(f"the target refuses: {_text(answer)}")
+        self._sent_bytes += len(data)
 
     # -- while clients are served
 
@@ -253,6 +259,8 @@ class SlotExport:
         effects.reselect()
         self._offset, self._breaks = effects.offset, effects.breaks
         self._keep_stream()
+        node.replication.throttling.moves[self] = self._lag
+        node.replication.throttling.review()
         pieces: list[bytes] = []
         more = True
         while more:
@@ -282,38 +290,58 @@ class SlotExport:
         feeder.kept_for[self] = self._offset
         feeder.check_ring()
 
-    def _collect(self) -> None:
-        """Queues the changes to the slots that the replication stream has recorded since the last call."""
-        effects = self._node.engine.effects
-        while self._offset < effects.offset or self._breaks != effects.breaks:
-            data = effects.read(self._offset, READ_BYTES) if self._breaks == effects.breaks else None
-            if data is None:
-                raise MigrationAborted("the stream of changes does not go on from where it was; try again")
+    def _lag(self) -> Lag:
+        assert self._snapshot is not None
+        self._read_stream()  # only the changes to our slots count
+        return Lag(
+            f"the slot move to {self.target_id}",
+            max(self.remaining_bytes, self._snapshot.waiting_bytes),
+            self._sent_bytes,
+            self._snapshot.progress if self.state == "snapshotting" else None,
+            must_finish=True,
+        )
+
+    def _read_stream(self) -> None:
+        """Queues the changes to the slots that the replication stream has recorded, up to the limit."""
+        effects, limit_bytes = self._node.engine.effects, self._node.replication.settings.window_bytes
+        while self._breaks == effects.breaks and self.remaining_bytes <= limit_bytes:
+            if not (data := effects.read(self._offset, READ_BYTES)):
+                break
             self._offset += len(data)
             found = self._changes.take(data)
             if found:
                 self._waiting.append(found)
                 self.remaining_bytes += len(found)
-        if self._changes.cleared:
-            raise MigrationAborted("all keys were deleted meanwhile (FLUSHALL); try again")
+        self._keep_stream()
+
+    def _collect(self) -> None:
+        """Queues all changes to the slots so far, or raises MigrationAborted."""
+        effects = self._node.engine.effects
+        self._read_stream()
         if self.remaining_bytes > self._node.replication.settings.window_bytes:
             raise MigrationAborted(
                 f"clients changed {self.remaining_bytes} bytes in the slots before the target had them"
                 " (its limit is that of client-output-buffer-limit replica)"
             )
-        self._keep_stream()
+        if self._offset != effects.offset or self._breaks != effects.breaks:
+            raise MigrationAborted("the stream of changes does not go on from where it was; try again")
+        if self._changes.cleared:
+            raise MigrationAborted("all keys were deleted meanwhile (FLUSHALL); try again")
 
     async def _send_changes(self) -> None:
-        while self._waiting:
-            pieces: list[bytes] = []
-            while self._waiting and sum(map(len, pieces)) < PIECE_BYTES:
-                pieces.append(self._waiting.pop(0))
-            data = b"".join(pieces)
-            await self._send(data)
+        """Sends the changes that are queued now. `_lag` may queue more meanwhile."""
+        due_bytes = self.remaining_bytes
+        while due_bytes > 0:
+            data = bytearray()
+            while self._waiting and len(data) < PIECE_BYTES:
+                data += self._waiting.popleft()
+            await self._send(bytes(data))
             self.remaining_bytes -= len(data)
+            due_bytes -= len(data)
 
     async def _catch_up(self) -> None:
         self._enter("streaming")
+        self._node.replication.throttling.review()
         for _ in range(ROUNDS_MAX):
             self._check()
             self._collect()
@@ -332,6 +360,7 @@ class SlotExport:
             self._collect()
             await self._send_changes()
         self.has_turn = True
+        del node.replication.throttling.moves[self]  # the target reads nothing during the votes
         self._check()
         if problem := too_old(node.topology, node.id, self.target_id):  # an older member has joined since
             raise MigrationAborted(problem)
@@ -409,6 +438,7 @@ class SlotExport:
     def _forget(self) -> None:
         feeder = self._node.replication.feeder
         feeder.kept_for.pop(self, None)
+        self._node.replication.throttling.moves.pop(self, None)
         feeder.check_ring()
         if self._snapshot is not None:
             self._snapshot.close()

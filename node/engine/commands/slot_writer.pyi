@@ -25,6 +25,10 @@ class SlotWriter:
         """Whether the last step ended because values are still being read from the tiering file."""
 
     @property
+    def waiting_bytes(self) -> int:
+        """The output that waits for `take`."""
+
+    @property
     def entry_count(self) -> int:
         """Entries written so far."""
 

@@ -297,6 +297,10 @@ cdef class SlotWriter:
         return self._snapshot.waits_for_disk
 
     @property
+    def waiting_bytes(self):
+        return self._sink.out.used_bytes
+
+    @property
     def entry_count(self):
         return self._snapshot.delivered
 

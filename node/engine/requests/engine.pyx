@@ -42,6 +42,10 @@ cdef enum:
 # or a member's handover of slots, a shutdown, and the start of a backup. PAUSED_BY_FAILOVER is the index of the first.
 PAUSE_OWNERS_BY_NAME = ("leadership", "client", "failover", "shutdown", "backup")
 
+# Throttled writers share the pause of a shutdown, which also holds only writes, and always has a later end than this.
+cdef int THROTTLE_OWNER = PAUSE_OWNERS_BY_NAME.index("shutdown")
+cdef int64_t THROTTLED_UNTIL_MS = <int64_t> 1 << 61
+
 
 # In import mode and during a pause, the data set must not change by itself: expired keys are hidden, and none is evicted.
 cdef void _update_keeping(Engine engine) noexcept:
@@ -303,6 +307,13 @@ cdef class Engine:
         self.pauses[PAUSE_OWNERS_BY_NAME.index(owner)].until_ms = INT64_MIN
         self.review_pauses()
 
+    def throttle(self, bint holds):
+        """Begins or ends a short pause of writes, which lets a replica catch up. Other pauses continue."""
+        if holds:
+            self.pause(THROTTLED_UNTIL_MS, False, "shutdown")
+        elif self.pauses[THROTTLE_OWNER].until_ms == THROTTLED_UNTIL_MS:
+            self.unpause("shutdown")
+
     cdef int review_pauses(self) noexcept:
         """Clears the expired pauses, and returns the current PAUSE_* mode."""
         cdef int owner
@@ -326,7 +337,13 @@ cdef class Engine:
 
     @property
     def paused(self):
-        return self.review_pauses() != PAUSE_NONE
+        """Whether a pause requires that the data stays as it is. `throttle` does not."""
+        cdef int owner
+        self.review_pauses()
+        for owner in range(PAUSE_OWNERS):
+            if self.pauses[owner].mode != PAUSE_NONE and self.pauses[owner].until_ms != THROTTLED_UNTIL_MS:
+                return True
+        return False
 
     @property
     def monotonic_now_ms(self):

@@ -15,9 +15,9 @@ from libc.string cimport memset
 from node.engine.memory.buf cimport buf_append, buf_free, buf_reserve
 from node.engine.memory.checkpoints cimport progress
 from node.engine.requests.resp cimport parser_wanted_bytes
-from node.engine.requests.session cimport Session, waits_briefly
+from node.engine.requests.session cimport Session
 from node.engine.sockets.channels cimport is_channel, socket_receive
-from node.engine.sockets.outflow cimport why_broken
+from node.engine.sockets.outflow cimport goes_on_soon, why_broken
 from node.engine.sockets.poller cimport EPOLLIN
 from node.engine.sockets.ticks cimport CLOCK_BOOTTIME, clock_us, processor_ticks
 from node.engine.sockets.tls cimport TLS_RECORD_BYTES, tls_receive, tls_unread
@@ -62,7 +62,7 @@ cdef int _continue_steps(Inflow inflow, Session session) except -1:
 # No event announces input that is buffered in OpenSSL. Its deferred one is dropped while the session's input is paused.
 # Returns whether the pause has ended. The socket must then be read at once: its event might only come in the next halt.
 cdef bint _resume_input(Inflow inflow, Session session) except -1:
-    cdef bint resumes = session.input_paused and not waits_briefly(session)
+    cdef bint resumes = session.input_paused and not goes_on_soon(inflow, session)
     if resumes:
         session.input_paused = False
         inflow._want(session, session.interest | EPOLLIN)
@@ -189,7 +189,7 @@ cdef class Inflow(Outflow):
             return self._defer(session, EPOLLIN) if session.tls != NULL and tls_unread(session.tls) else 0
         if progress.halted and (session.parser.arriving != NULL or session.waiting_bytes() >= READ_BYTES):
             session.wait_for_halt()
-        if session.waits_for_halt or (waits_briefly(session) and session.waiting_bytes() >= READ_BYTES):
+        if session.waits_for_halt or (goes_on_soon(self, session) and session.waiting_bytes() >= READ_BYTES):
             session.input_paused = True
             return self._want(session, session.interest)
         self._begin_slice(session)
@@ -275,7 +275,7 @@ cdef class Inflow(Outflow):
         Returns False if no replies are pending. A blocked client is dropped, because we cannot tell whether it still reads."""
         if session.is_replica or session.apply_stream:
             return False
-        if session.out.used_bytes == session.out_sent and not session.in_ready and not session.more and not waits_briefly(session):
+        if session.out.used_bytes == session.out_sent and not (session.in_ready or session.more or goes_on_soon(self, session)):
             return False
         self._leaving.add(session)
         self._want(session, session.interest)

@@ -3,7 +3,7 @@ from libc.stdint cimport int64_t
 
 from node.engine.memory.buf cimport Buf
 from node.engine.sockets.connections cimport Connections
-from node.engine.requests.session cimport Session
+from node.engine.requests.session cimport Session, waits_briefly
 
 
 cdef enum:
@@ -31,6 +31,8 @@ cdef class Outflow(Connections):
     cdef int _spare_count
     cdef int64_t _next_warning_ms  # the earliest time for the next warning about a client over a buffer limit
     cdef int64_t _skipped_warnings
+    cdef public bint throttled  # writers wait for a replica (node/replication/throttling.py)
+    cdef dict _waiting_writers  # the sessions that stalled while `throttled`, as keys, the longest waiting first
 
     cdef int _lend(self, Session session) noexcept
     cdef int _take_back(self, Session session) noexcept
@@ -52,3 +54,8 @@ cdef class Outflow(Connections):
     cdef int _compact(self, Session session) except -1
     cdef int _send_feeds(self) except -1
     cdef int _send_feed(self, Session session) except -1
+
+
+# Whether the session's next command waits, but not for long. Its further input stays in the socket, and survives its end.
+cdef inline bint goes_on_soon(Outflow outflow, Session session) noexcept:
+    return waits_briefly(session) or (session.stalled and outflow.throttled)

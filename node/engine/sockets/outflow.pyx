@@ -26,7 +26,7 @@ from node.engine.sockets.census cimport session_bytes
 from node.engine.sockets.channels cimport channel_send, is_channel, socket_send
 from node.engine.sockets.poller cimport EPOLLIN, EPOLLOUT
 from node.engine.requests.replies cimport GATHERED
-from node.engine.requests.session cimport OUTPUT_PAUSE_BYTES, Session, waits_briefly
+from node.engine.requests.session cimport OUTPUT_PAUSE_BYTES, Session
 from node.engine.memory.span cimport Span, span_bytes
 from node.engine.sockets.tls cimport EPROTO, TLS_RECORD_BYTES, tls_problem, tls_send, tls_send_pieces
 
@@ -108,6 +108,7 @@ cdef inline bint _worth_compacting(Session session) noexcept:
 cdef class Outflow(Connections):
     def __cinit__(self):
         self._share_bytes = SEND_BYTES_MIN
+        self._waiting_writers = {}
 
     def __dealloc__(self):
         cdef int index
@@ -143,6 +144,8 @@ cdef class Outflow(Connections):
         if session.fd < 0:
             return 0
         self.census.note(session)
+        if self.throttled and session.stalled:
+            self._waiting_writers[session] = None
         if (
             session.out.used_bytes > session.out_sent
             or session.closing
@@ -248,7 +251,7 @@ cdef class Outflow(Connections):
         if session.on_drained is not None:
             session.on_drained(session)
         self._go_on(session)
-        if self._leaving and session in self._leaving and not session.in_ready and not waits_briefly(session):
+        if self._leaving and session in self._leaving and not session.in_ready and not goes_on_soon(self, session):
             self.close(session, "closed by the client")
         return 0
 

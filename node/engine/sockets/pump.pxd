@@ -16,6 +16,8 @@ cdef class Pump(Inflow):
     cdef public Session link  # the link to our primary, which is notified of our AOF's progress; or None
     cdef public int64_t lease_check_ms  # the first turn from then on calls on_lease_check before it executes anything; 0: never
     cdef public object on_lease_check  # callable(); may pause clients and move engine.lease_until_ms
+    cdef public uint64_t stream_check_offset  # the turn that takes the stream this far calls on_stream_check at its end; 0: none
+    cdef public object on_stream_check  # callable(); may pause or resume clients
     cdef public object on_certificate  # callable(session, DER bytes), before a TLS client's first command; None: no need
     cdef readonly Tunnels tunnels
     cdef uint64_t _turn_number

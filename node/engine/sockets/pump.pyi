@@ -39,6 +39,9 @@ class Pump:
     protected_mode: bool
     lease_check_ms: int
     on_lease_check: Callable[[], None] | None
+    stream_check_offset: int
+    on_stream_check: Callable[[], None] | None
+    throttled: bool
     on_certificate: Callable[[Session, bytes], None] | None
     def __init__(self, engine: Engine, *, max_clients: int = 10000) -> None: ...
     def fileno(self) -> int: ...

@@ -119,6 +119,16 @@ cdef inline int64_t _unread_ms(Engine engine, Session session) noexcept:
     return engine.last_halt_ms if engine.halt_ended_ms > session.active_ms else 0
 
 
+# Throttled writers go first, in the order in which they stalled. The next pause may begin before all of them have run.
+cdef int _resume_in_turn(Pump pump) except -1:
+    cdef Session session
+    waiting, pump._waiting_writers = pump._waiting_writers, {}
+    for session in [*waiting, *pump.sessions.values()]:
+        if session.stalled and session.fd >= 0:
+            session.resume()
+    return 0
+
+
 # Sockets and channels take turns at being first.
 cdef bint _next_newcomer(Pump pump, epoll_event *event) except -1:
     if pump._turn_number & 1:
@@ -399,6 +409,9 @@ cdef class Pump(Inflow):
             if engine.monotonic_ms >= self._catch_up_until_ms or not (self._ready or self._deferred or count == EVENTS_PER_TURN):
                 self._catch_up_until_ms = 0
         _send_all(self)
+        if 0 < self.stream_check_offset <= engine.effects.offset:
+            self.stream_check_offset = 0
+            self.on_stream_check()
         if self._over_limit:
             self._limit_input()
         if self._weighs:
@@ -554,10 +567,7 @@ cdef class Pump(Inflow):
 
     def resume_stalled(self):
         """Resumes the stalled clients after a pause, without waiting for the next `tick`."""
-        cdef Session session
-        for session in list(self.sessions.values()):
-            if session.stalled:
-                session.resume()
+        _resume_in_turn(self)
         if self.engine.waiters.due:
             self.interrupt()
 
@@ -584,9 +594,9 @@ cdef class Pump(Inflow):
             if self.engine.monotonic_ms - max(session.created_ms, self._behind_ms) > self.handshake_ms:
                 self.close(session, "it began no TLS connection in time")
         idle_ms = <int64_t> (self.idle_timeout_s * 1000)
+        if eased:
+            _resume_in_turn(self)
         for session in list(self.sessions.values()):
-            if session.stalled and eased:
-                session.resume()
             if (
                 idle_ms > 0
                 and self.engine.monotonic_ms - session.active_ms > idle_ms + _unread_ms(self.engine, session)

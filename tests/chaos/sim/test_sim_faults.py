@@ -200,6 +200,7 @@ EFFECTS: Mapping[str, Callable[[Scene], bool]] = {
     "restart-changed": lambda scene: any(machine.overrides for machine in scene.cluster.machines),
     "restart-shard": lambda scene: scene.down() == 2,
     "slow-feed": lambda scene: any(machine.feed_bytes for machine in scene.cluster.machines),
+    "overload": lambda scene: scene.cluster.value_bytes_min > 0,
     "durability": lambda scene: any(
         each.node.cluster.election.shard.quorum for each in scene.cluster.processes()
     ),

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import os
+import select
 import signal
 import socket
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -223,3 +226,60 @@ def test_a_shutdown_that_waits_for_a_replica_can_be_aborted(tmp_path: Path, begi
         assert primary.process.wait(60) == 0
         assert (primary.directory / "dump.rdb").exists(), "the aborted NOSAVE does not count"
         assert replica.client.get("k") == b"1"
+
+
+@contextmanager
+def slow_link(port: int, gaps_s: list[float]) -> Iterator[int]:
+    """A port that carries one connection to `port`, with at most 16 MB a second on the way back.
+
+    `gaps_s` gets the time that each piece took.
+    """
+
+    def carry(listener: socket.socket) -> None:
+        with suppress(OSError), listener.accept()[0] as near, socket.socket() as far:
+            far.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 17)
+            far.connect(("127.0.0.1", port))
+            while not ended.is_set():
+                began_s = time.monotonic()
+                for ready in select.select([near, far], [], [], 0.01)[0]:
+                    (far if ready is near else near).sendall(ready.recv(1 << 16))
+                time.sleep(0.004)  # the speed of the link
+                gaps_s.append(time.monotonic() - began_s)
+
+    ended = threading.Event()
+    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as pool:
+        listener.settimeout(20)
+        carrying = pool.submit(carry, listener)
+        try:
+            yield listener.getsockname()[1]
+        finally:
+            ended.set()
+    carrying.result()
+
+
+def syncs_beside_a_bulk_load(directory: Path, attempt: int) -> bool:
+    """False if this machine has stopped the link for so long that the replica looked frozen."""
+    gaps_s: list[float] = []
+    with processes(directory, f"primary{attempt}", f"replica{attempt}") as (primary, replica):
+        fill(primary, 2_000, 10_000)
+        primary.client.config_set("client-output-buffer-limit", "replica 16mb 0 0")
+
+        def dropped() -> bool:
+            return bool(primary.client.info("stats")["client_output_buffer_limit_disconnections"])
+
+        with slow_link(primary.port, gaps_s) as port:
+            with Writer(lambda number: primary.client.set(f"key:{number % 100}", bytes(200_000))):
+                replica.client.replicaof("127.0.0.1", str(port))
+                wait_until(lambda: dropped() or replica.info("master_link_status") == "up")
+                wait_until(lambda: dropped() or primary.info("repl_throttle_active"))
+            if dropped():
+                assert max(gaps_s) > 0.3, "the replica was dropped although it made progress"
+                return False
+            assert_equal(primary, replica)
+        assert primary.client.info("stats")["sync_full"] == 1
+    return True
+
+
+@pytest.mark.extended
+def test_a_replica_on_a_slow_link_gets_in_sync_beside_a_bulk_load(tmp_path: Path) -> None:
+    assert any(syncs_beside_a_bulk_load(tmp_path, attempt) for attempt in range(3))

@@ -19,8 +19,19 @@ CORES = (
     "settings",
     "source",
     "standalone_failover",
+    "write_throttle",
 )
-SHELLS = ("feeder", "replicator", "manager", "replica_of", "report", "spool", "tcp_health", "wire")
+SHELLS = (
+    "feeder",
+    "replicator",
+    "manager",
+    "replica_of",
+    "report",
+    "spool",
+    "tcp_health",
+    "throttling",
+    "wire",
+)
 TRIO = {"manager", "wire"}  # all others can be driven under virtual time
 FORBIDDEN = {"trio", "socket", "time", "select", "threading", "asyncio", "secrets", "os", "logging"}
 

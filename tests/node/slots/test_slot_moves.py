@@ -17,7 +17,7 @@ from node.engine.data.snapshot import SnapshotBusy
 from node.engine.requests.reply import CommandError
 from node.slots import slot_export
 from node.slots.slot_migrations import OTHERS_MS
-from tests.node.slots.two_shards import AFTER, BEFORE, GIVING, OTHER_SLOT, SILENCE, SLOT
+from tests.node.slots.two_shards import AFTER, BEFORE, GIVING, OTHER_SLOT, SILENCE, SLOT, Line
 from tests.support.engines import effects_since
 
 MOVE, OTHER_MOVE = ("move", ((SLOT, SLOT),), "b"), ("other", ((OTHER_SLOT, OTHER_SLOT),), "b")
@@ -351,7 +351,7 @@ async def test_a_move_gives_up_when_clients_write_faster_than_it_sends(shards, a
 
     def write():
         replication.settings = SimpleNamespace(
-            window_bytes=10, backlog_bytes=replication.settings.backlog_bytes
+            window_bytes=10, backlog_bytes=replication.settings.backlog_bytes, throttles=False
         )
         shards.source.call("SET k old")
 
@@ -466,3 +466,30 @@ async def test_slots_that_leave_during_a_planned_failover_are_not_served_again(s
     shards.at("ACCEPT", hand_over)
     assert (await move(shards)).state == "success"
     assert source.call("SET k lost") == f"-MOVED {SLOT} b:7000"
+
+
+@pytest.mark.parametrize(("throttled", "state"), [("yes", "success"), ("no", "failed")])
+async def test_writers_wait_for_a_target_that_is_slower_than_they_are(
+    shards, autojump_clock, monkeypatch, throttled, state
+):
+    source, ask = shards.source, Line.ask
+    limits = [("client-output-buffer-limit", "replica 2mb 0 0"), ("repl-throttling-enabled", throttled)]
+    source.node.config.set_many(limits)
+
+    async def slowly(line, data, *rest):
+        await trio.sleep(0.002 + len(data) / 2e6)
+        return await ask(line, data, *rest)
+
+    monkeypatch.setattr(Line, "ask", slowly)
+    source.migrations.begin([MOVE])
+    export, acknowledged = source.migrations.history[-1], 0
+    while export.active:
+        if source.call(f"SET k {acknowledged + 1:.<20000}") == "+OK":
+            acknowledged += 1
+        source.replication.throttling.review()
+        await trio.sleep(0.002)
+    assert export.state == state
+    assert bool(source.replication.throttling.throttle.waited_ms) == (throttled == "yes")
+    await trio.sleep(1)
+    assert int((shards.target if state == "success" else source).call("GET k").rstrip(".")) == acknowledged
+    assert source.call("SET j new") == "+OK"

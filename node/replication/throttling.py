@@ -1,0 +1,79 @@
+"""Measures how far replicas and slot moves lag, and pauses writing clients as write_throttle.py decides."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from typing import Final
+
+from node.engine.requests.engine import Engine
+from node.replication.feeder import Feeder, Sessions
+from node.replication.settings import ReplicationSettings
+from node.replication.write_throttle import Lag, WriteThrottle
+
+log = logging.getLogger("grapevine.replication")
+
+POLL_INTERVAL_MS: Final = 2  # while writers wait; no event reports that a reader has taken some bytes
+LOG_INTERVAL_MS: Final = 60_000
+
+
+class Throttling:
+    """Throttles the writers of one node.
+
+    Args:
+        wake: called when `check` must run earlier than it last returned.
+
+    Attributes:
+        moves: the slot moves under way, each with the function that measures its lag.
+    """
+
+    def __init__(
+        self,
+        engine: Engine,
+        pump: Sessions,
+        feeder: Feeder,
+        settings: Callable[[], ReplicationSettings],
+        clock_ms: Callable[[], int],
+        wake: Callable[[], None],
+    ) -> None:
+        self.throttle = WriteThrottle()
+        self.moves: dict[object, Callable[[], Lag]] = {}
+        self._engine = engine
+        self._pump = pump
+        self._feeder = feeder
+        self._settings = settings
+        self._clock_ms = clock_ms
+        self._wake = wake
+        self._next_log_ms = 0
+        pump.on_stream_check = feeder.on_new_reader = self.review
+
+    def review(self) -> None:
+        """Decides at once, because the stream has grown, or the readers or their limit have changed."""
+        if self.check(self._clock_ms()) is not None:
+            self._wake()
+
+    def check(self, now_ms: int) -> int | None:
+        """Pauses or resumes the writers. Returns the next call's time; None if the pump will ask for it."""
+        settings, throttle, pump = self._settings(), self.throttle, self._pump
+        lags: dict[object, Lag] = {}
+        if settings.throttles and not self._feeder.is_replica():
+            lags = self._feeder.lags()
+            lags.update((move, measure()) for move, measure in self.moves.items())
+        held = throttle.holds
+        throttle.decide(
+            lags, limit_bytes=settings.window_bytes, offset=self._engine.effects.offset, now_ms=now_ms
+        )
+        pump.stream_check_offset, pump.throttled = throttle.check_offset, throttle.holds
+        if not throttle.holds:
+            if held:
+                self._engine.throttle(False)
+                pump.resume_stalled()
+            return None
+        self._engine.throttle(True)
+        if now_ms >= self._next_log_ms:
+            self._next_log_ms = now_ms + LOG_INTERVAL_MS
+            log.warning(
+                "slowing down writes until %s has caught up (repl-throttling-enabled)",
+                throttle.waits_for(now_ms),
+            )
+        return now_ms + POLL_INTERVAL_MS

@@ -1,0 +1,159 @@
+"""Decides when writing clients wait, so that a replica or the target of a slot move catches up. No I/O.
+
+A reader of our changes has a buffer with a limit. If clients write faster than it reads, the buffer
+overflows, the reader starts again, and fails again. So from half of the limit on, each reader gets a plan: a
+line that says how much its buffer may hold. Writers wait while a buffer is above its line.
+
+    fill  1 |
+            |            ..--''\\
+        1/2 |      .--'''       \\
+            |     /              \\
+          0 +----'----------------'---- time
+               free | snapshot | stream | free
+
+During a snapshot nothing leaves the buffer, so the line rises: the room that is left is spread over the rest
+of the snapshot. A part of that room is given out by time, because a replica that loads a file reports no
+fraction. During the stream the line falls by half of what the reader takes. Writers then get the other half,
+and the plan ends when the reader has caught up.
+
+Two rules protect the writers. A reader that takes nothing for STALL_MS loses its plan, and is dropped at its
+limit. And no wait is longer than WAIT_MS_MAX: writers then get a turn, whatever the lines say.
+
+Rejected: a fixed level at which writers stop. They would stand still for the rest of the snapshot, and the
+replica would then stay that far behind for as long as the load lasts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Final
+
+STALL_MS: Final = 900
+WAIT_MS_MAX: Final = 500
+ACTIVE_MS: Final = 1_000  # waits that are closer together than this count as one period of throttling
+HALF_TIME_MS: Final = 10_000  # half of the room that is given out by time is gone after this long
+
+# Fractions of the buffer's limit.
+START: Final = 1 / 2
+TOP: Final = 15 / 16  # the rest is for the writes of the turn that crosses the line
+SLACK: Final = 1 / 64  # a line starts this far above the buffer
+MOVE_START: Final = 1 / 16  # the lowest start for a slot move, so that light writers never wait
+CAUGHT_UP: Final = 1 / 1024
+
+BY_TIME: Final = 1 / 3  # of the room during a snapshot
+WRITERS_SHARE: Final = 1 / 2  # of the bytes that a reader takes from the stream
+
+
+@dataclass(frozen=True, slots=True)
+class Lag:
+    """How far one reader is behind.
+
+    Attributes:
+        name: for INFO and the log.
+        buffered_bytes: what waits for it.
+        taken_bytes: a count that grows whenever it makes progress. In the stream, the bytes that it has read.
+        copied: the fraction of its snapshot that was sent, 0 to 1; None once it reads the stream.
+        must_finish: it cannot end until it has caught up, so a steady lag is not good enough (a slot move).
+    """
+
+    name: str
+    buffered_bytes: int
+    taken_bytes: int
+    copied: float | None = None
+    must_finish: bool = False
+
+
+@dataclass(slots=True)
+class _Reader:
+    taken_bytes: int
+    taken_ms: int
+    planned: Lag | None = None  # its lag when its plan began
+    planned_ms: int = 0
+
+    def room_bytes(self, lag: Lag, limit_bytes: int, now_ms: int) -> float:
+        """What writers may add before the next decision. Below 0 they must wait."""
+        if lag.taken_bytes != self.taken_bytes:
+            self.taken_bytes, self.taken_ms = lag.taken_bytes, now_ms
+        free_bytes = START * limit_bytes - lag.buffered_bytes
+        if now_ms - self.taken_ms >= STALL_MS:
+            self.planned = None
+            return max(free_bytes, SLACK * limit_bytes)
+        finishing = lag.must_finish and lag.copied is None
+        if self.planned is None and free_bytes > 0 and not finishing:
+            return free_bytes
+        if self.planned is None or (self.planned.copied is None) != (lag.copied is None):
+            self.planned, self.planned_ms = lag, now_ms
+        line_bytes = _line_bytes(self.planned, lag, limit_bytes, now_ms - self.planned_ms)
+        near_bytes = CAUGHT_UP * limit_bytes
+        if lag.copied is None and not finishing and lag.buffered_bytes <= near_bytes:
+            self.planned = None
+            return free_bytes
+        return max(line_bytes, near_bytes) - lag.buffered_bytes
+
+
+def _line_bytes(first: Lag, lag: Lag, limit_bytes: int, passed_ms: int) -> float:
+    """What the buffer may hold, by the plan that began at `first`."""
+    start_bytes = min(first.buffered_bytes + SLACK * limit_bytes, TOP * limit_bytes)
+    if first.copied is None or lag.copied is None:
+        start_bytes = max(start_bytes, MOVE_START * limit_bytes)
+        return start_bytes - (1 - WRITERS_SHARE) * (lag.taken_bytes - first.taken_bytes)
+    by_progress = (lag.copied - first.copied) / (1 - first.copied) if first.copied < 1 else 0.0
+    by_time = passed_ms / (passed_ms + HALF_TIME_MS)
+    return start_bytes + (TOP * limit_bytes - start_bytes) * ((1 - BY_TIME) * by_progress + BY_TIME * by_time)
+
+
+class WriteThrottle:
+    """The decision for one primary.
+
+    Attributes:
+        holds: whether writers wait now. The caller then repeats `decide` every few ms.
+        check_offset: while they do not, call `decide` when the stream reaches this offset; 0: no need.
+        activation_count: the periods of throttling so far.
+        waited_ms: the total time for which writers were held.
+    """
+
+    def __init__(self) -> None:
+        self.holds = False
+        self.check_offset = 0
+        self.activation_count = 0
+        self.waited_ms = 0
+        self._readers: dict[object, _Reader] = {}
+        self._slowest = ""
+        self._began_ms = 0  # of the current wait
+        self._held_ms: int | None = None  # when writers were last seen waiting
+        self._released_offset = -1
+
+    def waits_for(self, now_ms: int) -> str:
+        """The name of the reader that writers have waited for within the last second; '' if there is none."""
+        return self._slowest if self._held_ms is not None and now_ms - self._held_ms < ACTIVE_MS else ""
+
+    def decide(self, lags: Mapping[object, Lag], *, limit_bytes: int, offset: int, now_ms: int) -> None:
+        """Updates `holds` and `check_offset`.
+
+        Args:
+            lags: all readers, each under a key that stays the same while it is attached.
+            limit_bytes: the limit of each reader's buffer.
+            offset: the end of our stream.
+        """
+        self._readers = {
+            key: self._readers.get(key) or _Reader(lag.taken_bytes, now_ms) for key, lag in lags.items()
+        }
+        room_bytes, slowest = min(
+            (
+                (self._readers[key].room_bytes(lag, limit_bytes, now_ms), lag.name)
+                for key, lag in lags.items()
+            ),
+            default=(0.0, ""),
+        )
+        if self.holds:
+            assert self._held_ms is not None
+            self.waited_ms += now_ms - self._held_ms
+            self._held_ms = now_ms
+            if room_bytes >= 0 or now_ms - self._began_ms >= WAIT_MS_MAX:
+                self.holds, self._released_offset = False, offset
+        elif room_bytes < 0 and offset != self._released_offset:  # released writers must get their turn
+            self.activation_count += not self.waits_for(now_ms)
+            self.holds, self._slowest = True, slowest
+            self._began_ms = self._held_ms = now_ms
+        self.check_offset = offset + max(0, int(room_bytes)) + 1 if lags and not self.holds else 0
