@@ -46,6 +46,7 @@ def test_a_node_serves_ends_on_sigterm_and_has_its_data_again(tmp_path):
         assert client.ft("i").search("@colour:{red}").total == 1
 
 
+@pytest.mark.extended
 def test_a_cluster_with_tls_is_formed_shown_and_backed_up(tmp_path):
     with running_cluster(tmp_path / "cluster", shards=2, replicas=0) as cluster:
         with cluster.client() as client:
@@ -56,6 +57,7 @@ def test_a_cluster_with_tls_is_formed_shown_and_backed_up(tmp_path):
             assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.extended
 def test_completion_and_the_manager_load():
     assert "grapevine" in grapevine("completion", "bash").stdout
     code = "import manage.cli, manage.kubernetes.api, manage.kubernetes.pods, manage.kubernetes.tunnels"

@@ -189,6 +189,7 @@ def test_the_installed_plugin_runs_a_node(installed: Path, tmp_path: Path) -> No
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 def test_a_launcher_from_before_an_upgrade_can_start_processes(installed: Path) -> None:
     (script,) = installed.glob("lib/*/site-packages/grapevine.py")
     assert run(installed, "python", "-P", str(script), "--version").startswith("grapevine ")

@@ -166,6 +166,7 @@ def test_each_risk_is_found_once_and_the_console_shows_it(views, what):
     assert {each.do for each in risks} <= {each.do for each in advise(views, build_rows(views))}
 
 
+@pytest.mark.extended
 def test_a_view_tells_how_far_the_members_clock_is_ahead():
     with NodeAhead() as node:
         clock = trio.run(observe, Address("127.0.0.1", node.port), 30_000).clock

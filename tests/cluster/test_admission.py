@@ -15,7 +15,7 @@ from tests.cluster.local import process, raw
 from tests.support.oracle import Wire
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 PASSWORD = "secret"
 LOGIN = f"AUTH {PASSWORD}"
 

@@ -15,7 +15,7 @@ from gossip.state import STATE_FILE, decode_state, encode_state
 from tests.cluster.local import HERE, grapevine, running_cluster
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 
 @pytest.fixture(scope="module")

@@ -11,7 +11,7 @@ from tests.cluster.local import running_cluster
 from tests.support.tiering import is_cold, tiering
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 FOR_EVER_MS = 3_600_000
 SETTINGS = (
     "tiering-dir=tier", "tiering-max-bytes=64mb", "maxmemory=16mb", "router-mode=proxy", "appendonly=no",

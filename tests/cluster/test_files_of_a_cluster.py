@@ -66,6 +66,7 @@ def test_logs_are_restored_after_a_scale(tmp_path):
         assert node.call(b"MGET", *wanted) == list(wanted.values())
 
 
+@pytest.mark.extended
 def test_a_cluster_with_a_password_takes_automatic_backups(tmp_path):
     with running_cluster(tmp_path, shards=2, replicas=0) as cluster:
         window = "-".join(time.strftime("%H:%M", time.gmtime(time.time() + by_s)) for by_s in (-3600, 3600))

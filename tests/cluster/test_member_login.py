@@ -124,6 +124,7 @@ def test_a_new_cluster_outlives_the_rotation_of_the_manual(start, tmp_path: Path
     assert grapevine("down", "--dir", str(tmp_path)).returncode == 0  # the tools log in as members, too
 
 
+@pytest.mark.extended
 def test_an_existing_cluster_is_warned_and_can_get_its_own_login(start) -> None:
     cluster = start("--set", "requirepass=OLD", "--set", "masterauth=OLD")
     nodes = cluster.nodes("OLD")

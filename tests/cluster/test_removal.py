@@ -8,7 +8,7 @@ from tests.cluster.access import cli_options
 from tests.cluster.local import LocalCluster, raw
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 
 def listed(cluster: LocalCluster, port: int) -> set[str]:

@@ -18,7 +18,7 @@ from tests.cluster.slot_moves import move
 from tests.support.oracle import RedisServer
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 
 def test_redis_cli_moves_slots_while_clients_write(tmp_path: Path) -> None:

@@ -20,7 +20,7 @@ from tests.cluster.local import LocalCluster, grapevine, running_cluster, up
 from tests.support.power_switch import PowerSwitch
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 
 def test_data_is_there_after_down_and_up(tmp_path: Path) -> None:

@@ -10,7 +10,7 @@ from tests.cluster.access import connect
 from tests.cluster.local import LocalCluster
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 SPIN = "local stop = os.clock() + %s while os.clock() < stop do end return redis.call('INCR', KEYS[1])"
 

@@ -66,6 +66,7 @@ def stranger(answer: bytes | None) -> Iterator[tuple[int, threading.Semaphore]]:
             server.shutdown()
 
 
+@pytest.mark.extended
 def test_no_answer_ends_a_member(tmp_path: Path) -> None:
     port, log = free_port(), tmp_path / "log"
     with ExitStack() as stack:

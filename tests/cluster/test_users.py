@@ -16,7 +16,7 @@ from tests.cluster.group import Group, running_group
 from tests.cluster.local import grapevine, process
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 
 @pytest.fixture(scope="module")

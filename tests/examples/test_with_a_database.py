@@ -22,12 +22,11 @@ from write_through import Profiles
 
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 EXAMPLES = Path(cache.__file__).parent
 
 
-@pytest.mark.extended
 def test_cache_aside_never_shows_an_older_price(client: Client, place: str) -> None:
     products = Products(place, Cache(client))
     assert products.get(1) is None
@@ -57,7 +56,6 @@ def test_cache_aside_never_shows_an_older_price(client: Client, place: str) -> N
     assert products.queries <= queries + 1
 
 
-@pytest.mark.extended
 def test_write_through_keeps_the_newest_version(client: Client, place: str) -> None:
     profiles = Profiles(place, client)
     assert profiles.get("ada") is None
@@ -78,7 +76,6 @@ def test_write_through_keeps_the_newest_version(client: Client, place: str) -> N
     assert (kept["version"], profiles.queries) == (100, queries + 1)
 
 
-@pytest.mark.extended
 def test_write_behind_survives_a_writer_that_is_killed(client: Client, url: str, place: str) -> None:
     """Again and again, in the middle of its work."""
     rng = random.Random(1)

@@ -9,7 +9,7 @@ from redis.cluster import RedisCluster
 from tests.frameworks.python.redis_py import JOBS
 from tests.frameworks.servers import empty, serving
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 
 @pytest.fixture(

@@ -175,6 +175,7 @@ async def test_datagrams_of_a_vandal(tmp_path: Path, seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", range(5))
+@pytest.mark.extended
 async def test_frames_of_a_vandal(tmp_path: Path, seed: int) -> None:
     async with village(tmp_path) as here:
         ours = await here.started(2)

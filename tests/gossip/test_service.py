@@ -235,6 +235,7 @@ async def test_routers_learn_that_a_replica_gained_or_lost_its_copy(tmp_path: Pa
 
 
 @pytest.mark.parametrize(("count", "voters"), [(3, 3), (4, 3), (5, 5)])
+@pytest.mark.extended
 async def test_a_removed_member_is_gone_for_everybody_and_knows_it(
     tmp_path: Path, count: int, voters: int
 ) -> None:

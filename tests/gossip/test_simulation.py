@@ -67,6 +67,7 @@ def test_a_killed_member_is_dead_within_300_ms(seed: int) -> None:
 
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("size", [50, 100])
+@pytest.mark.extended
 def test_detection_with_a_tenth_of_the_packets_lost(size: int, seed: int) -> None:
     net = settled(size, seed, loss=0.1)
     began_ms = net.now_ms
@@ -77,6 +78,7 @@ def test_detection_with_a_tenth_of_the_packets_lost(size: int, seed: int) -> Non
 
 
 @pytest.mark.parametrize("seed", range(4))
+@pytest.mark.extended
 def test_pauses_of_half_a_second_kill_nobody(seed: int) -> None:
     """For a minute, every 300 ms another member stands still for 500 ms;
     some packets get lost; latency jumps.

@@ -83,6 +83,7 @@ def test_the_kustomize_resources_are_exported_from_the_chart() -> None:
 
 
 @pytest.mark.parametrize("directory", VALUES)
+@pytest.mark.extended
 def test_kustomize_and_helm_users_get_the_same_objects(directory: str, tmp_path: Path) -> None:
     shutil.copytree(MANIFESTS, tmp_path, dirs_exist_ok=True)
     zones = tmp_path / "zones/kustomization.yaml"  # `build` does not support namespaces
@@ -105,6 +106,7 @@ def test_installed_statefulsets_can_be_updated(name: str, component: str) -> Non
 
 
 @pytest.mark.parametrize("version", VERSIONS)
+@pytest.mark.extended
 def test_old_and_new_kubernetes_accept_the_objects(version: str) -> None:
     """The other architectures equal overlays, which test_manifests.py validates."""
     for item in (rendered(EVERYTHING) | rendered(*VARIANTS["manage"])).values():

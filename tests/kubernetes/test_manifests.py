@@ -57,6 +57,7 @@ def test_every_version_of_kubernetes_takes_them(directory: Path) -> None:
 
 
 @everywhere
+@pytest.mark.extended
 def test_as_many_pods_as_the_shape_needs(directory: Path) -> None:
     objects = built(directory)
     for each in of_kind(objects, "StatefulSet").values():

@@ -34,6 +34,7 @@ def by_name(objects: list[dict[str, Any]]) -> dict[tuple[str, str], dict[str, An
 @pytest.mark.slow
 @pytest.mark.skipif(shutil.which("kubectl") is None, reason="kubectl is not installed")
 @pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.extended
 def test_manifests_are_read_as_kubectl_reads_them(kind: str, tmp_path: Path) -> None:
     shutil.copytree(MANIFESTS, tmp_path / "kubernetes")
     for file in tmp_path.rglob("kustomization.yaml"):
@@ -98,6 +99,7 @@ def test_endpoints_are_names_of_services_that_lead_to_pods(driver: Driver) -> No
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 def test_generated_objects_are_valid_for_kubernetes(driver: Driver) -> None:
     create(driver, "sharded", NumNodeGroups=2, ReplicasPerNodeGroup=1)
     create(driver, "long" + "-name" * 7, NumCacheClusters=1)

@@ -223,6 +223,7 @@ ENDLESS = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ENDLESS)
+@pytest.mark.extended
 def test_an_endless_request_does_not_prevent_a_shutdown(name, tmp_path):
     options = ("--dir", str(tmp_path), "--set=appendonly=yes", "--set=busy-reply-threshold=10")
     with NodeServer(*options) as server, server.connect() as wire:

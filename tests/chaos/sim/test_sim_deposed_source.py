@@ -12,6 +12,7 @@ from node.engine.requests.session import Session
 @pytest.mark.slow
 @pytest.mark.parametrize("durability", ["quorum", "fsync"])
 @pytest.mark.parametrize("restarted", ["replica", "successor"])
+@pytest.mark.extended
 def test_it_does_not_copy_the_deposed_primary(durability, restarted, monkeypatch):
     events = Events("0")
     network = Network(events, Weather())

@@ -238,6 +238,7 @@ def test_kinds_that_need_others_have_an_effect(kind: str) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 def test_without_faults_there_are_none_of_their_effects() -> None:
     scene = Scene()
     seen: set[str] = set()

@@ -13,12 +13,14 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("seed", [1, 8])
+@pytest.mark.extended
 def test_no_invariant_breaks_under_faults(seed: int) -> None:
     outcome = run(options_of("group", seed), seed)
     assert outcome.violation == ""
     assert outcome.failovers > 0
 
 
+@pytest.mark.extended
 def test_a_primary_that_ignores_its_lease_is_found() -> None:
     content = tomllib.loads(Path(DIRECTORY / "row-07-minority.toml").read_text())
     content["cluster"] = {"shards": 1, "nodes": 3, "voters": 3}

@@ -12,6 +12,7 @@ from tests.chaos.sim.scenes import process_of
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
+@pytest.mark.extended
 def test_one_change_at_a_time(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """While one is undecided the primary asks for no other: the outcome of the first would be taken for that
     of the second, which could be decided later, unnoticed, and name a copy that lacks what came since."""

@@ -25,6 +25,7 @@ def write(machine: Machine, key: bytes, value: bytes) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("load", ["auto", "flush-before-load"])
 @pytest.mark.parametrize("seed", range(2))
+@pytest.mark.extended
 def test_the_old_copy_leads_again(seed: int, load: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Everything that was acknowledged is in the old primary, which has a tail that nobody else got, and so
     takes a full sync. What it had stays until that is complete, or there would be no copy left."""

@@ -18,6 +18,7 @@ printf '%s\\n' "${COMPREPLY[@]}"
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 def test_bash_completes_commands_options_and_parameters(tmp_path) -> None:
     made = tmp_path / "grapevine.bash"
     made.write_text(grapevine("completion", "bash").stdout)

@@ -162,6 +162,7 @@ def test_the_router_leaves_a_requested_port_to_its_endpoint() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 def test_auth_protects_a_cluster_with_a_processes_conf(tmp_path: Path) -> None:
     (tmp_path / "processes.conf").write_text("appendonly yes\n")
     port, directory = free_ports(2).start, ("--dir", str(tmp_path))

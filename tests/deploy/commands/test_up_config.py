@@ -74,6 +74,7 @@ def test_the_last_definition_of_a_user_wins_and_a_cluster_keeps_its_default() ->
 
 @pytest.mark.slow
 @pytest.mark.parametrize("default", ["on nopass ~* +@all", pytest.param("off", marks=pytest.mark.long)])
+@pytest.mark.extended
 def test_the_users_of_the_file_become_the_clusters(tmp_path: Path, default: str) -> None:
     (tmp_path / "conf").write_text(
         f"user default {default}\nuser app on >secret ~app:* +@all -module|load (%R~x* +get)\n"

@@ -99,6 +99,7 @@ def cluster(shards: int, replicas: int) -> Model:
     "shapes",
     [((3, 1), (6, 1), (2, 1)), ((1, 0), (4, 2), (3, 0)), ((6, 1), (2, 2), (6, 0)), ((2, 3), (8, 0), (1, 1))],
 )
+@pytest.mark.extended
 def test_any_shape_is_reached_from_any_other(
     shapes: tuple[tuple[int, int], ...], zones: tuple[str, ...]
 ) -> None:
@@ -136,6 +137,7 @@ def test_a_member_that_is_silent_is_waited_for() -> None:
 
 @pytest.mark.parametrize("shape", [Shape(3, 1), Shape(4, 1), Shape(2, 1), Shape(3, 0), Shape(2, 2)])
 @pytest.mark.parametrize("dead", [{7003}, {7005}, {7003, 7004}])
+@pytest.mark.extended
 def test_a_dead_replica_goes_last_when_the_others_have_the_shape(shape: Shape, dead: set[int]) -> None:
     model = cluster(3, 1)
     model.dead = dead

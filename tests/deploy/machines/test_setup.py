@@ -123,6 +123,7 @@ def test_only_a_new_cluster_gives_its_members_a_login_of_their_own(tmp_path):
         ("--dir . 10.0.0.1", "has other files"),
     ],
 )
+@pytest.mark.extended
 def test_bad_input_changes_nothing(tmp_path, capsys, words, reason):
     assert main(["setup", *HOSTS]) == 0
     before = files_of(tmp_path)

@@ -54,6 +54,7 @@ def test_no_byte_of_a_token_can_be_another() -> None:
 
 @settings(max_examples=200)
 @given(data=st.data())
+@pytest.mark.extended
 def test_whatever_strangers_say_is_refused_in_one_way(data: st.DataObject) -> None:
     """Some of the fields are theirs, or the whole of it."""
     fields = dict(parse_qsl(token().decode().partition("?")[2]))

@@ -63,6 +63,7 @@ random_sequences = settings(
 @pytest.mark.slow
 @random_sequences
 @given(commands=sequences, resp=st.sampled_from([2, 3]))
+@pytest.mark.extended
 def test_random_sequences_where_every_slot_is_ours(
     whole: tuple[RedisServer, Ours], commands: list[Command], resp: int
 ) -> None:
@@ -75,6 +76,7 @@ def test_random_sequences_where_every_slot_is_ours(
 @pytest.mark.slow
 @random_sequences
 @given(commands=sequences, resp=st.sampled_from([2, 3]))
+@pytest.mark.extended
 def test_random_sequences_where_some_slots_are_nobodys(
     partial: tuple[RedisServer, Ours], commands: list[Command], resp: int
 ) -> None:

@@ -231,6 +231,7 @@ async def test_a_replica_reports_the_durability_of_its_shard(tmp_path: Path) -> 
         assert dict(replica.cluster.shard_role.info_fields())["grapevine_write_durability"] == "quorum"
 
 
+@pytest.mark.extended
 async def test_takeover_at_a_waiting_empty_primary_begins_a_new_epoch(tmp_path: Path) -> None:
     async with members(tmp_path) as cluster:
         primary, replica = await cluster.shard(1)

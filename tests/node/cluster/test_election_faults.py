@@ -243,6 +243,7 @@ EMPTIED = test_an_emptied_replica_is_never_elected
     ("kind", "scenario", "more"),
     [(CampaignsWithAnything, EMPTIED, {}), (ServesEmptiness, SURVIVAL, {"size": 3})],
 )
+@pytest.mark.extended
 def test_planted_bug_is_found(
     kind: type[Election], scenario: Any, more: dict[str, int], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -197,6 +197,7 @@ async def test_forced_failover_needs_the_voters(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("forgotten", [False, True], ids=["elected", "reset"])
+@pytest.mark.extended
 async def test_a_forced_failover_of_which_nobody_told_in_time_changes_nothing_that_came_of_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, forgotten: bool
 ) -> None:

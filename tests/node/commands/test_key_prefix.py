@@ -33,6 +33,7 @@ def pair(redis_server: object) -> Iterator[PrefixedPair]:
 @pytest.mark.oracle
 @pytest.mark.slow
 @pytest.mark.parametrize("name", FAMILIES)
+@pytest.mark.extended
 def test_random_sequences(pair: PrefixedPair, name: str) -> None:
     for seed in range(25):
         wanted = script(FAMILIES[name], Rolled(seed), 50, 50)

@@ -216,6 +216,7 @@ def test_what_arrives_during_a_halt_stays_in_the_socket(server, client):
 
 
 @pytest.mark.parametrize("waits_in", ["socket", "pipeline", "block"])
+@pytest.mark.extended
 def test_a_request_behind_a_script_gets_the_time_after_it(server, client, waits_in):
     spin = (
         b"local stop = os.clock() + 0.3 while os.clock() < stop do end redis.call('xadd', 's', '*', 'f', 1)"
@@ -482,6 +483,7 @@ def test_an_aggregation_in_a_transaction_halts_in_its_stages(server, client):
         assert client.client_kill_filter(_id=running(client, "ft.aggregate")) == 1
 
 
+@pytest.mark.extended
 def test_an_expression_halts_within_one_row(server, client):
     client.execute_command("ft.create", "index", "schema", "t", "tag")
     client.hset("hash", "text", LONG * 20)

@@ -119,5 +119,6 @@ def test_monitor(sides: tuple[Side, Side]) -> None:
 
 
 @pytest.mark.parametrize("seed", range(12))
+@pytest.mark.extended
 def test_random_conversations(redis_server: RedisServer, seed: int) -> None:
     converse(redis_server, seed, 400)

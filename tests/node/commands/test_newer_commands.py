@@ -16,6 +16,7 @@ DATA = "SET k v|SET j other|HSET h a b|GEOADD g 1 1 a 2 1.5 7 50 50 far"
 
 
 @pytest.mark.parametrize("peer", peers(*newer_oracle.PEERS))
+@pytest.mark.extended
 def test_random_sequences_differ_only_for_known_reasons(peer: str) -> None:
     _known, unknown = newer_oracle.run(peer, sequences=8)
     assert unknown == []

@@ -145,6 +145,7 @@ def test_who_should_be_told_instead_is_gone() -> None:
 @pytest.mark.parametrize(
     "listen", [b"SUBSCRIBE big\r\n", b"HELLO 3\r\nCLIENT TRACKING ON BCAST\r\n", b"MONITOR\r\n"]
 )
+@pytest.mark.extended
 def test_who_never_reads_is_ended_and_nobody_else_suffers(listen: bytes) -> None:
     with NodeServer() as server, server.connect() as writer, server.connect() as other:
         other.call(b"SUBSCRIBE", b"small")

@@ -326,6 +326,7 @@ def test_a_script_cannot_change_the_libraries_of_others(ours: Ours) -> None:
     assert ours.value(b"EVAL", b"return cjson.decode('[[5]]')[1][1]", b"0") == 5
 
 
+@pytest.mark.extended
 def test_patterns_match_as_a_real_servers(ours: Ours, theirs: Wire) -> None:
     chance = random.Random(1)
     for _ in range(3000):

@@ -24,6 +24,7 @@ RUNAWAYS = [
 
 
 @pytest.mark.parametrize("runaway", RUNAWAYS)
+@pytest.mark.extended
 def test_the_next_script_works_after_a_runaway(ours: Ours, runaway: bytes) -> None:
     scripts = scripts_in(ours.engine)
     scripts.memory_limit_bytes = LIMIT_BYTES

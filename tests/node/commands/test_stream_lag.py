@@ -55,6 +55,7 @@ def test_a_consumer_exists_while_it_waits(ours: Ours) -> None:
 
 
 @pytest.mark.parametrize("deleting", [False, True])
+@pytest.mark.extended
 def test_the_lag_is_the_number_of_entries_left_to_read(ours: Ours, deleting: bool) -> None:
     for seed in range(100):
         rng, history = random.Random(seed), []

@@ -205,6 +205,7 @@ def test_who_waits_for_a_group_hears_of_its_end(
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 def test_entries_of_two_small_fields_take_little() -> None:
     ours = Ours()
     before = ours.engine.keyspace.memory()["used_bytes"]

@@ -138,6 +138,7 @@ def play(ours: Ours, redis8: Wire, clock: HeldClock, seed: int, *, idempotent: b
 
 
 @pytest.mark.parametrize("resp", [2, 3])
+@pytest.mark.extended
 def test_random_sequences_match_redis_and_reach_a_replica(redis8: Wire, clock: HeldClock, resp: int) -> None:
     ours, replica = Ours(clock=clock), Ours("stream-node-max-entries=5", clock=clock)
     fresh(ours, redis8, resp)
@@ -157,6 +158,7 @@ def test_random_sequences_match_redis_and_reach_a_replica(redis8: Wire, clock: H
 
 
 @pytest.mark.parametrize("peer", ["redis-7.0", "redis-8"])
+@pytest.mark.extended
 def test_redis_applies_our_effects(redis8: Wire, theirs: Wire, clock: HeldClock, peer: str) -> None:
     replica = redis8 if peer == "redis-8" else theirs
     for seed in range(10):

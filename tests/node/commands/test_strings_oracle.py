@@ -99,6 +99,7 @@ def test_values_of_any_size(ours: Ours, theirs: Wire, size: int) -> None:
     ),
     key=KEYS,
 )
+@pytest.mark.extended
 def test_longest_common_subsequence(
     ours: Ours, theirs: Wire, texts: tuple[str, str], command: list[bytes], key: bytes
 ) -> None:

@@ -112,6 +112,7 @@ def comparable(words: list[bytes], reply: bytes, *, binary: bool) -> list[bytes 
 
 
 @pytest.mark.parametrize("resp", [2, 3])
+@pytest.mark.extended
 def test_random_commands_get_the_replies_of_redis(ours: Ours, peer: Wire, resp: int) -> None:
     chance = Random(resp)
     for side in (ours, peer):

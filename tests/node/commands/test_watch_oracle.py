@@ -88,6 +88,7 @@ def _outcome(
 
 
 @pytest.mark.parametrize("in_transaction", [False, True])
+@pytest.mark.extended
 def test_a_command_touches_what_it_touches_in_redis(sides: tuple[Side, Side], in_transaction: bool) -> None:
     different = []
     for line in lines_of(CASES):

@@ -26,6 +26,7 @@ FILE = (
 
 @pytest.mark.slow
 @pytest.mark.skipif(not shutil.which("redis-cli"), reason="redis-cli is not on PATH")
+@pytest.mark.extended
 def test_a_protected_daemon(tmp_path: Path) -> None:
     (tmp_path / "redis.conf").write_text(FILE.format(tmp_path))
     command = ["unshare", "--map-root-user", "--net", "sh", "-c", SCRIPT, sys.executable, str(tmp_path)]

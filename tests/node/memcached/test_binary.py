@@ -169,6 +169,7 @@ def test_both_protocols_share_items_statistics_and_lists(port):
     )
 
 
+@pytest.mark.extended
 def test_memccapable_passes(port):
     assert "All tests passed" in tool("memccapable", "-b", "-t", 30, "-h", "127.0.0.1", "-p", port)
 

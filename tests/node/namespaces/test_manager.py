@@ -113,6 +113,7 @@ def test_a_replica_keeps_what_it_cannot_save_and_survives_what_it_cannot_read(tm
     assert (names(node), caplog.text.count("cannot keep the namespaces")) == (["a"], 2)
 
 
+@pytest.mark.extended
 async def test_members_share_a_change_and_take_none_from_their_stream(nursery, tmp_path):
     ours = await start_ours(nursery, tmp_path, 2)
     await run(ours.address, "NAMESPACE SET a PREFIX a:")

@@ -118,6 +118,7 @@ for write in (
 
 
 @pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.extended
 def test_small_files_are_old_or_new(tmp_path, fault):
     """`replace_file` writes the state, the launcher's record, the key choice and the note of REPLICAOF."""
     with bad_disk(tmp_path, fault) as disk:
@@ -169,6 +170,7 @@ def test_a_log_begins_where_no_second_copy_of_the_snapshot_fits(tmp_path):
 
 
 @pytest.mark.parametrize("fault", ["full", "eio"])
+@pytest.mark.extended
 def test_a_node_serves_while_its_text_log_cannot_be_written(tmp_path, fault):
     with bad_disk(tmp_path, fault) as disk:
         file = disk.directory / "text.log"

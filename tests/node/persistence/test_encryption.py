@@ -42,6 +42,7 @@ def rewrite(node: Lasting) -> None:
     wait_until(lambda: int(node.info("aof_rewrites")) > count and node.info("aof_rewrite_in_progress") == "0")
 
 
+@pytest.mark.extended
 def test_nothing_is_readable_and_nothing_is_lost(tmp_path: Path, key_file: Path) -> None:
     directory = tmp_path / "node"
     settings = ("appendonly=yes", "rdbcompression=no", f"encryption-key-file={key_file}")
@@ -64,6 +65,7 @@ def test_nothing_is_readable_and_nothing_is_lost(tmp_path: Path, key_file: Path)
         assert node.call(b"DEBUG", b"DIGEST") == before
 
 
+@pytest.mark.extended
 def test_keys_come_change_and_go_while_it_runs(tmp_path: Path, key_file: Path) -> None:
     directory = tmp_path / "node"
     plain = ("appendonly=yes", "rdbcompression=no")

@@ -34,6 +34,7 @@ class Watched(Ours):
 
 
 @pytest.mark.parametrize("family", families())
+@pytest.mark.extended
 def test_random_commands_keep_their_effects_together(family):
     node, chooser, generate = Watched(), Rolled(1), families()[family].command
     for number in range(3_000):

@@ -149,6 +149,7 @@ def test_a_killed_primary_takes_no_acknowledged_write_with_it(tmp_path: Path) ->
         assert lost == set()
 
 
+@pytest.mark.extended
 def test_a_primary_that_stands_still_loses_nothing_but_time(tmp_path: Path) -> None:
     with processes(tmp_path, "primary", "replica") as (primary, replica):
         replicate(replica, primary)

@@ -117,6 +117,7 @@ async def follow_and_compare(replica: PartsNode, port: int) -> None:
 
 
 @pytest.mark.parametrize("peer", peers("redis-7.0", "redis-8", "valkey-9"))
+@pytest.mark.extended
 async def test_failover_to_a_real_server_and_back(tmp_path: Path, peer: str) -> None:
     async with running(1) as (node,), redis_server(tmp_path, peer=peer) as port:  # noqa: SIM117
         async with clients(node, port) as (to_us, to_redis):

@@ -51,6 +51,7 @@ async def replicate(to_replica: Client, port: int) -> None:
 
 
 @on_both
+@pytest.mark.extended
 async def test_the_second_offset_ends_the_old_history(two: Two, tmp_path: Path) -> None:
     async with two(tmp_path) as ports, clients(*ports, ports[1], ports[1]) as each:
         to_primary, to_replica, *askers = each

@@ -154,6 +154,7 @@ def test_the_file_shows_no_key_and_no_value_with_encryption(tmp_path):
         assert node.digest() == digest
 
 
+@pytest.mark.extended
 def test_an_index_is_built_over_cold_keys(tmp_path):
     with Tiered(tmp_path, "maxmemory=4mb").start() as node:
         pipeline = node.client.pipeline(transaction=False)

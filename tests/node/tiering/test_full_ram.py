@@ -68,6 +68,7 @@ def test_nor_does_one_over_many_sketches(node, command):
 
 
 @pytest.mark.parametrize("kind", ["S", "Z"])
+@pytest.mark.extended
 def test_nor_does_a_union(node, kind):
     shared, names = [b"%d" % number * 100 for number in range(100, 150)], [f"part:{number}" for number in IDS]
     pipeline = node.pipeline(transaction=False)

@@ -141,6 +141,7 @@ def test_a_snapshot_has_every_value_and_warms_none(node):
     ("change", "reply"),
     [(("SET", "KEY", "new"), b"$3\r\nnew\r\n"), (("DEL", "KEY"), b"$-1\r\n"), (("FLUSHALL",), b"$-1\r\n")],
 )
+@pytest.mark.extended
 def test_a_change_during_a_read_wins_and_nobody_waits_for_the_reader(node, change, reply):
     fill(node, KEYS[:8000])
     key = f"key:{cold_keys(node, 1)[0]}"

@@ -106,6 +106,7 @@ async def after_ask(cluster, lines, *there):
 
 @pytest.mark.parametrize("lines", ["INCR k", "MULTI|INCR k|EXEC", "XREADGROUP GROUP g c STREAMS k >"])
 @pytest.mark.parametrize("reply", [None, b""], ids=["broken", "silent"])
+@pytest.mark.extended
 async def test_a_write_is_not_resent_after_ask(cluster, lines, reply):
     outcome = await after_ask(cluster, lines, reply)
     assert outcome == CLOSED or "whether it has executed the command is unknown" in str(outcome)

@@ -137,6 +137,7 @@ _commands = st.one_of(
 @pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(st.lists(_commands, max_size=30))
+@pytest.mark.extended
 def test_applying_the_effects_gives_the_same_data(commands: list[tuple[bytes, ...]]) -> None:
     """A follower with another clock ends up with the same entries, expiries included."""
     source, session = make()

@@ -38,6 +38,7 @@ def _play(node: Ours, clock: HeldClock, steps: list[Step]) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("name", FAMILIES)
 @pytest.mark.parametrize("settings", [0, 1])
+@pytest.mark.extended
 def test_all_adds_up_and_a_replica_has_the_same(name: str, settings: int) -> None:
     with HeldClock() as clock:
         _compare(FAMILIES[name], settings, clock)

@@ -281,6 +281,7 @@ def test_a_search_index_moves_and_follows_the_vectors_in_hashes(algorithm):
 
 # Not marked `oracle`, so that the sanitizers run it.
 @pytest.mark.usefixtures("redis_server")
+@pytest.mark.extended
 def test_random_sequences_agree_with_redis_while_every_block_moves():
     with collections_oracle.paired() as pair:
         for family in collections_oracle.families().values():

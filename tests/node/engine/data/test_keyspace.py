@@ -454,6 +454,7 @@ def test_active_expiry_is_bounded_and_finds_everything() -> None:
     ids=["16", "64", "64 with expiry", "integer", "1024"],
 )
 @pytest.mark.slow
+@pytest.mark.extended
 def test_bytes_per_entry(value_bytes: int, expire_ms: int, limit_bytes: int) -> None:
     """16-byte keys; the mean over a growth of the tables by half, everything included."""
     keyspace = make()

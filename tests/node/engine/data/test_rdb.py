@@ -141,6 +141,7 @@ CONTENTS = st.dictionaries(
 
 
 @given(contents=CONTENTS, step_bytes=st.integers(1, 200), piece_bytes=st.integers(1, 300))
+@pytest.mark.extended
 def test_a_snapshot_loads_in_chunks_of_any_size(
     contents: Contents, step_bytes: int, piece_bytes: int
 ) -> None:

@@ -147,6 +147,7 @@ def is_sampled(key):
 
 @pytest.mark.parametrize("exists", [True, False])
 @pytest.mark.parametrize("sampled", [True, False])
+@pytest.mark.extended
 def test_a_hot_key_skews_nothing(sampled, exists):
     hot = next(key for number in range(999) if is_sampled(key := b"hot%d" % number) == sampled)
     engine = started()
@@ -270,6 +271,7 @@ def test_old_reads_leave_the_window_when_there_are_enough_new_ones():
 
 
 @pytest.mark.parametrize("quota_bytes", [0, 90 * MB])
+@pytest.mark.extended
 def test_the_rate_follows_the_number_of_keys_within_the_budget(quota_bytes):
     engine = started(maxmemory=100 * MB, limits=[Limits("all", 0, (b"",), quota_bytes)])
     for number in range(450_000):

@@ -474,6 +474,7 @@ def test_replicas_do_not_apply_the_effect_of_a_change_that_found_no_memory() -> 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("script", [RENAMING_TAGGED, RENAMING_TO_FULL_TABLE], ids=["tags", "table"])
+@pytest.mark.extended
 def test_a_rename_that_finds_no_memory_changes_nothing(script: str) -> None:
     _run(script)
 

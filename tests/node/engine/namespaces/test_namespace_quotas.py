@@ -36,6 +36,7 @@ def test_a_flood_evicts_only_its_own_keys(policy, other_count):
 
 
 @pytest.mark.parametrize("policy", ["allkeys-s3fifo", "allkeys-lru"])
+@pytest.mark.extended
 def test_a_small_namespace_beside_a_flood_hits_like_a_cache_of_its_own(policy):
     weights = list(itertools.accumulate(rank**-0.9 for rank in range(1, 20_001)))
     trace = random.Random(1).choices(range(20_000), cum_weights=weights, k=40_000)

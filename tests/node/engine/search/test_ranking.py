@@ -100,6 +100,7 @@ def check(index: LocalIndex, random: Random, model: Model, hidden: set[bytes]) -
 
 
 @pytest.mark.parametrize("step_ns", [350_000, 300])
+@pytest.mark.extended
 def test_the_best_ten_are_those_of_an_exact_computation(monkeypatch, step_ns: int) -> None:
     monkeypatch.setattr("node.search.local_index.STEP_NS", step_ns)
     node, random, texts = SearchNode(), Random(step_ns), {}

@@ -178,6 +178,7 @@ def compare(node: SearchNode, index: LocalIndex, random: Random) -> None:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.extended
 def test_searches_on_a_primary_and_its_replica_show_exactly_the_keys(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -243,6 +243,7 @@ def _change(roll: random.Random, last: int) -> list[bytes]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
+@pytest.mark.extended
 def test_every_delivery_is_the_moment_it_began(clock: HeldClock, seed: int) -> None:
     """Several at once, some given up, while consumers come and go and groups with them."""
     roll = random.Random(seed)

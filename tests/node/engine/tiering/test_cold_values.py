@@ -75,6 +75,7 @@ def test_every_command_replies_as_with_values_in_ram(count):
 
 @pytest.mark.parametrize("count", [1, 3, 700])
 @pytest.mark.parametrize("name", TYPES)
+@pytest.mark.extended
 def test_a_value_returns_as_it_was(name, count):
     questions = ["OBJECT ENCODING @", "PEXPIRETIME @", "DUMP @"]
     if name == "stream":
@@ -163,6 +164,7 @@ def test_two_snapshots_get_the_values_of_their_own_moments():
     assert keyspace.tier.stored_bytes == 0
 
 
+@pytest.mark.extended
 def test_a_write_that_cannot_read_one_of_its_keys_changes_nothing():
     node, refused = Ours(*COLD), set()
     keyspace = node.engine.keyspace
