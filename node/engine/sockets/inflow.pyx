@@ -36,6 +36,7 @@ cdef extern from "sys/socket.h" nogil:
 
 cdef enum:
     READ_BYTES_MAX = 1024 * 1024  # per session and turn
+    HEAD_BYTES = 8 * 1024  # enough of a request for its large argument to get its own block (session.pyx)
     SLICE_US = 500  # per session and turn; the running command may overrun it
     SLOW_US = 100  # a quick request takes only a few microseconds
     READY_PER_TURN = 64  # each may cost a send when the turn ends
@@ -48,6 +49,11 @@ cdef inline ssize_t receive(Session session, void *into, Py_ssize_t *asked_bytes
         return socket_receive(session.fd, into, <size_t> asked_bytes[0])
     asked_bytes[0] = TLS_RECORD_BYTES
     return tls_receive(session.tls, into, TLS_RECORD_BYTES)
+
+
+# Whether its requests fill most of the read buffer on average. What is read there of a large argument must be copied again.
+cdef inline bint _sends_large_requests(Session session) noexcept:
+    return 0 < session.command_count * (READ_BYTES * 3 // 4) < session.input_bytes
 
 
 # A stalled session leaves the queue until `resume`.
@@ -205,7 +211,7 @@ cdef class Inflow(Outflow):
                 if session.parser.arriving == NULL and not session.in_ready:
                     session.run_buffered(self.commands_per_turn)
             elif have == 0:
-                asked = READ_BYTES
+                asked = HEAD_BYTES if _sends_large_requests(session) else READ_BYTES
                 got = receive(session, self._readbuf, &asked)
                 if got <= 0:
                     break
@@ -219,8 +225,7 @@ cdef class Inflow(Outflow):
                 room = parser_wanted_bytes(&session.parser, have)
                 if room > have:
                     room = have
-                if room < READ_BYTES // 4:
-                    room = READ_BYTES // 4
+                room = max(room, READ_BYTES if _sends_large_requests(session) else READ_BYTES // 4)
                 buf_reserve(&session.inbuf, room)
                 asked = min(session.inbuf.cap_bytes - session.inbuf.used_bytes, max(room, READ_BYTES), READ_BYTES_MAX)
                 got = receive(session, session.inbuf.data + session.inbuf.used_bytes, &asked)

@@ -26,7 +26,6 @@ cdef class Outflow(Connections):
     cdef public object on_growth  # callable(): the process has grown by the step of `set_budget`
     cdef int64_t _growth_step_bytes
     cdef int64_t _least_bytes  # the lowest `_memory_bytes` since `set_budget`
-    cdef Py_ssize_t _share_bytes  # how much each session may send in this turn
     cdef Buf _spare[SPARE_BUFFERS]  # empty output buffers, lent to the next sessions that reply
     cdef int _spare_count
     cdef int64_t _next_warning_ms  # the earliest time for the next warning about a client over a buffer limit

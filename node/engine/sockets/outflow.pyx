@@ -55,8 +55,9 @@ cdef extern from "sys/socket.h" nogil:
 
 cdef enum:
     SPARE_BYTES_MAX = 64 * 1024
-    SEND_BYTES_MAX = 1024 * 1024  # per turn, divided among all sessions with output
-    SEND_BYTES_MIN = 64 * 1024  # the smallest share of one session
+    SEND_BYTES_MAX = 1024 * 1024  # per turn, for all sessions with large output together
+    SHARE_BYTES = SEND_BYTES_MAX + 1024  # per turn and session; a value of 1 MiB fits with its header
+    SMALL_OUTPUT_BYTES = 65 * 1024  # output up to this size never waits for another turn
     LAST_OUTPUT_BYTES_MAX = 2 * 1024 * 1024  # the most output that a client over a limit still gets before its error
     EVICTED_OUTPUT_BYTES_MAX = 64 * 1024  # the same for an evicted client
     TRIMMED_BYTES_MIN = 256 * 1024
@@ -107,7 +108,6 @@ cdef inline bint _worth_compacting(Session session) noexcept:
 
 cdef class Outflow(Connections):
     def __cinit__(self):
-        self._share_bytes = SEND_BYTES_MIN
         self._waiting_writers = {}
 
     def __dealloc__(self):
@@ -164,17 +164,26 @@ cdef class Outflow(Connections):
         return 0
 
     cdef int _send_replies(self) except -1:
-        """Sends the queued replies, giving each session an equal share."""
+        """Sends the queued replies, the large ones in turn.
+
+        Rejected: an equal share for each session in every turn. With 50 clients, a value of 1 MB then took 16 sends, and a
+        quarter more processor time.
+        """
         cdef Session session
         cdef list unsent = self._unsent
+        cdef int64_t before_bytes, left_bytes = SEND_BYTES_MAX
+        cdef bint is_large
         self._unsent = []
-        self._share_bytes = max(SEND_BYTES_MAX // len(unsent), SEND_BYTES_MIN)
         for session in unsent:
             session.in_unsent = False
-            if session.in_halt:
-                self._queue_replies(session)
+            is_large = _unread_bytes(session) > SMALL_OUTPUT_BYTES
+            if session.in_halt or (is_large and left_bytes <= 0 and session.fd >= 0):
+                self._queue_replies(session)  # ahead of those that are served now
             elif session.fd >= 0 and not session.waits_for_halt:  # a failed send would discard its waiting commands
+                before_bytes = session.output_bytes
                 self._send(session)
+                if is_large:
+                    left_bytes -= session.output_bytes - before_bytes
                 if self._weighs:
                     self._weigh(session)
         return 0
@@ -183,7 +192,7 @@ cdef class Outflow(Connections):
         cdef ssize_t sent
         cdef Py_ssize_t limit = session.sendable_bytes()
         cdef Py_ssize_t left = limit - session.out_sent
-        cdef Py_ssize_t budget = self._share_bytes
+        cdef Py_ssize_t budget = SHARE_BYTES
         cdef int64_t hard_bytes = (
             self.output_hard_limit_bytes if session.subscriptions is None else self.pubsub_hard_limit_bytes
         )

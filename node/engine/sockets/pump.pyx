@@ -72,7 +72,7 @@ def boottime_ms():
 cdef inline bint _has_work(Pump pump) except -1:
     if pump.tunnels.count and pump.tunnels.have_work():
         return True
-    return len(pump._ready) > 0 or len(pump._unfinished) > 0 or len(pump._deferred) > 0
+    return len(pump._ready) > 0 or len(pump._unfinished) > 0 or len(pump._deferred) > 0 or len(pump._unsent) > 0
 
 
 # An interrupted poll has found no events. Raises for any other error.
@@ -370,7 +370,7 @@ cdef class Pump(Inflow):
         self._answer_bytes = engine.counters.net_output_bytes
         if count < 0:
             return _poll_failed()
-        if count == 0 and not _has_work(self) and not engine.observer.due and not self._unsent:
+        if count == 0 and not _has_work(self) and not engine.observer.due:
             return 0
         deadline_us = self._read_clocks() + TURN_US
         self._reader = NULL

@@ -398,6 +398,26 @@ def test_one_turn_sends_a_bounded_amount_however_many_wait(ours: Ours) -> None:
         client.end.close()
 
 
+def test_large_replies_take_turns_and_delay_no_small_one(ours: Ours) -> None:
+    ours.call(b"SET", b"k", text_of(8_000_000, 1))
+    *clients, small = (connect(ours) for _ in range(201))
+    for client in clients:
+        client.send(b"GET", b"k")
+    before = [client.session.output_bytes for client in clients]
+    for client in clients:
+        client.end.recv(1 << 20)
+    small.send(b"PING")
+    assert small.end.recv(100) == b"+PONG\r\n"
+    for _ in range(30):
+        for client in clients:
+            with contextlib.suppress(BlockingIOError):
+                client.end.recv(1 << 20)
+        ours.pump.run(0, 0)
+    assert all(client.session.output_bytes > sent for client, sent in zip(clients, before, strict=True))
+    for client in (*clients, small):
+        client.end.close()
+
+
 # ------------------------------------------------------------------------------------------- arguments
 
 WRITES = st.lists(
