@@ -34,12 +34,18 @@ log = logging.getLogger("grapevine.node")
 
 
 def watch_config(
-    config: Config, engine: Engine, pump: Pump, members: Callable[[], Iterable[str]] = tuple
+    config: Config,
+    engine: Engine,
+    pump: Pump,
+    members: Callable[[], Iterable[str]] = tuple,
+    *,
+    holds_keys: bool = True,
 ) -> None:
     """Applies the parameters of the engine and the pump, now and at each CONFIG SET.
 
     Args:
         members: returns the hosts of the cluster's members.
+        holds_keys: False on a router. Compaction would only return the pages that its next requests need.
     """
 
     def output_limits(_value: object) -> None:
@@ -109,7 +115,7 @@ def watch_config(
         lambda _: engine.measure_slots(config.flag("cluster-slot-stats-enabled")),
     )
     limit_collections(engine, config)
-    watch_compaction(engine, config)
+    watch_compaction(engine, config, wanted=holds_keys)
     config.on_change("import-mode", lambda _: engine.set_import_mode(config.flag("import-mode")))
     watch_setting("close-on-replica-write", engine, "close_on_replica_write")
     watch_setting("cluster-allow-reads-when-down", engine, "reads_when_down")
@@ -189,12 +195,12 @@ def limit_collections(engine: Engine, config: Config) -> None:
         config.on_change(name, partial(engine.keyspace.set_collection_limit, name))
 
 
-def watch_compaction(engine: Engine, config: Config) -> None:
+def watch_compaction(engine: Engine, config: Config, *, wanted: bool = True) -> None:
     """Applies the parameters of compaction, now and at each change."""
 
     def configure() -> None:
         engine.compactor.configure(
-            enabled=config.flag("activedefrag"),
+            enabled=wanted and config.flag("activedefrag"),
             ignore_bytes=config.integer("active-defrag-ignore-bytes"),
             lower_percent=config.integer("active-defrag-threshold-lower"),
             upper_percent=config.integer("active-defrag-threshold-upper"),

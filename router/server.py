@@ -81,6 +81,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("grapevine.router")
 
 PROXY_PORT: Final = "router-proxy-port"
+FREED_PER_STEP: Final = 2_000  # in entries: about 0.7 MB of pages
 SPREAD_MAX: Final = 1_024  # a router stores nothing, so it has room to spread any database
 
 StartConsole: TypeAlias = Callable[
@@ -152,7 +153,7 @@ class Router:
         self.joined = trio.Event()  # set once `cluster` works
         self.searches = False  # it discovers its cluster by itself, as a pod does; set before `run`
         self._stop = trio.Event()
-        watch_config(config, self.engine, self.pump, self.cluster.hosts)
+        watch_config(config, self.engine, self.pump, self.cluster.hosts, holds_keys=False)
         self.users = users_of(self)
         databases = MemberDatabases(config, self.engine)
         self.settings = ClusterSettings(config, service, lambda: self.users.member_login, databases)
@@ -341,7 +342,7 @@ class Router:
             await self.service.wait_changed(self._install_routes())
 
     async def _tick(self) -> None:
-        """Periodically closes idle clients, and samples the counters for INFO's rates."""
+        """Periodically closes idle clients, samples the counters for INFO's rates, and frees memory."""
         while True:
             now_ms = boottime_ms()
             await trio.sleep((next_beat_ms(now_ms, IDLE_BEAT_MS) - now_ms) / 1000)
@@ -349,6 +350,8 @@ class Router:
             self.meter.sample(self.engine.monotonic_now_ms)
             self.meter.add_turns(*self.pump.take_turns())
             self.meter.add_sleeps(*self.pump.take_sleeps())
+            while self.engine.keyspace.free_some(FREED_PER_STEP):  # the blocks of large arguments
+                await trio.lowlevel.checkpoint()
 
 
 def build_parser() -> argparse.ArgumentParser:

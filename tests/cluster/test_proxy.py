@@ -61,6 +61,17 @@ def test_keys_of_all_slots(client: redis.Redis) -> None:
     assert client.delete(*values) == len(values)
 
 
+def test_the_router_frees_a_very_large_argument(client: redis.Redis) -> None:
+    def resident_bytes() -> int:
+        return int(client.info("memory", "local")["used_memory_rss"])
+
+    before_bytes, value = resident_bytes(), "x" * (20 << 20)
+    for _ in range(3):
+        assert client.set("large", value)
+    assert client.strlen("large") == len(value)
+    wait_until(lambda: resident_bytes() < before_bytes + len(value))
+
+
 def test_conditional_writes_and_script_show(client: redis.Redis) -> None:
     run = client.execute_command
     for key in "abc":  # one on each shard

@@ -2,6 +2,7 @@
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 
 from node.engine.memory.span cimport Span
+from node.engine.memory.value cimport Value
 from node.engine.proxy.frames cimport Frame
 from node.engine.proxy.hot cimport Hot
 from node.engine.requests.engine cimport Engine
@@ -49,7 +50,8 @@ cdef class Backend(Session):
     cdef int64_t last_clients[2]  # the ids of the clients that got the last reply, and the one before it
 
     cdef bint is_full(self) noexcept
-    cdef int put(self, object who, uint64_t number, bint calls, Span request) except -1
+    # Queues a request. With a `value`, the request lacks those bytes, and they are sent from their block at `value_at`.
+    cdef int put(self, object who, uint64_t number, bint calls, Span request, Value *value=*, Py_ssize_t value_at=*) except -1
     cdef int _on_reply(self, Span reply) except -1
     cdef int _on_notice(self, bytes notice) except -1
     cdef int _grow(self) except -1

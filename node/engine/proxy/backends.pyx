@@ -13,10 +13,12 @@ from cpython.ref cimport Py_DECREF, Py_INCREF
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free
 
-from node.engine.memory.buf cimport buf_append_span
+from node.engine.memory.buf cimport buf_append, buf_append_span, buf_drop_front, buf_reserve
 from node.engine.memory.span cimport Span, span_bytes, span_of
+from node.engine.memory.value cimport value_bytes, value_pin
 from node.engine.proxy.frames cimport FRAME_BROKEN, FRAME_MORE, frame_reset, frame_step
 from node.engine.requests.engine cimport Engine
+from node.engine.requests.replies cimport Pin
 from node.engine.requests.routers cimport begins, is_refusal_reply
 from node.engine.requests.session cimport Session
 from node.engine.sockets.channels cimport socket_end
@@ -33,6 +35,19 @@ UNKNOWN = b"UNKNOWN"  # the connection broke, and the node may have executed the
 SILENT = b"SILENT"  # like UNKNOWN, but we closed the connection after a timeout
 
 cdef bytes RESUME = b"*3\r\n$5\r\nHELLO\r\n$6\r\nROUTER\r\n$6\r\nRESUME\r\n"
+
+
+cdef int _pin(Backend backend, Value *value, Py_ssize_t at_bytes) except -1:
+    cdef Pin pin
+    if backend.pin_at * 2 >= backend.pins.used_bytes:  # a busy connection may never have sent them all
+        buf_drop_front(&backend.pins, backend.pin_at)
+        backend.pin_at = 0
+    pin.at_bytes, pin.value, pin.from_byte, pin.len_bytes = at_bytes, value, value_bytes(value), <Py_ssize_t> value.len_bytes
+    buf_append(&backend.pins, &pin, sizeof(Pin))
+    value_pin(value)
+    backend.pinned_bytes += pin.len_bytes
+    backend.written_bytes += pin.len_bytes
+    return 0
 
 
 cdef class Requester(Session):
@@ -77,17 +92,21 @@ cdef class Backend(Session):
         return True
 
     cdef bint is_full(self) noexcept:
-        return self.out.used_bytes - self.out_sent > QUEUE_BYTES_MAX or self.next - self.first >= QUEUE_MAX
+        return self.out.used_bytes - self.out_sent + self.pinned_bytes > QUEUE_BYTES_MAX or self.next - self.first >= QUEUE_MAX
 
     # ------------------------------------------------------------------------------------------- asking
 
-    cdef int put(self, object who, uint64_t number, bint calls, Span request) except -1:
+    cdef int put(self, object who, uint64_t number, bint calls, Span request, Value *value=NULL, Py_ssize_t value_at=0) except -1:
         cdef PendingRequest *pending
         if self.next - self.first == self.room:
             self._grow()
         if self.pump is not None:
             self.pump._lend(self)
+        if value != NULL:  # allocate first, so that a request is queued whole or not at all
+            buf_reserve(&self.pins, sizeof(Pin))
         buf_append_span(&self.out, request)
+        if value != NULL:
+            _pin(self, value, self.out.used_bytes - request.len_bytes + value_at)
         self.written_bytes += request.len_bytes
         if self.first == self.next:
             self.heard_ms = self.engine.monotonic_ms

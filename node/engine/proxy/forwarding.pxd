@@ -3,6 +3,7 @@ from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
 
 from node.engine.memory.buf cimport Buf
 from node.engine.memory.span cimport Span
+from node.engine.memory.value cimport Value
 from node.engine.proxy.backends cimport Requester, Backend, Pool
 from node.engine.proxy.window cimport Window
 from node.engine.requests.registry cimport Command
@@ -36,6 +37,8 @@ cdef enum:
 cdef struct Request:
     int64_t at_bytes  # its offset in Client.kept, counting the bytes already dropped (kept_from)
     Py_ssize_t len_bytes
+    Value *value  # pinned: a large argument that stays in the block that received it, and is missing in `kept`; or NULL
+    Py_ssize_t value_at  # its place in the request
     Py_ssize_t reply_at  # in Client.early
     Py_ssize_t reply_bytes
     uint32_t back  # for a part of a split command: its distance from the first part
@@ -64,6 +67,7 @@ cdef class Client(Requester):
     cdef uint64_t next
     cdef Buf kept  # the bytes of unanswered requests, in case they must be resent
     cdef int64_t kept_from  # bytes dropped from the front of `kept` so far
+    cdef Py_ssize_t kept_value_bytes  # the size of all Request.value
     cdef Buf early  # replies that wait for earlier ones
     cdef Py_ssize_t early_bytes  # the part of `early` that is still needed
     cdef readonly int in_flight

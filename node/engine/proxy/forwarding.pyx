@@ -6,7 +6,7 @@
 
 A Client copies each complete request unchanged to the output of the Backend (backends.pyx) for its slot, and both record it in a
 ring. The reply to a client's oldest request goes straight to its output, and other replies wait in `early`. This path creates no
-Python objects.
+Python objects. A request's first large argument is not copied, but sent from the block that received it.
 
 A command with keys in several slots is split into one request per key. The replies are joined when the last one arrives.
 
@@ -29,6 +29,7 @@ from node.engine.data.whole_databases cimport named_database
 from node.engine.memory.buf cimport Buf, buf_append, buf_append_span, buf_drop_front, buf_free
 from node.engine.memory.hashing cimport slot_of_span
 from node.engine.memory.span cimport Span, span_bytes, span_is, span_of, span_to_int64
+from node.engine.memory.value cimport value_pin, value_span, value_unpin
 from node.engine.proxy.backends cimport Requester, Backend, Pool
 from node.engine.proxy.hot cimport Hot
 from node.engine.proxy.window cimport WINDOW_FIRST, window_answered, window_sent
@@ -204,7 +205,27 @@ cdef int _report_subscription(Client client, Span waiting) except -1:
     return 0
 
 
+cdef void _drop_value(Client client, Request *request) noexcept:
+    if request.value != NULL:
+        client.kept_value_bytes -= <Py_ssize_t> request.value.len_bytes
+        value_unpin(&client.engine.keyspace.store.values, request.value)
+        request.value = NULL
+
+
+cdef bytes _whole_request(Client client, Request *request):
+    cdef bytes kept = span_bytes(span_of(client.kept.data + (request.at_bytes - client.kept_from), request.len_bytes))
+    if request.value == NULL:
+        return kept
+    return b"".join((kept[:request.value_at], span_bytes(value_span(request.value)), kept[request.value_at:]))
+
+
 cdef class Client(Requester):
+    def __del__(self):  # not in __dealloc__, where the keyspace may already be freed
+        cdef uint64_t number
+        self.drop_pins()
+        for number in range(self.first, self.next):
+            _drop_value(self, &self.requests[number & (self.room - 1)])
+
     def __dealloc__(self):
         free(self.requests)
         buf_free(&self.kept)
@@ -219,7 +240,8 @@ cdef class Client(Requester):
         self.reply_guess = REPLY_BYTES
 
     cdef Py_ssize_t forwarding_bytes(self) noexcept:
-        return self.kept.used_bytes + self.early.used_bytes + <Py_ssize_t> ((self.next - self.first) * sizeof(Request))
+        cdef Py_ssize_t kept_bytes = self.kept.used_bytes + self.kept_value_bytes
+        return kept_bytes + self.early.used_bytes + <Py_ssize_t> ((self.next - self.first) * sizeof(Request))
 
     # -------------------------------------------------------------------------------------------- requests
 
@@ -515,19 +537,33 @@ cdef class Client(Requester):
 
     cdef int _keep_request(self, Span raw) except -1:
         """Appends the request to `kept`, in the form that the node will receive."""
-        if self.parser.unquoted.used_bytes > 0 or self.parser.arrived.used_bytes > 0:
-            return self._keep_words(0, self.argc)  # re-encode an inline command, or one with a separately received argument
-        return buf_append_span(&self.kept, raw)
+        cdef Request *request
+        cdef Value *value
+        cdef int index
+        if self.parser.unquoted.used_bytes == 0 and self.parser.arrived.used_bytes == 0:
+            return buf_append_span(&self.kept, raw)
+        for index in range(1, self.argc):  # re-encode an inline command, or one with a separately received argument
+            value = self.argument_value(index)
+            if value != NULL:
+                request = &self.requests[(self.next - 1) & (self.room - 1)]
+                self._keep_words(0, index)
+                resp_prefixed(&self.kept, 36, <int64_t> value.len_bytes)
+                request.value, request.value_at = value, <Py_ssize_t> (self.kept_from + self.kept.used_bytes - request.at_bytes)
+                value_pin(value)
+                self.kept_value_bytes += <Py_ssize_t> value.len_bytes
+                buf_append(&self.kept, b"\r\n", 2)
+                return self._keep_words(index + 1, self.argc - index - 1)
+        return self._keep_words(0, self.argc)
 
     cdef int _keep_lead(self, Request *request) except -1:
         request.led = True
         return buf_append(&self.kept, PyBytes_AS_STRING(self.lead), PyBytes_GET_SIZE(self.lead))
 
     cdef int _keep_words(self, int first, int count) except -1:
-        """Appends `count` arguments from `first` on to `kept`. If `first` is 0, writes the array header too."""
+        """Appends `count` arguments from `first` on to `kept`. If `first` is 0, writes the header of all of them too."""
         cdef int index
         if first == 0:
-            resp_prefixed(&self.kept, 42, count)
+            resp_prefixed(&self.kept, 42, self.argc)
         for index in range(first, first + count):
             resp_bulk(&self.kept, self.argv[index])
         return 0
@@ -536,9 +572,10 @@ cdef class Client(Requester):
         cdef Request *request = &self.requests[number & (self.room - 1)]
         cdef Span words = span_of(self.kept.data + (request.at_bytes - self.kept_from), request.len_bytes)
         if request.led:
-            backend.put(None, 0, False, words)  # sends the lead and the request together
-            words.len_bytes = 0
-        backend.put(self, number, False, words)
+            backend.put(None, 0, False, words, request.value, request.value_at)  # sends the lead and the request together
+            backend.put(self, number, False, span_of(NULL, 0))
+        else:
+            backend.put(self, number, False, words, request.value, request.value_at)
         request.state = SENT
         window_sent(&self.window, number, <int> (number - self.first), self.engine.monotonic_ms)
         self.in_flight += 1
@@ -872,6 +909,7 @@ cdef class Client(Requester):
                 self.pump._lend(self)
             if not request.muted:
                 self._write_reply(reply)
+            _drop_value(self, request)
             self.first += 1
         else:
             request.state = ANSWERED
@@ -906,6 +944,7 @@ cdef class Client(Requester):
                 request = &self.requests[(self.first + index) & (self.room - 1)]
                 self.early_bytes -= request.reply_bytes
                 request.reply_bytes = 0
+            _drop_value(self, head)
             self.first += head.parts
         if self.held_pushes is not None:
             self._release_pushes()
@@ -1024,7 +1063,7 @@ cdef class Client(Requester):
                         number,
                         request.slot,
                         request.reads,
-                        span_bytes(span_of(self.kept.data + (request.at_bytes - self.kept_from), request.len_bytes)),
+                        _whole_request(self, request),
                         span_bytes(span_of(self.early.data + request.reply_at, request.reply_bytes)),
                     )
                 )

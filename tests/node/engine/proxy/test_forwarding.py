@@ -121,6 +121,40 @@ def test_what_a_broken_connection_had_not_sent_can_be_sent_again(nodes: Nodes) -
     assert client.take_output() == b":1\r\n"
 
 
+@pytest.mark.parametrize("seed", range(20))
+def test_large_arguments_reach_the_node_whole_and_their_memory_comes_back(nodes: Nodes, seed: int) -> None:
+    """They are sent from the blocks that received them, also after a refusal or a broken connection."""
+    rng, client, key = random.Random(seed), nodes.client(), keys_of_all()[0]
+    empty_bytes = nodes.engine.keyspace.memory()["used_bytes"]
+    requests = [
+        encode_command("RPUSH", key, *(rng.randbytes(rng.choice([0, 9, 20_000, 70_000])) for _ in range(3)))
+        for _ in range(4)
+    ]
+    rest = b"".join(requests)
+    while rest:
+        size = rng.choice([1, 5_000, 30_000])
+        client.feed(rest[:size])
+        rest = rest[size:]
+    backend = nodes.backends[0]
+    assert backend.take_output() == b"".join(requests)
+    if rng.random() < 0.5:
+        backend.feed(b"-CLUSTERDOWN not yet\r\n" * len(requests))
+    else:
+        backend.fail()
+    assert [request for _, _, _, request, _ in client.to_resend()] == requests
+    for number, *_ in client.to_resend():
+        client.resend(number)
+    assert backend.take_output() == b"".join(requests)
+    if rng.random() < 0.5:
+        backend.feed(b":3\r\n" * len(requests))
+        assert client.take_output() == b":3\r\n" * len(requests)
+    else:  # the client goes away with its requests unanswered
+        backend.fail()
+        nodes.refused.clear()
+        del client
+    assert nodes.engine.keyspace.memory()["used_bytes"] == empty_bytes
+
+
 def test_a_client_without_a_node_waits_and_gets_a_reply(nodes: Nodes) -> None:
     client, keys = nodes.client(), keys_of_all()
     nodes.pool.connect([None, *nodes.backends[1:]])
