@@ -70,7 +70,7 @@ def image(tmp_path_factory: pytest.TempPathFactory) -> Image:
     directory = tmp_path_factory.mktemp("image")
     system = directory / "system"
     arch = [f"--arch={ARCH}"] if ARCH else []
-    run("debootstrap", *arch, "--variant=minbase", "--include=redis-tools", "bookworm", str(system))
+    run("debootstrap", *arch, "--variant=minbase", "--include=redis-tools", "trixie", str(system))
     for folder in (
         "var/cache/apt",
         "var/lib/apt/lists",
