@@ -154,7 +154,26 @@ def memcached_part(data: Data) -> Part:
     ], {}
 
 
-# The column headings for the servers of the section `proxies`.
+def proxies_part(data: Data) -> Part:
+    rows = [
+        [
+            f"{row['command'].upper()} {_size(row['value_bytes'])}",
+            f"{row['connections']}x{row['pipeline']}",
+            str(Ratio(**row["ratio"])) if row["ratio"] else "-",
+            "/".join(f"{us:.1f}" for us in row["cpu_us"].values()),
+        ]
+        for row in data["rows"]
+    ]  # fmt: skip
+    peer = f"twemproxy {data['twemproxy']}'s" if data["twemproxy"] else "twemproxy's, which was not installed"
+    return [
+        f"The proxy's processor time per request, divided by {peer}, with the 95% interval."
+        " Each has three shards behind it, and redis-benchmark in front.",
+        "",
+        *table(["", "connections x pipeline", "ratio", "CPU us, proxy/twemproxy"], rows),
+    ], {}
+
+
+# The column headings for the servers of the section `routes`.
 ROUTES: Final = {
     "node": "node",
     "grapevine": "proxy",
@@ -164,7 +183,7 @@ ROUTES: Final = {
 }
 
 
-def proxies_part(data: Data) -> Part:
+def routes_part(data: Data) -> Part:
     measured = [server for server in ROUTES if any(server in case["medians"] for case in data["cases"])]
     rows = [
         [f"{case['command'].upper()}, pipeline {case['pipeline']}"]
@@ -425,7 +444,8 @@ PARTS: Final[Sequence[tuple[str, str, Callable[[Data], Part]]]] = (
     ("memcached", "The memcached port", memcached_part),
     ("eviction", "Hit ratios", eviction_part),
     ("timing", "Cost of command timing", timing_part),
-    ("proxies", "Proxy and primary endpoint", proxies_part),
+    ("proxies", "The proxy beside twemproxy", proxies_part),
+    ("routes", "Proxy and primary endpoint", routes_part),
     ("moves", "Slot migration", moves_part),
     ("outages", "Idle cost and failover", outages_part),
 )

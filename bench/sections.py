@@ -4,6 +4,7 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from dataclasses import asdict, dataclass
 from pathlib import Path
+from statistics import fmean
 from typing import Final
 
 from bench import (
@@ -238,8 +239,22 @@ def timing_cost(place: Workspace) -> Figures:
 
 def proxy_costs(place: Workspace) -> Figures:
     redis = next((kind for kind in place.kinds if kind.name == "redis"), None)
+    rows = []
+    say("command | connections x pipeline | CPU us of the proxy/twemproxy | ratio")
+    for each in proxies.measure_proxies(redis, place.directory / "proxies", quick=place.quick):
+        case, ratio = each.case, each.paired(compare.CPU, "nutcracker")
+        cpu_us = {name: fmean(map(compare.CPU, samples)) for name, samples in each.samples.items()}
+        rows.append({**asdict(case), "cpu_us": cpu_us, "ratio": asdict(ratio) if ratio else None})
+        times = "/".join(f"{us:.1f}" for us in cpu_us.values())
+        say(f"{compare.title(case)} | {case.connections}x{case.pipeline} | {times} | {ratio or '-'}")
+    twemproxy = proxies.nutcracker_kind([])
+    return {"rows": rows, "twemproxy": twemproxy.version if twemproxy else ""}
+
+
+def route_costs(place: Workspace) -> Figures:
+    redis = next((kind for kind in place.kinds if kind.name == "redis"), None)
     found: list[compare.Comparison] = []
-    for each in proxies.measure(redis, place.directory / "proxies", quick=place.quick):
+    for each in proxies.measure_routes(redis, place.directory / "routes", quick=place.quick):
         if not found:
             say(compare.head(list(each.samples)))
         found.append(each)

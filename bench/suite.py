@@ -31,7 +31,7 @@ from bench.registry import SECTIONS
 from bench.sections import Workspace, say
 from bench.shapes import compared_kinds
 
-WITHOUT_VALKEY: Final = ("memcached", "timing", "proxies", "outages")
+WITHOUT_VALKEY: Final = ("memcached", "timing", "proxies", "routes", "outages")
 
 
 def build_parser() -> argparse.ArgumentParser:
