@@ -82,6 +82,7 @@ from node.lifecycle.housekeeping import Housekeeping
 from node.lifecycle.signals import run_to_end, stop_on_signals
 from node.lifecycle.supervisor import report_ready, report_stopping
 from node.memcached.listener import MemcachedPort
+from node.memory.compression import watch_compression
 from node.memory.keeper import MemoryKeeper
 from node.monitoring.audit_log import AuditLog
 from node.monitoring.http_port import serve_pages
@@ -236,6 +237,7 @@ class Node:
         self._loading = trio.CancelScope()
         watch_config(config, self.engine, self.pump, self._member_hosts)
         watch_forecast(config, self.engine)
+        watch_compression(config, self.engine)
         config.watch(["min-replicas-to-write", "min-replicas-max-lag"], self._count_replicas)
         config.require(["write-durability", "appendonly"], self._check_durability)
         config.require(["snapshot-retention-limit"], self._check_tcp_port)

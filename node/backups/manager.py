@@ -410,7 +410,9 @@ class Backups:
             b"databases": keyspace.shown_count,
             b"database-max": max(used, default=0),
             b"keys": sum(keyspace.size(number) for number in used),
-            b"bytes": keyspace.memory()["used_bytes"] + (keyspace.tier.stored_bytes if keyspace.tier else 0),
+            b"bytes": keyspace.memory()["used_bytes"]
+            + keyspace.memory()["saved_bytes"]
+            + (keyspace.tier.stored_bytes if keyspace.tier else 0),
             b"version": GRAPEVINE_VERSION.encode(),
         }
 

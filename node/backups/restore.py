@@ -20,6 +20,7 @@ from node.engine.data.database_layout import DatabaseLayout
 from node.engine.data.rdb import Decoder, SnapshotError
 from node.engine.requests.engine import Engine
 from node.engine.requests.session import Session
+from node.memory.compression import loaded_bytes
 from node.namespaces.manager import NAMESPACES_FIELD, missing_namespaces
 from node.search_hooks import CATALOG_FIELD
 
@@ -115,7 +116,7 @@ class ShardRestore:
         # A full node stands a little above its limit, under every policy, and its own backup must fit.
         evictor = self._engine.evictor
         limit_bytes = max(evictor.load_limit_bytes, evictor.limit_bytes + evictor.limit_bytes // 16)
-        used_bytes = self._engine.keyspace.memory()["used_bytes"]
+        used_bytes = loaded_bytes(self._engine.keyspace)
         if 0 < limit_bytes < used_bytes:
             raise BadBackup(
                 f"the data does not fit: {used_bytes} bytes are used, maxmemory is"

@@ -16,6 +16,7 @@ from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.requests.info_lines import human
 from node.engine.requests.reply import OK, CommandError, Reply, Verbatim
 from node.engine.scripts.scripts import scripts_in
+from node.memory.compression import trial_steps
 from node.monitoring.info import MemoryAccount, budget_fields, ratio
 from node.monitoring.meter import resident_bytes
 
@@ -66,6 +67,11 @@ def stats(session: Session, _args: list[bytes]) -> Reply:
         b"fragmentation.bytes": memory.lost,
         **{f"account.{name}".encode(): size for name, size in _accounts(node).items()},
     }
+
+
+def compression(session: Session, _args: list[bytes]) -> Reply:
+    """MEMORY COMPRESSION: tries a sample of the values, and changes nothing."""
+    return session.reply_in_steps(trial_steps(session.engine))
 
 
 def _accounts(node: ProcessContext) -> dict[str, int]:
@@ -175,6 +181,12 @@ COMMANDS = (
         internal_flags="on_router",
         summary="Container of commands about memory.",
         subcommands=(
+            _memory(
+                "memory|compression", 2, "",
+                handler=compression, tips=_SPECIAL, since="7.0.0",
+                console="run",
+                summary="Estimates the size of the data with value-compression, from a sample.",
+            ),
             _memory(
                 "memory|doctor", 2, "",
                 handler=doctor, tips=_SPECIAL,

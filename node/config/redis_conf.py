@@ -20,6 +20,7 @@ from typing import Final
 
 from node.config.backup_parameters import BACKUP_PARAMETERS
 from node.config.compaction_parameters import COMPACTION_PARAMETERS
+from node.config.compression_parameters import COMPRESSION_PARAMETERS
 from node.config.message_parameters import MESSAGE_PARAMETERS
 from node.config.module_parameters import MODULE_PARAMETERS
 from node.config.namespace_definitions import NAMESPACE_PARAMETERS
@@ -332,6 +333,7 @@ BY_TASK: Final[Mapping[str, tuple[Parameter, ...]]] = {
     "Replicate": REPLICATION_PARAMETERS,
     "Compact memory": COMPACTION_PARAMETERS,
     "Share a cache": NAMESPACE_PARAMETERS,
+    "Compress values": COMPRESSION_PARAMETERS,
     "Keep cold values on disk": TIERING_PARAMETERS,
     "Protect acknowledged writes": DURABILITY_PARAMETERS,
     "Form a cluster": CLUSTER_PARAMETERS,

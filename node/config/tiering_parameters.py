@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from node.config.compression_parameters import compresses
 from node.config.parameter_kinds import Integer, Kind, Memory, Parameter, YesNo
 
 if TYPE_CHECKING:
@@ -39,6 +40,8 @@ def check_tiering(config: Config) -> None:
         for name in ("tiering-max-bytes", "debug-tiering"):
             if config.show(name) not in ("0", "no"):
                 raise ValueError(f"{name} needs tiering-dir, which is set at the start")
+    elif compresses(config):
+        raise ValueError("value-compression and tiering-dir exclude each other: choose one")
     elif config.integer("tiering-max-bytes") < TIERING_BYTES_MIN:
         raise ValueError(f"tiering-dir needs a tiering-max-bytes of at least {TIERING_BYTES_MIN >> 20}mb")
     elif not config.integer("maxmemory") and not config.flag("debug-tiering"):

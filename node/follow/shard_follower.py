@@ -23,6 +23,7 @@ from node.follow.slot_set import ALL_SLOTS, SlotSet, contains, to_text, union
 from node.follow.source_link import SourceLink
 from node.follow.source_map import Report, SourceMap, check_lineage
 from node.follow.user_copy import UserCopy
+from node.memory.compression import loaded_bytes
 
 if TYPE_CHECKING:
     from node.follow.manager import FollowManager
@@ -119,7 +120,7 @@ class ShardFollower:
         """Raises CannotFollow if the data does not fit. Evicting would make the copy differ."""
         engine = self._role.engine
         if limit_bytes := engine.evictor.limit_bytes:
-            used_bytes = staged_bytes or engine.keyspace.memory()["used_bytes"]
+            used_bytes = staged_bytes or loaded_bytes(engine.keyspace)
             if used_bytes > engine.evictor.load_limit_bytes * MEMORY_FACTOR:
                 raise CannotFollow(
                     f"its data does not fit into maxmemory ({limit_bytes}): raise it or add shards"

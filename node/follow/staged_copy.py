@@ -7,6 +7,7 @@ Commands carry the new data to our replicas and our log like any other write.
 from __future__ import annotations
 
 import contextlib
+import weakref
 from collections.abc import Callable, Collection, Iterator
 from itertools import chain
 from typing import TYPE_CHECKING, Final
@@ -16,10 +17,12 @@ from gossip.slots import slot_of
 from node import shard_state
 from node.databases import SNAPSHOT_FIELD
 from node.engine.commands.slot_writer import SlotWriter
+from node.engine.compression.compressor import set_compression
 from node.engine.data.keyspace import Keyspace
 from node.engine.data.rdb import Decoder, SnapshotError
 from node.engine.requests.followed_stream import CannotFollow
 from node.follow.slot_set import SlotSet, members, union
+from node.memory.compression import loaded_bytes
 from node.namespaces.manager import NAMESPACES_COMMAND, NAMESPACES_FIELD
 from node.replication.actions import Load
 from node.search_hooks import CATALOG_COMMAND, CATALOG_FIELD, catalog_fields
@@ -63,13 +66,17 @@ class StagedCopy:
         self._staged.replica_mode = self._staged.applying = True
         if engine.keyspace.tier is not None:
             engine.keyspace.tier.attach(self._staged)
+        if engine.keyspace.compressor is not None:
+            set_compression(self._staged, engine.keyspace.compressor.is_on, engine.evictor.limit_bytes, False)
+        if self._staged.compressor is not None:  # or an abandoned copy would wait for the garbage collector
+            weakref.finalize(self, self._staged.compressor.detach)
         self.decoder = Decoder(self._staged, keep_expired=True, slots=members(slots), skip_types=skip_types)
         self._databases: list[int] = []  # with old or new keys
         self.rest = b""
 
     @property
     def used_bytes(self) -> int:
-        return self._staged.memory()["used_bytes"]
+        return loaded_bytes(self._staged)
 
     def feed(self, data: bytes) -> bool:
         """Returns True when the snapshot is complete. Raises CannotFollow if it cannot be loaded."""
@@ -204,12 +211,15 @@ class StagedCopy:
 def _slot_bytes(sides: list[tuple[Keyspace, int]], slot: int) -> int:
     """The slot's size in these databases. Above ATOMIC_BYTES_MAX it is only a lower bound.
 
-    Counting the bytes on disk visits every key and cannot halt, so the size in RAM limits that walk.
+    Counting the bytes on disk, or those that compression saves, visits every key and cannot halt. So the
+    size in RAM limits that walk.
     """
     size_bytes = sum(keyspace.slot_bytes(database, slot) for keyspace, database in sides)
     for keyspace, database in sides:
         if keyspace.tier is not None and size_bytes <= ATOMIC_BYTES_MAX:
             size_bytes += keyspace.tier.cold_bytes(keyspace, database, slot)
+        if keyspace.compressor is not None and size_bytes <= ATOMIC_BYTES_MAX:
+            size_bytes += keyspace.compressor.saved_in_slot(database, slot)
     return size_bytes
 
 

@@ -5,6 +5,7 @@
     counts and quotas of namespaces       Namespaces.work_some         namespaces.pyx
     eviction above maxmemory              Evictor.evict_some           evictor.pyx
     moving values to disk                 Tier.work_some               tiering/tier.pyx
+    dictionaries and trials               Compressor.work_some         compression/compressor.pyx
     garbage left by scripts               Scripts.tidy                 scripts.pyx
     resetting used-up snapshot epochs     Keyspace.sweep_some          keyspace.pyx
     expired keys and fields               expire_keys, expire_fields   active_expiry.pyx,
@@ -83,6 +84,7 @@ class Housekeeping:
             self._work_for_namespaces,
             self._evict,
             self._work_for_tier,
+            self._work_for_compressor,
             scripts_in(engine).tidy,
             self._sweep,
             self._expire,
@@ -162,6 +164,10 @@ class Housekeeping:
     def _work_for_tier(self) -> bool:
         tier = self._engine.keyspace.tier
         return tier is not None and tier.work_some()
+
+    def _work_for_compressor(self) -> bool:
+        compressor = self._engine.keyspace.compressor
+        return compressor is not None and compressor.work_some()
 
     def _sweep(self) -> bool:
         return self._engine.keyspace.sweep_some(SLICE_ELEMENTS)

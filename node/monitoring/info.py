@@ -24,6 +24,7 @@ from node.engine.requests.info_lines import Lines, split_lines
 from node.engine.scripts.scripts import scripts_in
 from node.engine.sockets.info_sections import clients_lines, cpu_lines, memory_lines, stats_lines
 from node.engine.structures.module_types import MODULES
+from node.memory import compression
 from node.memory.budget import Usage
 from node.memory.usage import measure
 from node.monitoring.hit_ratio import node_fields
@@ -314,6 +315,7 @@ _SECTIONS: Final[dict[str, tuple[str, Callable[[ProcessContext], Section]]]] = {
     "clients": ("Clients", clients_lines),
     "memory": ("Memory", _memory),
     "tiering": ("Tiering", lambda node: node.info_sections.get("tiering", tuple)()),
+    "compression": ("Compression", lambda node: compression.info_fields(node.engine)),
     "persistence": ("Persistence", _persistence),
     "stats": ("Stats", lambda node: stats_lines(node, scripts_in(node.engine))),
     "replication": ("Replication", _replication),
@@ -330,5 +332,6 @@ _SECTIONS: Final[dict[str, tuple[str, Callable[[ProcessContext], Section]]]] = {
     "databases": ("Databases", lambda node: database_fields(node.engine, node.clock_us() // 1000)),
     "keyspace": ("Keyspace", _keyspace),
 }
-_OPTIONAL: Final = frozenset({"search", "namespaces", "prefixes", "databases"})  # Redis lacks these sections
+# Redis lacks these sections.
+_OPTIONAL: Final = frozenset({"compression", "search", "namespaces", "prefixes", "databases"})
 _DEFAULT: Final = frozenset(_SECTIONS) - {"commandstats", "latencystats", "hitratio", "prefixes", "databases"}

@@ -221,6 +221,21 @@ TIERING_COUNTERS: Final[Mapping[str, str]] = {
     "tiering_read_errors": "Failed reads of the file in tiering-dir.",
     "tiering_write_errors": "Failed writes to the file in tiering-dir.",
 }
+COMPRESSION_GAUGES: Final[Mapping[str, str]] = {
+    "compression_enabled": "Whether value-compression is on.",
+    "compression_ratio": "The plain size of the data, divided by its real size.",
+    "compression_plain_bytes": "The memory that the data would use without compression.",
+    "compression_capacity_bytes": "An estimate of the plain size that fills maxmemory; 0: no limit.",
+    "compression_values": "Values that are compressed.",
+    "compression_saved_bytes": "The memory that compression saves.",
+    "compression_dictionaries": "Dictionaries in use.",
+    "compression_dictionary_bytes": "The memory of the dictionaries, outside maxmemory.",
+}
+COMPRESSION_COUNTERS: Final[Mapping[str, str]] = {
+    "compression_compressions": "How often a value was compressed.",
+    "compression_decompressions": "How often a value was decompressed.",
+    "compression_failures": "Values that did not shrink.",
+}
 INSTANCE: Final = (
     *("role", "redis_version", "grapevine_version", "redis_mode", "os", "maxmemory_policy", "tcp_port"),
     *("run_id", "process_id", "master_replid"),
@@ -272,6 +287,8 @@ def _add_field(out: Exposition, name: str, value: str) -> None:
         out.add(f"grapevine_{name}", value, text=SEARCH_GAUGES[name])
     elif name in SEARCH_COUNTERS:
         out.add(f"grapevine_{name}_total", value, "counter", text=SEARCH_COUNTERS[name])
+    elif name.startswith("compression_"):
+        _add_compression(out, name, value)
     elif name in BUDGET_GAUGES:
         out.add(f"grapevine_{name}_bytes", value, text=BUDGET_GAUGES[name])
     elif name == "grapevine_crossslot_errors":
@@ -437,6 +454,16 @@ def _add_risks(out: Exposition, process: ProcessContext, info: Mapping[str, str]
         text="Checksum of the parameters that members of one kind should agree in.",
         member_kind=info.get("grapevine_kind", "node"),
     )  # fmt: skip
+
+
+def _add_compression(out: Exposition, name: str, value: str) -> None:
+    if name in COMPRESSION_GAUGES:
+        out.add(f"grapevine_{name}", value, text=COMPRESSION_GAUGES[name])
+    elif name in COMPRESSION_COUNTERS:
+        out.add(f"grapevine_{name}_total", value, "counter", text=COMPRESSION_COUNTERS[name])
+    elif name == "compression_time_us":
+        text = "Time spent on compressing and decompressing."
+        out.add("grapevine_compression_seconds_total", int(value) / 1e6, "counter", text=text)
 
 
 def _add_tiering(out: Exposition, info: Mapping[str, str]) -> None:

@@ -44,9 +44,10 @@ def _in_whole_databases(engine: Engine) -> set[str]:
 def _of_whole_node(engine: Engine) -> dict[str, int]:
     keyspace = engine.keyspace
     keys = sum(map(keyspace.size, range(keyspace.shown_count)))
+    memory = keyspace.memory()
     return {
         "keys": keys,
-        "bytes": keys and keyspace.memory()["used_bytes"],
+        "bytes": keys and memory["used_bytes"] + memory["saved_bytes"],
         "hits": keyspace.hits,
         "misses": keyspace.misses,
         "writes": sum(row.calls - row.failed for row in engine.registry.used() if "write" in row.spec.flags),
@@ -66,7 +67,8 @@ def unprotected_bytes(engine: Engine) -> int | None:
     found = namespaces.statistics()
     if any(figures["counting"] for figures in found.values()):
         return None
-    return sum(figures["bytes"] for name, figures in found.items() if name not in protected)
+    plain_bytes = sum(figures["bytes"] for name, figures in found.items() if name not in protected)
+    return plain_bytes - namespaces.unprotected_saved_bytes
 
 
 def summed(shards: Sequence[Mapping[str, int]]) -> dict[str, int]:

@@ -31,6 +31,7 @@ from gossip.topology import ShardView, shard_register
 from node.engine.data.hidden_databases import ARRIVED, ARRIVING, SERVED
 from node.engine.requests.reply import OK, CommandError, Failure, Reply, Status
 from node.engine.requests.slot_import import arriving_session
+from node.memory.compression import loaded_bytes
 from node.namespaces.statistics import unprotected_bytes
 from node.shard_state import receive_with_slots
 from node.slots.databases import databases_of, filled_slots, shift_slots, used_databases
@@ -161,7 +162,9 @@ class SlotImports:
         found = self._of(session, name)
         engine = self._node.engine
         limit_bytes = engine.evictor.limit_bytes
-        used_bytes = engine.keyspace.memory()["used_bytes"]
+        used_bytes = loaded_bytes(engine.keyspace)
+        if engine.keyspace.compressor is not None:  # it may be a little behind
+            used_bytes -= limit_bytes // 64
         if 0 < engine.evictor.load_limit_bytes < used_bytes and not self._can_evict(used_bytes):
             self._end(found, "memory is full")
             raise CommandError(

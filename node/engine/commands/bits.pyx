@@ -393,7 +393,10 @@ cdef int _bitop(Session s) except -1:
         raise MemoryError(f"no memory for {s.argc - 3} operands")
     memset(folded, 0, sizeof(folded))
     try:
-        count = _fold_operands(s, how, operands, folded) if s.keyspace.tier is not None and s.argc > 5 else _read_operands(s, operands)
+        if s.argc > 5 and (s.keyspace.tier is not None or s.keyspace.compressor is not None):
+            count = _fold_operands(s, how, operands, folded)
+        else:
+            count = _read_operands(s, operands)
         return _bitop_over(s, how, operands, count) if count > 0 else 0
     finally:
         free(operands)
@@ -420,7 +423,8 @@ cdef int _read_operands(Session s, Operand *operands) except -1:
     return s.argc - 3
 
 
-# With tiering, the operands may not fit into RAM together. This reads one at a time, and leaves at most two with the same result:
+# With tiering or compression, the operands may not fit into RAM together. This reads one at a time, and leaves at most two with the
+# same result:
 #
 #     AND, OR, XOR          all of them combined. The target stays an operand of its own, because it is changed in place
 #     DIFF, DIFF1, ANDOR    the first, and the OR of the others

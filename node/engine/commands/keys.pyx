@@ -463,6 +463,8 @@ cdef int _flush(Session s, int database, bint own) except -1:
     if s.engine.leases is not None:
         s.engine.leases.end_all(database, s.key_prefix.text if own and s.key_prefix is not None else b"")
     if own:
+        if s.keyspace.compressor is not None:
+            s.keyspace.compressor.database_changes(database, -1 if s.key_prefix is None else s.key_prefix.database)
         return _delete_own(s)
     # SYNC and ASYNC behave alike: the keys disappear at once and are freed in the background.
     s.engine.touch_cleared(database)

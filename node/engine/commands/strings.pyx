@@ -25,6 +25,7 @@ from node.engine.memory.entry cimport (
     entry_string,
     entry_string_bytes,
     entry_type,
+    is_plain_string,
 )
 from node.engine.data.items cimport client_flags_of, has_notes, put_item
 from node.engine.data.keyspace cimport EXPIRY_KEEP, EXPIRY_NONE, Key
@@ -192,12 +193,22 @@ cdef bint _fits(Session s, int64_t have_bytes, int64_t more_bytes) except -1:
 
 cdef int _get(Session s) except -1:
     cdef Key key = s.key_at(1)
-    cdef Entry *entry = read_key(s, &key)
+    cdef Entry *entry = s.keyspace.read_stored(s.database, &key, not s.no_touch)
     if entry == NULL:
         return s.reply_null()
-    if not check_type(s, entry, TYPE_STRING):
-        return 0
+    if not is_plain_string(entry):
+        return _reply_compressed(s, &key, entry) if check_type(s, entry, TYPE_STRING) else 0
     return s.reply_entry_string(entry)
+
+
+cdef int _reply_compressed(Session s, Key *key, Entry *entry) except -1:
+    cdef Entry *copy = NULL
+    entry = s.keyspace.compressor.read(s.database, key, entry, &copy)
+    try:
+        return s.reply_entry_string(entry)
+    finally:
+        if copy != NULL:
+            s.keyspace.free_copy(copy)
 
 
 # Builds tag metadata from SET's options, and extends `expire_ms` by the STALE period. On failure the error is written and 0 returned.
@@ -556,13 +567,23 @@ cdef int _strlen(Session s) except -1:
 
 cdef int _getrange(Session s) except -1:
     cdef Key key = s.key_at(1)
-    cdef int64_t first = 0, last = 0, len_bytes
+    cdef int64_t first = 0, last = 0
     cdef Entry *entry
-    cdef Span value
-    cdef uint8_t scratch[24]
+    cdef Entry *copy
     if not s.int64_at(2, &first) or not s.int64_at(3, &last):
         return 0
-    entry = read_key(s, &key)
+    entry = s.keyspace.read_briefly(s.database, &key, not s.no_touch, &copy)
+    try:
+        return _reply_range(s, entry, first, last)
+    finally:
+        if copy != NULL:
+            s.keyspace.free_copy(copy)
+
+
+cdef inline int _reply_range(Session s, Entry *entry, int64_t first, int64_t last) except -1:
+    cdef int64_t len_bytes
+    cdef Span value
+    cdef uint8_t scratch[24]
     if entry == NULL:
         return s.reply_bulk(span_of(NULL, 0))
     if not check_type(s, entry, TYPE_STRING):

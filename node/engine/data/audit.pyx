@@ -18,10 +18,13 @@ A segment with impossible counts is reported but not entered, because reading it
 
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free
+from libc.string cimport memcmp
 
 from node.engine.memory.alloc cimport heap_block_bytes
 from node.engine.memory.entry cimport (
     ENCODING_COLD,
+    ENCODING_COMPRESSED,
+    ENCODING_COMPRESSED_ITEM,
     ENCODING_INT,
     ENCODING_ITEM,
     ENCODING_LARGE,
@@ -45,9 +48,11 @@ from node.engine.memory.entry cimport (
     entry_run,
     entry_type,
     entry_value,
+    is_compressed,
     is_module_type,
 )
 from node.engine.data.keyspace cimport GROUP_COUNT, GROUP_SLOTS, Database, Key, Keyspace
+from node.engine.structures.compressed cimport CompressedCounts, count_compressed
 from node.engine.structures.large cimport object_held_bytes
 from node.engine.memory.lines cimport heap_lines_bytes
 from node.engine.structures.members cimport Members, members_count, members_find, members_held_bytes, members_walk
@@ -81,7 +86,7 @@ cdef bint _is_known(int type, int encoding) noexcept:
     if encoding == ENCODING_COLD:
         return True
     if type == TYPE_STRING:
-        return encoding in (ENCODING_RAW, ENCODING_INT, ENCODING_LARGE, ENCODING_ITEM)
+        return encoding in (ENCODING_RAW, ENCODING_INT, ENCODING_LARGE, ENCODING_ITEM, ENCODING_COMPRESSED, ENCODING_COMPRESSED_ITEM)
     if type == TYPE_STREAM:
         return encoding == ENCODING_OBJECT
     if is_module_type(type):
@@ -103,6 +108,7 @@ cdef class _Audit:
     cdef uint64_t heap_bytes
     cdef uint64_t cold_bytes
     cdef int64_t cold_count
+    cdef CompressedCounts compressed
 
     cdef int report(self, str what) except -1:
         if len(self.problems) < PROBLEMS_MAX:
@@ -253,6 +259,8 @@ cdef class _Audit:
         elif entry_encoding(entry) == ENCODING_COLD:
             self.cold_bytes += entry_cold(entry).record_bytes
             self.cold_count += 1
+        elif is_compressed(entry):
+            count_compressed(&self.compressed, entry, 1)
         self.table_bytes += block_bytes
         self.heap_bytes += block_bytes
         if key.slot != self.slot:
@@ -336,6 +344,8 @@ def audit(Keyspace keyspace not None):
             auditor.problems.append(
                 f"the disk counts {space.value_count} values, {space.live_bytes} bytes; the keys {auditor.cold_count}, {auditor.cold_bytes}"
             )
+    if keyspace.reclaim.cleared == NULL and memcmp(&auditor.compressed, &keyspace.reclaim.compressed, sizeof(CompressedCounts)) != 0:
+        auditor.problems.append(f"the counts of the {auditor.compressed.value_count} compressed values are wrong")
     for part in (keyspace.namespaces, keyspace.forecast) if not auditor.problems else ():  # they rely on sound tables
         auditor.problems += [] if part is None else part.problems()
     return auditor.problems

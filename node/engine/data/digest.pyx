@@ -28,6 +28,7 @@ from node.engine.memory.entry cimport (
     entry_type,
     is_cold,
     is_module_type,
+    is_ready,
 )
 from node.engine.structures.groups cimport (
     StreamGroup,
@@ -169,8 +170,11 @@ def digest(Keyspace keyspace not None):
             for index in range(count):
                 if keyspace.is_over(keyspace.databases[database], found[index]):
                     continue
-                if is_cold(found[index]):
-                    copy = keyspace.tier.read_copy(keyspace, found[index])
+                if not is_ready(found[index]):
+                    if is_cold(found[index]):
+                        copy = keyspace.tier.read_copy(keyspace, found[index])
+                    else:
+                        copy = keyspace.compressor.plain_copy(found[index])
                     total += _entry_digest(database, copy)
                     keyspace.free_copy(copy)
                     checkpoint_quietly(CHECK_WORK)  # for the read

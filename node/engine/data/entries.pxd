@@ -52,7 +52,7 @@ cdef class KeyIndexer:
     cdef dict bytes_by_namespace(self)  # (database, BaseNamespaces.number_of) -> the share of used_bytes for those keys
 
 
-# The outcome of an attempt to move values to disk.
+# The outcome of an attempt to move values to disk, or to compress them.
 cdef enum:
     SPILL_DONE = 0  # memory was freed
     SPILL_LATER = 1  # the disk is behind, or the search for a value goes on
@@ -91,6 +91,30 @@ cdef class BaseTier:
     cdef object cold_values(self, Entries entries, bint all_slots)  # a new ColdValues (snapshot.pxd)
     cdef int serve(self) except -1  # the pump calls it when a thread has woken it
     cdef int after_turn(self) except -1
+
+
+# How far compression goes to free memory.
+cdef enum Urgency:
+    BEFORE_EVICTING  # a share of the memory stays plain, for the hot values
+    BEFORE_REFUSING  # any value is compressed, until the plain size of the data is at its cap
+    FOR_A_COPY  # any value is compressed: the data has fitted into another node
+
+cdef enum:
+    EVERY_WHOLE_DATABASE = -2
+
+
+# Compresses strings when memory is full. compression/compressor.pyx has the implementation.
+cdef class BaseCompressor:
+    # These two take a compressed entry. Without `copy`, `read` replaces it by a plain one. Otherwise it may instead return a copy,
+    # which is in copy[0] too. A copy is in no table, and the caller passes it to `free_copy`.
+    cdef Entry *read(self, int database, Key *key, Entry *entry, Entry **copy) except NULL
+    cdef Entry *plain_copy(self, const Entry *entry) except NULL
+    # Compresses for a bounded time, while more than `target_bytes` are in use. Only between commands. Returns SPILL_*.
+    cdef int make_room(self, int64_t target_bytes, Urgency urgency) except -1
+    cdef int keep_up(self, Urgency urgency) except -1  # `make_room` for the limit, where nothing may be evicted
+    cdef int loaded(self, int database, Key *key) except -1  # a key has come from a snapshot
+    # Its keys are about to be flushed, swapped or replaced. `whole` is as from `named_database`, or EVERY_WHOLE_DATABASE.
+    cdef void database_changes(self, int number, int whole) noexcept
 
 
 # Why a key or field was removed.
@@ -156,6 +180,7 @@ cdef class Entries:
     cdef public object on_missed  # callable(database, key): a read found no such key
     cdef readonly KeyIndexer indexer  # None while there is no search index
     cdef readonly BaseTier tier  # None without tiering
+    cdef readonly BaseCompressor compressor  # None while compression is off, and no compressed value is left
     cdef readonly BaseNamespaces namespaces  # None while there is none
     cdef readonly BaseForecast forecast  # None while it is off
     cdef uint64_t reported_below  # see is_reported
@@ -194,17 +219,20 @@ cdef class Entries:
     # --- finding ---------------------------------------------------------------------------------
     cdef Key locate(self, Span name) noexcept
     # Returns the live entry, or NULL. Deletes an expired entry and propagates a DEL, unless `replica_mode` is set. A value that
-    # is on disk is fetched first.
+    # is on disk is fetched first, and a compressed one becomes plain.
     cdef Entry *find(self, int database, Key *key) except? NULL
-    # As find and peek, for a caller that does not need the value. The entry may be cold.
+    # As find and peek, for a caller that does not need the value. The entry may be cold or compressed.
     cdef Entry *find_key(self, int database, Key *key) except? NULL
     cdef Entry *peek_key(self, int database, Key *key) except? NULL
     # As find, for reading: counts a hit or a miss and refreshes recency.
     cdef Entry *read(self, int database, Key *key) except? NULL
+    # As read (`touches`) or peek, but the entry may be compressed.
+    cdef Entry *read_stored(self, int database, Key *key, bint touches) except? NULL
     # As read, but leaves recency alone.
     cdef Entry *peek(self, int database, Key *key) except? NULL
     # As read (`touches`) or peek, for a command that goes through any number of values and needs one at a time. A cold value
-    # that does not fit into RAM comes as a copy. copy[0] is then not NULL, and the caller passes it to `free_copy`.
+    # that does not fit into RAM comes as a copy, and so do most compressed ones. copy[0] is then not NULL, and the caller passes
+    # it to `free_copy`.
     cdef Entry *read_briefly(self, int database, Key *key, bint touches, Entry **copy) except? NULL
     cdef void free_copy(self, Entry *copy) noexcept
 
@@ -233,6 +261,8 @@ cdef class Entries:
     cdef int64_t bytes_in_slot(self, int database, uint32_t slot) noexcept
     cdef uint64_t used_bytes(self) noexcept
     cdef uint64_t entry_held_bytes(self, Entry *entry) noexcept
+    # What a key and its value count for quotas and MEMORY USAGE, wherever and however the value is stored.
+    cdef uint64_t entry_size_bytes(self, Entry *entry) noexcept
     cdef uint64_t wanted_bytes(self) noexcept  # used_bytes, minus what is about to be freed
     cdef uint64_t held_bytes(self) noexcept
 
@@ -261,6 +291,10 @@ cdef class Entries:
     cdef Entry *resize_value(self, Database *database, Key *key, Entry *entry, Py_ssize_t new_len_bytes) except NULL
     # Detaches a value that another entry has taken over. The entry becomes an integer, so freeing it spares the value.
     cdef void detach_value(self, Database *database, Key *key, Entry *entry) noexcept
+    # A twin holds the same key and value in another encoding. The caller writes its value word and its bytes.
+    cdef Entry *new_twin(self, const Entry *entry, int encoding, Py_ssize_t inline_bytes) except NULL
+    # Puts a twin where `word` points, and returns the old entry for the caller to free. No client, replica or snapshot notices it.
+    cdef Entry *swap_twin(self, Database *database, const Key *key, uint64_t *word, Entry *twin) noexcept
 
 
 # Prefetches the cache lines of the key's table and entry, and never faults. For a batch, run step 0 for all keys, then steps

@@ -21,7 +21,8 @@ from libc.string cimport memcpy, memset
 from cpython.bytes cimport PyBytes_AS_STRING
 
 from node.engine.memory.checkpoints cimport require_open
-from node.engine.memory.alloc cimport SMALL_BYTES_MAX, heap_block_bytes, heap_delete, heap_give, heap_new, heap_resize, heap_take
+from node.engine.memory.alloc cimport SMALL_BYTES_MAX, Heap, heap_block_bytes, heap_delete, heap_give, heap_new, heap_resize, heap_take
+from node.engine.structures.compressed cimport compressed_plain_bytes, count_compressed
 from node.engine.structures.database cimport GROUP_SLOTS, database_count_expiries, database_forget_fields, database_new
 from node.engine.memory.entry cimport (
     ENCODING_INT,
@@ -31,6 +32,7 @@ from node.engine.memory.entry cimport (
     ENCODING_RAW,
     ENTRY_EDITED,
     ENTRY_HAS_EXPIRY,
+    ENTRY_INCOMPRESSIBLE,
     ENTRY_TAGGED,
     TYPE_STRING,
     entry_bytes,
@@ -55,6 +57,8 @@ from node.engine.memory.entry cimport (
     entry_write,
     fits_entry,
     is_cold,
+    is_compressed,
+    is_ready,
 )
 from node.engine.memory.hashing cimport SLOT_COUNT, hash_key_of, hash_span, slot_of_span
 from node.engine.structures.large cimport object_free_some
@@ -196,6 +200,28 @@ cdef class BaseTier:
 
     cdef int after_turn(self) except -1:
         return 0
+
+
+cdef class BaseCompressor:
+    """The interface, with the behaviour of a compressor that compresses nothing."""
+
+    cdef Entry *read(self, int database, Key *key, Entry *entry, Entry **copy) except NULL:
+        raise NotImplementedError("only a compressor with a library has compressed entries")
+
+    cdef Entry *plain_copy(self, const Entry *entry) except NULL:
+        raise NotImplementedError("only a compressor with a library has compressed entries")
+
+    cdef int make_room(self, int64_t target_bytes, Urgency urgency) except -1:
+        return SPILL_IMPOSSIBLE
+
+    cdef int keep_up(self, Urgency urgency) except -1:
+        return SPILL_IMPOSSIBLE
+
+    cdef int loaded(self, int database, Key *key) except -1:
+        return 0
+
+    cdef void database_changes(self, int number, int whole) noexcept:
+        pass
 
 
 cdef class BaseNamespaces:
@@ -397,13 +423,21 @@ cdef class Entries:
 
     cdef Entry *find(self, int database, Key *key) except? NULL:
         cdef Entry *entry = _live_entry(self, database, key)
-        return self.tier.fetch(self, database, key, NULL) if entry != NULL and is_cold(entry) else entry
+        if entry == NULL or is_ready(entry):
+            return entry
+        return self.tier.fetch(self, database, key, NULL) if is_cold(entry) else self.compressor.read(database, key, entry, NULL)
 
     cdef Entry *find_key(self, int database, Key *key) except? NULL:
         return _live_entry(self, database, key)
 
     cdef Entry *read(self, int database, Key *key) except? NULL:
         return _counted(self, database, key, Entries.find(self, database, key), True)
+
+    cdef Entry *read_stored(self, int database, Key *key, bint touches) except? NULL:
+        cdef Entry *entry = _live_entry(self, database, key)
+        if entry != NULL and is_cold(entry):
+            entry = self.tier.fetch(self, database, key, NULL)
+        return _counted(self, database, key, entry, touches)
 
     cdef Entry *peek(self, int database, Key *key) except? NULL:
         return _counted(self, database, key, self.find(database, key), False)
@@ -414,7 +448,9 @@ cdef class Entries:
     cdef Entry *read_briefly(self, int database, Key *key, bint touches, Entry **copy) except? NULL:
         cdef Entry *entry = _live_entry(self, database, key)
         copy[0] = NULL
-        if entry != NULL and is_cold(entry):
+        if entry != NULL and not is_ready(entry):
+            if is_compressed(entry):
+                return self.compressor.read(database, key, _counted(self, database, key, entry, touches), copy)
             entry = self.tier.fetch(self, database, key, copy)
         if copy[0] != NULL:
             _counted(self, database, key, _live_entry(self, database, key), touches)
@@ -492,6 +528,13 @@ cdef class Entries:
         elif entry_encoding(entry) == ENCODING_LARGE:
             held_bytes += value_held_bytes(entry_value(entry))
         return held_bytes
+
+    cdef uint64_t entry_size_bytes(self, Entry *entry) noexcept:
+        if is_ready(entry):
+            return Entries.entry_held_bytes(self, entry)
+        if is_cold(entry):
+            return Entries.entry_held_bytes(self, entry) + entry_cold(entry).record_bytes
+        return <uint64_t> compressed_plain_bytes(entry)
 
     cdef int announce_gone(self, Database *database, Entry *entry, int why) except -1:
         if self.on_gone is not None:
@@ -599,7 +642,7 @@ cdef class Entries:
                     else:
                         entry_set_raw_len(entry, value.len_bytes)
                         memcpy(entry_mutable_bytes(entry), value.at, <size_t> value.len_bytes)
-                        entry.flags &= <uint8_t> ~ENTRY_EDITED
+                        entry.flags &= <uint8_t> ~(ENTRY_EDITED | ENTRY_INCOMPRESSIBLE)
                     note_use(self, database, key, entry, USE_WRITE)
                     if expiry != EXPIRY_NONE and expire_ms != EXPIRY_KEEP:
                         entry_set_expiry_ms(entry, expiry)
@@ -655,7 +698,7 @@ cdef class Entries:
             return self.put_new(opened, key, moved, word)
         self.before_change(opened, key.slot, entry)
         old = entry_string(entry, scratch)
-        entry.flags |= ENTRY_EDITED
+        entry.flags = <uint8_t> (entry.flags & ~ENTRY_INCOMPRESSIBLE | ENTRY_EDITED)
         if entry_encoding(entry) == ENCODING_ITEM:
             entry_item(entry).cas = 0
         note_use(self, database, key, entry, USE_WRITE)
@@ -767,7 +810,7 @@ cdef class Entries:
             entry.flags |= ENTRY_EDITED
             return entry
         self.before_change(database, key.slot, entry)
-        entry.flags |= ENTRY_EDITED
+        entry.flags = <uint8_t> (entry.flags & ~ENTRY_INCOMPRESSIBLE | ENTRY_EDITED)
         note_use(self, database.number, key, entry, USE_WRITE)
         value = entry_value(entry)
         shared = value.pins > 0
@@ -829,11 +872,36 @@ cdef class Entries:
             self.detach_value(opened, key, entry)
         elif is_cold(entry):
             tier_retain(self.reclaim.tier_space, entry_cold(moved))
+        elif is_compressed(entry):
+            count_compressed(&self.reclaim.compressed, moved, 1)
         return self.put_new(opened, key, moved, word)
 
     cdef void detach_value(self, Database *database, Key *key, Entry *entry) noexcept:
         count_shrinking(self, database, key, self.entry_held_bytes(entry) - heap_block_bytes(entry, entry_bytes(entry)))
         entry.kind = <uint8_t> (entry_type(entry) | ENCODING_INT << 4)
+
+    cdef Entry *new_twin(self, const Entry *entry, int encoding, Py_ssize_t inline_bytes) except NULL:
+        cdef Span key = entry_key(entry)
+        cdef size_t need = entry_need(encoding, entry.flags & ENTRY_HAS_EXPIRY != 0, key.len_bytes, inline_bytes)
+        cdef Heap *heap = self.store.heap
+        cdef uint64_t used_bytes_max = heap.used_bytes_max
+        heap.used_bytes_max = 0  # that limit is for what the running command writes
+        cdef Entry *twin = <Entry *> heap_take(heap, need)
+        heap.used_bytes_max = used_bytes_max
+        if twin == NULL:
+            raise self.no_memory(need, False)
+        entry_write(twin, entry_type(entry), encoding, key, entry_expiry_ms(entry), inline_bytes)
+        twin.flags, twin.epoch = entry.flags, entry.epoch
+        entry_set_recency(twin, entry_recency(entry))
+        return twin
+
+    cdef Entry *swap_twin(self, Database *database, const Key *key, uint64_t *word, Entry *twin) noexcept:
+        cdef Entry *old = word_entry(word[0])
+        if self.namespaces is not None and is_shown(self, database):
+            self.namespaces.replaced(database.number, key, old, twin, GONE_DELETED)
+        database.table[key.slot].used_bytes += self.entry_held_bytes(twin) - self.entry_held_bytes(old)
+        word_replace(word, twin)
+        return old
 
     cdef bint remove(self, int database, Key *key) except -1:
         cdef Database *opened = self.databases[database]

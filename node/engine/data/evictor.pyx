@@ -4,7 +4,8 @@ The policies are Redis's ten, sampled as in Redis, plus allkeys-s3fifo and volat
 fits into 24 bits). key_sampler.pyx takes the samples, evenly over the keys of all slots and databases, and victims.pyx chooses
 among them. With namespaces, namespaces/quotas.pyx takes their place.
 
-With tiering, values move to disk first (tiering/spiller.pyx). Keys are evicted only when that is impossible.
+With tiering, values move to disk first (tiering/spiller.pyx). Keys are evicted only when that is impossible. With
+compression, values are compressed first (compression/compressor.pyx), and the hot ones too before a write is refused.
 
 A write is refused before its first change, or it runs to its end, and the next commands evict to make up for it. That cannot
 work for a value that does not fit at all. So until the first change (`lift_guard` in entries.pxd), the heap refuses to grow by more
@@ -22,12 +23,11 @@ from node.engine.memory.checkpoints cimport require_open
 from node.engine.data.evictable cimport evictable_bytes, exceeds
 from node.engine.memory.alloc cimport Heap
 from node.engine.structures.recency cimport HEAT_CLOCK, HEAT_FREQUENCY, HEAT_QUEUE, HEAT_TURNOVER, heat_change
-from node.engine.data.entries cimport SPILL_DONE, SPILL_IMPOSSIBLE, SPILL_LATER
+from node.engine.data.entries cimport BEFORE_EVICTING, BEFORE_REFUSING, FOR_A_COPY, SPILL_DONE, SPILL_IMPOSSIBLE, SPILL_LATER, Urgency
 from node.engine.data.key_sampler cimport HANDS_MAX
 from node.engine.data.keyspace cimport Key, Keyspace
 from node.engine.data.victims cimport Victims, evict_giants
 from node.engine.structures.reclaim cimport reclaim_waits
-from node.engine.memory.entry cimport entry_cold, is_cold
 from node.engine.memory.table cimport table_find, word_entry
 
 from node.engine.data.entries import DoesNotFit
@@ -103,6 +103,8 @@ cdef class Evictor(WriteGuard):
             self.value_bytes_max = INT64_MAX
         self.guards = self.limit_bytes > 0 or self.has_quotas
         self.refusal = b"OOM command not allowed when used memory > '%b'." % (b"memory-limit" if by_ceiling else b"maxmemory")
+        if self.keyspace.compressor is not None:
+            self.keyspace.compressor.set_limit(self.limit_bytes, self.evicts)
 
     def _choose_heat(self):
         # Without a limit nothing is evicted and the bits serve OBJECT IDLETIME.
@@ -153,6 +155,8 @@ cdef class Evictor(WriteGuard):
         if keyspace.tier is not None and keyspace.tier.has_room():  # the other values can move to disk
             return None
         lack_bytes = <int64_t> keyspace.wanted_bytes() - held_bytes + grown_bytes - self.limit_bytes
+        if keyspace.compressor is not None:
+            lack_bytes -= <int64_t> keyspace.compressor.compressible_bytes
         lack_bytes -= evictable_bytes(keyspace, lack_bytes)
         if lack_bytes <= 0:
             return None
@@ -163,10 +167,8 @@ cdef class Evictor(WriteGuard):
     cdef bytes value_refusal(self, int database, Key *key, int64_t size_bytes, int64_t held_bytes):
         cdef Keyspace keyspace = self.keyspace
         cdef uint64_t *word = table_find(&keyspace.open_database(database).table[key.slot], key.hash, key.name)
-        cdef int64_t grown_bytes = size_bytes - (0 if word == NULL else <int64_t> keyspace.entry_held_bytes(word_entry(word[0])))
+        cdef int64_t grown_bytes = size_bytes - (0 if word == NULL else <int64_t> keyspace.entry_size_bytes(word_entry(word[0])))
         cdef bytes refusal
-        if word != NULL and is_cold(word_entry(word[0])):
-            grown_bytes -= entry_cold(word_entry(word[0])).record_bytes
         if self._must_finish or grown_bytes <= 0:
             return None
         refusal = self.size_refusal(size_bytes, grown_bytes, held_bytes)
@@ -231,7 +233,7 @@ cdef class Evictor(WriteGuard):
         cdef int _count
         require_open()
         if self.limit_bytes == 0 or keyspace.replica_mode:
-            return False
+            return keyspace.compressor is not None and keyspace.compressor.keep_up(FOR_A_COPY) == SPILL_LATER
         if keyspace.tier is not None and keyspace.tier.is_overfull() and self.evicts and not keyspace.keeps_expired:
             for _count in range(INDEXED_EVICTIONS_PER_CALL):
                 if not keyspace.tier.is_overfull() or not self.evict_one():
@@ -250,7 +252,8 @@ cdef class Evictor(WriteGuard):
         cdef int count, spilled, count_max = EVICTIONS_PER_CALL if self.keyspace.indexer is None else INDEXED_EVICTIONS_PER_CALL
         cdef uint64_t wanted_bytes = 0
         cdef uint64_t leap_bytes = max(self._left_bytes, <uint64_t> self.limit_bytes) + <uint64_t> self.limit_bytes // LEAP_PARTS
-        cdef bint has_freed_flushed = False
+        cdef bint has_freed_flushed = False, may_compress = self.keyspace.compressor is not None
+        cdef Urgency urgency = BEFORE_REFUSING if self.policy == EVICT_NOTHING else BEFORE_EVICTING
         if self.keyspace.store.heap.used_bytes > leap_bytes and self.keyspace.wanted_bytes() > leap_bytes:
             if self.policy != EVICT_NOTHING and not self.keyspace.keeps_expired and self.keyspace.tier is None:
                 evict_giants(<Victims> self.victims, self)
@@ -268,6 +271,10 @@ cdef class Evictor(WriteGuard):
                 if count >= count_max:
                     break
                 continue
+            if may_compress:
+                if self.keyspace.compressor.keep_up(urgency) != SPILL_IMPOSSIBLE:
+                    break
+                may_compress = False
             spilled = SPILL_IMPOSSIBLE if self.keyspace.tier is None else self.keyspace.tier.spill()
             if spilled == SPILL_LATER:
                 break
@@ -275,6 +282,8 @@ cdef class Evictor(WriteGuard):
                 spilled != SPILL_IMPOSSIBLE or self.policy == EVICT_NOTHING or self.keyspace.keeps_expired or not self.evict_one()
             ):
                 self.is_exhausted = not has_freed_flushed
+                if self.keyspace.compressor is not None and self.policy != EVICT_NOTHING:
+                    self.is_exhausted &= self.keyspace.compressor.keep_up(BEFORE_REFUSING) == SPILL_IMPOSSIBLE
                 break
         self._left_bytes = wanted_bytes
         return not self.is_exhausted

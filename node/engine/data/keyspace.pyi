@@ -1,6 +1,7 @@
 from collections.abc import Callable
 from typing import type_check_only
 
+from node.engine.compression.compressor import Compressor
 from node.engine.forecast.forecast import Forecast
 from node.engine.namespaces.namespaces import Namespaces
 from node.engine.structures.effects import Effects
@@ -31,6 +32,7 @@ class Keyspace:
     evicted: int
     indexer: KeyIndexer | None
     tier: Tier | None
+    compressor: Compressor | None
     namespaces: Namespaces | None
     forecast: Forecast | None
     changes: int

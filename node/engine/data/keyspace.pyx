@@ -11,6 +11,7 @@ from libc.string cimport memset
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 
+from node.engine.data.entries cimport EVERY_WHOLE_DATABASE
 from node.engine.data.tag_metadata cimport renew_as_swept
 from node.engine.memory.alloc cimport DIRTY_ARENAS_KEPT, heap_trim
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly, require_open
@@ -28,14 +29,12 @@ from node.engine.memory.entry cimport (
     TYPE_HASH,
     TYPE_STREAM,
     TYPE_STRING,
-    entry_cold,
     entry_encoding,
     entry_expiry_ms,
     entry_key,
     entry_object,
     entry_string,
     entry_type,
-    is_cold,
 )
 from node.engine.structures.members cimport Members
 from node.engine.structures.reclaim cimport reclaim_database, reclaim_some
@@ -70,6 +69,8 @@ cdef void _report_database(Keyspace keyspace, int number) noexcept:
         keyspace.namespaces.database_changes(number)
     if keyspace.forecast is not None and number < keyspace.shown_count:
         keyspace.forecast.database_changes(number)
+    if keyspace.compressor is not None and number < keyspace.shown_count:
+        keyspace.compressor.database_changes(number, EVERY_WHOLE_DATABASE)
 
 
 cdef class Keyspace(Collections):
@@ -319,7 +320,7 @@ cdef class Keyspace(Collections):
         return self.find_key(database, &key) != NULL
 
     def key_bytes(self, int database, bytes name):
-        """The memory that a key and its value use, including its slot in the table and a record on disk; -1: no such key."""
+        """The memory that a key and its value use, including its slot in the table, as if the value were plain; -1: no such key."""
         cdef Key key = self._key(name)
         cdef Entry *entry
         require_open()
@@ -327,7 +328,7 @@ cdef class Keyspace(Collections):
         entry = self.find_key(database, &key)
         if entry == NULL:
             return -1
-        return self.entry_held_bytes(entry) + sizeof(uint64_t) + (entry_cold(entry).record_bytes if is_cold(entry) else 0)
+        return self.entry_size_bytes(entry) + sizeof(uint64_t)
 
     def type(self, int database, bytes name):
         cdef Key key = self._key(name)
@@ -560,6 +561,7 @@ cdef class Keyspace(Collections):
             "used_bytes": self.store.heap.used_bytes,
             "held_bytes": self.store.heap.held_bytes,
             "loose_bytes": self.store.values.loose_bytes,
+            "saved_bytes": self.reclaim.compressed.saved_bytes,
             "arenas": self.store.heap.arena_count,
         }
 
@@ -577,3 +579,5 @@ cdef class Keyspace(Collections):
             self.namespaces.reset_statistics()
         if self.forecast is not None:
             self.forecast.reset_statistics()
+        if self.compressor is not None:
+            self.compressor.reset_statistics()

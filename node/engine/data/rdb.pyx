@@ -583,6 +583,8 @@ cdef class Decoder(ValueReader):
             attach_tag_meta(self.keyspace, self.database, &key, tag_meta)
         if self.keyspace.tier is not None:
             self.keyspace.tier.loaded(self.keyspace, self.database, &key)
+        if self.keyspace.compressor is not None:
+            self.keyspace.compressor.loaded(self.database, &key)
         return 0
 
 

@@ -56,6 +56,7 @@ from node.engine.memory.entry cimport (
     entry_string,
     entry_type,
     is_cold,
+    is_compressed,
     is_module_type,
 )
 from node.engine.data.keyspace cimport GROUP_SLOTS
@@ -530,9 +531,16 @@ cdef class Snapshot(EntryObserver):
     # Delivers an entry, or marks it when it is a large collection.
     cdef int hand_over(self, Database *database, int number, uint32_t slot, Entry *entry) except -1:
         cdef _Large large
+        cdef Entry *copy
         cdef bytes tag_meta = tag_meta_text(self.keyspace, database, entry) if entry.flags & ENTRY_TAGGED else None
         if is_cold(entry):
             return self.cold.add(self, number, slot, entry, tag_meta)
+        if is_compressed(entry):
+            copy = self.keyspace.compressor.plain_copy(entry)
+            try:
+                return self.deliver(number, slot, copy, tag_meta)
+            finally:
+                self.keyspace.free_copy(copy)
         if _is_large(entry):
             large = _Large()
             if large.open(self.keyspace, number, slot, entry, self.sink):

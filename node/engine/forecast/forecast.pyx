@@ -181,6 +181,9 @@ cdef class Forecast(BaseForecast):
         self.review()
         if self.sample is None:
             return False
+        self.sample.compressible_share = 0
+        if self.keyspace.compressor is not None and self.sample.maxmemory_bytes > 0:
+            self.sample.compressible_share = self.keyspace.compressor.compressible_bytes / (self.sample.data_bytes() + 1.0)
         if self.keyspace.now_ms >= self.window.due_ms:
             self.window.advance(self.keyspace.now_ms, self._totals())
         if self.walks:

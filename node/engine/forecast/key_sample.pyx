@@ -16,7 +16,7 @@ from node.engine.data.entries cimport EXPIRY_NONE, GONE_EVICTED, GONE_EXPIRED
 from node.engine.data.evictor cimport Evictor
 from node.engine.forecast.miniatures cimport SAMPLED_KEYS_MIN
 from node.engine.forecast.records cimport ALL_SIZES, NEVER, REAL, Record, find_record, holds, rank_at, record_at
-from node.engine.memory.entry cimport entry_cold, entry_expiry_ms, is_cold
+from node.engine.memory.entry cimport entry_expiry_ms
 from node.engine.structures.recency cimport USE_READ, USE_WRITE
 
 cdef enum:
@@ -61,9 +61,7 @@ cdef inline int _namespace_of(KeySample sample, int database, const Key *key) no
 
 
 cdef inline uint32_t _size_bytes(KeySample sample, Entry *entry) noexcept:
-    cdef uint64_t size_bytes = sample.keyspace.entry_held_bytes(entry) + sizeof(uint64_t)
-    if is_cold(entry):
-        size_bytes += entry_cold(entry).record_bytes
+    cdef uint64_t size_bytes = sample.keyspace.entry_size_bytes(entry) + sizeof(uint64_t)
     if size_bytes > GIANT_BYTES_MIN:
         size_bytes = min(size_bytes, GIANT_BYTES_MIN + <uint64_t> (sample.base_bytes() / sample.weight) // GIANT_PARTS)
     return <uint32_t> min(size_bytes, <uint64_t> UINT32_MAX)

@@ -31,6 +31,7 @@ cdef class Miniatures(Records):
     cdef int policy
     cdef bint volatile_only
     cdef int64_t maxmemory_bytes
+    cdef double compressible_share  # of the memory in use: what compression will free before anything is evicted
     cdef Ranking absent  # the records that no cache holds, the oldest first
     cdef Ranking expiring  # other records, by a lower bound on their expiries. Both rankings share a column
     cdef uint64_t stamp  # orders events

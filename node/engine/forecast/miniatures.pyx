@@ -275,4 +275,4 @@ cdef class Miniatures(Records):
         if group.account != NULL:
             headroom = (<Account> group.account).quota_bytes / ((<Account> group.account).tally.used_bytes + 1.0)
             _enforce(self, group, headroom, record, inserted)
-        _enforce(self, self.groups, self.base_bytes() / (self.data_bytes() + 1.0), record, inserted)
+        _enforce(self, self.groups, self.base_bytes() / (self.data_bytes() * (1 - self.compressible_share) + 1.0), record, inserted)

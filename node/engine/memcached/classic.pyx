@@ -211,6 +211,10 @@ cdef int _get(MemcachedSession s) except -1:
             if copy != NULL and with_cas and entry_type(copy) == TYPE_STRING and cas_of(copy) == 0:
                 entry = s.keyspace.find(s.database, &key)  # its first cas value must be stored with it
             _answer_get(s, &key, entry, with_cas)
+            if copy != NULL and entry == copy and copy.flags & ENTRY_FETCHED:
+                entry = s.keyspace.find_key(s.database, &key)
+                if entry != NULL:
+                    entry.flags |= ENTRY_FETCHED
         finally:
             if copy != NULL:
                 s.keyspace.free_copy(copy)

@@ -103,7 +103,7 @@ cdef int _count(MemcachedSession s) except -1:
     else:  # `gat` arrives here as (verb, key, exptime), so it has only one key
         for index in range(1, 2 if verb == VERB_GAT or verb == VERB_GATS else s.argc):
             key = s.keyspace.locate(s.argv[index])
-            entry = s.keyspace.find(s.database, &key)
+            entry = s.keyspace.find_key(s.database, &key)
             details.note(key.name, GETS)
             if entry != NULL and entry_type(entry) == TYPE_STRING:
                 details.note(key.name, HITS)

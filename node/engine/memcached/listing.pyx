@@ -27,6 +27,7 @@ from node.engine.memory.entry cimport (
     entry_string_bytes,
     entry_type,
     is_cold,
+    is_compressed,
 )
 from node.engine.memory.span cimport span_bytes
 from node.engine.memory.table cimport GATHER_MAX
@@ -42,12 +43,19 @@ cdef bytes _line(MemcachedSession s, Entry *entry, bint detailed):
     """Formats one item. Returns b"" for a key that this format cannot represent."""
     cdef bytes name = span_bytes(entry_key(entry))
     cdef int64_t expiry_ms = entry_expiry_ms(entry), idle_ms = 0
+    cdef Entry *copy
     if not detailed:
         if name.split() != [name]:
             return b""
         return b"ITEM %b [%d b; %d s]\r\n" % (
             name, entry_string_bytes(entry), 0 if expiry_ms == EXPIRY_NONE else expiry_ms // 1000
         )
+    if is_compressed(entry):
+        copy = s.keyspace.compressor.plain_copy(entry)
+        try:
+            return _line(s, copy, detailed)
+        finally:
+            s.keyspace.free_copy(copy)
     if s.keyspace.heat.kind == HEAT_CLOCK or s.keyspace.heat.kind == HEAT_TURNOVER:
         idle_ms = <int64_t> heat_idle(&s.keyspace.heat, entry) * CLOCK_MS
     return b"key=%b exp=%d la=%d cas=%d fetch=%b cls=1 size=%d\n" % (

@@ -26,10 +26,14 @@ cdef enum:
     ENCODING_LARGE = 5  # a string of VALUE_BYTES_MIN or more: a pointer to its own block (value.pyx)
     ENCODING_ITEM = 6  # bytes inline, with memcached metadata in an ItemWord
     ENCODING_COLD = 7  # a value of any type that is on disk (tiering/tier.pyx): a ColdWord
+    ENCODING_COMPRESSED = 8  # a string as a zstd frame inline (compression/compressor.pyx): a CompressedWord up to its `cas`
+    ENCODING_COMPRESSED_ITEM = 9  # the same with memcached metadata: a whole CompressedWord
 
-# The size of the value word in units of four bytes, one nibble per encoding.
+cdef extern from *:
+    const uint64_t WORD_UNITS "0x5244200221ULL"  # the size of the value word in units of four bytes, one nibble per encoding
+
 cdef enum:
-    WORD_UNITS = 0x44200221
+    INLINE_ENCODINGS = 0x351  # one bit for each of RAW, FIELD, ITEM and the two compressed encodings
     FIELD_BYTES_MAX = 0xFFFFFF  # a longer value is ENCODING_RAW
 
 cdef enum:
@@ -37,6 +41,7 @@ cdef enum:
     ENTRY_LONG_KEY = 2  # key_len is 0xFFFF, and the real length is in a separate u32
     ENTRY_EDITED = 4  # a string that was changed in place: OBJECT ENCODING reports raw, however short
     ENTRY_SORTED = 8  # a set's run that holds integers only, in ascending order
+    ENTRY_INCOMPRESSIBLE = 8  # a string that compression has not shrunk
     # String flags for memcached clients. Replacing the value clears them.
     ENTRY_FETCHED = 16  # a client has read it
     ENTRY_STALE = 32  # marked as outdated, and still served
@@ -71,6 +76,14 @@ cdef struct ColdWord:
     uint32_t record_bytes
     uint32_t len_bytes  # the length of a string; 0 for other types
 
+# The value word of the compressed encodings.
+cdef struct CompressedWord:
+    uint32_t frame_bytes
+    uint16_t len_bytes  # of the plain string
+    uint16_t dictionary  # its number; 0: none
+    uint64_t cas
+    uint32_t client_flags
+
 
 cdef inline int entry_type(const Entry *entry) noexcept nogil:
     return entry.kind & 15
@@ -89,7 +102,7 @@ cdef inline size_t word_bytes(int encoding) noexcept nogil:
 
 
 cdef inline bint is_inline(int encoding) noexcept nogil:
-    return encoding == ENCODING_RAW or encoding == ENCODING_FIELD or encoding == ENCODING_ITEM
+    return (<uint32_t> INLINE_ENCODINGS >> encoding) & 1
 
 
 # Where the value word starts.
@@ -147,6 +160,24 @@ cdef inline ColdWord *entry_cold(const Entry *entry) noexcept nogil:  # ENCODING
     return <ColdWord *> (<uint8_t *> entry + entry_word_offset(entry))
 
 
+cdef inline bint is_compressed(const Entry *entry) noexcept nogil:
+    return entry.kind >= ENCODING_COMPRESSED << 4
+
+
+# Whether commands can use the value as it is: it is neither on disk nor compressed.
+cdef inline bint is_ready(const Entry *entry) noexcept nogil:
+    return entry.kind < ENCODING_COLD << 4
+
+
+# Whether it is a string that is not compressed, in one test.
+cdef inline bint is_plain_string(const Entry *entry) noexcept nogil:
+    return entry.kind & (ENCODING_COMPRESSED << 4 | 15) == TYPE_STRING
+
+
+cdef inline CompressedWord *entry_compressed(const Entry *entry) noexcept nogil:  # the compressed encodings only
+    return <CompressedWord *> (<uint8_t *> entry + entry_word_offset(entry))
+
+
 cdef inline Value *entry_value(const Entry *entry) noexcept nogil:  # ENCODING_LARGE only
     return (<Value **> (<const uint8_t *> entry + entry_word_offset(entry)))[0]
 
@@ -176,9 +207,11 @@ cdef inline Span entry_string(const Entry *entry, uint8_t *scratch) noexcept nog
     return span_of(key.at + key.len_bytes, _raw_len(entry))
 
 
-# The length of a string, even of one on disk.
+# The length of a string, even of one that is on disk or compressed.
 cdef inline Py_ssize_t entry_string_bytes(const Entry *entry) noexcept nogil:
     cdef uint8_t scratch[24]
+    if is_compressed(entry):
+        return entry_compressed(entry).len_bytes
     return entry_cold(entry).len_bytes if is_cold(entry) else entry_string(entry, scratch).len_bytes
 
 

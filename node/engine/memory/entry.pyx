@@ -8,13 +8,14 @@
          +---------------------+--------------------+
          | raw: u32 length     |  or  integer: int64, object or large string: pointer (8 bytes), or nothing,
          +---------------------+  or, for a memcached item: u32 length, u32 flags, u64 cas,
-         |                     |  or, for a value on disk: u64 position, u32 record size, u32 length
+         |                     |  or, for a value on disk: u64 position, u32 record size, u32 length,
+         |                     |  or, compressed: u32 frame size, u16 length, u16 dictionary (and an item's u64 cas, u32 flags)
          +---------------------+
          | u32 key length      |   only with ENTRY_LONG_KEY
          +---------------------+- - - -
          | key
          +- - - -
-         | value                   inline ones only: strings below 16 KiB, runs of small collections, hash fields
+         | value                   inline ones only: strings below 16 KiB, runs of small collections, hash fields, zstd frames
          +- - - -
 
 Members of large collections are entries too (members.pyx). They need no recency, so a hash field stores its value's length there.

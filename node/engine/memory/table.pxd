@@ -2,7 +2,9 @@
 from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t, uint64_t
 
 from node.engine.memory.alloc cimport Heap
-from node.engine.memory.entry cimport ENCODING_COLD, ENCODING_LARGE, ENCODING_OBJECT, Entry, entry_key
+from node.engine.memory.entry cimport (
+    ENCODING_COLD, ENCODING_COMPRESSED, ENCODING_COMPRESSED_ITEM, ENCODING_LARGE, ENCODING_OBJECT, Entry, entry_key,
+)
 from node.engine.memory.hashing cimport HashKey
 from node.engine.memory.moves cimport Mover, Progress
 from node.engine.memory.span cimport Span, span_equal
@@ -20,7 +22,7 @@ cdef enum:
 # One cache line.
 cdef struct Bucket:
     uint64_t control  # bytes 0..6: tags of the words, 0 = free; byte 7: overflow count, saturating at 255
-    uint64_t word[BUCKET_WAYS]  # window << 48 | address of the entry | is-cold << 2 | has-pointer << 1 | has-expiry
+    uint64_t word[BUCKET_WAYS]  # window << 48 | address of the entry | is-cold-or-compressed << 2 | has-pointer << 1 | has-expiry
 
 cdef struct Segment:
     Bucket *line  # owned; with bucket_count 0 and count 1 it is the only entry's word itself
@@ -62,10 +64,15 @@ cdef inline bint word_is_cold(uint64_t word) noexcept nogil:
     return word & 4 != 0
 
 
+# It is the same bit, because a keyspace never has both tiering and compression.
+cdef inline bint word_is_compressed(uint64_t word) noexcept nogil:
+    return word & 4 != 0
+
+
 # The lower 48 bits of an entry's word.
 cdef inline uint64_t entry_bits(const Entry *entry) noexcept nogil:
     cdef uint64_t has_pointer = ((2 << ENCODING_OBJECT | 2 << ENCODING_LARGE) >> (entry.kind >> 4)) & 2
-    cdef uint64_t cold = (4 << ENCODING_COLD >> (entry.kind >> 4)) & 4
+    cdef uint64_t cold = ((4 << ENCODING_COLD | 4 << ENCODING_COMPRESSED | 4 << ENCODING_COMPRESSED_ITEM) >> (entry.kind >> 4)) & 4
     return <uint64_t> entry | cold | has_pointer | (entry.flags & 1)
 
 

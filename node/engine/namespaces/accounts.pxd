@@ -45,6 +45,7 @@ cdef class Account:
     cdef int64_t max_ttl_ms  # 0: none
     cdef Tally tally
     cdef int64_t index_bytes  # the part of tally.used_bytes that is in search indexes
+    cdef int64_t saved_bytes  # the part of tally.used_bytes that compression saves
     cdef int64_t list_count
     cdef Events events
     cdef bint is_listed  # in Accounts.over
@@ -63,6 +64,7 @@ cdef class Accounts(BaseNamespaces):
     cdef Scope *scopes  # owned
     cdef int uncounted_count  # databases
     cdef Tally unprotected  # the sum of the accounts that evict
+    cdef readonly int64_t unprotected_saved_bytes
     cdef void **over  # owned; the accounts that may have to evict, borrowed
     cdef int over_count
     cdef int64_t shift_budget_keys

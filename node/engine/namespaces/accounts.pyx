@@ -14,11 +14,12 @@ from libc.stdint cimport INT64_MAX, uint32_t
 from libc.stdlib cimport calloc, free
 
 from node.engine.data.entries cimport GONE_EVICTED, GONE_EXPIRED, KeyIndexer
-from node.engine.memory.entry cimport ENTRY_HAS_EXPIRY, TYPE_LIST, Entry, entry_cold, entry_key, entry_recency, entry_type, is_cold
+from node.engine.memory.entry cimport ENTRY_HAS_EXPIRY, TYPE_LIST, Entry, entry_key, entry_recency, entry_type, is_compressed
 from node.engine.memory.hashing cimport hash_span
 from node.engine.memory.table cimport GATHER_MAX, __builtin_prefetch
 from node.engine.namespaces.key_set cimport key_set_add, key_set_free, key_set_remove, locator_of
 from node.engine.namespaces.prefixes cimport PrefixTree
+from node.engine.structures.compressed cimport compressed_saved_bytes
 from node.engine.structures.recency cimport HEAT_QUEUE, QUEUE_MAIN, heat_begin, heat_free, heat_join
 
 from node.engine.namespaces.limits import DEFAULT
@@ -49,12 +50,19 @@ cdef inline void _add(Accounts accounts, Account account, int64_t keys, int64_t 
 
 
 cdef inline int64_t _size_bytes(Accounts accounts, Entry *entry) noexcept:
-    cdef uint64_t cold_bytes = entry_cold(entry).record_bytes if is_cold(entry) else 0
-    return <int64_t> (accounts.keyspace.entry_held_bytes(entry) + sizeof(uint64_t) + cold_bytes)
+    return <int64_t> (accounts.keyspace.entry_size_bytes(entry) + sizeof(uint64_t))
+
+
+cdef inline void _add_saved(Accounts accounts, Account account, int64_t saved_bytes) noexcept:
+    account.saved_bytes += saved_bytes
+    if account.evicts:
+        accounts.unprotected_saved_bytes += saved_bytes
 
 
 cdef inline void _add_entry(Accounts accounts, Account account, Entry *entry, int64_t sign) noexcept:
     account.list_count += sign if entry_type(entry) == TYPE_LIST else 0
+    if is_compressed(entry):
+        _add_saved(accounts, account, sign * compressed_saved_bytes(entry))
     _add(accounts, account, sign, sign if entry.flags & ENTRY_HAS_EXPIRY else 0, sign * _size_bytes(accounts, entry))
 
 
@@ -175,6 +183,7 @@ cdef class Accounts(BaseNamespaces):
             account = <Account> PyList_GET_ITEM(self.accounts, index)
             if account.database == number:
                 _add(self, account, -account.tally.keys, -account.tally.expiring, -account.tally.used_bytes)
+                _add_saved(self, account, -account.saved_bytes)
                 key_set_free(&account.key_set)
                 account.index_bytes = account.list_count = 0
         self._indexed_bytes = -1

@@ -9,6 +9,8 @@ class Namespaces:
     """What `Keyspace.namespaces` is while there are any."""
 
     limits: tuple[Limits, ...]
+    unprotected_saved_bytes: int
+    """What compression saves in the namespaces that evict. `statistics` counts plain sizes."""
     @property
     def held_bytes(self) -> int:
         """Its memory outside the heap of the keys."""

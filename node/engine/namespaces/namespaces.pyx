@@ -11,11 +11,12 @@ cimport cython
 from libc.stdint cimport INT64_MAX, int64_t, uint64_t
 from libc.string cimport memcpy
 
+from node.engine.data.entries cimport BEFORE_REFUSING
 from node.engine.data.evictor cimport EVICT_NOTHING
 from node.engine.data.keyspace cimport EXPIRY_NONE, Key
 from node.engine.memory.buf cimport Buf, buf_append, buf_free, buf_reserve
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly, require_open
-from node.engine.memory.entry cimport Entry, entry_cold, entry_expiry_ms, is_cold
+from node.engine.memory.entry cimport Entry, entry_expiry_ms
 from node.engine.memory.span cimport Span, span_is, span_to_int64
 from node.engine.namespaces.accounts cimport Account, account_of, account_of_name, note_excess
 from node.engine.namespaces.quotas cimport Quotas
@@ -90,7 +91,7 @@ cdef int64_t _replaced_bytes(Session s, Command command, int database, int index
     cdef Entry *entry = s.keyspace.find_key(database, &key)
     if entry == NULL or not command.flags & FLAG_REPLACES:
         return 0
-    return <int64_t> s.keyspace.entry_held_bytes(entry) + (entry_cold(entry).record_bytes if is_cold(entry) else 0)
+    return <int64_t> s.keyspace.entry_size_bytes(entry)
 
 
 cdef bytes _refuse(Account account, Verdict verdict):
@@ -145,7 +146,23 @@ cdef class Namespaces(Quotas):
             growth += max(self.unprotected.keys - self._admitted_keys, <int64_t> 0) // self._evictions_min()  # as after an MSET
             self.evict_excess(self._evictions_min() * min(growth, <int64_t> EVICTIONS_GROWTH_MAX))
         self._admitted_keys = self.unprotected.keys
+        if self.keyspace.compressor is not None:
+            self._compress_protected(<Session> session)
         return None if self._plainly_fits(<Session> session, <Command> command) else self.refusal(session, command, False)
+
+    # The memory that no eviction can free.
+    cdef inline int64_t _protected_bytes(self) noexcept:
+        return <int64_t> self.keyspace.wanted_bytes() - self.unprotected.used_bytes + self.unprotected_saved_bytes
+
+    # Keys that cannot be evicted are refused before the node is full, so their compression must begin earlier too.
+    cdef int _compress_protected(self, Session s) except -1:
+        cdef int64_t limit_bytes = self.evictor.limit_bytes
+        cdef int64_t excess_bytes = self._protected_bytes() + 2 * (limit_bytes // RESERVED_PARTS) - limit_bytes
+        if self.evictor.policy != EVICT_NOTHING and self.uncounted_count == 0 and not reclaim_waits(&self.keyspace.reclaim):
+            excess_bytes += min(_given_bytes(s.argv, 1, s.argc), limit_bytes // 4)
+            if excess_bytes > 0:
+                self.keyspace.compressor.make_room(<int64_t> self.keyspace.wanted_bytes() - excess_bytes, BEFORE_REFUSING)
+        return 0
 
     # The usual case of `refusal`, at a fraction of its cost: one key that stores its arguments, and has room.
     cdef inline bint _plainly_fits(self, Session s, Command command) noexcept:
@@ -256,7 +273,7 @@ cdef class Namespaces(Quotas):
         # With a tier, the tallies do not say what is in RAM.
         if account.evicts or self.evictor.policy == EVICT_NOTHING or self.uncounted_count > 0 or self.keyspace.tier is not None:
             return FITS
-        if <int64_t> self.keyspace.wanted_bytes() - self.unprotected.used_bytes + grown_bytes > limit_bytes - limit_bytes // RESERVED_PARTS:
+        if self._protected_bytes() + grown_bytes > limit_bytes - limit_bytes // RESERVED_PARTS:
             return FITS if reclaim_waits(&self.keyspace.reclaim) else NODE_IS_FULL  # flushed keys still count as used
         return FITS
 

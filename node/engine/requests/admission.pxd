@@ -8,6 +8,7 @@
 # the checks of its own origin.
 from libc.stdint cimport uint32_t
 
+from node.engine.data.entries cimport BEFORE_REFUSING, FOR_A_COPY
 from node.engine.data.evictable cimport exceeds
 from node.engine.requests.call cimport ROUTE_READONLY, Call
 from node.engine.requests.databases cimport database_refusal
@@ -53,9 +54,12 @@ cdef inline bytes cannot_serve(Call call, Command command, uint32_t flags, Origi
         refusal = call.keyspace.namespaces.admit(call, command)
         if refusal is not None:
             return refusal
-    if exceeds(call.keyspace.store.heap.used_bytes, call.engine.evictor.limit_bytes) and _makes_room(call):
-        if not call.engine.make_room() and flags & FLAG_DENYOOM:
-            return memory_refusal(call, command)
+    if exceeds(call.keyspace.store.heap.used_bytes, call.engine.evictor.limit_bytes):
+        if _makes_room(call):
+            if not call.engine.make_room() and flags & FLAG_DENYOOM:
+                return memory_refusal(call, command)
+        elif call.keyspace.compressor is not None:
+            call.keyspace.compressor.keep_up(FOR_A_COPY if call.keyspace.replica_mode else BEFORE_REFUSING)
     # PING reveals no data. If it failed, liveness probes would restart the replica before its full sync could finish.
     if call.engine.stale and not flags & FLAG_STALE and command.name != "ping":
         return no_data_error()

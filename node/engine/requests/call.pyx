@@ -350,6 +350,8 @@ cdef class Call(HeldReplies):
         cdef uint64_t begun_ticks = 0, ticks = 0
         if engine.moves_blocks and not self.running_script_or_multi:
             engine.compactor.between_commands()
+        if engine.compresses_all:
+            self.keyspace.compressor.compress_all()
         if profile is not None and engine.monotonic_ms >= profile.until_ms:
             profile.stop()
         if engine.import_mode:

@@ -107,6 +107,7 @@ cdef class Engine:
     cdef readonly Evictor evictor
     cdef readonly BaseCompactor compactor
     cdef bint moves_blocks  # debug mode: compaction moves blocks before each command
+    cdef bint compresses_all  # debug mode: every string is compressed before each command
     cdef public bint read_only  # a stand-alone replica: writes get READONLY
     cdef public bint close_on_replica_write  # close the connection after a READONLY error
     cdef public dict renamed  # lower-case name -> its Command, or None if disabled; None: nothing is renamed
@@ -171,7 +172,7 @@ cdef class Engine:
     cdef readonly bint import_mode
     cdef readonly bint profiling  # HOTKEYS runs
     cdef public object key_profile  # the KeyProfile of HOTKEYS, running or stopped; or None
-    cdef bint wraps_calls  # import_mode, profiling or moves_blocks: one test on the hot path
+    cdef bint wraps_calls  # import_mode, profiling or a debug mode: one test on the hot path
 
     # One PUBLISH can copy its message for thousands of clients before the pump checks their memory.
     cdef inline bint has_room_to_push(self, Py_ssize_t len_bytes) noexcept:

@@ -50,7 +50,7 @@ cdef int64_t THROTTLED_UNTIL_MS = <int64_t> 1 << 61
 # In import mode and during a pause, the data set must not change by itself: expired keys are hidden, and none is evicted.
 cdef void _update_keeping(Engine engine) noexcept:
     engine.keyspace.keeps_expired = engine.import_mode or engine.pause_mode != PAUSE_NONE
-    engine.wraps_calls = engine.keyspace.keeps_expired or engine.profiling or engine.moves_blocks
+    engine.wraps_calls = engine.keyspace.keeps_expired or engine.profiling or engine.moves_blocks or engine.compresses_all
 
 
 cdef class Engine:
@@ -622,6 +622,11 @@ cdef class Engine:
         """Moves about this many blocks before each command, to expose stale pointers. 0: none."""
         self.compactor.debug_blocks = blocks
         self.moves_blocks = blocks > 0
+        _update_keeping(self)
+
+    def set_debug_compression(self, bint on):
+        """While it is on, the keyspace's compressor compresses every string before each command."""
+        self.compresses_all = on
         _update_keeping(self)
 
     def set_limits(self, *, int64_t bulk_len_max=512 * 1024 * 1024):

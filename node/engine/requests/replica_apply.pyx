@@ -17,6 +17,7 @@ import re
 
 from libc.stdint cimport uint64_t, uint8_t
 
+from node.engine.data.entries cimport BEFORE_REFUSING, FOR_A_COPY
 from node.engine.data.items cimport is_note as is_note_text
 from node.engine.data.items cimport put_notes, read_notes
 from node.engine.data.keyspace cimport Key
@@ -139,6 +140,8 @@ cdef class Applied:
             if call.out.used_bytes > mark and call.out.data[mark] == 45:  # '-': we now differ from our primary
                 self.refused(call, command.name, bytes(call.out.data[mark:call.out.used_bytes]).strip())
             call.rewind(mark)
+        if call.keyspace.compressor is not None:  # slots arrive in hidden databases, and may come from several nodes
+            call.keyspace.compressor.keep_up(FOR_A_COPY if call.database < call.keyspace.shown_count else BEFORE_REFUSING)
         return 0
 
     cdef int _note(self, Call call) except -1:

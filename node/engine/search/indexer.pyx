@@ -446,6 +446,7 @@ cdef int64_t _excess_bytes(Engine engine) noexcept:
 
 cdef bint _may_backfill_for_client(Engine engine) noexcept:
     cdef bint gets_room = engine.evictor.policy != EVICT_NOTHING or (engine.keyspace.tier is not None and engine.keyspace.tier.has_room())
+    gets_room |= engine.keyspace.compressor is not None and not engine.evictor.is_exhausted
     return _excess_bytes(engine) <= (engine.evictor.limit_bytes // OVERDRAFT_PARTS if gets_room else 0)
 
 

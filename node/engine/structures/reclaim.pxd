@@ -1,6 +1,7 @@
 # Deleted data that waits to be freed in the background.
 from libc.stdint cimport int64_t, uint64_t
 
+from node.engine.structures.compressed cimport CompressedCounts
 from node.engine.structures.database cimport Database
 from node.engine.memory.entry cimport Entry
 from node.engine.structures.object cimport Object
@@ -15,6 +16,7 @@ cdef struct Reclaim:
     Object *condemned  # owned: a linked list of deleted large collections
     uint64_t condemned_bytes  # the memory that `condemned` still holds
     uint64_t freed_objects  # large collections and keys of cleared databases, for INFO
+    CompressedCounts compressed
 
 # Takes ownership of an entry that was removed from its table. A large collection is freed in the background, all else at once.
 cdef void reclaim_entry(Reclaim *reclaim, Entry *entry) noexcept nogil

@@ -20,9 +20,10 @@ from libc.stdint cimport uint32_t
 
 from node.engine.memory.alloc cimport block_arena, heap_give
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly
+from node.engine.structures.compressed cimport count_compressed
 from node.engine.structures.database cimport GROUP_SLOTS, database_free
 from node.engine.memory.entry cimport (
-    ENCODING_LARGE, ENCODING_OBJECT, entry_bytes, entry_cold, entry_encoding, entry_object, entry_value, is_cold,
+    ENCODING_LARGE, ENCODING_OBJECT, entry_bytes, entry_cold, entry_encoding, entry_object, entry_value, is_cold, is_ready,
 )
 from node.engine.memory.hashing cimport SLOT_COUNT
 from node.engine.structures.large cimport object_count, object_free_some
@@ -68,8 +69,11 @@ cdef void reclaim_entry(Reclaim *reclaim, Entry *entry) noexcept nogil:
         if entry_value(entry).mapped:
             _keep_pace(reclaim)
         value_leave(&reclaim.store.values, entry_value(entry))
-    elif is_cold(entry):
-        tier_release(reclaim.tier_space, entry_cold(entry))
+    elif not is_ready(entry):
+        if is_cold(entry):
+            tier_release(reclaim.tier_space, entry_cold(entry))
+        else:
+            count_compressed(&reclaim.compressed, entry, -1)
     heap_give(reclaim.store.heap, entry, entry_bytes(entry))
 
 

@@ -17,23 +17,20 @@ from libc.stdint cimport INT64_MAX, int64_t, uint8_t, uint16_t, uint32_t
 from libc.stdlib cimport free, malloc
 from libc.string cimport memcpy, memset
 
-from node.engine.data.entries cimport GONE_DELETED, is_shown
 from node.engine.data.builder cimport Builder
 from node.engine.data.rdb_stream cimport write_stream
 from node.engine.data.rdb_values cimport PIECE_NONE
 from node.engine.data.rdb_write cimport FIELDS_REDIS, value_kind, write_value
-from node.engine.memory.alloc cimport Heap, heap_give, heap_take
+from node.engine.memory.alloc cimport Heap, heap_give
 from node.engine.memory.buf cimport buf_append, buf_append_span
 from node.engine.memory.checkpoints cimport progress
 from node.engine.memory.directory cimport directory_at, word_count, word_of
 from node.engine.memory.entry cimport (
-    ENCODING_COLD, ENCODING_INT, ENCODING_ITEM, ENCODING_LARGE, ENCODING_OBJECT, ENCODING_RAW, ENTRY_HAS_EXPIRY, ENTRY_LONG_KEY, TYPE_HASH,
-    TYPE_JSON, TYPE_LIST, TYPE_SET, TYPE_STREAM, TYPE_ZSET, entry_bytes, entry_cold, entry_encoding, entry_expiry_ms, entry_int64,
-    entry_item, entry_key, entry_mutable_bytes, entry_need, entry_object, entry_recency, entry_run, entry_set_int64, entry_set_object,
-    entry_set_recency, entry_type, entry_value, entry_write, is_cold, is_inline,
+    ENCODING_COLD, ENCODING_INT, ENCODING_ITEM, ENCODING_LARGE, ENCODING_OBJECT, ENCODING_RAW, ENTRY_LONG_KEY, TYPE_HASH, TYPE_JSON,
+    TYPE_LIST, TYPE_SET, TYPE_STREAM, TYPE_ZSET, entry_bytes, entry_cold, entry_encoding, entry_int64, entry_item, entry_key,
+    entry_mutable_bytes, entry_object, entry_run, entry_set_int64, entry_set_object, entry_type, entry_value, is_cold, is_inline,
 )
 from node.engine.memory.span cimport span_of
-from node.engine.memory.table cimport word_entry, word_replace
 from node.engine.memory.value cimport Value, value_bytes, value_span, value_store, value_unpin
 from node.engine.structures.chunks cimport List, list_new
 from node.engine.structures.groups cimport StreamGroup, group_consumer_at, stream_group_at
@@ -209,30 +206,14 @@ cdef class _StructureReader(ValueReader):
         return 0
 
 
-cdef Entry *_new_twin(Keyspace keyspace, const Entry *entry, int encoding, Py_ssize_t inline_bytes) except NULL:
-    cdef Span key = entry_key(entry)
-    cdef size_t need = entry_need(encoding, entry.flags & ENTRY_HAS_EXPIRY != 0, key.len_bytes, inline_bytes)
-    cdef Heap *heap = keyspace.store.heap
-    cdef uint64_t used_bytes_max = heap.used_bytes_max
-    heap.used_bytes_max = 0  # that limit is for what the running command writes
-    cdef Entry *twin = <Entry *> heap_take(heap, need)
-    heap.used_bytes_max = used_bytes_max
-    if twin == NULL:
-        raise MemoryError(f"no memory for an entry of {need} bytes")
-    entry_write(twin, entry_type(entry), encoding, key, entry_expiry_ms(entry), inline_bytes)
-    twin.flags, twin.epoch = entry.flags, entry.epoch
-    entry_set_recency(twin, entry_recency(entry))
-    return twin
-
-
 cdef Entry *cold_twin(Keyspace keyspace, const Entry *entry, ColdWord word) except NULL:
-    cdef Entry *twin = _new_twin(keyspace, entry, ENCODING_COLD, 0)
+    cdef Entry *twin = keyspace.new_twin(entry, ENCODING_COLD, 0)
     entry_cold(twin)[0] = word
     return twin
 
 
 cdef Entry *_inline_twin(Keyspace keyspace, const Entry *entry, int encoding, Span value) except NULL:
-    cdef Entry *twin = _new_twin(keyspace, entry, encoding, value.len_bytes)
+    cdef Entry *twin = keyspace.new_twin(entry, encoding, value.len_bytes)
     if value.len_bytes > 0:
         memcpy(entry_mutable_bytes(twin), value.at, <size_t> value.len_bytes)
     return twin
@@ -244,7 +225,7 @@ cdef Entry *_large_twin(Keyspace keyspace, const Entry *entry, const Head *head,
     try:
         memcpy(value_bytes(value), text.at, <size_t> text.len_bytes)
         value.client_flags, value.cas = head.client_flags, head.detail
-        twin = _new_twin(keyspace, entry, ENCODING_LARGE, 0)
+        twin = keyspace.new_twin(entry, ENCODING_LARGE, 0)
         entry_set_object(twin, value)
         value_store(&keyspace.store.values, value)
     finally:
@@ -264,7 +245,7 @@ cdef Entry *_structure_twin(Keyspace keyspace, const Entry *entry, const Head *h
         value = &builder.loader.value
         if value[0] == NULL:  # a JSON document that has shrunk
             return _inline_twin(keyspace, entry, ENCODING_RAW, span_of(builder.loader.run.data, builder.loader.run.used_bytes))
-    twin = _new_twin(keyspace, entry, ENCODING_OBJECT, 0)
+    twin = keyspace.new_twin(entry, ENCODING_OBJECT, 0)
     entry_set_object(twin, value[0])
     value[0] = NULL
     return twin
@@ -286,7 +267,7 @@ cdef Entry *warm_twin(Keyspace keyspace, const Entry *entry, Span body) except N
         if head.encoding == ENCODING_LARGE:
             return _large_twin(keyspace, entry, &head, value)
         if head.encoding == ENCODING_INT:
-            twin = _new_twin(keyspace, entry, ENCODING_INT, 0)
+            twin = keyspace.new_twin(entry, ENCODING_INT, 0)
             memcpy(&number, value.at, 8)
             entry_set_int64(twin, number)
             return twin
@@ -301,12 +282,7 @@ cdef Entry *warm_twin(Keyspace keyspace, const Entry *entry, Span body) except N
 
 
 cdef void replace_entry(Keyspace keyspace, Database *database, const Key *key, uint64_t *word, Entry *twin) noexcept:
-    cdef Entry *old = word_entry(word[0])
-    if keyspace.namespaces is not None and is_shown(keyspace, database):
-        keyspace.namespaces.replaced(database.number, key, old, twin, GONE_DELETED)
-    database.table[key.slot].used_bytes += keyspace.entry_held_bytes(twin) - keyspace.entry_held_bytes(old)
-    word_replace(word, twin)
-    free_entry(keyspace, old)
+    free_entry(keyspace, keyspace.swap_twin(database, key, word, twin))
 
 
 # Freeing costs less than the encoding or decoding that came before. Left to the background, it could fall behind.

@@ -1,0 +1,30 @@
+"""Parameters of value compression."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from node.config.parameter_kinds import Parameter, YesNo
+
+if TYPE_CHECKING:
+    from node.config.config import Config
+
+COMPRESSION_FACTOR_MAX: Final = 4  # EXPANSION_MAX of the engine: files hold this many times maxmemory
+
+COMPRESSION_PARAMETERS: Final = (
+    Parameter(
+        "value-compression", YesNo(), False,
+        doc="At `maxmemory`, compress strings before keys are evicted or writes refused"
+        " (docs/operate/compression.md). It needs libzstd, and excludes `tiering-dir`.",
+    ),
+    Parameter(
+        "debug-compression", YesNo(), False,
+        doc="For tests. Compresses every string before each command.",
+    ),
+)  # fmt: skip
+COMPRESSION_NAMES: Final = tuple(each.name for each in COMPRESSION_PARAMETERS)
+
+
+def compresses(config: Config) -> bool:
+    """Whether either parameter turns compression on."""
+    return any(map(config.flag, COMPRESSION_NAMES))

@@ -1,0 +1,1 @@
+"""Compresses string values when memory is full. See compressor.pyx."""

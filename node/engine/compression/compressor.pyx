@@ -1,0 +1,510 @@
+"""Compresses strings in place of evicting them, or of refusing writes.
+
+A compressed string is an ordinary entry with another encoding, so accounting, expiry, eviction and compaction treat it like any other.
+Commands never see it: `Entries.find` makes it plain again, and the commands that only read get a brief copy. Snapshots get copies too,
+so files and replicas never see it either. Compressing a value is no change: it notifies nobody, and keeps the snapshot epoch.
+
+Above the limit, the compressor takes the plain strings that a sampler meets, until they are down to an eighth of the limit. Then keys
+are evicted. One in eight reads of a compressed value leaves it plain, so the hot values gather in that eighth. A read never costs a
+key: what it has added is made up for by compressing another value.
+
+The sampler also estimates the size of the plain strings. Rejected: a counter, which every write would pay for, and choosing the
+coldest values, which saves less than a sixth of the work.
+"""
+
+cimport cython
+from libc.stdint cimport int64_t, uint32_t, uint64_t
+from libc.string cimport memcpy
+from posix.time cimport CLOCK_MONOTONIC, clock_gettime, timespec
+
+from node.engine.compression.dictionaries cimport (
+    AWAITS_DICTIONARY, EXPANSION_MAX, INCOMPRESSIBLE, PLAIN_PARTS, SHRINKS, TEXT_BYTES_MIN, Attempt, Dictionaries, is_candidate,
+)
+from node.engine.data.entries cimport (
+    BEFORE_EVICTING, FOR_A_COPY, SPILL_DONE, SPILL_IMPOSSIBLE, SPILL_LATER, BaseCompressor, Urgency,
+)
+from node.engine.data.items cimport cas_of, client_flags_of, has_notes
+from node.engine.data.key_sampler cimport KeySampler, Sampled
+from node.engine.data.keyspace cimport Database, Key, Keyspace
+from node.engine.memory.alloc cimport Heap
+from node.engine.memory.checkpoints cimport progress, require_open
+from node.engine.memory.entry cimport (
+    ENCODING_COMPRESSED, ENCODING_COMPRESSED_ITEM, ENCODING_ITEM, ENCODING_LARGE, ENCODING_RAW, ENTRY_INCOMPRESSIBLE, CompressedWord,
+    Entry, entry_compressed, entry_encoding, entry_item, entry_key, entry_mutable_bytes, entry_set_object, entry_string_bytes,
+    is_compressed,
+)
+from node.engine.memory.table cimport GATHER_MAX, table_find, word_entry, word_is_compressed
+from node.engine.memory.value cimport VALUE_BYTES_MIN, Value, value_store, value_unpin
+from node.engine.structures.compressed cimport CompressedCounts, compressed_saved_bytes, count_compressed, entry_saved_bytes
+from node.engine.structures.reclaim cimport reclaim_entry
+
+from node.engine.compression.trial import Trial
+from node.engine.compression.zstd import load_zstd
+
+# Work is counted in bytes of compressed text, of about 10 ns each.
+cdef enum:
+    CALL_WORK = 98304
+    EXTRA_WORK_MAX = 4 << 20  # to keep pace with a series of large writes
+    EXTRA_WORK_PER_BYTE = 8  # that they have added
+    BACKGROUND_WORK = 32768
+    KEY_WORK = 24
+    WORK_NS = 10
+
+cdef enum:
+    HANDS = 16
+    SURVEY_KEYS = 4096  # the estimate is a mean over about this many sampled keys
+    SURVEY_STRINGS = 8  # or over as many as it takes to meet so many strings: a few large ones can be most of the memory
+    SURVEY_KEYS_MIN = 512
+    SURVEY_EVERY = 4  # calls, while it says that too little is plain
+    SURVEY_EVERY_IDLE = 32  # while it says that hardly anything is
+    MANY_EVICTIONS = 8  # between two calls: the new values are far larger than most. Each eviction then adds a sample
+    SURVEY_SAMPLES_MAX = 64
+    STALE_PARTS = 16  # it begins anew if this part of the keys has changed since the last sample
+    KEPT_PLAIN_PARTS = 8  # of the reads
+    # Parts of the limit.
+    SEARCH_PARTS = 256  # memory may exceed it by this much during a search for values
+    BEHIND_PARTS = 16  # if the last call has left it further above, the next does extra work
+    ROOM_PARTS = 32  # further below it, every read leaves its value plain
+    TRIAL_MS = 60_000
+    TRIAL_MS_MIN = 1000  # if the number of keys has changed by a quarter
+    TIDY_MS = 100
+
+
+cdef inline int64_t _now_ns() noexcept:
+    cdef timespec now
+    clock_gettime(CLOCK_MONOTONIC, &now)
+    return <int64_t> now.tv_sec * 1_000_000_000 + now.tv_nsec
+
+
+@cython.final
+cdef class Compressor(BaseCompressor):
+    cdef readonly bint is_on
+    cdef double trial_factor
+    cdef int64_t full_ms  # when compression last gave way to eviction or refusal; 0: never at this limit
+    cdef Keyspace keyspace
+    cdef CompressedCounts *counts  # the keyspace's
+    cdef Dictionaries dictionaries
+    cdef KeySampler sampler
+    cdef int64_t limit_bytes
+    cdef bint evicts
+    cdef Py_ssize_t len_bytes_min
+    cdef int64_t work  # of the running call
+    cdef int64_t left_bytes  # in use after the last call
+    cdef int64_t owed_bytes  # what values that became plain have added above the limit
+    cdef uint64_t random_state
+    # The estimate of the plain strings.
+    cdef double surveyed_keys
+    cdef double surveyed_strings
+    cdef double surveyed_bytes
+    cdef int64_t surveyed_evictions
+    cdef uint64_t surveyed_changes
+    cdef uint32_t call_count
+    cdef int64_t fruitless_keys  # sampled since a value was last compressed
+    # The walk that makes all values plain after compression was turned off.
+    cdef int walked_place
+    cdef uint64_t walked_cursor
+    cdef tuple debugged_state
+    cdef object trial
+    cdef int64_t trial_ms
+    cdef int64_t trial_key_count
+    cdef uint64_t trial_changes
+    cdef int64_t tidied_ms
+    cdef int64_t compression_count
+    cdef int64_t decompression_count
+    cdef int64_t failure_count
+    cdef int64_t spent_ns
+
+    def __init__(self, Keyspace keyspace not None):
+        load_zstd()
+        self.keyspace, self.counts = keyspace, &keyspace.reclaim.compressed
+        self.dictionaries = Dictionaries(keyspace, False)
+        self.sampler = KeySampler(keyspace, 0, keyspace.database_count, False, HANDS)
+        self.random_state, self.trial_factor = keyspace.random_state, 1
+
+    def detach(self):
+        self.keyspace.compressor = None
+
+    def set_limit(self, int64_t limit_bytes, bint evicts):
+        if limit_bytes != self.limit_bytes:
+            self.left_bytes, self.full_ms = <int64_t> self.keyspace.wanted_bytes(), 0
+        self.limit_bytes = self.dictionaries.limit_bytes = limit_bytes
+        self.evicts = evicts
+
+    # --- back to plain -----------------------------------------------------------------------------------
+
+    cdef Entry *plain_copy(self, const Entry *entry) except NULL:
+        cdef CompressedWord *word = entry_compressed(entry)
+        cdef bint is_item = entry_encoding(entry) == ENCODING_COMPRESSED_ITEM
+        cdef int64_t began_ns = _now_ns()
+        cdef Entry *twin
+        if word.len_bytes >= VALUE_BYTES_MIN:
+            twin = self._large_twin(entry)
+        else:
+            twin = self.keyspace.new_twin(entry, ENCODING_ITEM if is_item else ENCODING_RAW, word.len_bytes)
+            if is_item:
+                entry_item(twin).client_flags, entry_item(twin).cas = word.client_flags, word.cas
+        try:
+            self.dictionaries.decompress(entry, entry_mutable_bytes(twin))
+        except BaseException:
+            reclaim_entry(&self.keyspace.reclaim, twin)
+            raise
+        progress.work_left -= 2 * word.len_bytes + 1024  # the caller's next checkpoint counts it
+        self.decompression_count += 1
+        self.spent_ns += _now_ns() - began_ns
+        return twin
+
+    cdef Entry *_large_twin(self, const Entry *entry) except NULL:
+        cdef Keyspace keyspace = self.keyspace
+        cdef Heap *heap = keyspace.store.heap
+        cdef uint64_t used_bytes_max = heap.used_bytes_max
+        cdef Value *value = NULL
+        cdef Entry *twin
+        heap.used_bytes_max = 0  # as in `new_twin`
+        try:
+            value = keyspace.new_value(entry_compressed(entry).len_bytes)
+            if entry_encoding(entry) == ENCODING_COMPRESSED_ITEM:
+                value.client_flags, value.cas = entry_compressed(entry).client_flags, entry_compressed(entry).cas
+            twin = keyspace.new_twin(entry, ENCODING_LARGE, 0)
+            entry_set_object(twin, value)
+            value_store(&keyspace.store.values, value)
+        finally:
+            heap.used_bytes_max = used_bytes_max
+            if value != NULL:
+                value_unpin(&keyspace.store.values, value)
+        return twin
+
+    cdef int _swap(self, int place, const Key *key, Entry *twin) except -1:
+        cdef Database *database = self.keyspace.databases[place]
+        cdef uint64_t *word = table_find(&database.table[key.slot], key.hash, key.name)
+        reclaim_entry(&self.keyspace.reclaim, self.keyspace.swap_twin(database, key, word, twin))
+        return 0
+
+    cdef inline bint _has_room(self) noexcept:
+        return self.limit_bytes == 0 or <int64_t> self.keyspace.wanted_bytes() < self.limit_bytes - self.limit_bytes // ROOM_PARTS
+
+    # Whether a read of a compressed value leaves it plain. Not where the search for another value to compress has become long.
+    cdef bint _keeps_plain(self) noexcept:
+        if self._has_room() and not self.dictionaries.is_debug:
+            return True
+        self.random_state = self.random_state * 6364136223846793005ULL + 1442695040888963407ULL  # Knuth's MMIX
+        if not self.is_on or (self.random_state >> 33) % KEPT_PLAIN_PARTS != 0:
+            return False
+        if self.limit_bytes == 0:
+            return True
+        if <int64_t> self.keyspace.wanted_bytes() > self.limit_bytes + self.limit_bytes // SEARCH_PARTS:
+            return False
+        return self.surveyed_keys == 0 or not self._is_hardly_any_plain()
+
+    cdef Entry *read(self, int database, Key *key, Entry *entry, Entry **copy) except NULL:
+        cdef bint stays_plain = copy == NULL or self._keeps_plain()
+        cdef Entry *twin = self.plain_copy(entry)
+        cdef Heap *heap = self.keyspace.store.heap
+        cdef int64_t grown_bytes
+        if not stays_plain:
+            copy[0] = twin
+            return twin
+        grown_bytes = max(compressed_saved_bytes(entry), <int64_t> 0)
+        self._swap(database, key, twin)
+        if heap.used_bytes_max != 0:  # the running write has not added this
+            heap.used_bytes_max += <uint64_t> grown_bytes
+        self.owed_bytes = min(self.owed_bytes + grown_bytes, <int64_t> self.keyspace.wanted_bytes() - self.limit_bytes)
+        self.owed_bytes, self.fruitless_keys = max(self.owed_bytes, <int64_t> 0), 0
+        return twin
+
+    # Returns whether there is more to do. It stops where a value would cost other keys their place.
+    cdef bint _decompress_some(self) except -1:
+        cdef Entry *found[GATHER_MAX]
+        cdef uint32_t index
+        cdef int64_t work = 0
+        cdef Key key
+        while work < BACKGROUND_WORK:
+            work += KEY_WORK
+            for index in range(self.keyspace.walk(self.walked_place, &self.walked_cursor, found)):
+                work += KEY_WORK
+                if not is_compressed(found[index]):
+                    continue
+                if 0 < self.limit_bytes < <int64_t> self.keyspace.wanted_bytes() + compressed_saved_bytes(found[index]):
+                    return False
+                work += entry_string_bytes(found[index])
+                key = self.keyspace.locate(entry_key(found[index]))
+                self._swap(self.walked_place, &key, self.plain_copy(found[index]))
+            if self.walked_cursor == 0:
+                self.walked_place = (self.walked_place + 1) % self.keyspace.database_count
+                if self.walked_place == 0:
+                    return False
+        return True
+
+    # --- compressing -------------------------------------------------------------------------------------
+
+    # Returns whether it has compressed the entry, or has come nearer to a dictionary for it.
+    cdef bint _compress(self, int place, Entry *entry) except -1:
+        cdef Key key = self.keyspace.locate(entry_key(entry))
+        cdef int64_t began_ns = _now_ns()
+        cdef int encoding = ENCODING_COMPRESSED_ITEM if has_notes(entry) else ENCODING_COMPRESSED
+        cdef CompressedWord *word
+        cdef Attempt attempt
+        cdef Entry *twin
+        self.dictionaries.attempt(place, &key, entry, &attempt)
+        self.work += attempt.work
+        if attempt.verdict == SHRINKS:
+            twin = self.keyspace.new_twin(entry, encoding, attempt.frame.len_bytes)
+            word = entry_compressed(twin)
+            word.frame_bytes, word.len_bytes, word.dictionary = attempt.frame.len_bytes, entry_string_bytes(entry), attempt.dictionary
+            if has_notes(entry):
+                word.client_flags, word.cas = client_flags_of(entry), cas_of(entry)
+            memcpy(entry_mutable_bytes(twin), attempt.frame.at, <size_t> attempt.frame.len_bytes)
+            count_compressed(self.counts, twin, 1)
+            self._swap(place, &key, twin)
+            self.owed_bytes = max(self.owed_bytes - compressed_saved_bytes(twin), <int64_t> 0)
+            self.compression_count += 1
+        elif attempt.verdict == INCOMPRESSIBLE:
+            entry.flags |= ENTRY_INCOMPRESSIBLE
+            self.failure_count += 1
+        self.spent_ns += _now_ns() - began_ns
+        return attempt.verdict == SHRINKS or attempt.verdict == AWAITS_DICTIONARY
+
+    # The estimated size of the strings that could be compressed.
+    cdef inline double _plain_bytes(self) noexcept:
+        return self.surveyed_bytes * self.sampler.key_count / self.surveyed_keys if self.surveyed_keys > 0 else 0
+
+    cdef inline bint _is_hardly_any_plain(self) noexcept:
+        return self._plain_bytes() * PLAIN_PARTS * PLAIN_PARTS <= self.limit_bytes
+
+    cdef inline void _forget_survey(self) noexcept:
+        self.surveyed_keys = self.surveyed_strings = self.surveyed_bytes = 0
+        self.fruitless_keys = 0
+
+    # Takes a sample for the estimate. With `compresses`, it tries its strings until one shrinks, and returns whether one has.
+    cdef bint _sample(self, bint compresses) except -1:
+        cdef int index, count = self.sampler.take(0)
+        cdef Sampled *found = self.sampler.found
+        cdef double window = self.sampler.key_count
+        cdef uint32_t candidates = 0
+        self.work += HANDS * KEY_WORK
+        self.surveyed_changes = self.keyspace.changes
+        if self.surveyed_strings > SURVEY_STRINGS:
+            window = min(window, max(self.surveyed_keys * SURVEY_STRINGS / self.surveyed_strings, <double> SURVEY_KEYS))
+        if self.surveyed_keys > window:
+            self.surveyed_strings *= window / self.surveyed_keys
+            self.surveyed_bytes *= window / self.surveyed_keys
+            self.surveyed_keys = window
+        self.surveyed_keys += count
+        for index in range(count):
+            if not word_is_compressed(found[index].word) and is_candidate(word_entry(found[index].word), self.len_bytes_min):
+                self.surveyed_bytes += entry_string_bytes(word_entry(found[index].word))
+                self.surveyed_strings += 1
+                candidates |= 1U << index
+        if not compresses:
+            return False
+        self.fruitless_keys += HANDS
+        for index in range(count):
+            if candidates >> index & 1:
+                if self._compress(found[index].place, word_entry(found[index].word)):
+                    self.fruitless_keys = 0
+                    return True
+                if self.work >= CALL_WORK:  # the others have not had their turn
+                    self.fruitless_keys = 0
+                    break
+        return False
+
+    cdef inline bint _has_searched_all(self) noexcept:
+        return self.fruitless_keys > 2 * self.sampler.key_count + HANDS  # that includes a whole lap
+
+    cdef bint _goes_on(self, Urgency urgency) noexcept:
+        if self._has_searched_all():
+            return False
+        if urgency != FOR_A_COPY and self.owed_bytes == 0 and self.counts.saved_bytes >= (EXPANSION_MAX - 1) * self.limit_bytes:
+            return False
+        if urgency != BEFORE_EVICTING or self.owed_bytes > 0:
+            return True
+        return self.surveyed_keys < min(self.sampler.key_count, <int64_t> SURVEY_KEYS_MIN) or (
+            self._plain_bytes() * PLAIN_PARTS > self.limit_bytes
+        )
+
+    # Keeps the estimate current while it says that there is nothing to do.
+    cdef int _survey(self, Urgency urgency) except -1:
+        cdef int64_t evicted_count = <int64_t> self.keyspace.evicted - self.surveyed_evictions, left
+        self.surveyed_evictions += evicted_count
+        self.call_count += 1
+        if self.keyspace.changes - self.surveyed_changes > <uint64_t> (self.sampler.key_count // STALE_PARTS + HANDS):
+            self._forget_survey()
+        if evicted_count >= MANY_EVICTIONS:
+            left = min(evicted_count, <int64_t> SURVEY_SAMPLES_MAX)
+        else:
+            left = self.call_count % (SURVEY_EVERY_IDLE if self._is_hardly_any_plain() else SURVEY_EVERY) == 0
+        while self.surveyed_keys == 0 or (left > 0 and not self._goes_on(urgency)):
+            self._sample(False)
+            if self._has_searched_all() and self._plain_bytes() > 0:
+                self._forget_survey()
+            left -= 1
+            if self.surveyed_keys == 0:
+                break
+        return 0
+
+    cdef int _make_room(self, int64_t target_bytes, Urgency urgency) except -1:
+        cdef int64_t excess_bytes = <int64_t> self.keyspace.wanted_bytes() - target_bytes
+        cdef int64_t behind_bytes = self.left_bytes - target_bytes, extra_work = 0
+        cdef bint has_advanced = False
+        if excess_bytes > behind_bytes > self.limit_bytes // BEHIND_PARTS:
+            extra_work = min(EXTRA_WORK_PER_BYTE * (excess_bytes - behind_bytes), <int64_t> EXTRA_WORK_MAX)
+        self._survey(urgency)
+        while excess_bytes > 0:
+            if not self._goes_on(urgency):
+                self.owed_bytes, self.full_ms = 0, self.keyspace.now_ms
+                return SPILL_IMPOSSIBLE
+            if self.work >= CALL_WORK + (extra_work if excess_bytes > self.limit_bytes // BEHIND_PARTS else 0):
+                # Memory may stay above the target only as far as the values that are left can make up for it.
+                if excess_bytes <= max(self.limit_bytes // SEARCH_PARTS, self.owed_bytes):
+                    return SPILL_LATER
+                return SPILL_LATER if has_advanced and excess_bytes <= self._plain_bytes() else SPILL_IMPOSSIBLE
+            has_advanced |= self._sample(True)
+            excess_bytes = <int64_t> self.keyspace.wanted_bytes() - target_bytes
+        self.owed_bytes = 0
+        return SPILL_DONE
+
+    cdef int make_room(self, int64_t target_bytes, Urgency urgency) except -1:
+        if not self.is_on or progress.halted:
+            return SPILL_IMPOSSIBLE
+        self.work = 0
+        try:
+            return self._make_room(target_bytes, urgency)
+        except MemoryError:  # eviction needs none, and the caller goes on with it
+            return SPILL_IMPOSSIBLE
+        finally:
+            self.left_bytes = <int64_t> self.keyspace.wanted_bytes()
+            progress.work_left -= WORK_NS * self.work  # the next checkpoint of a script or transaction counts it
+
+    cdef int keep_up(self, Urgency urgency) except -1:
+        if self.limit_bytes == 0 or <int64_t> self.keyspace.wanted_bytes() <= self.limit_bytes:
+            return SPILL_DONE
+        return self.make_room(self.limit_bytes, urgency)
+
+    # The new value goes first. A search would be long when nearly all others are compressed, as beside a replica's old copy.
+    cdef int loaded(self, int database, Key *key) except -1:
+        cdef Database *opened = self.keyspace.databases[database]
+        cdef uint64_t *word
+        if not self.is_on or opened == NULL or not 0 < self.limit_bytes < <int64_t> self.keyspace.wanted_bytes():
+            return 0
+        word = table_find(&opened.table[key.slot], key.hash, key.name)
+        if word != NULL and is_candidate(word_entry(word[0]), self.len_bytes_min):
+            self._compress(database, word_entry(word[0]))
+        self.keep_up(FOR_A_COPY)
+        return 0
+
+    cdef void database_changes(self, int number, int whole) noexcept:
+        self.dictionaries.database_changes(number, whole)
+        self.trial = None
+
+    def compress_all(self):
+        cdef Entry *found[GATHER_MAX]
+        cdef uint64_t cursor = 0
+        cdef uint32_t index
+        cdef int place
+        if progress.halted or self.debugged_state == (self.keyspace.changes, self.counts.value_count):
+            return
+        for place in range(self.keyspace.database_count):
+            while True:
+                for index in range(self.keyspace.walk(place, &cursor, found)):
+                    if is_candidate(found[index], self.len_bytes_min):
+                        self._compress(place, found[index])
+                if cursor == 0:
+                    break
+        self.debugged_state = (self.keyspace.changes, self.counts.value_count)
+
+    # --- the background ----------------------------------------------------------------------------------
+
+    cdef bint _is_trial_due(self) noexcept:
+        cdef int64_t age_ms = self.keyspace.now_ms - self.trial_ms, key_count = self.keyspace.total_count()
+        if self.limit_bytes == 0 or self.keyspace.changes == self.trial_changes or 0 <= age_ms < TRIAL_MS_MIN:
+            return False
+        return not 0 <= age_ms < TRIAL_MS or 4 * min(key_count, self.trial_key_count) < 3 * max(key_count, self.trial_key_count)
+
+    def work_some(self):
+        require_open()
+        if not 0 <= self.keyspace.now_ms - self.tidied_ms < TIDY_MS:
+            self.tidied_ms = self.keyspace.now_ms
+            self.dictionaries.tidy()
+        if not self.is_on and self.counts.value_count == 0:
+            self.detach()
+            return False
+        try:
+            return self._try_some() if self.is_on else self._decompress_some()
+        except MemoryError:  # both are tried again later
+            self.trial = None
+            return False
+
+    cdef bint _try_some(self) except -1:
+        cdef int64_t began_ns = _now_ns()
+        if self.trial is None:
+            if not self._is_trial_due():
+                return False
+            self.trial_ms, self.trial_changes = self.keyspace.now_ms, self.keyspace.changes
+            self.trial_key_count = self.keyspace.total_count()
+            self.trial = Trial(self.keyspace, self.limit_bytes, self.evicts)
+        if not self.trial.step():
+            self.trial_factor, self.trial = self.trial.factor(), None
+        self.spent_ns += _now_ns() - began_ns
+        return self.trial is not None
+
+    # --- figures -----------------------------------------------------------------------------------------
+
+    @property
+    def value_count(self):
+        return self.counts.value_count
+
+    @property
+    def plain_bytes(self):
+        return max(<int64_t> self.keyspace.wanted_bytes() + self.counts.saved_bytes, <int64_t> 0)
+
+    @property
+    def factor(self):
+        cdef int64_t used_bytes = <int64_t> self.keyspace.wanted_bytes()
+        if self.full_ms and self.keyspace.now_ms - self.full_ms < TRIAL_MS and not self._has_room():  # it needs no estimate
+            return max(<double> (used_bytes + self.counts.saved_bytes) / max(used_bytes, <int64_t> 1), 1.0)
+        return self.trial_factor
+
+    @property
+    def compressible_bytes(self):
+        return max(<int64_t> self.keyspace.wanted_bytes() - int(self.plain_bytes / self.factor), 0) if self.is_on else 0
+
+    def saved_in_slot(self, int database, uint32_t slot):
+        cdef Entry *found[GATHER_MAX]
+        cdef uint64_t cursor = <uint64_t> slot << 32
+        cdef uint32_t index
+        cdef int64_t total = 0
+        self.keyspace.check_database(database)
+        while self.keyspace.count_in_slot(database, slot) > 0:
+            for index in range(self.keyspace.walk(database, &cursor, found)):
+                total += entry_saved_bytes(found[index])
+            if cursor == 0 or cursor >> 32 != slot:
+                break
+        return total
+
+    def statistics(self):
+        return {
+            "values": self.counts.value_count,
+            "saved_bytes": self.counts.saved_bytes,
+            "dictionaries": self.dictionaries.count,
+            "dictionary_bytes": self.dictionaries.held_bytes,
+            "compressions": self.compression_count,
+            "decompressions": self.decompression_count,
+            "failures": self.failure_count,
+            "time_us": self.spent_ns // 1000,
+        }
+
+    def reset_statistics(self):
+        self.compression_count = self.decompression_count = self.failure_count = self.spent_ns = 0
+
+
+def set_compression(Keyspace keyspace not None, bint is_on, int64_t limit_bytes, bint evicts, bint is_debug=False):
+    cdef Compressor compressor = <Compressor> keyspace.compressor
+    require_open()
+    if is_on and keyspace.tier is not None:
+        raise ValueError("a keyspace with tiering cannot compress")
+    if compressor is None:
+        if not is_on:
+            return
+        keyspace.compressor = compressor = Compressor(keyspace)
+    compressor.is_on, compressor.dictionaries.is_debug, compressor.len_bytes_min = is_on, is_debug, 1 if is_debug else TEXT_BYTES_MIN
+    compressor.trial = compressor.debugged_state = None
+    compressor.set_limit(limit_bytes, evicts)

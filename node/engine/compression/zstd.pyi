@@ -1,0 +1,6 @@
+"""The system's libzstd."""
+
+LIBRARY: str
+
+def load_zstd() -> None:
+    """Raises OSError, with the remedy, if the library is missing or too old."""

@@ -1,0 +1,25 @@
+# Counts the compressed strings of a keyspace. compression/ creates them; a freed entry only subtracts itself here.
+from libc.stdint cimport int64_t, uint32_t
+
+from node.engine.memory.entry cimport Entry, is_compressed
+
+cdef enum:
+    DICTIONARIES_MAX = 1024
+
+cdef struct CompressedCounts:
+    int64_t value_count
+    int64_t saved_bytes  # what they would take beyond their present size if they were plain
+    uint32_t users[DICTIONARIES_MAX]  # the strings that need each dictionary
+
+
+# These take a compressed entry.
+cdef void count_compressed(CompressedCounts *counts, const Entry *entry, int sign) noexcept nogil
+cdef int64_t compressed_plain_bytes(const Entry *entry) noexcept nogil  # the memory that it would use as a plain string
+cdef int64_t compressed_saved_bytes(const Entry *entry) noexcept nogil
+
+# The memory that a block of this length uses, if it has no spare room.
+cdef int64_t rounded_bytes(size_t len_bytes) noexcept nogil
+
+
+cdef inline int64_t entry_saved_bytes(const Entry *entry) noexcept nogil:
+    return compressed_saved_bytes(entry) if is_compressed(entry) else 0
