@@ -81,7 +81,7 @@ def _ratio(hits: bytearray) -> float:
 
 
 @contextmanager
-def _ours(
+def our_cache(
     directory: Path, shards: int, replicas: int = 0, settings: Sequence[str] = ()
 ) -> Iterator[CacheAside]:
     """A cluster, or with 0 shards a stand-alone node."""
@@ -98,7 +98,7 @@ def _ours(
 
 
 @contextmanager
-def _peers(kind: Kind, directory: Path) -> Iterator[CacheAside]:
+def peer_cache(kind: Kind, directory: Path) -> Iterator[CacheAside]:
     with ExitStack() as stack:
         ports = [stack.enter_context(running(in_cluster(kind), directory / str(at))).port for at in range(6)]
         redis_cli(
@@ -117,7 +117,8 @@ def compare_policies(
     held: Rows = {case.name: {} for case in cases}
     for kind in (grapevine_kind(), *peers):
         is_ours = kind not in peers
-        with _ours(directory / "ours", 3, 1) if is_ours else _peers(kind, directory / kind.name) as cache:
+        started = our_cache(directory / "ours", 3, 1) if is_ours else peer_cache(kind, directory / kind.name)
+        with started as cache:
             for policy in policies if is_ours else PEER_POLICIES:
                 title = f"{kind.name} {policy.removeprefix('allkeys-')}"
                 for case in cases:
@@ -134,7 +135,7 @@ def compare_shapes(directory: Path, cases: Sequence[Case], settings: Sequence[st
     """The share of the reads that RAM answers, by case and shape. Without tiering, that is the hit ratio."""
     rows: Rows = {case.name: {} for case in cases}
     for title, shards in (("one node", 0), ("3 shards", 3), ("6 shards", 6), ("half in one slot", 1)):
-        with _ours(directory / str(shards), shards, settings=settings) as cache:
+        with our_cache(directory / str(shards), shards, settings=settings) as cache:
             for case in cases:
                 hits = replay(cache, case, skewed=shards == 1)
                 fetched = cache.total("tiering", "tiering_fetched_values") if settings else 0
@@ -174,7 +175,7 @@ def compare_events(directory: Path, case: Case) -> Rows:
     A turnover lasts until that run has missed as many keys as the cache holds.
     """
     requests, first = case.trace.requests, len(case.trace.requests) // 3
-    with _ours(directory, 3, 1) as cache:
+    with our_cache(directory, 3, 1) as cache:
         runs = {"no event": replay(cache, case)[first:]}
         misses = [at for at, hit in enumerate(runs["no event"]) if not hit]
         ends = misses[:: cache.key_count()][: TURNOVERS + 1]

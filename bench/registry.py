@@ -68,6 +68,7 @@ BENCHMARKS: Final = {
     "catch_up": Benchmark("a new replica beside clients that write faster than it reads", "bench.catch_up"),
     "cluster_size": Benchmark("start-up time and idle cost, by number of shards", "bench.cluster_size"),
     "compaction": Benchmark("resident memory under drifting value sizes and deletions", "bench.compaction"),
+    "compression": Benchmark("keys held, hits and CPU time with value-compression", "bench.compression"),
     "connection_storm": Benchmark(
         "latency while thousands of clients connect by TLS", "bench.connection_storm"
     ),

@@ -84,7 +84,7 @@ class NodeView:
     endpoints: EndpointPorts = NO_ENDPOINTS  # a router's, for clients that know no cluster
     writes_refused: str = ""  # the error that writes get
     keys: int = 0  # in all databases
-    data_bytes: int = 0  # what maxmemory limits, and the values on disk
+    data_bytes: int = 0  # what maxmemory limits, the values on disk, and what compression saves
     data_bytes_max: int = 0  # in RAM and on disk; 0: without a limit
     busy_s: float = 0.0  # processor time of the thread that executes commands, since the process began
     shape: ShapeView | None = None  # None: no target shape is set
@@ -121,6 +121,22 @@ class NodeView:
         if "tiering_state" in self.info:  # keys stay in RAM, and can fill it while the disk has room
             return max(part, self.keys * COLD_KEY_BYTES / self.number("maxmemory"))
         return part
+
+    @property
+    def compression_factor(self) -> float:
+        """How many times its maxmemory the node is expected to hold; 1 without compression."""
+        return max(self.number("compression_capacity_bytes") / (self.number("maxmemory") or 1), 1.0)
+
+    @property
+    def quota_base_bytes(self) -> int:
+        """What a quota of 100% is. Compression does not raise it."""
+        return self.number("maxmemory") if "compression_enabled" in self.info else self.data_bytes_max
+
+    def room_for(self, source: "NodeView") -> int:
+        """`data_bytes_max` for data like that of `source`. An empty node cannot know how it compresses."""
+        if not self.number("compression_enabled"):
+            return self.data_bytes_max
+        return max(self.data_bytes_max, int(self.number("maxmemory") * source.compression_factor))
 
     @property
     def clients(self) -> int:
@@ -190,8 +206,12 @@ def parse_view(address: Address, info: dict[str, str], cluster: dict[str, str] |
         ),
         writes_refused=info.get("grapevine_writes_refused", ""),
         keys=_key_count(info),
-        data_bytes=int(info.get("used_memory", 0)) + int(info.get("tiering_stored_bytes", 0)),
-        data_bytes_max=ram_bytes and ram_bytes + int(info.get("tiering_capacity_bytes", 0)),
+        data_bytes=sum(
+            int(info.get(each, 0))
+            for each in ("used_memory", "tiering_stored_bytes", "compression_saved_bytes")
+        ),
+        data_bytes_max=int(info.get("compression_capacity_bytes", 0))
+        or (ram_bytes and ram_bytes + int(info.get("tiering_capacity_bytes", 0))),
         busy_s=sum(float(info.get(f"used_cpu_{each}_main_thread", 0)) for each in ("sys", "user")),
         shape=_shape(cluster or {}),
         voters=int((cluster or {}).get("cluster_voters", 0)),

@@ -15,6 +15,7 @@ from client.node_view import NodeView, Views
 from console.advice import advise
 from console.members import SampleRates, failovers_of, percentile, slow_log_of
 from console.text import many, plain
+from deploy.compression_advice import compression_in_use
 from deploy.hit_ratio_advice import hit_ratio_advice
 from gossip.shape import Shape
 from gossip.slots import SLOT_COUNT
@@ -98,6 +99,8 @@ def _totals(views: Mapping[str, NodeView], rates: Mapping[str, SampleRates]) -> 
         "memory_bytes": sum(each.number("used_memory") for each in primaries),
         "memory_max_bytes": sum(each.number("maxmemory") for each in primaries),
         "disk_bytes": sum(each.number("tiering_stored_bytes") for each in primaries),
+        "compression": (found := compression_in_use(primaries))
+        and {"factor": found.factor, "time_share": found.time_share},
         "clients": sum(each.clients for each in views.values()),
         "evicted": sum(each.number("evicted_keys") for each in primaries),
     }

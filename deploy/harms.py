@@ -134,7 +134,8 @@ def _excess(view: NodeView, values: Mapping[str, str]) -> float:
     """The share of a node's data that has no room; below 0 if there is room to spare."""
     if not (limit_bytes := int(values["maxmemory"])) or not view.data_bytes:
         return -1.0
-    return 1 - (limit_bytes + view.number("tiering_capacity_bytes")) / view.data_bytes
+    room_bytes = limit_bytes * view.compression_factor + view.number("tiering_capacity_bytes")
+    return 1 - room_bytes / view.data_bytes
 
 
 def _data_troubles(view: NodeView, values: Mapping[str, str], replicas: int) -> list[str]:

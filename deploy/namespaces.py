@@ -81,7 +81,7 @@ async def send(shards: Sequence[NodeView], *words: str) -> None:
 def check_definition(shards: Sequence[NodeView], present: Mapping[str, Definition], new: Definition) -> None:
     """Raises BadValue where NAMESPACE SET would, except for a database that the nodes lack."""
     others = [each for each in present.values() if each.name != new.name]
-    layout = Layout({each.database for each in (new, *others)}, (), shards[0].data_bytes_max)
+    layout = Layout({each.database for each in (new, *others)}, (), shards[0].quota_base_bytes)
     layout.check_places([new], others)
     layout.check_quota(new)
 
@@ -99,7 +99,7 @@ def quota_harms(shards: Sequence[NodeView], old: Definition | None, new: Definit
     for view in shards:
         usage = {name: each.bytes for name, each in node_usage(view.info)}
         held_bytes = usage.get(new.name, 0) + (0 if is_counted else usage.get(DEFAULT, view.data_bytes))
-        if view.keys and 0 < (quota := new.quota_bytes(view.data_bytes_max)) < held_bytes * (1 - excess):
+        if view.keys and 0 < (quota := new.quota_bytes(view.quota_base_bytes)) < held_bytes * (1 - excess):
             excess, quota_bytes = 1 - quota / held_bytes, quota
     if excess < LARGE_SHARE if new.evicts else not excess:
         return []

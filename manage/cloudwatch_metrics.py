@@ -93,9 +93,9 @@ def node_metrics(
     if limit:
         found["DatabaseMemoryUsagePercentage"] = 100 * _number(now, "used_memory") / limit
         used = _number(now, "used_memory") + _number(now, "tiering_stored_bytes")
-        found["DatabaseCapacityUsagePercentage"] = (
-            100 * used / (limit + _number(now, "tiering_capacity_bytes"))
-        )
+        used += _number(now, "compression_saved_bytes")
+        room = _number(now, "compression_capacity_bytes") or limit + _number(now, "tiering_capacity_bytes")
+        found["DatabaseCapacityUsagePercentage"] = 100 * used / room
     databases = [
         dict(_pairs(value)) for name, value in now.items() if name[:2] == "db" and name[2:].isdigit()
     ]

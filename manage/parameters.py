@@ -34,6 +34,7 @@ _OWN_KINDS: Final = (
     "sentinel-", "router-", "tls-", "probe-", "cluster-announce-", "cluster-preferred-", "snapshot-",
     "enable-", "tiering-", "debug-halts", "debug-tiering", "syslog-", "set-proc-", "proc-", "oom-",
     "unixsocket", "bind-", "socket-", "replica-announce", "memcached-", "spread-databases",
+    "debug-compression",
 )  # fmt: skip
 
 _ENABLED: Final = Parameter(

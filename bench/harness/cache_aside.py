@@ -82,6 +82,9 @@ class CacheAside:
             for each in self.nodes.values()
         ) and all(each.info("replication").get("master_link_status") == "up" for each in self.replicas)
 
+    def primary_of(self, key: bytes) -> Client:
+        return self.primaries[self._owners[slot_of(key)]]
+
     def configure(self, *words: str | int) -> None:
         """CONFIG SET on every node."""
         for client in self.nodes.values():

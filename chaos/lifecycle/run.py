@@ -20,7 +20,7 @@ from chaos.lifecycle.kinds import items_of
 from chaos.lifecycle.model import Failure, Model
 from chaos.lifecycle.operator.run import Operator
 from chaos.lifecycle.region import Region
-from chaos.lifecycle.world import FULL, TIERING, World
+from chaos.lifecycle.world import COMPRESSING, FULL, MAXMEMORY, TIERING, World
 from client.connection import NoAnswer
 from client.tls import take_detour
 
@@ -64,7 +64,8 @@ class Result:
 
 def _world(plan: Plan, directory: Path) -> World:
     durability = [f"write-durability={'fsync' if plan.seed % 2 else 'quorum'}"]
-    settings = [*durability, *(FULL if plan.is_full else TIERING), *plan.settings]
+    roomy = TIERING if COMPRESSING.isdisjoint(plan.settings) else (f"maxmemory={MAXMEMORY}",)
+    settings = [*durability, *(FULL if plan.is_full else roomy), *plan.settings]
     upgrades = plan.released and any(each.partition(":")[0] == Upgrade.name for each in plan.events)
     first = (plan.released, durability) if upgrades else (plan.program, settings)
     disk, model = directory / "disk", Model(items_of("key", "shard", "cluster"), is_full=plan.is_full)

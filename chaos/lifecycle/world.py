@@ -17,6 +17,7 @@ from client.topology import parse_info
 
 MAXMEMORY: Final = "1gb"  # only the events that lower it reach it
 TIERING: Final = ("tiering-dir=tier", "tiering-max-bytes=64mb", f"maxmemory={MAXMEMORY}")
+COMPRESSING: Final = frozenset({"value-compression=yes", "debug-compression=yes"})  # either excludes tiering
 FULL_BYTES: Final = 4 << 20
 FULL_POLICY: Final = "volatile-s3fifo"  # the ballast has a TTL, and most keys of the model have none
 # Without early rewrites, the ballast of a few events would fill the small disk.
@@ -67,6 +68,10 @@ class World:
         """The released program and full shards run without it."""
         return TIERING[0] in self.region.settings
 
+    @property
+    def has_compression(self) -> bool:
+        return not COMPRESSING.isdisjoint(self.region.settings)
+
     async def reset_maxmemory(self) -> None:
         """Ends an event's own limit."""
         full = ("maxmemory-policy", FULL_POLICY, "maxmemory", FULL_BYTES)
@@ -85,7 +90,7 @@ class World:
             return [int(parse_info(reply, each.address)["evicted_keys"]) for each, reply in replies]
 
         before = await evicted()
-        await self.add_ballast(rng, len(before) * FULL_BYTES * 5 // 4)
+        await self.add_ballast(rng, len(before) * FULL_BYTES * (10 if self.has_compression else 5) // 4)
         if not all(old < new for old, new in zip(before, await evicted(), strict=True)):
             raise Failure("a primary does not evict beyond maxmemory")
 
@@ -101,7 +106,8 @@ class World:
         def write(name: bytes) -> bytes:
             if stays_in_ram:  # as a hash with an expiring field does
                 return encode_command("HSETEX", name, "PX", HOURS_MS, "FIELDS", 1, "f", rng.randbytes(8_192))
-            return encode_command("SET", name, rng.randbytes(8_192), *("PX", HOURS_MS) * self.model.is_full)
+            value = rng.randbytes(4_096).hex() if self.has_compression else rng.randbytes(8_192)
+            return encode_command("SET", name, value, *("PX", HOURS_MS) * self.model.is_full)
 
         names = [b"%b%b%d" % (BALLAST, b"ram:" * stays_in_ram, at) for at in range(total_bytes // 8_192)]
         for primary in self.region.primaries:

@@ -115,6 +115,7 @@ function numbers(totals) {
     [totals.hit_ratio_window_s ? `hit ratio, last ${age(totals.hit_ratio_window_s)}` : "hit ratio", percent(totals.hit_ratio), "hit_ratio"],
     [`memory, ${used}${totals.disk_bytes ? `; ${size(totals.disk_bytes)} on disk` : ""}`, size(totals.memory_bytes), "memory_bytes"],
     ["keys", count(totals.keys), "keys"],
+    ...(totals.compression ? [[`compression, ${percent(totals.compression.time_share)} of the processor time`, `${totals.compression.factor.toFixed(1)} x`, "compression"]] : []),
     ["clients", count(totals.clients), "clients"],
   ];
   return metrics.map(([name, text, figure]) => make("a", { class: "card", href: "#history", title: "the last hour", "data-key": figure },

@@ -8,9 +8,11 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from client.cluster_view import ClusterView
 from client.discovery import discover, explain_no_answer
 from client.topology import Address
 from client.units import duration, percent, size
+from deploy.compression_advice import compression_advice
 from deploy.hit_ratio_advice import Measured, hit_ratio_advice
 
 if TYPE_CHECKING:
@@ -30,14 +32,18 @@ def advise(address: Address, screen: Screen, *, target: float | None, as_json: b
         screen.failed(explain_no_answer(address, view))
         return 1
     advice = hit_ratio_advice(seen, target)
+    shards = [] if advice.status == "incomplete" else ClusterView.of(seen).shards()
+    compression = trio.run(compression_advice, shards, advice.total)
     if as_json:
-        print(json.dumps(asdict(advice), indent=1))
+        print(json.dumps({**asdict(advice), "compression": compression and asdict(compression)}, indent=1))
     elif advice.total is None:
         screen.failed(" ".join(advice.sentences))
     else:
         screen.note("\n".join(advice.sentences))
         if advice.total.curve:
             _show_figures(advice.total, advice.shards, screen)
+    if compression is not None and not as_json:
+        screen.note(compression.sentence)
     return 1 if advice.total is None else 0
 
 

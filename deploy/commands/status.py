@@ -26,6 +26,7 @@ from client.tls import present_tls
 from client.topology import Address
 from client.units import percent, size
 from deploy.commands.follow import show_progress
+from deploy.compression_advice import compression_in_use
 from deploy.following.follower import FollowProgress, read_progress
 from deploy.following.side import Side, survey
 from deploy.local.ports import cluster_directory
@@ -125,6 +126,8 @@ def status(address: Address, screen: Screen, *, as_json: bool) -> int:
             screen.note(read_only)
         if tiering := _tiering(answered.values()):
             screen.note(tiering)
+        if compression := compression_in_use([each for each in answered.values() if each.role == "primary"]):
+            screen.note(compression.sentence)
         for where, each in endpoints.items():
             screen.note(f"clients of {where.host}: {each}")
         for kind in ("plain", "cluster") if any(each["plain"] for each in routers) else ():

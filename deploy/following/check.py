@@ -147,12 +147,13 @@ async def follows(one: Layout, other: Layout) -> bool:
 
 def _capacity(cluster: Layout, source: Layout) -> Iterator[Finding]:
     data_bytes = sum(
-        node.number("used_memory_dataset") + node.number("tiering_stored_bytes") or node.data_bytes
+        sum(map(node.number, ("used_memory_dataset", "tiering_stored_bytes", "compression_saved_bytes")))
+        or node.data_bytes
         for node in source.primaries
     )
     for node in cluster.primaries:
         share_bytes = data_bytes * sum(last - first + 1 for first, last in node.owned) // SLOT_COUNT
-        if 0 < node.data_bytes_max < share_bytes:
+        if 0 < node.room_for(source.primaries[0]) < share_bytes:
             limit = "maxmemory plus its disk" if "tiering_state" in node.info else "maxmemory"
             yield Finding(
                 "memory",

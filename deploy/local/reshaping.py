@@ -129,6 +129,7 @@ def shortages(
     change: Counter[str] = Counter()
     namespace_change: Counter[tuple[str, str]] = Counter()
     models: dict[str, NodeView] = {}  # a node that is yet to start will be set up like the one that feeds it
+    rooms: dict[str, int] = {}
     for move in moves:
         source = by_id[move.source]
         whole = sum(slot_bytes[slot] for slot in owned[move.source])
@@ -139,12 +140,13 @@ def shortages(
             namespace_change[move.source, name] -= round(usage.bytes * part)
             namespace_change[move.target, name] += round(usage.bytes * part)
         models[move.target] = by_id.get(move.target, source)
+        rooms[move.target] = models[move.target].room_for(source)
     found = []
     for target, model in models.items():
         held_bytes = change[target] + (model.data_bytes if target in by_id else 0)
-        if change[target] > 0 and 0 < model.data_bytes_max < held_bytes:
+        if change[target] > 0 and 0 < rooms[target] < held_bytes:
             policy = model.info.get("maxmemory_policy", "")
-            outcome = f"it will evict about {_megabytes(held_bytes - model.data_bytes_max)}"
+            outcome = f"it will evict about {_megabytes(held_bytes - rooms[target])}"
             if policy == "noeviction":
                 outcome = "it will refuse slots, and writes"
             elif policy.startswith("volatile-"):
@@ -154,7 +156,7 @@ def shortages(
             ):
                 outcome += ", or refuse slots and writes if too many keys are in namespaces with EVICT no"
             found.append(
-                f"about {_megabytes(held_bytes)} do not fit into the {_megabytes(model.data_bytes_max)} of"
+                f"about {_megabytes(held_bytes)} do not fit into the {_megabytes(rooms[target])} of"
                 f" {names[target]}, so {outcome}"
             )
         for name, usage in node_usage(model.info):

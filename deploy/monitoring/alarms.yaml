@@ -85,11 +85,11 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has nearly filled its tiering-max-bytes."
           description: When it is full, keys are evicted, or writes refused with maxmemory-policy noeviction.
-      - alert: GrapevineMemoryFull # with data tiering, RAM is always full, so only its effects count
+      - alert: GrapevineMemoryFull # with data tiering or compression, RAM is always full, so only its effects count
         expr: |
           redis_memory_used_bytes / (redis_memory_max_bytes > 0) > 0.95
           unless (
-            grapevine_tiering_capacity_bytes
+            (grapevine_tiering_capacity_bytes or grapevine_compression_values > 0)
             unless increase(redis_evicted_keys_total[5m]) > 0
             unless ignoring (err) increase(redis_errors_total{err="OOM"}[5m]) > 0
           )

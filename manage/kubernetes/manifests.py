@@ -18,6 +18,7 @@ from manage.kubernetes.kustomization import Object, build, named, set_image
 from manage.kubernetes.plan import NAME, PodPlan
 from manage.settings import USER_ID_FIELDS, Kubernetes
 from manage.state import AppliedConfig
+from node.config.compression_parameters import COMPRESSION_FACTOR_MAX
 from node.config.config_text import parameter_line
 from node.version import GRAPEVINE_VERSION
 
@@ -169,6 +170,8 @@ def _shape(nodes: Object, plan: PodPlan, config: AppliedConfig, *, reserves: boo
     if tier_bytes:  # no sizeLimit: a running pod could not follow a larger node type
         spec["template"]["spec"]["volumes"].append({"name": "tier", "emptyDir": {}})
         container["volumeMounts"].append({"name": "tier", "mountPath": f"{DATA}/{TIER_FOLDER}"})
+    if config.parameters.get("value-compression") == "yes":  # the files are not compressed
+        data_bytes *= COMPRESSION_FACTOR_MAX
     # A rewrite briefly needs twice the disk space.
     on_disk = 2 * (data_bytes + tier_bytes) if keeps_on_disk(config) else 0
     for volume in volumes_of(nodes):

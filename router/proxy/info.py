@@ -15,6 +15,7 @@ import trio
 from client.resp import encode_command
 from client.topology import parse_fields
 from node.engine.requests.info_lines import human
+from node.memory.compression import ratio_text
 from node.monitoring.hit_ratio import combine
 from node.monitoring.info import ratio
 from router.proxy.info_rules import JOINS, ONE_SERVER, fields_with, rule_of
@@ -31,7 +32,7 @@ Sections: TypeAlias = dict[str, list[tuple[str, object]]]
 WAIT_S: Final = 0.2
 FRESH_S: Final = 0.1  # limits the load on the primaries: some clients send INFO on each connection
 FORMER_PRIMARIES_MAX: Final = 1_000
-OF_PRIMARIES: Final = ("persistence", "search", "tiering")  # sections about things that a router lacks
+OF_PRIMARIES: Final = ("persistence", "search", "tiering", "compression")  # about things that a router lacks
 SUMMED_SECTIONS: Final = frozenset(
     {"memory", "stats", "commandstats", "keyspace", "namespaces", *OF_PRIMARIES}
 )
@@ -40,7 +41,7 @@ REQUEST: Final = encode_command("INFO", "server", "prefixes", *sorted(SUMMED_SEC
 FORECAST_REQUEST: Final = encode_command("INFO", "server", "stats", "hitratio")
 
 # The beginnings of the names in the sections OF_PRIMARIES.
-PREFIXES: Final = {"persistence": ("rdb_", "aof_"), "search": ("search_",), "tiering": ("tiering_",)}
+PREFIXES: Final = {section: (f"{section}_",) for section in OF_PRIMARIES} | {"persistence": ("rdb_", "aof_")}
 
 
 class PrimaryReports:
@@ -126,6 +127,9 @@ class PrimaryReports:
         ever = list(self._by_run.values())
         known: dict[str, object] = dict(ONE_SERVER)
         known |= _memory(present) if "memory" in sections else {}
+        if "compression" in sections:
+            sizes = (_total(present, f"compression_{name}_bytes") for name in ("plain", "saved"))
+            known["compression_ratio"] = ratio_text(*sizes)
         known |= dict(clients()) if sections.keys() & {"clients", "stats"} else {}
         for section in sections.keys() & OF_PRIMARIES:
             names = (name for each in present for name in each if name.startswith(PREFIXES[section]))

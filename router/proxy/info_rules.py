@@ -37,6 +37,7 @@ INFO: Final[dict[Rule, str]] = {
         used_memory*_human maxmemory maxmemory_human used_memory_peak_perc used_memory_dataset_perc
         allocator_frag_ratio rss_overhead_ratio mem_fragmentation_ratio grapevine_silent_primaries cmdstat_*
         db[0-9]* namespace_* hit_ratio_* hitratio_* sampled_reads misses_* never_read_* eviction_age_seconds
+        compression_ratio
     """,
     "smallest": "rdb_last_save_time tiering_direct_io",
     "largest": """
@@ -44,7 +45,7 @@ INFO: Final[dict[Rule, str]] = {
         active_defrag_running current_eviction_exceeded_time current_active_defrag_time
         tracking_total_prefixes rdb_bgsave_in_progress rdb_*_sec aof_*_sec *_consecutive_failures aof_enabled
         aof_rewrite_in_progress aof_rewrite_scheduled tiering_enabled tiering_file_system_full
-        tiering_dir_in_memory search_number_of_indexes search_number_of_attributes
+        tiering_dir_in_memory search_number_of_indexes search_number_of_attributes compression_enabled
     """,
     "worst": "maxmemory_policy rdb_*_status aof_*_status tiering_state tiering_problem",
     "counter": """
@@ -60,7 +61,7 @@ INFO: Final[dict[Rule, str]] = {
         allocator_active allocator_resident allocator_frag_bytes allocator_rss_bytes rss_overhead_bytes
         mem_fragmentation_bytes mem_not_counted_for_evict mem_replication_backlog mem_aof_buffer
         mem_total_replication_buffers mem_clients_slaves lazyfree_pending_objects tracking_total_keys
-        tracking_total_items rdb_* aof_* tiering_* search_*
+        tracking_total_items rdb_* aof_* tiering_* search_* compression_*
     """,
     "router": """
         *_version os arch_bits monotonic_clock multiplexing_api process_id process_supervised run_id tcp_port

@@ -114,6 +114,11 @@ def _buckets(cumulative: Sequence[int]) -> Iterator[tuple[int, int]]:
         before = so_far
 
 
+def _sums(reports: Reports, _words: Sequence[bytes]) -> Reply:
+    rows = list(map(_pairs, reports.values()))
+    return {name: sum(row[name] for row in rows) for name in rows[0]}
+
+
 def _memory_stats(reports: Reports, _words: Sequence[bytes]) -> Reply:
     """The primaries' sums, as in INFO. Ratios are weighted by each primary's memory."""
     own, *rows = map(_pairs, reports.values())
@@ -146,6 +151,7 @@ JOINS: Final[dict[str, Join]] = {
     "latency|reset": _total,
     "latency|doctor": texts,
     "latency|graph": texts,
+    "memory|compression": _sums,
     "memory|doctor": texts,
     "memory|malloc-stats": texts,
     "memory|stats": _memory_stats,

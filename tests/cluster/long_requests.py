@@ -131,7 +131,7 @@ BOUNDED = """
     pubsub|numpat acl|cat acl|genpass acl|whoami client|caching client|capa client|getname client|getredir
     client|id client|import-source client|info client|no-touch client|prefix client|reply client|setinfo
     client|setname client|trackinginfo command|count command|list time lolwut memory|doctor
-    memory|malloc-stats memory|purge memory|stats memory|usage lastsave role wait waitaof
+    memory|compression memory|malloc-stats memory|purge memory|stats memory|usage lastsave role wait waitaof
     cluster|countkeysinslot cluster|getkeysinslot cluster|info cluster|keyslot cluster|links cluster|myid
     cluster|myshardid cluster|nodes cluster|shards cluster|slots cluster|slot-stats memcached
     asking readonly readwrite ft.alter ft.aliasadd ft.aliasupdate ft.aliasdel ft.cursor

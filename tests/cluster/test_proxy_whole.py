@@ -610,7 +610,8 @@ def test_each_field_of_info_follows_its_rule(cluster, say, connect):
     assert len(unmet) > 70
     assert [name for name in read(say) if rule_of(name) is None] == []
     named = {name for rule in INFO for name in fields_with(rule) if rule != "router"}
-    assert {name.partition("_")[0] for name in named - read(say).keys()} <= {"tiering", "search"}
+    optional = {"tiering", "search", "compression"}
+    assert {name.partition("_")[0] for name in named - read(say).keys()} <= optional
 
     def are_met():
         """Some figures change all the time, so each must lie between a look before and one after."""

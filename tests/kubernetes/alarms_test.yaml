@@ -160,6 +160,20 @@ tests:
       - expr: count by (instance) (ALERTS{alertstate="firing",alertname="GrapevineRefusesCrossSlot"})
         eval_time: 85m
         exp_samples: [{labels: '{instance="now"}', value: 1}]
+  - name: with compression, a has room for more, and b evicts
+    interval: 15s
+    input_series:
+      - {series: 'redis_memory_used_bytes{instance="a"}', values: "99x80"}
+      - {series: 'redis_memory_max_bytes{instance="a"}', values: "100x80"}
+      - {series: 'grapevine_compression_values{instance="a"}', values: "5x80"}
+      - {series: 'redis_memory_used_bytes{instance="b"}', values: "99x80"}
+      - {series: 'redis_memory_max_bytes{instance="b"}', values: "100x80"}
+      - {series: 'grapevine_compression_values{instance="b"}', values: "5x80"}
+      - {series: 'redis_evicted_keys_total{instance="b"}', values: "0+9x80"}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 19m
+        exp_samples: [{labels: '{alertname="GrapevineMemoryFull",instance="b"}', value: 1}]
   - name: with data tiering, a is healthy, b evicts from a full disk, and c refuses writes with a failed one
     interval: 15s
     input_series:

@@ -250,6 +250,7 @@ def test_prometheus_accepts_the_alerts_of_a_release(tmp_path: Path) -> None:
         ("tiering.storageClass=local", "needs tiering.size"),
         ("tiering.size=16Mi", "at least 32Mi"),
         ("tiering.size=9Gi,persistence.enabled=true", "set persistence.size"),
+        ("config.value-compression=yes,persistence.enabled=true", "eight times maxmemory"),
         ("config.tiering-dir=/tier", "see tiering in values.yaml"),
         ("backups.target=s3://a-bucket,backups.window=03:00-03:10", "at least an hour"),
     ],

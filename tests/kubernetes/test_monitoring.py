@@ -66,12 +66,12 @@ def test_the_dashboard_asks_what_prometheus_understands(tmp_path: Path) -> None:
 
 @pytest.mark.extended
 def test_processes_tell_what_alarms_and_dashboard_ask_for(tmp_path: Path) -> None:
-    port = free_ports(3)[0]
+    port = free_ports(4)[0]
     with (
         running_cluster(
             tmp_path, shards=1, settings=(f"http-port={port}", *TIERING), secured=False
         ) as cluster,
-        NodeServer() as source,
+        NodeServer("--set", f"http-port={port + 3}", "--set", "value-compression=yes") as source,
     ):
         with source.connect() as wire:
             wire.call(b"SET", b"key", b"value")
@@ -91,7 +91,7 @@ def test_processes_tell_what_alarms_and_dashboard_ask_for(tmp_path: Path) -> Non
             *("tls-cert-file", certificate, "tls-key-file", key, "tls-ca-cert-file", authority.file),
             *("tls-client-cert-file", certificate, "tls-client-key-file", key, "tls-port", free_ports(1)[0]),
         )
-        for number in range(3):  # primary, replica, router
+        for number in range(4):  # primary, replica, router, and a node that compresses
             reported += scrape(port + number)
     asked = set(METRIC.findall(ALARMS.read_text() + " ".join(questions())))
     assert asked

@@ -1,6 +1,6 @@
 """Random requests of every row of the command table, and of memcached, on a node that stands at a limit.
 
-    python -m tests.support.at_the_limit --seeds 2000
+    python -m tests.support.at_the_limit --seeds 2000 [--compression value|debug]
 
 A seed chooses the limit, the policy, tiering and a few rows. `Scene.check` holds the promises: a refused
 request has changed nothing, only what cannot fit is refused, and the limit holds at rest. A replica follows.
@@ -104,11 +104,15 @@ class Drawing:
 
 
 class Scene:
-    def __init__(self, seed):
+    def __init__(self, seed, compression=""):
         self.chance = chance = random.Random(seed)
         self.kind, self.policy = chance.choice(LIMITS), chance.choice(POLICIES)
-        self.is_tiered = self.kind != "memory-limit" and chance.random() < 0.3
-        self.ours, self.replica = Clocked(hash_key=b"k" * 16), Clocked()
+        self.is_tiered = self.kind != "memory-limit" and chance.random() < 0.3 and not compression
+        settings = [f"{compression}-compression=yes"] if compression else []
+        self.ours, self.replica = Clocked(*settings, hash_key=b"k" * 16), Clocked(*settings)
+        # Half of this value shrinks to nothing, so more of it fills the limit. Quotas count its plain size.
+        self.ballast = chance.randbytes(BALLAST_BYTES // 2) if compression else b""
+        self.ballast_factor = 2 if compression and self.kind in ("maxmemory", "memory-limit") else 1
         self.engine, self.keyspace = self.ours.engine, self.ours.engine.keyspace
         self.memcached = make_memcached(self.engine)(self.engine)
         self.engine.evictor.set_policy(self.policy)
@@ -164,12 +168,12 @@ class Scene:
         ours.advance(5)
         lacking = LIMIT * (4 if self.is_tiered and self.kind == "maxmemory" else 1) - self.used_bytes()
         lacking += chance.choice((-LIMIT // 2, -100_000, 50_000))
-        ttl, value = [b"EX", b"9999"], bytes(BALLAST_BYTES)
+        ttl, value = [b"EX", b"9999"], self.ballast.ljust(BALLAST_BYTES, b"\0")
         lasting = chance.choice((0, 0.5, 1))
         ours.pipeline(
             [
                 [b"SET", b"n:%d" % number, value, *ttl * (chance.random() >= lasting)]
-                for number in range(lacking // BALLAST_BYTES)
+                for number in range(self.ballast_factor * lacking // BALLAST_BYTES)
             ]
         )
         self.set_limit(LIMIT)
@@ -295,9 +299,9 @@ class Scene:
         self.offset = effects.offset
 
 
-def problems(seed, request_count=8):
+def problems(seed, request_count=8, compression=""):
     """What one seed finds: (the broken promise, the circumstances)."""
-    scene = Scene(seed)
+    scene = Scene(seed, compression)
     for _ in range(request_count):
         found = list(scene.check())
         scene.follow()
@@ -313,9 +317,10 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("--first", type=int, default=0)
     parser.add_argument("--seeds", type=int, default=500)
+    parser.add_argument("--compression", choices=("value", "debug"), default="")
     options, counts = parser.parse_args(), Counter()
     for seed in range(options.first, options.first + options.seeds):
-        for promise, where in problems(seed):
+        for promise, where in problems(seed, compression=options.compression):
             counts[promise] += 1
             print(f"{promise}: {where}", flush=True)
     print(dict(counts) or "nothing found")

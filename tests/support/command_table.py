@@ -13,7 +13,7 @@ ROWS = {row.name: row for row in all_commands()}
 ALL = {spec.name: spec for row in ROWS.values() for spec in (row, *row.subcommands)}
 OWN_COMMANDS = {
     *("cluster|failover-log", "cluster|shape", "cluster|addshard", "cluster|assignslots", "cluster|recovery"),
-    *("grapevine", "memcached", "tag", "invalidate", "object|tier"),
+    *("grapevine", "memcached", "tag", "invalidate", "object|tier", "memory|compression"),
     *(name for name in ALL if name.partition("|")[0] in ("auditlog", "backup", "namespace")),
 }
 # Compared with Redis 7.0 here. test_peer_commands.py compares newer commands and options with newer peers.

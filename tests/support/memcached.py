@@ -153,7 +153,7 @@ def node(*settings: str, redis_port: int = 0, config: Path | None = None) -> Pro
     """A stand-alone node of ours; `port` is its memcached-port."""
 
     def command(port: int, directory: Path) -> list[str]:
-        said = [f"memcached-port={port}", *oracle.COLD * oracle.IS_COLD, *settings]
+        said = [f"memcached-port={port}", *oracle.MODES, *settings]
         words = [
             sys.executable,
             "-m",

@@ -40,6 +40,7 @@ from node.engine.sockets.pump import Pump, boottime_ms
 from node.engine.tiering.disk import Disk
 from node.engine.tiering.tier import Tier
 from node.engine_factory import assemble_engine, observe
+from node.memory.compression import watch_compression
 from node.monitoring.audit_log import AuditLog
 from node.namespaces.manager import NamespaceManager
 from tests.support import preloaded, timings
@@ -166,7 +167,7 @@ class NodeServer(Server):
 
     def command(self, directory: Path) -> list[str]:
         command = [sys.executable, "-m", "node", "--port", str(self.port), "--dir", str(directory)]
-        settings = ("enable-debug-command=yes", *COLD * IS_COLD, *["debug-halts=1"] * IS_HALTING)
+        settings = ("enable-debug-command=yes", *MODES, *["debug-halts=1"] * IS_HALTING)
         command += timings.options() if "--cluster" in self._options else []
         return [*command, *(f"--set={each}" for each in settings)]
 
@@ -323,6 +324,10 @@ IS_COLD = bool(os.environ.get("GRAPEVINE_DEBUG_TIERING"))
 # With this one, they halt at every checkpoint, and encrypt the values on disk.
 IS_HALTING = bool(os.environ.get("GRAPEVINE_DEBUG_HALTS"))
 COLD = ("tiering-dir=tier", "tiering-max-bytes=4gb", "debug-tiering=yes")
+# With this one, they compress every string before each command. It excludes tiering.
+IS_COMPRESSED = bool(os.environ.get("GRAPEVINE_DEBUG_COMPRESSION"))
+COMPRESSED = ("debug-compression=yes",)
+MODES = (*COLD * IS_COLD, *COMPRESSED * IS_COMPRESSED)
 
 
 def attach_tier(engine: Engine) -> int:
@@ -343,7 +348,7 @@ class Ours:
         self, *settings: str, hash_key: bytes = b"", clock: HeldClock | None = None, file: Path | None = None
     ) -> None:
         self._clock = clock
-        self.config = Config.load(file, ["enable-debug-command=yes", *_MOVING, *COLD * IS_COLD, *settings])
+        self.config = Config.load(file, ["enable-debug-command=yes", *_MOVING, *MODES, *settings])
         self.errors: list[BaseException] = []
         self.engine = assemble_engine(
             self,
@@ -363,6 +368,7 @@ class Ours:
         self.audit.watch(self.engine)
         limit_collections(self.engine, self.config)
         watch_compaction(self.engine, self.config)
+        watch_compression(self.config, self.engine)
         self.tier_fd = attach_tier(self.engine) if self.config.flag("debug-tiering") else -1
         self.run_id = secrets.token_hex(20)
         self.is_replica = False

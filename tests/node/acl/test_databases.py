@@ -29,6 +29,7 @@ OWN_WITHOUT_DATABASE = (
     "grapevine",
     "client|",
     "json.debug|help",
+    "memory|compression",
 )
 OWN_WITH_ALL_DATABASES = {"namespace|set", "namespace|del", "invalidate", "cluster|migration"}
 

@@ -18,6 +18,7 @@ from tests.support.oracle import Ours, Wire, decoded
 NO_FAN_OUT = {
     "ping",
     "info",
+    "memory|compression",
     "memory|doctor",
     "memory|malloc-stats",
     "memory|purge",

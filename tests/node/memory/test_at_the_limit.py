@@ -19,6 +19,13 @@ def test_more_random_requests():
     assert [each for seed in range(100, 200) for each in problems(seed)] == []
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("compression", ["value", "debug"])
+@pytest.mark.parametrize("count", [2, pytest.param(12, marks=pytest.mark.long)])
+def test_random_requests_with_compression(count, compression):
+    assert [each for seed in range(count) for each in problems(seed, compression=compression)] == []
+
+
 @pytest.mark.parametrize("name", [b"ZADD", b"MSET", b"SADD"])
 def test_a_write_whose_arguments_fit_runs_to_its_end(name):
     ours = shared(policy="noeviction", maxmemory=1 << 20)

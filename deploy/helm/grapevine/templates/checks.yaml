@@ -52,6 +52,8 @@
     (and $limit (not $v.maxmemory) (lt (div (mul $limit (sub 100 $v.memoryPercent)) 100) 52428800))
   "set persistence.size to twice maxmemory: the default suits a memory limit of up to 1Gi"
     (and $v.persistence.enabled (not $v.persistence.size) (or (not $limit) (gt $limit 1073741824)))
+  "set persistence.size to eight times maxmemory: with value-compression, the files hold up to four times as much"
+    (and $v.persistence.enabled (not $v.persistence.size) (has (get ($v.config | default dict) "value-compression" | toString | lower) (list "yes" "true")))
   "set persistence.size to twice the sum of maxmemory and tiering.size"
     (and $v.persistence.enabled (not $v.persistence.size) $tier.size)
   "tiering.storageClass needs tiering.size"

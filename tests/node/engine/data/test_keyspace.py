@@ -479,7 +479,13 @@ def test_freed_memory_is_returned() -> None:
     for number in range(50_000):
         keyspace.delete(0, b"%d" % number)
     keyspace.trim()
-    assert keyspace.memory() == {"used_bytes": 0, "held_bytes": 0, "loose_bytes": 0, "arenas": 0}
+    assert keyspace.memory() == {
+        "used_bytes": 0,
+        "held_bytes": 0,
+        "loose_bytes": 0,
+        "saved_bytes": 0,
+        "arenas": 0,
+    }
 
 
 @pytest.mark.slow

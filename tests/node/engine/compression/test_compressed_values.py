@@ -1,0 +1,107 @@
+"""Nobody can tell that a value was compressed."""
+
+import random
+
+import pytest
+
+from node.engine.data.audit import audit
+from node.engine.data.digest import digest
+from node.engine.data.keyspace import Keyspace
+from node.engine.data.rdb import Decoder, SnapshotWriter
+from node.memcached.listener import make_memcached
+from tests.fuzz.grammar import KEYS
+from tests.support.at_the_limit import MEMCACHED
+from tests.support.collections_oracle import Rolled, difference, families, paired, script, smaller
+from tests.support.engines import Clocked
+from tests.support.oracle import COMPRESSED, same
+from tests.support.records import record
+from tests.support.tiering import KEYED_ROWS, drawn_commands
+
+FAMILIES = families()
+SIZES_BYTES = (1, 127, 900, 9_000, 16_383, 16_384, 65_535, 65_536)
+OF_STRINGS = ("string", "bitmap", "generic", "hyperloglog")
+
+
+def text(size_bytes):
+    return (record(size_bytes) * 80)[:size_bytes]
+
+
+def twins():
+    return [Clocked(*settings, hash_key=b"h" * 16) for settings in ((), COMPRESSED)]
+
+
+def decompressions(node):
+    return node.engine.keyspace.compressor.statistics()["decompressions"]
+
+
+@pytest.mark.oracle
+@pytest.mark.parametrize("count", [2, pytest.param(40, marks=pytest.mark.long)])
+def test_random_sequences_get_the_replies_of_redis(redis_server, count):
+    with paired(settings=COMPRESSED) as pair:
+        for family in FAMILIES.values():
+            for seed in range(count):
+                wanted = script(family, Rolled(seed), 50, 50)
+                if difference(pair, family, wanted):
+                    pytest.fail(f"seed {seed}: " + smaller(pair, family, wanted))
+        assert decompressions(pair.ours) > 0
+        assert audit(pair.ours.engine.keyspace) == []
+
+
+@pytest.mark.parametrize("size_bytes", [900, 20_000])
+def test_every_command_replies_as_with_plain_values(size_bytes):
+    nodes = twins()
+    for row in KEYED_ROWS:
+        if row.group not in OF_STRINGS or row.name == "lcs":  # it takes quadratic time
+            continue
+        for node in nodes:
+            node.pipeline([[b"FLUSHALL"], *([b"SET", key, text(size_bytes)] for key in KEYS[:3])])
+        for words in drawn_commands(row, 4):
+            plain, compressed = (node.call(*words) for node in nodes)
+            assert same(words, compressed, plain), (words, compressed[:300], plain[:300])
+        assert digest(nodes[0].engine.keyspace) == digest(nodes[1].engine.keyspace), row.name
+    assert decompressions(nodes[1]) > 100
+    assert audit(nodes[1].engine.keyspace) == []
+
+
+def test_memcached_clients_see_the_same_values_flags_and_cas():
+    nodes, chance = twins(), random.Random(1)
+    sessions = [make_memcached(node.engine)(node.engine) for node in nodes]
+    lines = (*MEMCACHED, b"set @ 7 0 #\r\n$\r\n", b"mg @ h c f s\r\n", b"lru_crawler metadump all\r\n")
+    for _ in range(600):
+        key, value = chance.choice((b"a", b"b")), text(chance.choice(SIZES_BYTES))
+        line = chance.choice(lines).replace(b"@", key).replace(b"#", b"%d" % len(value)).replace(b"$", value)
+        plain, compressed = (session.feed(line) for session in sessions)
+        assert compressed == plain, line[:40]
+    assert decompressions(nodes[1]) > 100
+    assert audit(nodes[1].engine.keyspace) == []
+
+
+@pytest.mark.parametrize("size_bytes", SIZES_BYTES)
+def test_figures_about_one_key_show_its_plain_size(size_bytes):
+    questions = [[b"MEMORY", b"USAGE", b"k"], [b"STRLEN", b"k"], [b"OBJECT", b"ENCODING", b"k"]]
+    plain, compressed = (
+        node.pipeline([[b"SET", b"k", text(size_bytes)], [b"EXPIRE", b"k", b"99"], *questions])
+        for node in twins()
+    )
+    assert compressed == plain
+
+
+def test_a_snapshot_gets_the_plain_values_of_its_moment():
+    node, chance, twin = Clocked(*COMPRESSED), random.Random(1), Keyspace()
+    keys = [b"k%d" % number for number in range(200)]
+    node.pipeline([[b"SET", key, text(chance.choice(SIZES_BYTES))] for key in keys])
+    keyspace, decoder = node.engine.keyspace, Decoder(twin, keep_expired=True)
+    wanted, step_count = digest(keyspace), 0
+    with SnapshotWriter(keyspace, {}, limit_bytes=1 << 30) as writer:
+        while not decoder.done:
+            writer.step(20_000)
+            decoder.feed(writer.take())
+            name, *more = chance.choice(([b"DEL"], [b"GET"], [b"APPEND", b"x"], [b"EXPIRE", b"99"]))
+            node.call(name, chance.choice(keys), *more)
+            step_count += 1
+            if step_count == 20:
+                node.call(b"FLUSHALL")  # the snapshot still needs the dictionaries
+                node.advance(1_000)
+                keyspace.compressor.work_some()
+    assert step_count > 20
+    assert digest(twin) == wanted
