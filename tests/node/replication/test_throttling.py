@@ -12,6 +12,8 @@ import pytest
 
 from client.resp import encode_command
 from node.engine.requests.session import Session
+from node.monitoring.metrics import _add_field
+from node.monitoring.prometheus_format import Exposition
 from node.replication.manager import FOREVER_MS, ReplicationManager
 from node.replication.write_throttle import STALL_MS
 from tests.support.oracle import Ours
@@ -104,6 +106,11 @@ def test_reads_go_on_and_info_shows_it(primary: Primary) -> None:
     info = dict(primary.replication.info_fields())
     assert (info["repl_throttle_active"], info["repl_throttle_waited_ms"]) == (1, 3)
     assert info["repl_throttle_waits_for"] == "replica 127.0.0.1:0"
+    metrics = Exposition()
+    for name, value in info.items():
+        _add_field(metrics, name, str(value))
+    assert "\ngrapevine_repl_throttle_active 1\n" in str(metrics)
+    assert "\ngrapevine_repl_throttle_seconds_total 0.003\n" in str(metrics)
 
 
 def test_a_bulk_load_stays_in_its_socket_and_survives_its_end(primary: Primary) -> None:
