@@ -100,6 +100,7 @@ cdef class Compressor(BaseCompressor):
     cdef uint64_t surveyed_changes
     cdef uint32_t call_count
     cdef int64_t fruitless_keys  # sampled since a value was last compressed
+    cdef int64_t futile_bytes  # in use when `keep_up` has searched all keys in vain; 0: a value has shrunk since
     # The walk that makes all values plain after compression was turned off.
     cdef int walked_place
     cdef uint64_t walked_cursor
@@ -126,7 +127,7 @@ cdef class Compressor(BaseCompressor):
 
     def set_limit(self, int64_t limit_bytes, bint evicts):
         if limit_bytes != self.limit_bytes:
-            self.left_bytes, self.full_ms = <int64_t> self.keyspace.wanted_bytes(), 0
+            self.left_bytes, self.full_ms, self.futile_bytes = <int64_t> self.keyspace.wanted_bytes(), 0, 0
         self.limit_bytes = self.dictionaries.limit_bytes = limit_bytes
         self.evicts = evicts
 
@@ -257,6 +258,7 @@ cdef class Compressor(BaseCompressor):
             self._swap(place, &key, twin)
             self.owed_bytes = max(self.owed_bytes - compressed_saved_bytes(twin), <int64_t> 0)
             self.compression_count += 1
+            self.futile_bytes = 0
         elif attempt.verdict == INCOMPRESSIBLE:
             entry.flags |= ENTRY_INCOMPRESSIBLE
             self.failure_count += 1
@@ -302,7 +304,7 @@ cdef class Compressor(BaseCompressor):
                 if self._compress(found[index].place, word_entry(found[index].word)):
                     self.fruitless_keys = 0
                     return True
-                if self.work >= CALL_WORK:  # the others have not had their turn
+                if self.work >= CALL_WORK and candidates >> index > 1:  # the others have not had their turn
                     self.fruitless_keys = 0
                     break
         return False
@@ -374,10 +376,21 @@ cdef class Compressor(BaseCompressor):
             self.left_bytes = <int64_t> self.keyspace.wanted_bytes()
             progress.work_left -= WORK_NS * self.work  # the next checkpoint of a script or transaction counts it
 
+    # A full node's replica or script is above the limit after most writes. If its values do not shrink, each would start a search.
     cdef int keep_up(self, Urgency urgency) except -1:
-        if self.limit_bytes == 0 or <int64_t> self.keyspace.wanted_bytes() <= self.limit_bytes:
+        cdef int64_t used_bytes = <int64_t> self.keyspace.wanted_bytes()
+        cdef int outcome
+        if self.limit_bytes == 0 or used_bytes <= self.limit_bytes:
             return SPILL_DONE
-        return self.make_room(self.limit_bytes, urgency)
+        self.futile_bytes = min(self.futile_bytes, used_bytes)
+        if used_bytes <= self.futile_bytes + self.limit_bytes // SEARCH_PARTS:
+            return SPILL_IMPOSSIBLE
+        if self.futile_bytes > 0:
+            self.futile_bytes = self.fruitless_keys = 0
+        outcome = self.make_room(self.limit_bytes, urgency)
+        if outcome == SPILL_IMPOSSIBLE and self._has_searched_all():
+            self.futile_bytes = self.left_bytes
+        return outcome
 
     # The new value goes first. A search would be long when nearly all others are compressed, as beside a replica's old copy.
     cdef int loaded(self, int database, Key *key) except -1:

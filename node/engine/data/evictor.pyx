@@ -272,7 +272,7 @@ cdef class Evictor(WriteGuard):
                     break
                 continue
             if may_compress:
-                if self.keyspace.compressor.keep_up(urgency) != SPILL_IMPOSSIBLE:
+                if self.keyspace.compressor.make_room(self.limit_bytes, urgency) != SPILL_IMPOSSIBLE:
                     break
                 may_compress = False
             spilled = SPILL_IMPOSSIBLE if self.keyspace.tier is None else self.keyspace.tier.spill()
@@ -283,7 +283,7 @@ cdef class Evictor(WriteGuard):
             ):
                 self.is_exhausted = not has_freed_flushed
                 if self.keyspace.compressor is not None and self.policy != EVICT_NOTHING:
-                    self.is_exhausted &= self.keyspace.compressor.keep_up(BEFORE_REFUSING) == SPILL_IMPOSSIBLE
+                    self.is_exhausted &= self.keyspace.compressor.make_room(self.limit_bytes, BEFORE_REFUSING) == SPILL_IMPOSSIBLE
                 break
         self._left_bytes = wanted_bytes
         return not self.is_exhausted

@@ -122,6 +122,23 @@ def test_random_values_cost_no_keys():
     assert counts[1] == pytest.approx(counts[0], rel=0.01)
 
 
+def test_a_full_replica_stops_trying_random_values_and_notices_records():
+    primary, replica, chance, offset = node_with("allkeys-lru"), node_with(), random.Random(1), 0
+    effects = primary.engine.effects
+    effects.resize(1 << 25)
+    effects.activate()
+    replica.engine.keyspace.replica_mode = True
+    replica.session.start_applying(0)
+    noise = [[b"SET", b"r%d" % number, chance.randbytes(900)] for number in range(3 * PLAIN_KEYS)]
+    for commands in (noise, writes(range(3 * PLAIN_KEYS))):
+        primary.pipeline(commands)
+        replica.feed(effects.read(offset, 1 << 30))
+        offset = effects.offset
+        assert figure(replica, "failures") < 2 * PLAIN_KEYS or commands is not noise
+        assert used_bytes(replica) <= LIMIT * 1.01
+    assert float(figure(replica, "ratio")) > 1.5
+
+
 def test_the_plain_size_stays_within_four_times_the_limit():
     node = node_with()
     node.pipeline([[b"SET", b"k%d" % number, bytes(10_000)] for number in range(2_000)])
