@@ -118,7 +118,7 @@ class Resharding:
                     if owner.node.engine.keyspace.exists(0, key):
                         await line.ask(encode_command(b"ASKING") + encode_command(b"DEL", key), b"\r\n", 2)
                 await line.close()
-                await self._move_keys(holder, owner, slot)
+                await self._move_keys(owner, holder, owner, slot)
                 holder.node.cluster.manual_moves.mark(STABLE, slot)
                 holder.later(0, holder.settle)
         except (CommandError, OSError) as error:
@@ -162,7 +162,7 @@ class Resharding:
                 await jobs.pause(self._rng.randint(*STEP_MS))
                 self._say(source, lambda moves: moves.mark(MIGRATING, slot, there))
                 stop_after(2)
-                await self._move_keys(giver, taker, slot, only_some=steps == 3)
+                await self._move_keys(giver, giver, taker, slot, only_some=steps == 3)
                 stop_after(3)
                 stop_after(4)
                 for shard in (target, source):
@@ -183,8 +183,11 @@ class Resharding:
             raise CommandError(f"ERR {process.life} does not have the marks")
         process.later(0, process.settle)
 
-    async def _move_keys(self, giver: Process, taker: Process, slot: int, *, only_some: bool = False) -> None:
-        line = await giver.node.jobs.dial(*giver.client_address)
+    async def _move_keys(
+        self, tool: Process, giver: Process, taker: Process, slot: int, *, only_some: bool = False
+    ) -> None:
+        """`tool`: the process that runs this job. Only its own connections tell it of the giver's death."""
+        line = await tool.node.jobs.dial(*giver.client_address)
         host, port = taker.client_address
         try:
             for _ in range(TRIES):
