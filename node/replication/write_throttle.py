@@ -17,7 +17,8 @@ fraction. During the stream the line falls by half of what the reader takes. Wri
 and the plan ends when the reader has caught up.
 
 Two rules protect the writers. A reader that takes nothing for STALL_MS loses its plan, and is dropped at its
-limit. And no wait is longer than WAIT_MS_MAX: writers then get a turn, whatever the lines say.
+limit. And no hold is longer than WAIT_MS_MAX: the writers that are next then get one turn, whatever the lines
+say. A writer further back in the queue waits for several holds.
 
 Rejected: a fixed level at which writers stop. They would stand still for the rest of the snapshot, and the
 replica would then stay that far behind for as long as the load lasts.

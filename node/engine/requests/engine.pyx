@@ -47,9 +47,18 @@ cdef int THROTTLE_OWNER = PAUSE_OWNERS_BY_NAME.index("shutdown")
 cdef int64_t THROTTLED_UNTIL_MS = <int64_t> 1 << 61
 
 
+# Whether there is a pause other than that of throttled writers.
+cdef bint _stands_still(Engine engine) noexcept:
+    cdef int owner
+    for owner in range(PAUSE_OWNERS):
+        if engine.pauses[owner].mode != PAUSE_NONE and engine.pauses[owner].until_ms != THROTTLED_UNTIL_MS:
+            return True
+    return False
+
+
 # In import mode and during a pause, the data set must not change by itself: expired keys are hidden, and none is evicted.
 cdef void _update_keeping(Engine engine) noexcept:
-    engine.keyspace.keeps_expired = engine.import_mode or engine.pause_mode != PAUSE_NONE
+    engine.keyspace.keeps_expired = engine.import_mode or _stands_still(engine)
     engine.wraps_calls = engine.keyspace.keeps_expired or engine.profiling or engine.moves_blocks or engine.compresses_all
 
 
@@ -318,12 +327,13 @@ cdef class Engine:
         """Clears the expired pauses, and returns the current PAUSE_* mode."""
         cdef int owner
         cdef int strictest = PAUSE_NONE
+        cdef bint ended = False
         for owner in range(PAUSE_OWNERS):
             if self.pauses[owner].mode != PAUSE_NONE and self.monotonic_ms >= self.pauses[owner].until_ms:
                 self.pauses[owner] = Pause(PAUSE_NONE, 0)
-                self.pause_eased = True
+                self.pause_eased = ended = True
             strictest = max(strictest, self.pauses[owner].mode)
-        if strictest != self.pause_mode:
+        if ended or strictest != self.pause_mode:
             self.pause_mode = strictest
             _update_keeping(self)
         return strictest
@@ -338,12 +348,8 @@ cdef class Engine:
     @property
     def paused(self):
         """Whether a pause requires that the data stays as it is. `throttle` does not."""
-        cdef int owner
         self.review_pauses()
-        for owner in range(PAUSE_OWNERS):
-            if self.pauses[owner].mode != PAUSE_NONE and self.pauses[owner].until_ms != THROTTLED_UNTIL_MS:
-                return True
-        return False
+        return _stands_still(self)
 
     @property
     def monotonic_now_ms(self):

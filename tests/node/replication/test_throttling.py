@@ -158,6 +158,19 @@ def test_writers_go_on_when_the_reason_is_gone(primary: Primary, end: str) -> No
     assert received(writer) == OK
 
 
+def test_keys_expire_meanwhile_unless_another_pause_keeps_them(primary: Primary) -> None:
+    engine = primary.node.engine
+    primary.node.call(b"SET", b"k", b"v", b"PX", b"100000")
+    engine.throttle(True)
+    engine.pause(FOREVER_MS, False, "client")
+    engine.set_clock_ms(engine.now_ms + 200_000, engine.monotonic_now_ms)
+    reader = Session(engine)
+    assert (reader.feed(b"GET k\r\n"), engine.keyspace.size(0)) == (b"$-1\r\n", 1)
+    engine.unpause("client")
+    assert (reader.feed(b"GET k\r\n"), engine.keyspace.size(0)) == (b"$-1\r\n", 0)
+    assert reader.feed(SET) == b"", "writers still wait"
+
+
 def test_its_end_does_not_end_the_pause_of_a_shutdown(primary: Primary) -> None:
     engine = primary.node.engine
     engine.throttle(True)
