@@ -71,7 +71,7 @@ GRAPEVINE_ONLY: Final = frozenset({
     "snapshot-retention-limit", "snapshot-target", "snapshot-window", "syslog-socket", "write-durability",
     "write-quorum", "write-quorum-timeout-ms", "zone", "namespace", "hit-ratio-forecast",
     "debug-tiering", "debug-tiering-delay-ms", "tiering-dir", "tiering-max-bytes",
-    "debug-compression", "value-compression",
+    "debug-compression", "value-compression", "repl-throttling-enabled",
     "router-proxy-port", "spread-databases", "spread-databases-limit",
 })  # fmt: skip
 
