@@ -11,6 +11,12 @@ ELSEWHERE = {
     ("elasticache-api", "In Kubernetes"): NEEDS_KUBERNETES,
     ("monitoring", "Alarms"): "it needs a Kubernetes with the Prometheus Operator",
     ("one-machine", "systemd and containers"): "it compiles the engine; test_page.py starts the same units",
+    ("compression", "See whether it pays"): "tests/cluster/test_compression.py runs `advise`",
+    ("compression", "Turn it on"): "tests/cluster/test_compression.py runs this command",
+    (
+        "compression",
+        "Turn it off",
+    ): "its size depends on the data; test_full_node.py turns it off",
     ("failover", "Failover"): "an overview; test_one_machine.py runs both commands under other headings",
     ("hit-ratio", "Hit ratio"): "an overview; test_tutorial.py runs `advise`",
     ("memory", "Memory"): "an overview; test_tutorial.py runs these commands with another size",

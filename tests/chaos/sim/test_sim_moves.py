@@ -110,7 +110,7 @@ def test_keys_that_come_by_hand_to_a_shard_that_ends_outlive_its_primary(seed: i
     async def move_keys() -> None:
         taker.node.cluster.manual_moves.mark(IMPORTING, key.slot, owner.id)
         owner.node.cluster.manual_moves.mark(MIGRATING, key.slot, taker.id)
-        await Resharding(cluster, Random(seed))._move_keys(owner, taker, key.slot)
+        await Resharding(cluster, Random(seed))._move_keys(owner, owner, taker, key.slot)
         moved.append(True)
 
     owner.node.jobs.start_own(move_keys)
