@@ -31,7 +31,7 @@ cdef class Outflow(Connections):
     cdef int64_t _next_warning_ms  # the earliest time for the next warning about a client over a buffer limit
     cdef int64_t _skipped_warnings
     cdef public bint throttled  # writers wait for a replica (node/replication/throttling.py)
-    cdef dict _waiting_writers  # the sessions that stalled while `throttled`, as keys, the longest waiting first
+    cdef dict _waiting_writers  # session -> its `command_count` when it stalled while `throttled`; the longest waiting first
 
     cdef int _lend(self, Session session) noexcept
     cdef int _take_back(self, Session session) noexcept

@@ -144,8 +144,9 @@ cdef class Outflow(Connections):
         if session.fd < 0:
             return 0
         self.census.note(session)
-        if self.throttled and session.stalled:
-            self._waiting_writers[session] = None
+        if self.throttled and session.stalled and self._waiting_writers.get(session) != session.command_count:
+            self._waiting_writers.pop(session, None)
+            self._waiting_writers[session] = session.command_count
         if (
             session.out.used_bytes > session.out_sent
             or session.closing

@@ -119,13 +119,22 @@ cdef inline int64_t _unread_ms(Engine engine, Session session) noexcept:
     return engine.last_halt_ms if engine.halt_ended_ms > session.active_ms else 0
 
 
-# Throttled writers go first, in the order in which they stalled. The next pause may begin before all of them have run.
+# Throttled writers go first, in the order in which they stalled. The next pause may begin before all of them have run,
+# so a writer keeps its place until it has run a command.
 cdef int _resume_in_turn(Pump pump) except -1:
     cdef Session session
-    waiting, pump._waiting_writers = pump._waiting_writers, {}
-    for session in [*waiting, *pump.sessions.values()]:
+    for session, command_count in list(pump._waiting_writers.items()):
+        if session.fd < 0 or session.command_count != command_count:
+            del pump._waiting_writers[session]
+    for session in [*pump._waiting_writers, *pump.sessions.values()]:
         if session.stalled and session.fd >= 0:
             session.resume()
+    if pump._waiting_writers:  # the last of them may still be queued from the pause before
+        queued = set(pump._ready)
+        in_turn = [each for each in pump._ready if each not in pump._waiting_writers]
+        in_turn += [each for each in pump._waiting_writers if each in queued]
+        pump._ready.clear()
+        pump._ready.extend(in_turn)
     return 0
 
 

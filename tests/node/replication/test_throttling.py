@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import fcntl
 import random
 import socket
+import termios
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
@@ -27,6 +29,10 @@ def received(link: socket.socket, most_bytes: int = 1 << 16) -> bytes:
     with suppress(BlockingIOError):
         return link.recv(most_bytes)
     return b""
+
+
+def is_read(link: socket.socket) -> bool:
+    return fcntl.ioctl(link, termios.TIOCOUTQ, bytes(4)) == bytes(4)
 
 
 class Primary:
@@ -77,21 +83,27 @@ def primary() -> Iterator[Primary]:
 
 
 def test_writers_wait_in_turn_until_the_replica_has_caught_up(primary: Primary) -> None:
-    """They are more than one turn of the pump serves."""
-    writers = [primary.connect()[0] for _ in range(100)]
-    request, served = encode_command("SET", "k", bytes(2_000)), Counter[socket.socket]()
+    """They are more than two turns of the pump serve, so new requests arrive while old ones are retried."""
+    writers = [primary.connect()[0] for _ in range(200)]
+    request, served = encode_command("SET", "k", bytes(1_000)), Counter[socket.socket]()
     primary.write_until_held(writers[0])
-    for writer in writers:
-        writer.sendall(request)
+    idle = set(writers)
     while primary.replication.offset - primary.feed.feed_offset > LIMIT_BYTES // 8:
+        # Between two holds nobody waits in turn, and the machine's speed decides how long that lasts.
+        if primary.throttle.holds:
+            for writer in sorted(idle, key=served.__getitem__):
+                writer.sendall(request)
+            while not all(map(is_read, idle)):
+                primary.turn(0)
+            idle.clear()
         primary.turn(30_000)
         for writer in writers:
             if reply := received(writer):
                 assert reply == OK
                 served[writer] += 1
-                writer.sendall(request)
+                idle.add(writer)
     assert primary.feed.id in primary.node.pump.sessions
-    assert min(served[writer] for writer in writers) >= max(served.values()) // 2 > 0
+    assert min(served[writer] for writer in writers) >= max(served.values()) - 1 > 0
 
 
 def test_reads_go_on_and_info_shows_it(primary: Primary) -> None:
