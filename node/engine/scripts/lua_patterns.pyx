@@ -141,7 +141,7 @@ cdef inline Place _item_end(lua_State *L, Place item) noexcept:
     return item + 2
 
 
-cdef Place _balanced(const Matcher *matcher, Place at, Place pair) noexcept:
+cdef Place _balanced(Matcher *matcher, Place at, Place pair) noexcept:
     """`%bxy`: the end of the match, or NULL."""
     cdef Py_ssize_t depth = 1
     if pair[0] == 0 or pair[1] == 0:
@@ -150,6 +150,7 @@ cdef Place _balanced(const Matcher *matcher, Place at, Place pair) noexcept:
         return NULL
     at += 1
     while at < matcher.end:
+        machine_poll(matcher.machine, matcher.L)
         if at[0] == pair[1]:
             depth -= 1
             if depth == 0:

@@ -16,6 +16,7 @@ from node.engine.memory.checkpoints import EngineClosed, is_halted
 from node.engine.scripts.scripts import scripts_in
 from node.event_loop import drive_pump
 from node.persistence.paced_snapshot import take_functions
+from tests.support.long_commands import SANITIZED
 from tests.support.oracle import Ours
 from tests.support.protocol import Incomplete, request, split_replies
 
@@ -289,6 +290,7 @@ async def test_only_clients_have_to_load_functions_quickly(served: Served) -> No
 
 SPARSE = "local t = {" + ", ".join(f"[{2**power}] = 1" for power in range(30)) + "} "  # its length is 2^29
 SHARED = "local t = {} for i = 1, 15 do t = {t, t, t, t, t, t, t, t} end "
+PAUSE_S_MAX = 1.0 if SANITIZED else 0.25  # of processor time; the sanitizers make the same work slower
 # Each of these is one call, or a few instructions, that would take seconds or years.
 LONG_CALLS = {
     "trim": "string.gsub((' '):rep(400000) .. 'x', '%s+$', '')",
@@ -324,11 +326,11 @@ async def test_a_long_library_call_lets_tasks_live_and_can_be_killed(served: Ser
     began_s = last_s = time.thread_time()
     while last_s < began_s + 0.15:
         await trio.lowlevel.checkpoint()
-        assert time.thread_time() - last_s < 0.25
+        assert time.thread_time() - last_s < PAUSE_S_MAX
         last_s = time.thread_time()
     served.scripts.kill(function=False)
     assert (await one.hear())[0].startswith(KILLED)
-    assert time.thread_time() - last_s < 0.5
+    assert time.thread_time() - last_s < 2 * PAUSE_S_MAX
     assert await one.ask("EVAL", "return 1", "0") == b":1\r\n"
 
 
