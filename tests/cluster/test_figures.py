@@ -13,17 +13,21 @@ from tests.cluster.local import LocalCluster, running_cluster
 pytestmark = [pytest.mark.slow, pytest.mark.failure_detection, pytest.mark.alone]
 
 FORMATION_LIMIT_S = 8.0  # measured: 1
-RESIDENT_LIMIT_BYTES = 60 * 1024 * 1024  # measured: 55 to 57; half of it is code, which all processes share
+PRIVATE_LIMIT_BYTES = 40 * 1024 * 1024  # measured: 34 to 36
 # A second. One costs 0.6 ms, so 16 would be 1 % of a core, on any machine. Measured: 6 to 9, also at a load
 # of 18. A busy machine brings processes off their common beat, so no single one is held to the mean.
 WAKES_LIMIT = 16
 WAKES_MEAN_LIMIT = 12
-CPU_LIMIT = 0.01  # of one core, on the average; measured: 0.4 %, and twice that when others take the caches
+# Of one core, on the average. The same work takes 0.4 to 0.9 %, by the machine and its load, so this limit
+# only finds a task that never sleeps. `grapevine bench cluster_size` compares the cost with Redis's.
+CPU_LIMIT = 0.03
 WATCH_S = 6.0
 
 
-def resident_bytes(pid: int) -> int:
-    return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+def private_bytes(pid: int) -> int:
+    """Resident memory without mapped files: how much of those the kernel maps depends on its page cache."""
+    resident, shared = Path(f"/proc/{pid}/statm").read_text().split()[1:3]
+    return (int(resident) - int(shared)) * os.sysconf("SC_PAGE_SIZE")
 
 
 def cpu_s(pid: int) -> float:
@@ -59,9 +63,9 @@ def test_an_idle_cluster_costs_little(cluster: LocalCluster) -> None:
     time.sleep(WATCH_S)  # what is measured is the passing of time itself
     shares = {port: round((cpu_s(pid) - before[port][0]) / WATCH_S, 4) for port, pid in pids.items()}
     rates = {port: round((wakes(pid) - before[port][1]) / WATCH_S) for port, pid in pids.items()}
-    sizes = {port: resident_bytes(pid) for port, pid in pids.items()}
-    print(f"idle CPU {shares}, wakes/s {rates}, resident {sizes}")
-    assert max(sizes.values()) <= RESIDENT_LIMIT_BYTES, sizes
+    sizes = {port: private_bytes(pid) for port, pid in pids.items()}
+    print(f"idle CPU {shares}, wakes/s {rates}, private {sizes}")
+    assert max(sizes.values()) <= PRIVATE_LIMIT_BYTES, sizes
     assert max(rates.values()) <= WAKES_LIMIT, rates
     assert sum(rates.values()) / len(rates) <= WAKES_MEAN_LIMIT, rates
     assert sum(shares.values()) / len(shares) <= CPU_LIMIT, shares

@@ -274,8 +274,11 @@ def test_randomkey_halts_among_many_dead_keys(server, client):
     script = "for i = 1, 150000 do redis.call('SET', i, 1, 'TAGS', 1, 't') end"
     client.eval(script, 0)
     client.delete("long")
-    with sent(server, [b"ping"]) as slow, sent(server, [b"ping"]) as other:
-        assert (slow.recv(100), other.recv(100)) == (b"+PONG\r\n", b"+PONG\r\n")
+    with sent(server) as slow, sent(server) as other:
+        # epoll keeps the socket that it has reported last at the head of its list, until the next poll.
+        for each in (other, slow):
+            each.sendall(b"ping\r\n")
+            assert each.recv(100) == b"+PONG\r\n"
         target = prove(Address("127.0.0.1", server.port), server.pid)
         freeze(target)  # so that the node finds both requests at once, in this order
         try:
