@@ -10,6 +10,7 @@ from node.engine.memory.buf cimport Buf
 from node.engine.memory.span cimport Span
 from node.engine.requests.pubsub cimport Subscriptions
 from node.engine.requests.replies cimport Pin
+from node.engine.requests.session cimport waits_briefly
 from node.engine.sockets.channels cimport channel_held_bytes, is_channel
 
 cdef enum:
@@ -113,7 +114,8 @@ cdef class Census:
             input_bytes = session.inbuf.cap_bytes + session.waiting_bytes() - (session.inbuf.used_bytes - session.in_at)
             all_bytes = buffer_bytes(session) + _arguments_bytes(session)
             link = session.is_replica or session.apply_stream
-            blocked = session.stalled or (session.blocked and session.steps is None)
+            # A command that waits for the disk or takes steps is only slow.
+            blocked = (session.stalled and not waits_briefly(session)) or (session.blocked and session.steps is None)
             if not (all_bytes or link or blocked or session.watching is not None or session.subscriptions is not None):
                 session.in_census = False
                 continue

@@ -44,6 +44,7 @@ def test_a_finished_read_is_served_beside_a_woken_client_with_long_work(tmp_path
         disk.set_delay(50)
         reader = connect(b"GET 0\r\n")
         settles()
+        assert pump.census.count().blocked == 0  # whoever sees a blocked client expects it in its key's queue
         wait_until(lambda: is_readable(pump) or is_readable(reader), "the read ends")
         connect(b"PING\r\n" * 5_000)  # more than one turn executes
         wait_until(lambda: settles() and is_readable(reader), "the reader gets its reply")
