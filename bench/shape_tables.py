@@ -167,7 +167,7 @@ def readme_lines(data: Mapping[str, Any]) -> list[str]:
     return [
         f"CPU time per request, divided by that of the better of {peers}, with its 95% interval"
         f" ({machine['cpu']}, {machine['cores']} cores). **Bold** is where Grapevine loses."
-        + (f" {left_out} more rows of the results lose by less." if left_out else ""),
+        + (" The results have smaller losses too." if left_out else ""),
         "",
         *table(["work", "connections", "ratio"], rows + losses[:README_LOSSES]),
     ]
