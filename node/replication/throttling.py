@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Final
 
 from node.engine.requests.engine import Engine
+from node.engine.requests.routers import send_throttle_notices
 from node.replication.feeder import Feeder, Sessions
 from node.replication.settings import ReplicationSettings
 from node.replication.write_throttle import Lag, WriteThrottle
@@ -14,6 +15,7 @@ from node.replication.write_throttle import Lag, WriteThrottle
 log = logging.getLogger("grapevine.replication")
 
 POLL_INTERVAL_MS: Final = 2  # while writers wait; no event reports that a reader has taken some bytes
+NOTICE_INTERVAL_MS: Final = 50  # below any router-timeout-ms, so that waiting writers do not time out
 LOG_INTERVAL_MS: Final = 60_000
 
 
@@ -44,7 +46,7 @@ class Throttling:
         self._settings = settings
         self._clock_ms = clock_ms
         self._wake = wake
-        self._next_log_ms = 0
+        self._next_notice_ms = self._next_log_ms = 0
         pump.on_stream_check = feeder.on_new_reader = self.review
 
     def review(self) -> None:
@@ -64,6 +66,9 @@ class Throttling:
             lags, limit_bytes=settings.window_bytes, offset=self._engine.effects.offset, now_ms=now_ms
         )
         pump.stream_check_offset, pump.throttled = throttle.check_offset, throttle.holds
+        if throttle.is_near and now_ms >= self._next_notice_ms:
+            self._next_notice_ms = now_ms + NOTICE_INTERVAL_MS
+            send_throttle_notices(list(pump.sessions.values()))
         if not throttle.holds:
             if held:
                 self._engine.throttle(False)

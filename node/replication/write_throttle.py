@@ -41,6 +41,7 @@ TOP: Final = 15 / 16  # the rest is for the writes of the turn that crosses the 
 SLACK: Final = 1 / 64  # a line starts this far above the buffer
 MOVE_START: Final = 1 / 16  # the lowest start for a slot move, so that light writers never wait
 CAUGHT_UP: Final = 1 / 1024
+NEAR: Final = 1 / 32  # a buffer that holds this much, or has only this much room left, may soon stop writers
 
 BY_TIME: Final = 1 / 3  # of the room during a snapshot
 WRITERS_SHARE: Final = 1 / 2  # of the bytes that a reader takes from the stream
@@ -109,13 +110,14 @@ class WriteThrottle:
 
     Attributes:
         holds: whether writers wait now. The caller then repeats `decide` every few ms.
+        is_near: whether they wait, or may soon have to.
         check_offset: while they do not, call `decide` when the stream reaches this offset; 0: no need.
         activation_count: the periods of throttling so far.
         waited_ms: the total time for which writers were held.
     """
 
     def __init__(self) -> None:
-        self.holds = False
+        self.holds = self.is_near = False
         self.check_offset = 0
         self.activation_count = 0
         self.waited_ms = 0
@@ -130,7 +132,7 @@ class WriteThrottle:
         return self._slowest if self._held_ms is not None and now_ms - self._held_ms < ACTIVE_MS else ""
 
     def decide(self, lags: Mapping[object, Lag], *, limit_bytes: int, offset: int, now_ms: int) -> None:
-        """Updates `holds` and `check_offset`.
+        """Updates `holds`, `is_near` and `check_offset`.
 
         Args:
             lags: all readers, each under a key that stays the same while it is attached.
@@ -157,4 +159,9 @@ class WriteThrottle:
             self.activation_count += not self.waits_for(now_ms)
             self.holds, self._slowest = True, slowest
             self._began_ms = self._held_ms = now_ms
-        self.check_offset = offset + max(0, int(room_bytes)) + 1 if lags and not self.holds else 0
+        step_bytes = NEAR * limit_bytes
+        self.is_near = any(
+            lag.buffered_bytes >= step_bytes or room_bytes < step_bytes for lag in lags.values()
+        )
+        step_bytes = max(0, min(room_bytes, step_bytes))
+        self.check_offset = offset + int(step_bytes) + 1 if lags and not self.holds else 0

@@ -103,7 +103,7 @@ class ClientStates:
             )
             pool.uses_hot = identity.may_read_stale
             links = NodeConnections(identity, pool, self._pump, self._start, on_push)
-            pool.on_lanes_busy = links.on_lanes_busy
+            pool.on_lanes_busy, pool.on_throttle_notice = links.on_lanes_busy, links.on_throttle_notice
             links.on_login_refused = partial(self._close_refused, links)
             self._joinable[identity] = self._of[pool] = links
             links.apply_routes(self._routes)

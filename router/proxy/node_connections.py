@@ -2,7 +2,8 @@
 
 SlotOwners        the slot map, with the same owner indexes as the engine
 NodeConnections   one shared connection to each node in the slot map, reopened when it breaks. A node
-                  with data tiering gets several (tiering_connections.py)
+                  with data tiering gets several (tiering_connections.py), and one that throttles writes
+                  gets a bypass for reads (node/engine/proxy/backends.pyx)
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ import socket
 from collections.abc import Callable, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Literal, TypeAlias
 
 import trio
 
@@ -56,7 +57,11 @@ TOO_LONG: Final = "it did not answer in time"
 BROKEN: Final = frozenset({UNSENT, UNKNOWN, SILENT})  # markers that stand in for a missing reply
 SPARE_MAX: Final = 16  # idle connections kept per node for `borrow`
 RETIRED_MS: Final = 250  # how long a node that lost its slots may take to answer pending requests
+THROTTLED_MS: Final = 10_000  # how long a node counts as throttling after its last notice
 FENCES_FIELD: Final = b"$6\r\nfences\r\n:1\r\n"  # in a node's reply to HELLO
+
+# A shared connection's node and use: any request, READONLY at a replica, or reads beside throttled writes.
+Place: TypeAlias = tuple[Address, Literal["any", "replica", "bypass"]]
 
 # The id of the client for which this task asks the nodes. Their slow logs name it.
 serving: ContextVar[int] = ContextVar("serving", default=0)
@@ -281,9 +286,10 @@ class NodeConnections:
         self._changed = trio.Event()
         self._on_push = on_push
         self._routes = SlotOwners()
-        self._shared: dict[tuple[Address, bool], Backend] = {}  # by (address, is a replica reader)
-        self._dialing: dict[tuple[Address, bool], int] = {}  # since when each is being connected
-        self._lanes: dict[tuple[Address, bool], Lanes] = {}  # of the nodes with data tiering
+        self._shared: dict[Place, Backend] = {}
+        self._dialing: dict[Place, int] = {}  # since when each is being connected
+        self._lanes: dict[Place, Lanes] = {}  # of the nodes with data tiering
+        self._throttling: dict[Address, int] = {}  # the time of each node's last throttle notice
         self._given_up: set[Address] = set()  # primaries that have been unreachable for too long
         self._retired: dict[Backend, int] = {}  # connections no longer in the routes, and since when
         self._others: set[Backend] = set()  # all connections outside `_shared` and `_retired`
@@ -343,30 +349,37 @@ class NodeConnections:
         with trio.move_on_after(within_s):
             await self._changed.wait()
 
-    def _wanted(self) -> set[tuple[Address, bool]]:
-        wanted = {(address, False) for address in self._routes.owners}
+    def _wanted(self) -> set[Place]:
+        wanted: set[Place] = {(address, "any") for address in self._routes.owners}
+        if not self.identity.owner:  # a tracking client's connection, like a lane, has no other client
+            wanted |= {
+                (address, "bypass")
+                for address in self._throttling
+                if (address, "any") in wanted and (address, "any") not in self._lanes
+            }
         if self.identity.reads:
             wanted |= {
-                (reader, True)
+                (reader, "replica")
                 for reader, owner in zip(self._routes.readers, self._routes.owners, strict=True)
                 if reader != owner
             }
         elif self.identity.may_read_stale:
-            wanted |= {(helper, False) for helpers in self._routes.helpers for helper in helpers}
+            wanted |= {(helper, "any") for helpers in self._routes.helpers for helper in helpers}
         return set() if self._ended else wanted
 
     def _connect(self, *, new_routes: bool = False) -> None:
-        owners = [self._shared.get((address, False)) for address in self._routes.owners]
+        owners = [self._shared.get((address, "any")) for address in self._routes.owners]
+        bypasses = [self._shared.get((address, "bypass")) for address in self._routes.owners]
         readers = None
         if self.identity.reads:
-            readers = [self._shared.get((address, True)) for address in self._routes.readers]
+            readers = [self._shared.get((address, "replica")) for address in self._routes.readers]
         elif self.identity.may_read_stale:
             self.pool.helpers = [
-                [self._shared.get((address, False)) for address in helpers]
+                [self._shared.get((address, "any")) for address in helpers]
                 for helpers in self._routes.helpers
             ]
         self._unavailable_reason()
-        self.pool.connect(owners, readers, new_routes)
+        self.pool.connect(owners, readers, new_routes, bypasses if any(bypasses) else None)
         self._changed.set()
         self._changed = trio.Event()
 
@@ -412,15 +425,16 @@ class NodeConnections:
                 )
         return None
 
-    async def _keep(self, place: tuple[Address, bool]) -> None:
+    async def _keep(self, place: Place) -> None:
         """Retries a shared connection until it is open or no longer needed."""
         attempts = Attempts(self, math.inf, pauses_ms=RECONNECT_PAUSES_MS)
         try:
             while place in self._wanted():
                 try:
-                    backend = await self.open(place[0], reading=place[1], shared=True)
+                    backend = await self.open(place[0], reading=place[1] == "replica", shared=True)
                 except LoginRefused as error:
-                    self.refusal = error.reply
+                    if place[1] != "bypass":  # clients are served without it
+                        self.refusal = error.reply
                     if self.forbidden is not None:  # the node is reachable; only this user is refused
                         self._dialing[place] = self.pool.engine.monotonic_now_ms
                     backend = None
@@ -441,16 +455,28 @@ class NodeConnections:
         finally:
             del self._dialing[place]
 
+    def on_throttle_notice(self, backend: Backend) -> None:
+        """Opens a bypass to the node of `backend`, or keeps it open."""
+        address = parse_address(backend.address)
+        is_new = address not in self._throttling
+        self._throttling[address] = self.pool.engine.monotonic_now_ms
+        if is_new:
+            self.apply_routes(self._routes)
+
+    def is_throttled(self, slot: int) -> bool:
+        """Whether the slot's node lives, but may take writes slowly."""
+        return self.owner(slot) in self._throttling
+
     def on_lanes_busy(self, first: Backend) -> None:
         """Opens another lane to the node of `first`, if it may have one more."""
         for place, lanes in self._lanes.items():
             if lanes.backends is first.lanes and lanes.may_grow():
                 self._start(self._add_lane, place, lanes)
 
-    async def _add_lane(self, place: tuple[Address, bool], lanes: Lanes) -> None:
+    async def _add_lane(self, place: Place, lanes: Lanes) -> None:
         async def connect() -> Backend | None:
             try:
-                backend = await self.open(place[0], reading=place[1], shared=True)
+                backend = await self.open(place[0], reading=place[1] == "replica", shared=True)
             except LoginRefused as error:  # the open lanes stay logged in after a change of password
                 log.debug("no further connection to %s: %s", place[0], error)
                 return None
@@ -588,7 +614,7 @@ class NodeConnections:
 
     def known(self, address: Address) -> Backend | None:
         """An open connection to that node, shared by all."""
-        return self._shared.get((address, False)) or self._passing.get(address)
+        return self._shared.get((address, "any")) or self._passing.get(address)
 
     def remember(self, address: Address, backend: Backend) -> Backend:
         """Shares a connection to an ASK target that owns no slots yet. Returns the connection to use."""
@@ -660,6 +686,8 @@ class NodeConnections:
         place = next((place for place, each in self._shared.items() if each is session), None)
         if place is not None:
             del self._shared[place]
+            if place[1] == "any":  # the node may have died
+                self._throttling.pop(place[0], None)
             self.forget_copies()
             self.apply_routes(self._routes)
         session.fail(SILENT if session.close_reason == TOO_LONG else UNKNOWN)
@@ -673,10 +701,14 @@ class NodeConnections:
             self._paused_ms = now_ms
         self._given_up = {
             address
-            for (address, reading), since_ms in self._dialing.items()
-            if not reading and now_ms - max(since_ms, self._paused_ms) > timeout_ms
+            for (address, use), since_ms in self._dialing.items()
+            if use == "any" and now_ms - max(since_ms, self._paused_ms) > timeout_ms
         }
         self._unavailable_reason()
+        for address, noticed_ms in list(self._throttling.items()):
+            if now_ms - noticed_ms > THROTTLED_MS:
+                del self._throttling[address]
+                self.apply_routes(self._routes)
         for lanes in list(self._lanes.values()):
             lanes.close_idle(until_ms=now_ms - UNUSED_MS)
         for backend in [*self._in_routes(), *self._passing.values(), *self._retired]:
@@ -684,7 +716,12 @@ class NodeConnections:
             if silent_ms > timeout_ms or (silent_ms > timeout_ms // 2 and self._is_replica(backend)):
                 self._pump.close(backend, TOO_LONG)
         for backend, since_ms in list(self._retired.items()):
-            if not backend.owed or now_ms - max(since_ms, backend.heard_ms) > RETIRED_MS:
+            if not backend.owed:
+                self._pump.close(backend, UNUSED)
+            elif (
+                now_ms - max(since_ms, backend.heard_ms) > RETIRED_MS
+                and parse_address(backend.address) not in self._routes.owners
+            ):
                 self._pump.close(backend, "its node has no slots any more")
 
     def _is_replica(self, backend: Backend) -> bool:

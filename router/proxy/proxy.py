@@ -245,6 +245,7 @@ class Proxy:
                             client.waits_ms
                             and not self._engine.paused
                             and now_ms - client.waits_ms > timeout_ms
+                            and not links.is_throttled(client.waits_slot)
                         ):
                             client.refuse(
                                 links.refusal[1:-2]

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, cast
 import trio
 
 from client.resp import encode_command
+from node.commands import find_command
 from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT
 from node.engine.proxy.forwarding import after_loss
 from node.network.boundary import boundary
@@ -117,7 +118,7 @@ class Retries:
                 got = await _ask_there(links, attempts.target, request, replies)
             else:
                 got = await _attempt(
-                    links, links.pool.backend(slot), request, replies, again=bool(attempts.why)
+                    links, _backend_for(links, slot, request), request, replies, again=bool(attempts.why)
                 )
             last = got[-1]
             if last in (UNKNOWN, SILENT):
@@ -146,14 +147,15 @@ class Retries:
         if not requests:
             return []
         piece = b"".join(request for _, request in requests)
-        got = await _attempt(links, links.pool.backend(slot), piece, len(requests), again=False)
+        got = await _attempt(links, _backend_for(links, slot, piece), piece, len(requests), again=False)
         if got[-1] in BROKEN or refusal_among(got):
             return await self.ask_each(links, requests)
         return got
 
     async def is_refused(self, links: NodeConnections, slot: int, request: bytes) -> bool:
         """Sends a request once to the owner of `slot`. Returns whether the reply is ASK or the like."""
-        return bool(refusal_among(await _attempt(links, links.pool.backend(slot), request, 1, again=False)))
+        backend = _backend_for(links, slot, request)
+        return bool(refusal_among(await _attempt(links, backend, request, 1, again=False)))
 
     async def _settle(self, client: Client, links: NodeConnections) -> None:
         serving.set(client.id)
@@ -279,6 +281,19 @@ def _blame(request: bytes, why: bytes, *, lost_before: bool) -> bytes | None:
     if why not in (UNKNOWN, SILENT):
         return None
     return suspect_error(commands_of(request)) or (LOST_TWICE if why == UNKNOWN and lost_before else None)
+
+
+def _backend_for(links: NodeConnections, slot: int, request: bytes) -> Backend | None:
+    """The connection to the slot's owner, for a request whose client has no other in flight."""
+    bypass = links.pool.bypass(slot)
+    if bypass is None or any(map(_is_throttled, commands_of(request))):
+        return links.pool.backend(slot)
+    return bypass
+
+
+def _is_throttled(words: list[bytes]) -> bool:
+    spec = find_command(words)
+    return spec is not None and not {"write", "may_replicate"}.isdisjoint((*spec.flags, *spec.internal_flags))
 
 
 async def _attempt(

@@ -23,6 +23,7 @@ cdef class Pool
 cdef class Requester(Session):
     """The interface through which a Backend delivers replies to a client."""
     cdef bint in_waiting  # the client is in Pool.waiting
+    cdef bint takes_bypass  # its requests to nodes that have a bypass go over that
 
     cdef int answered(self, uint64_t number, Span reply) except -1
     cdef int lost(self, uint64_t number, bytes why) except -1
@@ -63,6 +64,7 @@ cdef class Pool:
     cdef bytes routings  # ROUTING_* by Command.number
     cdef list backends  # by owner, as in Engine.slot_owner: a Backend, or None
     cdef list readers  # like `backends`, for read-only requests; None: use `backends`
+    cdef list bypasses  # like `backends`, for reads that must not wait behind throttled writes; None: no node has one
     cdef public list helpers  # by owner: the replicas that serve hot keys; owners beyond the list have none
     cdef public list unavailable_reasons  # by owner: the error for a node that has been unreachable too long, or None
     cdef readonly uint64_t version  # incremented when the routes change
@@ -77,8 +79,10 @@ cdef class Pool:
     cdef public object handle_in_python  # callable(client, name, words): answers with Client.finish
     cdef public object needs_all_shards  # callable(words): whether one shard could run only a part of the command
     cdef public object on_lanes_busy  # callable(backend): a client waits for one of its lanes
+    cdef public object on_throttle_notice  # callable(backend): its node throttles writes, or soon may
 
     cdef Backend find(self, int slot, bint reads, Requester client)
+    cpdef Backend bypass(self, int slot)
     # The replica for this turn of the round robin; None: use the primary.
     cdef Backend helper(self, int slot, uint32_t turn, Requester client)
     cdef Backend _lane(self, Backend first, Requester client)

@@ -5,6 +5,9 @@ QUEUE_BYTES_MAX to send. This path creates no Python objects.
 
 On a node with data tiering, a request may wait for the disk, and so would all requests behind it. Such a node gets several
 connections, its *lanes*. A client takes an idle lane, and holds it until its requests there are answered.
+
+A primary that throttles writes stops reading the shared connection at the first write. Such a node gets a second shared connection,
+its *bypass*, for reads. A client's requests in flight to it are all on one of the two, so that they keep their order.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
@@ -24,7 +27,7 @@ from node.engine.requests.session cimport Session
 from node.engine.sockets.channels cimport socket_end
 from node.engine.sockets.pump cimport Pump
 
-from node.engine.requests.routers import AUDIT_NOTICE, NOTICE
+from node.engine.requests.routers import AUDIT_NOTICE, NOTICE, THROTTLE_NOTICE
 
 cdef enum:
     QUEUE_BYTES_MAX = 8 * 1024 * 1024  # the limit on one backend's unsent requests
@@ -201,6 +204,10 @@ cdef class Backend(Session):
                 self._on_notice(span_bytes(reply))
             elif self.fences and begins(reply, AUDIT_NOTICE, len(AUDIT_NOTICE)):
                 self._on_audit_notice(span_bytes(reply))
+            elif self.fences and begins(reply, THROTTLE_NOTICE, len(THROTTLE_NOTICE)):
+                if self.pool is not None:
+                    self.engine.python_calls += 1
+                    self.pool.on_throttle_notice(self)
             elif self.on_push is not None:
                 self.engine.python_calls += 1
                 self.on_push(span_bytes(reply))
@@ -286,18 +293,25 @@ cdef class Pool:
         self.unavailable_reasons = []
         self.waiting = []
 
-    def connect(self, list backends not None, list readers=None, bint new_routes=False):
+    def connect(self, list backends not None, list readers=None, bint new_routes=False, list bypasses=None):
         """Sets the connections by owner index, with None for an owner that has none now.
 
         Args:
             readers: the connections for read-only requests.
             new_routes: slot owners or their addresses have changed.
+            bypasses: the connections for reads at nodes that throttle writes.
         """
+        if new_routes or bypasses != self.bypasses:
+            self.version += 1
         self.backends = backends
         self.readers = readers
-        if new_routes:
-            self.version += 1
+        self.bypasses = bypasses
         self.wake()
+
+    cpdef Backend bypass(self, int slot):
+        """The bypass of the slot's node; None if it has none."""
+        cdef int owner = self.engine.slot_owner[slot]
+        return self.bypasses[owner] if self.bypasses is not None and 0 <= owner < len(self.bypasses) else None
 
     cdef Backend find(self, int slot, bint reads, Requester client):
         cdef int owner = self.engine.slot_owner[slot]
@@ -306,6 +320,8 @@ cdef class Pool:
             return None
         if reads and self.readers is not None:
             found = <Backend> self.readers[owner]
+        if self.bypasses is not None and found is None and client is not None and client.takes_bypass:
+            found = <Backend> self.bypasses[owner]
         if found is None:
             found = <Backend> self.backends[owner]
         if found is None or found.closing:

@@ -78,8 +78,10 @@ cdef class Client(Requester):
     cdef bint waits  # it waits until at most wake_at replies are missing
     cdef uint64_t wake_at
     cdef readonly int64_t waits_ms  # when it began to wait for a usable node connection; 0: not waiting
+    cdef readonly int waits_slot  # the slot that it waits for since then
     cdef bytes pending_error  # the error for its next request, after it has waited too long
     cdef uint64_t routes  # Pool.version when its requests were sent
+    cdef uint64_t writes_end  # one more than the number of its last write to a node that has a bypass
     cdef bint read_paused  # reading from its socket is paused
     cdef readonly bint leaves  # it has closed its sending side
     cdef readonly bint was_held  # since then, a pause or a retry has delayed its requests
@@ -99,6 +101,7 @@ cdef class Client(Requester):
     cdef int _next(self, Span input, Py_ssize_t *taken_bytes) except -1
     cdef int _take(self, Span raw) except -1
     cdef int _may_ask(self) except -1
+    cdef int _choose_connection(self, int slot, bint writes) except -1
     cdef int _count(self, Command command) except -1
     cdef int _hand_to_python(self, Command command) except -1
     cdef int _slot(self, Command command) except -3

@@ -377,6 +377,8 @@ cdef class Client(Requester):
             # Any node can answer it. PUBLISH counts the subscribers of its node, and the proxy's are at the owner of slot 0.
             slot = 0 if command.flags & FLAG_PUBSUB else <int> (self.id & 16383)
         reads = command.flags & (FLAG_READONLY | FLAG_WRITE) == FLAG_READONLY and not self.is_watching
+        if self.pool.bypasses is not None and self._choose_connection(slot, not reads or command.flags & FLAG_MAY_REPLICATE != 0) == WAITS:
+            return WAITS
         if routing == ROUTING_SCRIPT and self.pool.scripts is not None:
             self.pool.scripts.asked_for(self.pool.find(slot, reads, self), command.name, span_bytes(self.argv[1]))
         if not reads or not self.pool.uses_hot or self.pool.hot is None or self.listens:
@@ -405,6 +407,19 @@ cdef class Client(Requester):
             if self.first != self.next:
                 return self._wait_for_replies(0)
             self.routes = self.pool.version
+        return TAKEN
+
+    cdef int _choose_connection(self, int slot, bint writes) except -1:
+        """Decides whether the next request takes the bypass. Returns WAITS if it could overtake an earlier one, and otherwise TAKEN."""
+        cdef bint takes_bypass = not writes and (self.writes_end <= self.first or self.first == self.next)
+        if self.pool.bypass(slot) is None:
+            return TAKEN
+        if takes_bypass != self.takes_bypass:
+            if self.first != self.next:
+                return self._wait_for_replies(0)
+            self.takes_bypass = takes_bypass
+        if writes:
+            self.writes_end = self.next + 1
         return TAKEN
 
     cdef int _count(self, Command command) except -1:
@@ -616,6 +631,8 @@ cdef class Client(Requester):
         cdef uint64_t head = self.next
         for index in range(count):  # send all parts or none, because a waiting part would hold up the requests behind it
             slot = <int> slot_of_span(self.argv[first_key + index * words])
+            if self.pool.bypasses is not None and self._choose_connection(slot, not reads) == WAITS:
+                return WAITS
             backend = self.pool.find(slot, reads, self)
             if backend is None or backend.is_full():
                 return self._wait_for_room(slot)
@@ -754,6 +771,7 @@ cdef class Client(Requester):
             return TAKEN
         if self.waits_ms == 0:
             self.waits_ms = max(self.engine.monotonic_ms, 1)
+        self.waits_slot = slot
         if not self.in_waiting:
             self.in_waiting = True
             self.pool.waiting.append(self)
@@ -863,6 +881,7 @@ cdef class Client(Requester):
     cdef int _retry_if_settled(self) except -1:
         if self.retry_count and self.in_flight == 0:
             self.was_held |= self.leaves
+            self.takes_bypass = False  # reads and writes are resent together
             if self.retry_ms == 0:
                 self.retry_ms = max(self.engine.monotonic_ms, 1)
             self.engine.python_calls += 1

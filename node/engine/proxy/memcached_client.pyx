@@ -110,7 +110,7 @@ cdef class MemcachedClient(Client):
     cdef int _take_line(self, Line *line, Span raw) except -1:
         cdef MemcachedSession own = self.own
         cdef int first_key = 2 if own.protocol != BINARY and (line.verb == VERB_GAT or line.verb == VERB_GATS) else 1
-        cdef int outcome
+        cdef int outcome, slot
         cdef bint reads
         if (
             line.bad_value
@@ -126,7 +126,7 @@ cdef class MemcachedClient(Client):
             own.argc = self.argc
             if not (<reads_fn> own.shared.reads_meta)(own):  # invalid; `_answer` parses it again and sends the error
                 return self._answer(line, raw)
-        if self.engine.pause_mode != PAUSE_NONE and self._is_paused(FLAG_WRITE):  # a node holds every MEMCACHED
+        if self.engine.pause_mode != PAUSE_NONE and self._is_paused(FLAG_WRITE):  # a node of 0.7 holds every MEMCACHED
             return WAITS
         if self.pool.changing and line.verb != VERB_GET and line.verb != VERB_GETS and self.pool.holds(self, "memcached", True):
             return self._wait_for_replies(0)
@@ -142,7 +142,10 @@ cdef class MemcachedClient(Client):
             outcome = self._send_parts(first_key, 1, reads, ROUTING_VALUES)
         else:
             self.key = self.argv[first_key]
-            outcome = self._send_one(<int> (line.key.slot if line.located else slot_of_span(self.key)), reads, raw)
+            slot = <int> (line.key.slot if line.located else slot_of_span(self.key))
+            if self.pool.bypasses is not None and self._choose_connection(slot, not reads) == WAITS:
+                return WAITS
+            outcome = self._send_one(slot, reads, raw)
         if outcome == TAKEN:
             own.swallow_bytes = line.swallow_bytes  # the node reports that the value is too large, and deletes the old one
             self._count(<Command> <PyObject *> own.shared.commands[<int> line.verb])

@@ -7,7 +7,7 @@ checks that scripts and woken commands share.
 
 from libc.stdint cimport uint32_t
 
-from node.engine.memory.span cimport span_bytes
+from node.engine.memory.span cimport span_bytes, span_of
 from node.engine.requests.admission cimport FROM_CLIENT, cannot_serve
 from node.engine.requests.authorization cimport forbids
 from node.engine.requests.engine cimport PAUSE_ALL, PAUSE_WRITE, PAUSED_BY_FAILOVER, Engine
@@ -34,9 +34,12 @@ from node.engine.requests.routers cimport fence_refusal
 from node.engine.requests.routing cimport route_transaction
 from node.engine.requests.transaction cimport is_queued
 
+import re
+
 cdef enum:
     RUNS_SCRIPT = FLAG_MAY_REPLICATE | FLAG_MOVABLEKEYS  # EVAL, EVALSHA and FCALL have both
     WHILE_HALTED_BYTES_MAX = 4096  # a larger request could be long work itself
+    MEMCACHED_LINE_BYTES = 1024  # enough for an `mg` with all its flags
 
 # In RESP2 a client could not tell other replies from messages.
 cdef frozenset WHILE_SUBSCRIBED = frozenset(
@@ -44,6 +47,17 @@ cdef frozenset WHILE_SUBSCRIBED = frozenset(
         "ping", "subscribe", "unsubscribe", "psubscribe", "punsubscribe", "ssubscribe", "sunsubscribe", "quit", "reset",
     )
 )
+
+# `get`, `gets`, `bget`, an `mg` that neither touches nor creates its item, and the four gets of the binary protocol.
+cdef object MEMCACHED_READ = re.compile(rb" *(gets? |bget |mg +[^ \n]+( +[^TN \n][^ \n]*)* *\n)|\x80[\x00\x09\x0c\x0d]")
+
+
+# Whether a pause of writes holds this request. MEMCACHED has the flags of a write, whichever request it wraps.
+cdef bint _is_write(Session session, Command command, uint32_t flags) except -1:
+    if command.name == "memcached":
+        line = span_bytes(span_of(session.argv[1].at, min(session.argv[1].len_bytes, <Py_ssize_t> MEMCACHED_LINE_BYTES)))
+        return MEMCACHED_READ.match(line) is None
+    return flags & (FLAG_WRITE | FLAG_MAY_REPLICATE) != 0
 
 
 # During a halt: whether this command waits for its end. The others run or get BUSY.
@@ -180,7 +194,7 @@ cdef int dispatch_command(Session session, Command command, bint has_modes) exce
         # Never pause inside EXEC. The transaction was admitted as a whole, and its reply has begun.
         if engine.pause_mode != PAUSE_NONE and not session.is_replica and not session.running_script_or_multi:
             pause_mode = engine.review_pauses()
-            if pause_mode == PAUSE_ALL or (pause_mode == PAUSE_WRITE and flags & (FLAG_WRITE | FLAG_MAY_REPLICATE)):
+            if pause_mode == PAUSE_ALL or (pause_mode == PAUSE_WRITE and _is_write(session, command, flags)):
                 # Two commands bypass a failover pause. The old primary uses ROLE to learn that we know of our promotion.
                 # INVALIDATED must pass because two paused primaries may be requesting each other's invalidations.
                 if command.name != "client|unpause" and (

@@ -1,9 +1,13 @@
+from collections.abc import Iterable
+
 from node.engine.requests.registry import Command
 from node.engine.requests.session import Session
 
 NOTICE: bytes
 AUDIT_NOTICE: bytes
+THROTTLE_NOTICE: bytes
 
 def send_audit_notice(session: Session, command: Command, database: int, text: str) -> None: ...
 def resume(session: Session) -> None: ...
 def send_notice(session: Session, command: Command, token: int) -> None: ...
+def send_throttle_notices(sessions: Iterable[Session]) -> None: ...

@@ -10,11 +10,15 @@ Only the proxy knows which client sent a request. When a request enters the slow
 and the proxy answers with HELLO ROUTER CLIENT. HELLO carries these words because every user may send it. Another notice tells the
 proxy of an audited command in a script or a transaction, which the proxy then logs with its client.
 
+A write that is throttled holds up the requests of all clients behind it. So a primary that throttles its writers, or soon may, keeps
+pushing a third notice, and the proxy then sends reads over a second connection.
+
 Fences and notices begin with the first RESUME, so a router that does not know them gets none.
 """
 
 from cpython.object cimport PyObject
 
+from node.engine.memory.span cimport span_of
 from node.engine.requests.registry cimport Command
 from node.engine.requests.session cimport Session
 
@@ -22,6 +26,7 @@ from node.engine.requests.reply import ROUTER_NAME
 
 NOTICE = b">3\r\n+logged\r\n"  # followed by the entry's token, and by how many replies came after the logged request's
 AUDIT_NOTICE = b">5\r\n+audited\r\n"  # followed by the command's name, the user in hexadecimal, the database and the text
+THROTTLE_NOTICE = b">1\r\n+throttles\r\n"
 
 
 def resume(Session session not None):
@@ -48,6 +53,17 @@ def send_audit_notice(Session session not None, Command command not None, int da
     """Tells the router that the running request has run an audited command. `text` is printable ASCII."""
     if session.library_name == ROUTER_NAME:
         _push(session, AUDIT_NOTICE + f"+{command.name}\r\n+{session.user.name.hex()}\r\n+{database}\r\n+{text}\r\n".encode("ascii"))
+
+
+def send_throttle_notices(sessions):
+    """Tells the routers among these sessions that their writes may have to wait."""
+    cdef Session session
+    cdef bytes notice = THROTTLE_NOTICE
+    for session in sessions:
+        # A router of 0.7 tells no layout. It ignores this notice, except that it would pass it on to a tracking client.
+        if session.library_name == ROUTER_NAME and (session.tracking is None or session.proxy_layout is not None):
+            if session.engine.has_room_to_push(len(notice)):
+                session.push(span_of(<const char *> notice, len(notice)))
 
 
 cdef _push(Session session, bytes notice):

@@ -13,6 +13,8 @@ from contextlib import ExitStack, suppress
 import pytest
 
 from client.resp import encode_command
+from node.engine.requests.reply import ROUTER_NAME
+from node.engine.requests.routers import THROTTLE_NOTICE
 from node.engine.requests.session import Session
 from node.monitoring.metrics import _add_field
 from node.monitoring.prometheus_format import Exposition
@@ -190,3 +192,26 @@ def test_its_end_does_not_end_the_pause_of_a_shutdown(primary: Primary) -> None:
     engine.throttle(True)
     engine.throttle(False)
     assert engine.paused
+
+
+def test_routers_are_warned_before_writers_wait(primary: Primary) -> None:
+    """Only a router of 0.7 tells no layout. It would take the notice for an invalidation."""
+    writer, router, tracking, older_tracking = (primary.connect()[0] for _ in range(4))
+    tracks = b"CLIENT TRACKING ON\r\n"
+    for link, greeting in (
+        (router, b""),
+        (tracking, tracks + b"HELLO ROUTER DATABASES 16 1 0 0\r\n"),
+        (older_tracking, tracks),
+    ):
+        link.sendall(b"HELLO 3 SETNAME %b\r\n%bHELLO ROUTER RESUME\r\nPING\r\n" % (ROUTER_NAME, greeting))
+        replies = b""
+        while not replies.endswith(b"+PONG\r\n"):
+            primary.turn(0)
+            replies += received(link)
+    while not (notice := received(router)):
+        writer.sendall(SET)
+        primary.turn(1)
+        primary.turn(1)
+        assert received(writer) == OK
+    assert primary.replication.offset < LIMIT_BYTES // 8
+    assert (notice, received(tracking), received(older_tracking)) == (THROTTLE_NOTICE, THROTTLE_NOTICE, b"")

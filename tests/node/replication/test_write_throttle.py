@@ -111,6 +111,6 @@ def test_the_slowest_reader_decides_until_it_is_gone() -> None:
     assert (throttle.holds, throttle.waits_for(10)) == (True, "slow")
     throttle.decide({1: fast}, limit_bytes=LIMIT_BYTES, offset=5, now_ms=17)
     assert (throttle.holds, throttle.waited_ms, throttle.waits_for(2_000)) == (False, 7, "")
-    assert throttle.check_offset == 5 + LIMIT_BYTES // 2 + 1
+    assert throttle.check_offset == 5 + LIMIT_BYTES // 32 + 1
     throttle.decide({}, limit_bytes=LIMIT_BYTES, offset=5, now_ms=18)
     assert throttle.check_offset == 0

@@ -12,6 +12,7 @@ from gossip.slots import slot_of
 from node.engine.proxy.backends import UNSENT, Backend
 from node.engine.proxy.forwarding import Client
 from node.engine.proxy.hot import Hot
+from router.proxy.repeats import commands_of
 from tests.support.protocol import split_replies
 from tests.support.proxy_nodes import OWNERS, Nodes, bulk, keys_of_all
 
@@ -492,3 +493,46 @@ def test_a_first_request_for_a_hot_key_is_refused_while_its_node_is_down() -> No
     nodes.pool.unavailable_reasons = [b"CLUSTERDOWN no node"] * OWNERS
     for _ in range(50):
         assert nodes.client().feed(b"GET k\r\n") == b"-CLUSTERDOWN no node\r\n"
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_a_client_keeps_its_order_while_bypasses_come_and_go(nodes: Nodes, seed: int) -> None:
+    """The connections are served in any order. Each read must see exactly the client's earlier writes."""
+    rng, client, keys = random.Random(seed), nodes.client(), keys_of_all()
+    bypasses = [nodes.connected() for _ in range(OWNERS)]
+    queues: dict[Backend, list[list[bytes]]] = {each: [] for each in nodes.backends + bypasses}
+    values: dict[bytes, bytes] = {}
+    expected = got = b""
+    bypassed_count = 0
+
+    def serve(owner: int, backend: Backend) -> bytes:
+        queues[backend] += commands_of(backend.take_output())
+        if queues[backend]:
+            backend.feed(nodes.execute(owner, queues[backend].pop(0)))
+        return client.feed(b"")
+
+    for step in range(2_000):
+        owner, chance = rng.randrange(OWNERS), rng.random()
+        key, value = keys[owner], b"%d" % step
+        if chance < 0.01:
+            nodes.pool.connect(nodes.backends, bypasses=[rng.choice([each, each, None]) for each in bypasses])
+        elif chance < 0.04:
+            got += client.feed(encode_command("SET", key, value))
+            values[key], expected = value, expected + b"+OK\r\n"
+        elif chance < 0.05:
+            got += client.feed(encode_command("MSET", *(word for each in keys for word in (each, value))))
+            values, expected = dict.fromkeys(keys, value), expected + b"+OK\r\n"
+        elif chance < 0.07:
+            got += client.feed(encode_command("MGET", *keys))
+            expected += b"*3\r\n" + b"".join(bulk(values.get(each)) for each in keys)
+        elif chance < 0.15:
+            got += client.feed(encode_command("GET", key))
+            expected += bulk(values.get(key))
+        else:
+            got += serve(owner, rng.choice([nodes.backends, bypasses])[owner])
+            bypassed_count += bypasses[owner].owed
+    while len(got) < len(expected):
+        assert expected.startswith(got)
+        got += b"".join(serve(at % OWNERS, backend) for at, backend in enumerate(queues))
+    assert got == expected
+    assert bypassed_count > 0
