@@ -269,6 +269,31 @@ async def test_only_kept_connections_outlive_the_first_password(nursery, tmp_pat
             assert router.proxy.states.of(client).identity.password == b""
 
 
+async def test_a_refused_login_closes_only_the_client_that_needed_it(nursery, tmp_path):
+    node, address = await start_node(nursery, tmp_path)
+    async with proxy_for(address, tmp_path) as (router, proxy), AsyncExitStack() as stack:
+        states = router.proxy.states
+        for users in (node.users, router.users):
+            users.set_user("app", ["on", ">old", "~*", "+@all"])
+        worker, reader = [
+            await stack.enter_async_context(talking(proxy, "AUTH app old", "GET k")) for _ in range(2)
+        ]
+        worker_id = await worker(b"CLIENT", b"ID")
+        links = states.of(router.pump.sessions[worker_id])
+        for users in (node.users, router.users):
+            users.set_user("app", ["<old", ">new"])
+        states.review_logins()
+        # It needs a new node connection, and a node in no cluster lets no router act for a user.
+        with pytest.raises(trio.BrokenResourceError):
+            await worker(b"BLPOP", b"jobs", b"0")
+        assert await reader(b"INCR", b"k") == 1
+        links.on_login_refused(worker_id)  # a refusal may arrive after its client has left
+        assert await reader(b"INCR", b"k") == 2
+        links.on_login_refused(0)  # of the connection that all share
+        with pytest.raises(trio.BrokenResourceError):
+            await reader.reply()
+
+
 async def test_the_router_does_not_act_for_a_login_that_no_node_has_accepted(nursery, tmp_path):
     node, address = await start_node(nursery, tmp_path)
     node.users.set_user("default", [">pw"])
