@@ -9,10 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from bench import commands, failover, results_page, slot_migration
+from bench import commands, compare, failover, results_page, slot_migration
 from bench.commands import LIST
 from bench.harness import plots
+from bench.harness.load import Case, Sample
 from bench.registry import SECTIONS
+from bench.sections import Workspace, proxy_costs, route_costs
 from bench.suite import build_parser, main
 
 NEEDED = ("redis-server", "redis-benchmark", "cc")
@@ -35,6 +37,23 @@ def test_a_section_that_is_not_there_is_refused(capsys: pytest.CaptureFixture[st
     assert end.value.code == 2
     assert "no section nonsense" in capsys.readouterr().err
     assert "a million keys" in build_parser().format_help()
+
+
+def test_proxies_has_the_routes_too_and_they_are_measured_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Scripts for 0.7 read the table of the routes and its `cases` from `proxies`."""
+    samples = [Sample(1_000, 50_000.0, 0.4, 1.0, 2.0, 12.0)]
+    routes = [compare.Comparison(Case("set", 50, 1), dict.fromkeys(results_page.ROUTES, samples))]
+    beside = [compare.Comparison(Case("get", 1, 1), {"grapevine": samples})]
+    runs = [routes]
+    monkeypatch.setattr("bench.proxies.measure_routes", lambda *_, quick: runs.pop())
+    monkeypatch.setattr("bench.proxies.measure_proxies", lambda *_, quick: beside)
+    place = Workspace(tmp_path, [], quick=True)
+    figures, printed = proxy_costs(place), capsys.readouterr().out
+    assert printed.startswith(f"{compare.head([*results_page.ROUTES])}\n{compare.line(routes[0])}\n")
+    assert figures["cases"] == route_costs(place)["cases"] == compare.as_json(routes)
+    assert any("GET" in line for line in results_page.proxies_part(figures)[0])
 
 
 @pytest.mark.slow
