@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from functools import partial
 from itertools import product
 from random import Random
@@ -31,15 +31,20 @@ STEPS: Final = ("prepare", "hold", "begin")
 
 
 class SimulatedBackup:
-    """One attempt. As in `take_moment`, all primaries finish a step before any gets the next."""
+    """One attempt. As in `take_moment`, all primaries finish a step before any gets the next.
 
-    def __init__(self, cluster: Cluster, keys: Sequence[Key], rng: Random) -> None:
+    Args:
+        avoided: the slots in which clients may not find a key. A restored cluster need not find it either.
+    """
+
+    def __init__(self, cluster: Cluster, keys: Sequence[Key], avoided: Container[int], rng: Random) -> None:
         self._cluster, self._keys, self._rng = cluster, keys, rng
         self._sessions: dict[Process, Session] = {}
         self._primaries: dict[Process, Primary] = {}
         self._files: dict[Process, bytes] = {}
         self._waiting = 0
         self._began = cluster.moment()
+        self._avoided = avoided
 
     def begin(self) -> None:
         for machine in self._cluster.primaries():
@@ -106,7 +111,8 @@ class SimulatedBackup:
             raise Violation(f"restores: a backup that succeeded is refused: {error}") from None
         for key in self._keys:
             value = shards[key.slot > split].get(0, key.name)
-            cluster.ledger.read(key.name, value, self._began, ended, "a restored backup")
+            if value is not None or key.slot not in self._avoided:
+                cluster.ledger.read(key.name, value, self._began, ended, "a restored backup")
 
 
 def _read(process: Process, session: Session) -> bytes:

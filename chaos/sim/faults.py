@@ -40,6 +40,7 @@
     setting                a parameter of the whole cluster is set or reset (grapevine config)
     reshard                one slot moves key by key, as with redis-cli --cluster reshard (resharding.py)
     reshard-partly, fix    such a move stops at a random step; redis-cli --cluster fix runs
+    reshard-undone         such a move is called off at its source, after some keys have moved
     take-slot              CLUSTER SETSLOT NODE takes a slot without its keys (operator.py)
     flush, backup          FLUSHALL or FLUSHDB on all primaries; a backup, which is then restored (backups.py)
     save                   BGSAVE, after a copy of the file was made; or an earlier copy is put back
@@ -583,7 +584,8 @@ class Faults:
 
     def _reshard(self, fault: Fault, target: Machine) -> None:
         if target.process is not None and not target.paused:
-            self._resharding.begin(target.process, partly=fault.kind == "reshard-partly")
+            partly, undone = fault.kind == "reshard-partly", fault.kind == "reshard-undone"
+            self._resharding.begin(target.process, partly=partly, undone=undone)
         self._plan(fault)
 
     def _fix(self, fault: Fault, _target: Machine) -> None:
@@ -833,6 +835,7 @@ BEGIN: Final[Mapping[str, Callable[[Faults, Fault, Machine], None]]] = {
     "setting": Faults._setting,
     "reshard": Faults._reshard,
     "reshard-partly": Faults._reshard,
+    "reshard-undone": Faults._reshard,
     "fix": Faults._fix,
     "save": Faults._save,
     "restart-changed": Faults._restart_changed,

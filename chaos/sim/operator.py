@@ -63,14 +63,15 @@ class LedgerClient(Client):
             return
         rng = self._rng
         key = self._key = rng.choice(self.unread or self.keys)
-        if key.slot in self._operator.avoided:
+        is_avoided = key.slot in self._operator.avoided
+        if is_avoided and not (key.slot in self._operator.split_since and rng.random() < DELETIONS):
             self._rest(self._rest_ms)
             return
         chance, value = rng.random(), None
         spared = key in self._cold and key in self._written and rng.random() > COLD_WRITES
-        if chance < READS or spared or self.unread is not None:
+        if not is_avoided and (chance < READS or spared or self.unread is not None):
             kind, self._request = "read", encode_command(b"GET", key.name)
-        elif chance < READS + DELETIONS:
+        elif is_avoided or chance < READS + DELETIONS:
             kind, self._request = "delete", encode_command(b"DEL", key.name)
         else:
             self._writes += 1
@@ -97,8 +98,9 @@ class LedgerClient(Client):
         self._owners[key.slot] = address
         if operation.kind != "read":
             self._written.add(key)
-            ended = PENDING if key.slot in self._operator.avoided else operation.ended
-            ledger.wrote(key.name, operation.value, operation.began, ended)
+            since = self._operator.split_since.get(key.slot, PENDING)
+            holds = key.slot not in self._operator.avoided or operation.began > since
+            ledger.wrote(key.name, operation.value, operation.began, operation.ended if holds else PENDING)
         elif key.slot not in self._operator.avoided:
             ledger.read(key.name, operation.value, operation.began, operation.ended, self._asked_life)
             if self.unread and key in self.unread:
@@ -110,11 +112,14 @@ class Operator:
 
     Attributes:
         avoided: slots whose keys are not where clients are sent, until `--cluster fix` brings them there.
+        split_since: the moment from which clients delete keys in such a slot. As in Redis, the fix may bring
+            those keys back, but nothing else may.
     """
 
     def __init__(self, cluster: Cluster, options: Options) -> None:
         self._cluster, self._events, self._rng = cluster, cluster.events, cluster.rng("operator")
         self.avoided: dict[int, int] = {}  # with the earliest time at which each may be used again
+        self.split_since: dict[int, int] = {}
         self.clients = [LedgerClient(cluster, number, self, options) for number in range(options.clients)]
         self.keys = [key for client in self.clients for key in client.keys]
         self._open_until_ms: dict[int, int] = {}  # slots that move key by key
@@ -178,7 +183,7 @@ class Operator:
         self._events.at(self._events.now_ms + FLUSH_MS, record)
 
     def back_up(self) -> None:
-        SimulatedBackup(self._cluster, self.keys, self._rng).begin()
+        SimulatedBackup(self._cluster, self.keys, self.avoided, self._rng).begin()
 
     def take_slot(self) -> None:
         """CLUSTER SETSLOT NODE on another primary, without moving the keys first."""
@@ -198,17 +203,31 @@ class Operator:
             taker = self._rng.choice(others)
             self._events.trace(f"{taker.life} takes slot {slot} from {source} without its keys")
             self._taken_from[slot] = source
-            self.avoid(slot, VOTE_MS)
+            self.split(slot, VOTE_MS)
             taker.ask(SLOTS_REGISTER, transfer(slot, source, taker.node.cluster.election.shard.id))
 
     # -- slots that two shards have keys of
 
     def avoid(self, slot: int, more_ms: int = 0) -> None:
         """Keeps the clients away from a slot until it has no marks."""
+        self._end_deletions(slot)
         self.avoided[slot] = max(self.avoided.get(slot, 0), self._events.now_ms + more_ms + CLOSED_MS)
+
+    def split(self, slot: int, more_ms: int = 0) -> None:
+        """The owner of an avoided slot lacks some of its keys from now on, and sends no client to them."""
+        self.avoid(slot, more_ms)
+        self.split_since[slot] = self._cluster.moment()
+
+    def _end_deletions(self, slot: int) -> None:
+        if (since := self.split_since.pop(slot, None)) is not None:
+            moment = self._cluster.moment()
+            for key in self.keys:
+                if key.slot == slot:
+                    self._cluster.ledger.doubt(key.name, since, moment)
 
     def opens(self, slot: int, target: str) -> None:
         """A slot begins to move key by key."""
+        self._end_deletions(slot)
         self._open_until_ms[slot] = self._events.now_ms + CLOSED_MS
         self._imported.add((slot, target))
 
@@ -220,6 +239,7 @@ class Operator:
                     slots[slot] = max(until_ms, now_ms + CLOSED_MS)
                 elif now_ms >= until_ms:
                     del slots[slot]
+                    self._end_deletions(slot)
                     self._imported.add((slot, self._taken_from.pop(slot, "")))  # it was marked as IMPORTING
         self._events.at(now_ms + POLL_MS, self._poll)
 

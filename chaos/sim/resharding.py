@@ -11,6 +11,7 @@ from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Final
 
+from chaos.sim.operator import QUIET_MS
 from client.resp import encode_command
 from gossip.register import RegisterError
 from node.engine.requests.reply import CommandError
@@ -26,6 +27,7 @@ KEYS: Final = 10
 MIGRATE_MS: Final = 1_000
 TRIES: Final = 20  # attempts for a key that keeps changing
 STEPS_MAX: Final = 4  # IMPORTING, MIGRATING, some keys, all keys
+UNDONE: Final = -1  # in place of a number of steps
 REPAIR_INTERVAL_MS: Final = 500
 
 
@@ -37,8 +39,13 @@ class Resharding:
         self._open: dict[int, tuple[str, str]] = {}  # (source, target) shard of each migrating slot
         self._busy: dict[int, Process] = {}  # the process that runs each move; the move ends with it
 
-    def begin(self, source: Process, *, partly: bool = False) -> None:
-        """Starts moving one of this primary's slots to another shard. `partly`: it stops at some step."""
+    def begin(self, source: Process, *, partly: bool = False, undone: bool = False) -> None:
+        """Starts moving one of this primary's slots to another shard.
+
+        Args:
+            partly: it stops at some step.
+            undone: after some keys have moved, the source removes its mark.
+        """
         if source.leadership is None:
             return
         shard = source.leadership[0]
@@ -55,7 +62,7 @@ class Resharding:
         ]
         if owned and others:
             ending = [each for each in others if not source.topology.ranges_of(each)]
-            steps = self._rng.randint(1, STEPS_MAX) if partly else None
+            steps = UNDONE if undone else self._rng.randint(1, STEPS_MAX) if partly else None
             self._move(self._rng.choice(owned), shard, self._rng.choice(ending or others), steps)
 
     def _shards(self) -> Sequence[str]:
@@ -162,7 +169,10 @@ class Resharding:
                 await jobs.pause(self._rng.randint(*STEP_MS))
                 self._say(source, lambda moves: moves.mark(MIGRATING, slot, there))
                 stop_after(2)
-                await self._move_keys(giver, giver, taker, slot, only_some=steps == 3)
+                await self._move_keys(giver, giver, taker, slot, only_some=steps in (3, UNDONE))
+                if steps == UNDONE:
+                    await self._call_off(giver, slot, source)
+                    return
                 stop_after(3)
                 stop_after(4)
                 for shard in (target, source):
@@ -174,6 +184,16 @@ class Resharding:
         finally:
             if self._busy.get(slot) is giver:
                 del self._busy[slot]
+
+    async def _call_off(self, giver: Process, slot: int, source: str) -> None:
+        """CLUSTER SETSLOT STABLE at the source, which leaves the moved keys where no client finds them."""
+        operator = self._cluster.operator
+        assert operator is not None
+        operator.avoid(slot, QUIET_MS)
+        await giver.node.jobs.pause(QUIET_MS)
+        self._say(source, lambda moves: moves.mark(STABLE, slot))
+        self._cluster.events.trace(f"the move of slot {slot} is called off")
+        operator.split(slot)
 
     def _say(self, shard: str, what: Callable[[ManualMoves], object]) -> None:
         process = self._primary(shard)

@@ -79,9 +79,9 @@ KINDS: Final = (
     "leave", "replace", "remove", "kill-all", "power", "power-of-shard", "data-full", "data-errors",
     "data-lies", "rot", "migrate", "reshape", "reshard", "cut", "restart-empty", "slow-processors",
     "setting", "save", "restart-changed", "restart-shard", "slow-feed", "durability", "flush", "backup",
-    "reshard-partly", "fix", "take-slot", "freeze-in-catch-up", "overload",
+    "reshard-partly", "reshard-undone", "fix", "take-slot", "freeze-in-catch-up", "overload",
 )  # fmt: skip
-MOVING: Final = frozenset({"migrate", "reshard", "reshape", "reshard-partly", "take-slot"})
+MOVING: Final = frozenset({"migrate", "reshard", "reshape", "reshard-partly", "reshard-undone", "take-slot"})
 NEED_LEDGER: Final = MOVING | {"flush", "backup", "durability"}
 BETWEEN: Final = ("replicas", "others", "everybody", "replicas-from-all")
 TARGETS: Final = ("primary", "replica", "any")

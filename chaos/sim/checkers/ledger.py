@@ -9,7 +9,7 @@ from an old snapshot may bring back what the snapshot has, and nothing else.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from chaos.checkers.linearizable import BEFORE, PENDING, Operation
 from chaos.sim.checkers import Violation
@@ -34,6 +34,7 @@ class Ledger:
         self._writes: dict[bytes, list[Operation]] = {}
         self._reads: list[_Read] = []
         self._excuses: dict[bytes, set[int]] = {}
+        self._doubts: dict[bytes, list[range]] = {}
 
     def wrote(self, key: bytes, value: bytes | None, began: int, ended: int = PENDING) -> None:
         """Records a write; `value` None for a deletion. Without `ended`, its outcome is unknown."""
@@ -51,6 +52,10 @@ class Ledger:
     def withdraw_excuse(self, key: bytes, moment: int) -> None:
         self._excuses[key].discard(moment)
 
+    def doubt(self, key: bytes, since: int, moment: int) -> None:
+        """The writes that began from `since` on have held until `moment`, and may be undone after it."""
+        self._doubts.setdefault(key, []).append(range(since, moment))
+
     def check(self) -> None:
         """Raises Violation for the first read that no write explains."""
         absent = Operation("write", None, BEFORE, BEFORE)
@@ -58,6 +63,9 @@ class Ledger:
             read, writes = each.operation, [absent, *self._writes.get(each.key, ())]
             if read.ended > min(self._excuses.get(each.key, ()), default=PENDING):
                 continue
+            for doubted in self._doubts.get(each.key, ()):
+                if read.ended > doubted.stop:
+                    writes = [replace(one, ended=PENDING) if one.began in doubted else one for one in writes]
             last = max((write for write in writes if write.ended < read.began), key=lambda write: write.began)
             possible = (write for write in writes if write.began < read.ended and write.ended >= last.began)
             if all(write.value != read.value for write in possible):

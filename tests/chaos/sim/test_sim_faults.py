@@ -212,6 +212,7 @@ IN_COMPANY = {
     "flush": ("half-moved", (), "FLUSH"),
     "backup": ("half-moved", (), "a backup succeeded"),
     "take-slot": ("half-moved", (), "without its keys"),
+    "reshard-undone": ("half-moved", (), "is called off"),
     "fix": ("half-moved", ("take-slot",), "is brought back"),
     "freeze-in-catch-up": ("old-snapshot", ("restart-changed",), "stands still"),
 }

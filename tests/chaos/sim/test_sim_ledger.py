@@ -42,3 +42,13 @@ def test_an_admitted_loss_brings_back_only_what_the_new_primary_holds() -> None:
     ledger.read(b"k", b"v", 42, 43, "a node")
     with pytest.raises(Violation):
         ledger.check()
+
+
+def test_a_doubted_deletion_holds_until_the_doubt() -> None:
+    ledger = written_and_deleted()
+    ledger.doubt(b"k", 5, 30)
+    ledger.read(b"k", b"v", 29, 31, "a node")
+    ledger.check()
+    ledger.read(b"k", b"v", 25, 26, "a restored backup")
+    with pytest.raises(Violation, match=r"^deleted"):
+        ledger.check()
